@@ -1,6 +1,7 @@
 """What every test may use. The fixtures of ``otpy.testing.plugin`` come by its entry point."""
 
 import gc
+import signal
 from functools import cache
 
 import pytest
@@ -11,6 +12,19 @@ from otpy.distribution import cookie
 # No deadline for one example: on a busy machine any of them may take long.
 settings.register_profile("otpy", deadline=None)
 settings.load_profile("otpy")
+
+
+def pytest_configure():
+    """Let the programs that tests start be ended by signals, also under ``nohup`` or after ``&``.
+
+    A program inherits which signals are ignored, but not their handlers.
+    """
+    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+    for name in ("SIGHUP", "SIGQUIT"):
+        number = getattr(signal, name, None)  # Windows has neither
+        if number is not None and signal.getsignal(number) == signal.SIG_IGN:
+            signal.signal(number, lambda *_: None)
 
 
 @pytest.hookimpl(trylast=True)  # after the plugin that shuffles
