@@ -14,9 +14,9 @@ class NoHistory(Exception):
     """The repository does not have the released commit."""
 
 
-def unpack(folder: Path, *paths: str) -> Path:
-    """Write these paths of the released commit into ``folder``. Raises ``NoHistory``."""
-    archive = ["git", "-C", str(REPOSITORY), "archive", COMMIT, *paths]
+def unpack(folder: Path, *paths: str, commit: str = COMMIT) -> Path:
+    """Write these paths of a commit into ``folder``. Raises ``NoHistory``."""
+    archive = ["git", "-C", str(REPOSITORY), "archive", commit, *paths]
     packed = subprocess.run(archive, capture_output=True, check=False)
     if packed.returncode:
         raise NoHistory(f"{' '.join(archive)}: {packed.stderr.decode().strip()}")
