@@ -651,7 +651,7 @@ def with_parts(parts: list[bytes]) -> Generator[None, None, None]:
         READER.parts = before
 
 
-def decoding(work: Callable[[Any], Any], data: bytes | memoryview) -> Any:
+def decoding(work: Callable[[Any], Any], data: Any) -> Any:
     """Return ``work(data)``. Any failure is raised as a ``DecodeError``."""
     try:
         return work(data)
@@ -665,12 +665,11 @@ def decoding(work: Callable[[Any], Any], data: bytes | memoryview) -> Any:
 
 def decode(data: bytes) -> Any:
     """The value that the bytes encode. Raises ``DecodeError``."""
-    return decoding(_read, data)
-
-
-def _read(data: bytes) -> Any:
-    value = _decode(data)
-    return value if type(value) in PLAIN else _unpack(value)
+    try:
+        value = _decode(data)
+    except Exception as error:  # noqa: BLE001 - hostile bytes may break anything
+        raise DecodeError(told(error)) from None
+    return value if type(value) in PLAIN else decoding(_unpack, value)
 
 
 def open_payload(packed: Any) -> Any:

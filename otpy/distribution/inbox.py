@@ -82,10 +82,17 @@ def opened(held: Signal | Stream) -> Signal | Stream:
 
 
 def _delivered(node: Node, held: Signal | Stream) -> bool:
-    """Deliver a plain request or answer to a green process of this thread; return False for others.
+    """Deliver the most common signals; return False for others.
 
-    This does the same as ``hand_in``, in a fourth of the time.
+    These are plain messages and casts, and plain requests and answers for a green process of this
+    thread. This does the same as ``hand_in``, in a fourth of the time.
     """
+    if type(held) is Stream:
+        bodies = held.bodies
+        if not PLAIN.issuperset(map(type, bodies)):
+            return False
+        node.delivery.inbound_items(held.dest, [*map(Cast, bodies)] if held.cast else bodies)
+        return True
     if type(held) is ReplySignal and held.ok:
         value = held.value
     elif type(held) is CallSignal and held.kind == "call" and held.trace is None:

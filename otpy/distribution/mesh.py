@@ -90,7 +90,7 @@ class Mesh:
         self.routing, self.inward = routing_of(self)
         self.route, self.stream = self.routing.route, self.routing.stream
         self.stream_from_thread = self.routing.stream_from_thread
-        self.when_free = self.routing.when_free
+        self.send_now, self.when_free = self.routing.send_now, self.routing.when_free
         # A node that does not connect by itself takes no part, because it would look like half of
         # a broken pair.
         takes_part = prevent_overlapping_partitions and auto_connect == "always"

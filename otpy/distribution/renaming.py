@@ -110,6 +110,10 @@ class RenamedRouting(Routing):
         """Return False: ``route`` sends every signal, because it translates the names."""
         return False
 
+    def send_now(self, sender: Pid, dest: Pid | At, data: bytes) -> None:
+        """Send bytes, as ``route``."""
+        self.stream(sender, dest, False, data)
+
     def stream(self, sender: Pid, dest: Pid | At, cast: bool, body: Any) -> None:
         """Send a message or a cast, as ``route``."""
         make = CastSignal if cast else Message

@@ -13,7 +13,13 @@ from threading import get_ident
 from typing import TYPE_CHECKING, Any
 
 from otpy.distribution.codec import APART, SIMPLE, encode_apart, write
-from otpy.distribution.frames import encode_run, encode_signal_apart, encode_small, run_head
+from otpy.distribution.frames import (
+    Stream,
+    encode_run,
+    encode_signal_apart,
+    encode_small,
+    run_head,
+)
 from otpy.distribution.outbox import MESSAGE_OVERHEAD, Pressure, closed_run
 from otpy.distribution.transport import FRAGMENT, MAX_MESSAGE, Link
 from otpy.runtime._current import THREAD, current_or_none
@@ -222,6 +228,21 @@ class Routing:
             self.wire.send(link)  # on this thread: the I/O thread would fight for the GIL
         else:
             self._push(link)
+
+    def send_now(self, sender: Pid, dest: Pid | At, data: bytes) -> None:
+        """Send bytes as ``stream`` does, but at once on the calling thread if nothing is queued.
+
+        This takes a fifth of the time. It is for otpy's own servers and threads.
+        """
+        link = self.up.get(dest.node)
+        if (
+            link is None
+            or len(data) >= APART
+            or self.untold
+            or THREAD.late is not None
+            or not link.send_first(write(Stream(sender, dest, False, [data])))
+        ):
+            self.stream(sender, dest, False, data)
 
     def stream_from_thread(self, sender: Pid, dest: Pid | At, cast: bool, body: Any) -> None:
         """Do what ``stream`` does, on any thread."""

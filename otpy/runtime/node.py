@@ -247,11 +247,12 @@ class Node:
 
         Behaviours keep their state for each node in it.
         """
-        with self.lock:
-            if kind not in self._owned:
-                self._owned[kind] = kind()
-            found: T = self._owned[kind]
-            return found
+        if kind not in self._owned:
+            with self.lock:
+                if kind not in self._owned:
+                    self._owned[kind] = kind()
+        found: T = self._owned[kind]
+        return found
 
     def __enter__(self) -> Self:
         return self.start()

@@ -206,7 +206,7 @@ class At(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
 def text_of_pid(pid: Pid) -> str:
     """Return the text by which a store names a process: node, incarnation and number."""
-    return f"{pid.creation}/{pid.number}"
+    return f"{pid.node}/{pid.started:x}.{pid.bits:x}/{pid.number}"
 
 
 def pid_of_text(text: str) -> Pid | str:

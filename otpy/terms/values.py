@@ -56,6 +56,8 @@ def is_seconds(value: object) -> TypeGuard[float]:
 
     An int greater than any finite float does not count, because clocks use floats.
     """
+    if type(value) is float:
+        return value >= 0.0
     if not isinstance(value, (int, float)) or isinstance(value, bool):
         return False
     return 0 <= value <= LARGEST_FLOAT or value == INFINITE
