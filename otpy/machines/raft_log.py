@@ -8,7 +8,7 @@ import msgspec
 
 from otpy.machines.raft_messages import MEMBERS, Entry, Membership, read_membership
 
-TERM = itemgetter(0)
+TERM, KIND = itemgetter(0), itemgetter(1)
 
 
 class Snapshot(msgspec.Struct, frozen=True):
@@ -74,10 +74,11 @@ class Log:
 
     def append(self, entries: Sequence[Entry]) -> None:
         """Add entries at the end."""
-        for index, entry in enumerate(entries, self.last + 1):
-            if entry[1] == MEMBERS:
-                self.members = read_membership(entry[2])
-                self.memberships.append((index, self.members))
+        if MEMBERS in map(KIND, entries):
+            for index, (_, kind, data) in enumerate(entries, self.last + 1):
+                if kind == MEMBERS:
+                    self.members = read_membership(data)
+                    self.memberships.append((index, self.members))
         self.entries += entries
         self.last += len(entries)
 

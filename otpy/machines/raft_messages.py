@@ -7,6 +7,9 @@ several messages, so this counts. The nodes of a cluster may run different relea
 tag nor the fields of a message may change.
 """
 
+from collections.abc import Iterable
+from operator import itemgetter
+
 import msgspec
 
 from otpy.machines.node_messages import NodeMessage
@@ -14,6 +17,7 @@ from otpy.machines.node_messages import NodeMessage
 NOTHING, COMMAND, MEMBERS = 0, 1, 2  # the kinds of entries
 
 Entry = tuple[int, int, bytes]
+_data = itemgetter(2)
 _entries = msgspec.msgpack.Decoder(list[Entry])
 pack = msgspec.msgpack.Encoder().encode
 
@@ -50,6 +54,11 @@ def read_membership(data: bytes) -> Membership:
 def read_entries(data: bytes) -> list[Entry]:
     """Return the entries of a message. Raises ``ValueError``."""
     return _entries.decode(data)
+
+
+def weight_of(entries: Iterable[Entry]) -> int:
+    """Return the bytes of the data of entries."""
+    return sum(map(len, map(_data, entries)))
 
 
 class AskPreVote(NodeMessage, frozen=True, tag="pre_vote"):

@@ -13,6 +13,7 @@ from otpy.machines.raft_messages import (
     Refused,
     pack,
     read_entries,
+    weight_of,
 )
 from otpy.machines.raft_state import Progress, SendSnapshot, State
 
@@ -60,6 +61,8 @@ class Replication(State):
             return
         log = self.log
         for name, peer in self.peers.items():
+            if peer.next > log.last and peer.mode == "replicate":
+                continue  # it has been sent everything, as after most events
             if peer.mode == "snapshot" and self.now >= peer.retry:
                 peer.mode, peer.next = "probe", min(peer.next, log.last + 1)
             if peer.mode != "snapshot" and peer.next <= log.base:
@@ -82,7 +85,7 @@ class Replication(State):
         """Send up to so many entries after ``before``; return how many."""
         log = self.log
         entries = log.between(before + 1, min(log.last, before + most)) if most else []
-        if sum([len(entry[2]) for entry in entries]) > MESSAGE_BYTES:
+        if weight_of(entries) > MESSAGE_BYTES:
             weight = count = 0
             while count < len(entries) and weight <= MESSAGE_BYTES:
                 weight += len(entries[count][2])

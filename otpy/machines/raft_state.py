@@ -11,7 +11,7 @@ compares what is wanted with what is there, and returns the difference as effect
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, Literal
 
 import msgspec
@@ -46,16 +46,14 @@ class Stored:
 # Effects. Those of one event are carried out in their order.
 
 
-@dataclass(slots=True)
-class Send:
+class Send(msgspec.Struct):
     """Send a message to another member."""
 
     to: str
     message: Message
 
 
-@dataclass(slots=True)
-class Write:
+class Write(msgspec.Struct):
     """Write all this in one step, after all earlier writes.
 
     Then send the ``promises``, and report ``written(number)``, in any order. ``entries`` replace
@@ -74,8 +72,7 @@ class Write:
     promises: Sequence[Send] = ()
 
 
-@dataclass(slots=True)
-class Apply:
+class Apply(msgspec.Struct):
     """Apply these entries, the first of which has the index ``first``."""
 
     first: int
@@ -153,8 +150,7 @@ class Progress:
     pause: float = 0.0
 
 
-@dataclass(slots=True)
-class Pending:
+class Pending(msgspec.Struct):
     """A write that the disk has not confirmed. ``last`` is the last entry that it leaves there.
 
     ``promises`` are those that the member made to itself, or later.
@@ -164,7 +160,7 @@ class Pending:
     last: int
     since: float
     drop: int = 0  # the log up to here is not needed any more once the disk has the write
-    promises: list[tuple[str, Message]] = field(default_factory=list[tuple[str, Message]])
+    promises: list[tuple[str, Message]] = []
 
 
 class State:

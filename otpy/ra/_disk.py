@@ -18,6 +18,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
+import msgspec
+
 from otpy.machines.raft_messages import Message
 from otpy.machines.raft_state import Write
 from otpy.ra._errors import DiskFull, RaftStoreError
@@ -40,8 +42,7 @@ class StoreFailed:
     why: str
 
 
-@dataclass(slots=True)
-class Order:
+class Order(msgspec.Struct):
     """A write of a member.
 
     The thread of the disk calls ``send`` with each message that the write promises, and then
@@ -53,6 +54,11 @@ class Order:
     write: Write
     send: Callable[[str, Message], None]
     done: Callable[[int], None]
+
+    def keep_promises(self) -> None:
+        """Send the messages that the write backs."""
+        for promise in self.write.promises:
+            self.send(promise.to, promise.message)
 
 
 Work = Callable[[], None]
@@ -146,12 +152,9 @@ class Disk:
                 item()
                 return True
             self._waiting.append(item)
-            if len(self._waiting) >= MOST_WRITES:
+            if self._queue.empty() or len(self._waiting) >= MOST_WRITES:
                 return True
-            try:
-                item = self._queue.get_nowait()
-            except queue.Empty:
-                return True
+            item = self._queue.get()
 
     def _write(self) -> None:
         waiting = self._waiting
@@ -177,10 +180,13 @@ class Disk:
         if self.full:
             LOG.warning("the disk has space again; the Raft members of this node go on")
         self.full = False
-        with Together():
-            for order in waiting:
-                for promise in order.write.promises:
-                    order.send(promise.to, promise.message)
-        for order in {order.pid: order for order in waiting}.values():
-            order.done(order.write.number)
+        if len(waiting) == 1:
+            waiting[0].keep_promises()
+            waiting[0].done(waiting[0].write.number)
+        else:
+            with Together():
+                for order in waiting:
+                    order.keep_promises()
+            for order in {order.pid: order for order in waiting}.values():
+                order.done(order.write.number)
         waiting.clear()

@@ -36,7 +36,7 @@ import msgspec
 
 from otpy.distribution.file_lock import FileLock
 from otpy.machines.raft_log import Snapshot
-from otpy.machines.raft_messages import Entry, pack, read_membership
+from otpy.machines.raft_messages import Entry, pack, read_membership, weight_of
 from otpy.machines.raft_state import Stored, Write
 from otpy.ra._checkpoints import CheckpointFiles
 from otpy.ra._errors import DamagedData, DiskFull, RaftStoreError
@@ -51,6 +51,7 @@ ROUND = 4 << 20  # bytes of the write-ahead log before a checkpoint
 PAGE, HEADER, FRAME = 4096, 32, 24  # bytes of a page, and of the heads of the log and its frames
 RUN = 3  # the kind of a row that is a run, above the kinds of entries; it has their number as term
 LONGEST_RUN = 256 << 10  # bytes of a run with several entries
+ENTRY = 40  # bytes that an entry takes beside its data, at most
 INDEX_BITS = 40  # bits of an entry's key for its index; the bits above are the member's number
 TABLES = """
 CREATE TABLE node(name TEXT NOT NULL);
@@ -305,12 +306,16 @@ class SqliteStore(Store):
                 db.execute("ROLLBACK")
             if not isinstance(error, sqlite3.Error):
                 raise
-            if getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_FULL:
-                raise DiskFull(f"{self.path}: {error}") from error
-            self.close()
-            raise RaftStoreError(
-                f"{self.path}: {error}; the disk may have lost data, so restart the node"
-            ) from error
+            raise self._failure(error) from error
+
+    def _failure(self, error: sqlite3.Error) -> RaftStoreError:
+        """Return the error for a write that has failed. Only a full disk leaves the store open."""
+        if getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_FULL:
+            return DiskFull(f"{self.path}: {error}")
+        self.close()
+        return RaftStoreError(
+            f"{self.path}: {error}; the disk may have lost data, so restart the node"
+        )
 
     def create(self, birth: Birth) -> None:
         db = self._connected()
@@ -360,7 +365,34 @@ class SqliteStore(Store):
         return found.fetchone() is not None
 
     def write(self, batch: Sequence[tuple[str, Write]]) -> None:
-        weight = 8192 + sum([len(one[2]) + 40 for _, write in batch for one in write.entries])
+        weight = 2 * PAGE
+        for _, write in batch:
+            weight += weight_of(write.entries) + ENTRY * len(write.entries)
+        if len(batch) > 1 or not (batch and self._append(*batch[0], weight)):
+            self._write_all(batch, weight)
+
+    def _append(self, cluster: str, write: Write, weight: int) -> bool:
+        """Carry out a write that only adds one run, as most do; return False for any other.
+
+        One statement is a transaction of its own. That saves two statements, each of which would
+        wait for the interpreter's lock several times.
+        """
+        number, entries = self._numbers.get(cluster), write.entries
+        if number is None or not entries or write.snapshot is not None or self._trim[number]:
+            return False
+        if write.first <= self._last[number] or weight > min(self._room, LONGEST_RUN):
+            return False
+        state = (write.term, write.vote, write.commit)
+        try:
+            self._put_run((number << INDEX_BITS) + write.first, state, entries)
+        except sqlite3.Error as error:
+            raise self._failure(error) from error
+        self._later[number] = state
+        self._last[number] = write.first + len(entries) - 1
+        self._room -= weight
+        return True
+
+    def _write_all(self, batch: Sequence[tuple[str, Write]], weight: int) -> None:
         states: dict[int, State] = {}  # for the table
         later: dict[int, State] = {}
         trim: dict[int, int] = {}
