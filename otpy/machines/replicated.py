@@ -279,8 +279,7 @@ class Failure:
     unknown: bool = False
 
 
-@dataclass(slots=True)
-class Outcome:
+class Outcome(msgspec.Struct):
     """The reply to a command, and the effects that it has."""
 
     reply: Any
@@ -288,7 +287,7 @@ class Outcome:
     data: bytes = b""  # the encoded reply, if a client gets it for the first time
 
 
-class Command(msgspec.Struct, frozen=True, array_like=True):
+class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A command as it stands in the log. ``body`` is the encoded value."""
 
     time: float
@@ -423,30 +422,32 @@ class Replicated:
 
     def _apply(self, index: int, term: int, command: Command) -> Outcome:
         self.index = index
-        if not command.client:
+        client, number, sessions = command.client, command.number, self.sessions
+        if not client:
             return self._run(index, term, command)
-        replies = self.session(command.client, command.time)
-        if command.number in replies:
-            return Outcome(replies[command.number])
-        if replies and command.number <= max(replies) - KEPT_REPLIES:
+        known = sessions.pop(client, None)
+        replies = {} if known is None else known[1]
+        sessions[client] = (command.time, replies)
+        if len(sessions) > KEPT_CLIENTS:
+            self._forget_clients(command.time - KEPT_TIME)
+        if number in replies:
+            return Outcome(replies[number])
+        if replies and number <= max(replies) - KEPT_REPLIES:
             return Outcome(Failure("the client has sent many commands since", unknown=True))
         outcome = self._run(index, term, command)
-        replies = self.sessions[command.client][1]  # ``_run`` may have replaced the sessions
-        replies[command.number] = outcome.reply
+        replies = self.sessions[client][1]  # ``_run`` may have replaced the sessions
+        replies[number] = outcome.reply
         if len(replies) > KEPT_REPLIES:
             least = max(replies) - KEPT_REPLIES
-            for number in [number for number in replies if number <= least]:
-                del replies[number]
+            for old in [old for old in replies if old <= least]:
+                del replies[old]
         return outcome
 
-    def session(self, client: str, time: float) -> dict[int, Any]:
-        """Return the latest replies to a client, by number; forget clients of long ago."""
+    def _forget_clients(self, before: float) -> None:
+        """Forget the clients that were heard last before a time, as long as there are too many."""
         sessions = self.sessions
-        _, replies = sessions.pop(client, (0.0, {}))
-        sessions[client] = (time, replies)
-        while len(sessions) > KEPT_CLIENTS and next(iter(sessions.values()))[0] < time - KEPT_TIME:
+        while len(sessions) > KEPT_CLIENTS and next(iter(sessions.values()))[0] < before:
             sessions.popitem(last=False)
-        return replies
 
     def _run(self, index: int, term: int, command: Command) -> Outcome:
         value = self.decode(command.body)
@@ -456,10 +457,17 @@ class Replicated:
                 return Outcome(None)
         if index in self.failed:
             return Outcome(self.failed[index])
+        effects: Sequence[MachineEffect] = ()
         try:
-            source = self._source(command.source) if command.source else None
+            source = self.sources.get(command.source)
+            if source is None and command.source:
+                source = self._source(command.source)
             meta = Meta(index, term, command.time, self.version, source)
-            state, reply, effects = self._checked(self.machine.apply(meta, value, self.state))
+            result: Any = self.machine.apply(meta, value, self.state)
+            if result.__class__ is tuple and len(result) == 2:  # as for most commands
+                state, reply = result
+            else:
+                state, reply, effects = self._checked(result)
             # The reply to a client becomes a part of the replicated state.
             data = self.encode(reply) if command.client else b""
         except BaseException as error:  # it is the command's result
@@ -475,11 +483,9 @@ class Replicated:
 
     def _source(self, data: bytes) -> Any:
         """Return the pid that sent a command. The latest are kept, because most send many."""
-        pid = self.sources.get(data)
-        if pid is None:
-            if len(self.sources) >= KEPT_SOURCES:
-                self.sources.clear()
-            pid = self.sources[data] = self.decode(data)
+        if len(self.sources) >= KEPT_SOURCES:
+            self.sources.clear()
+        pid = self.sources[data] = self.decode(data)
         return pid
 
     def _caused(self, kind: str, value: Any) -> Any:
@@ -507,8 +513,6 @@ class Replicated:
         return TimedOut(what)
 
     def _checked(self, result: Any) -> tuple[Any, Any, Sequence[MachineEffect]]:
-        if result.__class__ is tuple and len(result) == 2:  # as for most commands
-            return result[0], result[1], ()
         name = f"{type(self.machine).__qualname__}.apply"
         state, reply, effects = checked_result(name, result)
         for effect in effects:

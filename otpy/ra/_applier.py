@@ -14,8 +14,9 @@ again.
 import contextlib
 import re
 import zlib
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 import msgspec
@@ -39,6 +40,7 @@ from otpy.machines.replicated import (
     MachineEffect,
     MachineTooOld,
     Monitor,
+    Outcome,
     ReadLog,
     ReleaseCursor,
     Replicated,
@@ -68,12 +70,13 @@ LOG = logger("otpy.ra")
 SNAPSHOT_ENTRIES = 20_000  # between two snapshots, at which the members also compare their states
 TICK = 1.0  # seconds between two calls of a machine's ``tick``
 SNAPSHOT_BYTES = 32 << 20  # bytes of commands between two snapshots
-ANSWERS_AT_ONCE = 16  # commands whose answers leave together
+ANSWERS_AT_ONCE = 64  # commands whose answers leave together
 SLOW_COMMAND = 0.1  # seconds from which on the metrics name a command or query
 READ_TIMEOUT = 2.0  # seconds for a look into the log of the own member
 STOP_TIMEOUT = 5.0  # seconds for the last command and the checkpoint when a member is stopped
 EOL = ("shutdown", "eol")  # the reason of a member whose cluster is deleted
-CLASSES = re.compile(b"[\x08\x09\x0a]")  # in the encoding of every value that needs a class
+# The encoding of every value that needs a class is an array, and has one of three tags in it.
+CLASSES = re.compile(rb"[\x90-\x9f\xdc\xdd][^\x08-\x0a]*[\x08-\x0a]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,16 +115,14 @@ class MachineEvent:
     message: Any
 
 
-@dataclass(slots=True)
-class Piped:
+class Piped(msgspec.Struct):
     """The sender of a pipelined command."""
 
     pid: Pid
     correlation: Any
 
 
-@dataclass(slots=True)
-class Posted:
+class Posted(msgspec.Struct, gc=False):
     """The sender of a command that a courier has brought: see ``_courier.py``."""
 
     courier: bytes  # its encoded pid
@@ -130,6 +131,7 @@ class Posted:
 
 Caller = From | Piped | Posted
 Answers = list[tuple[int, str, bytes]]  # tags, each with what happened and the encoded reply
+Replies = dict[Pid, list[tuple[Any, Any]]]  # to pipelined commands: correlations and replies
 read_answers: Callable[[bytes], tuple[str | None, Answers]] = msgspec.msgpack.Decoder(
     tuple[str | None, Answers]
 ).decode
@@ -144,14 +146,13 @@ def answer_courier(courier: bytes, leader: str | None, answers: Answers) -> None
         pass  # no courier has made that
 
 
-@dataclass(slots=True)
-class Batch:
+class Batch(msgspec.Struct):
     """Apply entries. ``callers`` wait for the results of some, by index."""
 
     first: int
     entries: list[Entry]
     leads: bool
-    callers: dict[int, Caller] = field(default_factory=dict[int, Caller])
+    callers: dict[int, Caller | None] = {}
 
 
 @dataclass(slots=True)
@@ -344,7 +345,7 @@ def why_unreadable(body: bytes) -> str | None:
 
     A command in the log that no member can read would stop the whole cluster.
     """
-    if CLASSES.search(body):
+    if CLASSES.match(body):
         try:
             decode(body)
         except DecodeError as error:
@@ -376,6 +377,7 @@ class Applying:
         self.covered = 0  # the last entry that a snapshot or checkpoint covers
         self.copies: set[type[MachineEffect]] = set()  # copies of the state that the machine wants
         self.cursor = 0  # the greatest index of a ``ReleaseCursor``
+        self.wants = False  # the latest batch may have changed timers or monitors
         self.spreads = False  # another member must act on what was applied
         if setup.snapshot.data:
             self.load(setup.snapshot)
@@ -400,32 +402,33 @@ class Applying:
 
     def apply(self, batch: Batch) -> None:
         """Apply entries, and answer their callers."""
-        piped: dict[Pid, list[tuple[Any, Any]]] = {}
-        wants, self.activity.began = False, self.node.clock.now()
+        self.activity.began, self.wants = self.node.clock.now(), False
+        piped: Replies = {}
         if len(batch.entries) == 1:  # its answer leaves at once, before the rest of the work
-            wants = self.apply_some(batch, 0, piped)
+            self.apply_some(batch, 0, piped)
         else:
             for at in range(0, len(batch.entries), ANSWERS_AT_ONCE):
                 with Together():
-                    wants |= self.apply_some(batch, at, piped)
+                    self.apply_some(batch, at, piped)
         self.activity.what = None
         for pid, replies in piped.items():
             self.notify(pid, Applied(self.leader, tuple(replies)))
-        if wants or self.timers or self.monitors:
+        if self.wants or self.timers or self.monitors:
             self.keep_up()
         self.answer_waiting()
         if self.weight >= SNAPSHOT_BYTES:
             self.copy_state()
-        self.copy_as_wanted()
+        if self.copies or self.cursor:
+            self.copy_as_wanted()
         if self.spreads:
             self.spreads = False
             gen_server.cast(self.member, "spread")
 
-    def apply_some(self, batch: Batch, at: int, piped: dict[Pid, list[tuple[Any, Any]]]) -> bool:
-        """Apply a share of a batch, from this place on; return whether it has effects."""
-        replicated, activity, clock = self.replicated, self.activity, self.node.clock
-        share, wants = batch.entries[at : at + ANSWERS_AT_ONCE], False
-        posted: dict[bytes, Answers] = {}
+    def apply_some(self, batch: Batch, at: int, piped: Replies) -> None:
+        """Apply a share of a batch, from this place on."""
+        replicated, activity, clock = self.replicated, self.activity, self.node.clock.now
+        share, callers = batch.entries[at : at + ANSWERS_AT_ONCE], batch.callers
+        posted: dict[bytes, Answers] = defaultdict(list)
         for index, (term, kind, data) in enumerate(share, batch.first + at):
             self.term = term
             if kind != COMMAND:
@@ -441,41 +444,57 @@ class Applying:
             except (DecodeError, MachineTooOld) as error:
                 self.report_unreadable(index, error)
                 raise
-            new, caller = index > self.replayed, batch.callers.get(index)
+            caller = callers.get(index)
+            if command.answer:
+                caller = self.chosen(command.answer, caller, index > self.replayed)
+            answered = caller is not None and self.answer_command(caller, outcome, posted, piped)
             if isinstance(outcome.reply, Failure):
                 activity.failed = f"the entry {index}, with {outcome.reply.error}"
-            if command.answer:
-                caller = self.chosen(command.answer, caller, new)
-            if isinstance(caller, From):
-                if outcome.data:
-                    gen_server.reply(caller, pack((self.leader, outcome.data)))
-                else:
-                    self.answer(caller, outcome.reply)
-            elif isinstance(caller, Posted):
-                what, value = answer_of(outcome.reply)
-                answer = (caller.tag, what, outcome.data or encode(value))
-                posted.setdefault(caller.courier, []).append(answer)
-            elif caller is not None and caller.correlation is not None:
-                piped.setdefault(caller.pid, []).append((caller.correlation, outcome.reply))
-            elif isinstance(outcome.reply, Failure) and new and batch.leads:
-                self.report_failure(index, data, outcome.reply)
-            if command.kind:
-                wants = True
-                self.forget_cause(command)
-            if outcome.effects:
-                wants = True
-                self.do_all(
-                    effect for effect in outcome.effects if self.is_mine(effect, batch.leads, new)
-                )
-            if index % SNAPSHOT_ENTRIES == 0:
+                if not answered and batch.leads and index > self.replayed:
+                    self.report_failure(index, data, outcome.reply)
+            if command.kind or outcome.effects:
+                self.follow_up(command, outcome.effects, batch.leads, index > self.replayed)
+            if not index % SNAPSHOT_ENTRIES:
                 self.copy_state(compare=True)
-            now = clock.now()
+            now = clock()
             if now - activity.began > SLOW_COMMAND:
                 activity.note((index, data), now - activity.began)
             activity.began = now
         for courier, answers in posted.items():
             answer_courier(courier, self.leader, answers)
-        return wants
+
+    def answer_command(
+        self, caller: Caller, outcome: Outcome, posted: dict[bytes, Answers], piped: Replies
+    ) -> bool:
+        """Answer a caller, or add the answer to those that leave together.
+
+        Returns False if the caller wants no answer.
+        """
+        if isinstance(caller, Posted):
+            if outcome.data:
+                posted[caller.courier].append((caller.tag, "ok", outcome.data))
+            else:
+                what, value = answer_of(outcome.reply)
+                posted[caller.courier].append((caller.tag, what, encode(value)))
+        elif isinstance(caller, From):
+            if outcome.data:
+                gen_server.reply(caller, pack((self.leader, outcome.data)))
+            else:
+                self.answer(caller, outcome.reply)
+        elif caller.correlation is None:
+            return False
+        else:
+            piped.setdefault(caller.pid, []).append((caller.correlation, outcome.reply))
+        return True
+
+    def follow_up(
+        self, command: Command, effects: Sequence[MachineEffect], leads: bool, new: bool
+    ) -> None:
+        """Carry out the effects of a command, and drop the monitor or timer that led to it."""
+        self.wants = True
+        if command.kind:
+            self.forget_cause(command)
+        self.do_all(effect for effect in effects if self.is_mine(effect, leads, new))
 
     def report_failure(self, index: int, data: bytes, failure: Failure) -> None:
         """Report a command that failed, and whose failure nobody else learns."""

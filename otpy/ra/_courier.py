@@ -30,7 +30,7 @@ MANY_CALLERS = 4  # processes of a node that wait for answers; further commands 
 
 
 class Courier(GenServer["Couriers"]):
-    """The process that gets the answers."""
+    """The process that gets the answers for processes with threads or tasks of their own."""
 
     kind = "cluster"
 
@@ -42,14 +42,19 @@ class Courier(GenServer["Couriers"]):
             state.hand_out(message)
 
 
+class GreenCourier(Courier):
+    """The process that gets the answers for green processes. It needs no other thread for that."""
+
+    kind = "green"
+
+
 class Couriers:
-    """The courier of a node, and the processes that wait for answers. Any thread may use it."""
+    """The couriers of a node, and the processes that wait for answers. Any thread may use it."""
 
     def __init__(self) -> None:
         self.asking: set[Process] = set()  # all that wait for an answer, whoever brings it
         self.waiting: dict[int, From] = {}  # those to whom the courier brings it, by their tags
-        self.pid: Pid | None = None
-        self.address = b""  # the encoded pid
+        self.started: dict[type[Courier], tuple[Pid, bytes]] = {}  # each pid, also encoded
         self.starting = False
         self.members: dict[At, At] = {}  # a stream needs the same object each time
 
@@ -63,8 +68,8 @@ class Couriers:
             len(self.asking) > MANY_CALLERS
             and not self.starting
             and not request.reply_from
-            and not node.is_here(target)
-            and not node.connections.is_busy(me, target.node)
+            and target.node in node.peers
+            and not (node.connections.busy and node.connections.is_busy(me, target.node))
             and TRACING.tracer is None  # a stream has no spans
             and not node.renamed  # its pids are translated only in objects
             and not (me.call_tag or me.reply is not None)  # or a signal handler interrupts a call
@@ -73,21 +78,18 @@ class Couriers:
     def call(self, me: Process, target: At, request: Propose, timeout: float) -> Any:
         """Send a command and wait for its answer, as ``gen_server.call`` does."""
         node = me.node
-        if self.pid is None or self.pid not in node.procs:
-            self.starting = True
-            try:
-                self.pid = gen_server.start(Courier, self)
-            finally:
-                self.starting = False
-            self.address = encode(self.pid)
-        pid, router = self.pid, node.router
+        kind = GreenCourier if me.sched is node.user else Courier
+        courier = self.started.get(kind)
+        if courier is None or courier[0] not in node.procs:
+            courier = self.start(kind)
+        (pid, address), router = courier, node.router
         assert router is not None
         node.connections.sessions.of(me, target.node)  # its end is an answer
         tag = next(node.numbers)
         me.reply, me.call_tag, me.call_to = NO_REPLY, tag, (tag, target)
         self.waiting[tag] = From(me.pid, tag, pid)
         body, client, number = request.body, request.client, request.number
-        carried = Carried(body, client, number, tag, self.address, encode(me.pid))
+        carried = Carried(body, client, number, tag, address, pack(me.pid))
         try:
             member = self.members.setdefault(target, target)
             router.stream_from_thread(pid, member, True, pack(carried))
@@ -96,13 +98,23 @@ class Couriers:
             self.waiting.pop(tag, None)
             me.call_tag = 0
         if ok:
-            kind, data, leader = value
-            refused = kind in ("not_leader", "lost")
-            return (kind, leader) if refused else (kind, decode(data), leader)
+            what, data, leader = value
+            refused = what in ("not_leader", "lost")
+            return (what, leader) if refused else (what, decode(data), leader)
         called = ("ra", "process_command", (target,))
         if value is TIMED_OUT:
             raise CallTimeout("timeout", called)
         raise CallExit(value, called)
+
+    def start(self, kind: type[Courier]) -> tuple[Pid, bytes]:
+        """Start a courier. Commands go by calls meanwhile."""
+        self.starting = True
+        try:
+            pid = gen_server.start(kind, self)
+        finally:
+            self.starting = False
+        self.started[kind] = pid, encode(pid)
+        return self.started[kind]
 
     def hand_out(self, message: bytes) -> None:
         """Give the answers to a batch to the processes that wait for them."""

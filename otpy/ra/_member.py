@@ -85,7 +85,7 @@ HOLD_TIMEOUTS = 4  # election time-outs without a leader until requests are refu
 MOST_COMMANDS = 1000  # that enter the log in one step, during which the member does nothing else
 KNOCK_INTERVAL = 1.0  # seconds between messages to a node that is not connected
 BURST = 128  # commands after which a leader looks whether a heartbeat is due
-MOST_BEHIND = 64  # committed entries that a follower gathers, unless somebody waits for them
+MOST_BEHIND = 256  # committed entries that a follower gathers, unless somebody waits for them
 
 
 # Requests. All of them are plain data, as they also come from other nodes.
@@ -339,7 +339,8 @@ class MemberState:
         self.disk, self.table = start.disk, start.table
         self.timer: tuple[float, Ref] | None = None
         self.batch: list[tuple[Caller | None, bytes]] = []
-        self.callers: dict[int, tuple[int, Caller]] = {}  # by index, with the term of the entry
+        # By the index of their entry, which stays in the log as long as the member leads.
+        self.callers: dict[int, Caller | None] = {}
         self.held: list[tuple[float, Any, From]] = []  # requests that wait for a leader
         self.version = start.machine.version
         self.digests: tuple[int, dict[str, int]] = (0, {})  # of all members at one index
@@ -491,9 +492,8 @@ class MemberState:
         if self.raft.role == "leader":
             self.catch_up()
             self.applied = first + len(entries) - 1
-            gen_server.cast(
-                self.applier, Batch(first, entries, True, self.callers_of(first, entries))
-            )
+            callers = {at: self.callers.pop(at, None) for at in range(first, self.applied + 1)}
+            gen_server.cast(self.applier, Batch(first, entries, True, callers))
             return
         self.behind += entries
         if len(self.behind) >= self.most_behind or self.applied < self.awaited:
@@ -528,7 +528,7 @@ class MemberState:
             if address is None:
                 address = self.addresses[to] = At(self.cluster, to)
             # Not by ``process.send``, because the thread of the disk is no process.
-            router.stream(self.me.pid, address, False, pack((self.uid, message)))
+            router.send_now(self.me.pid, address, pack((self.uid, message)))
 
     def role_changed(self, leads: bool, leader: str | None) -> None:
         """Tell the applier, and the callers that wait for a leader."""
@@ -539,7 +539,7 @@ class MemberState:
         if not leads:
             self.flush()
             callers, self.callers = self.callers, {}
-            for _, caller in callers.values():
+            for caller in callers.values():
                 self.refuse(caller, "lost")
         self.versions.clear()
         if leads:
@@ -594,29 +594,14 @@ class MemberState:
         for _, request, from_ in held:
             self.request(request, from_)
 
-    def callers_of(self, first: int, entries: list[Any]) -> dict[int, Caller]:
-        """Return the callers of these entries."""
-        if not self.callers:
-            return {}
-        found: dict[int, Caller] = {}
-        for index, entry in enumerate(entries, first):
-            caller = self.callers.pop(index, None)
-            if caller is None:
-                continue
-            if caller[0] == entry[0]:
-                found[index] = caller[1]
-            else:
-                self.refuse(caller[1], "lost")
-        return found
-
-    def refuse(self, caller: Caller, why: str) -> None:
+    def refuse(self, caller: Caller | None, why: str) -> None:
         """Answer the caller of a command that this member cannot finish."""
         leader = self.raft.leader
         if isinstance(caller, From):
             gen_server.reply(caller, (why, leader))
         elif isinstance(caller, Posted):
             answer_courier(caller.courier, leader, [(caller.tag, why, NOTHING)])
-        elif caller.correlation is not None:
+        elif caller is not None and caller.correlation is not None:
             rejected = Rejected(why, leader, caller.correlation)
             process.send(caller.pid, rejected, nosuspend=True, noconnect=True)
 
@@ -742,8 +727,7 @@ class MemberState:
                 LOG.error("%s: the correlation of a command is unreadable: %s", self.cluster, error)
                 return
         if (why := why_unreadable(request.body)) is not None:
-            if caller is not None:
-                self.refuse(caller, why)
+            self.refuse(caller, why)
         elif raft.takes_commands:
             command = replicated.Command(self.node.clock.wall(), request.body)
             self.put(caller, write_command(command))
@@ -754,22 +738,19 @@ class MemberState:
 
     def carry(self, one: Carried) -> None:
         """Take a command that a courier has brought."""
-        caller = Posted(one.courier, one.tag)
-        if self.raft.role == "removed":  # a call says so
-            answer_courier(one.courier, None, [(one.tag, "not_leader", NOTHING)])
-        elif not self.raft.takes_commands:
-            self.refuse(caller, "not_leader")
+        if not self.raft.takes_commands:
+            leader = None if self.raft.role == "removed" else self.raft.leader  # a call says so
+            answer_courier(one.courier, leader, [(one.tag, "not_leader", NOTHING)])
         elif (why := why_unreadable(one.body)) is not None:
             answer_courier(one.courier, self.node.name, [(one.tag, "failed", encode(why))])
         else:
             now = self.node.clock.wall()
             command = replicated.Command(now, one.body, one.client, one.number, "", one.sender)
-            self.put(caller, write_command(command))
+            self.put(Posted(one.courier, one.tag), write_command(command))
 
     def leave_couriers(self) -> None:
         """Answer what couriers have brought, because the member ends. Calls end by themselves."""
-        waiting = [caller for _, caller in self.callers.values()]
-        for caller in [*waiting, *(caller for caller, _ in self.batch)]:
+        for caller in [*self.callers.values(), *(caller for caller, _ in self.batch)]:
             if isinstance(caller, Posted):
                 self.refuse(caller, "lost")
 
@@ -795,17 +776,14 @@ class MemberState:
         if raft.role != "leader":
             batch, self.batch = self.batch, []
             for from_, _ in batch:
-                if from_ is not None:
-                    self.refuse(from_, "not_leader")
+                self.refuse(from_, "not_leader")
             return
         if self.on_disk < raft.number or not raft.takes_commands:
             return  # the disk writes others, or the member hands over: the end of both comes here
-        batch, self.batch = self.batch[:MOST_COMMANDS], self.batch[MOST_COMMANDS:]
-        first, term = raft.log.last + 1, raft.term
-        for index, (from_, _) in enumerate(batch, first):
-            if from_ is not None:
-                self.callers[index] = (term, from_)
-        self.do("propose", [command for _, command in batch])
+        callers, commands = zip(*self.batch[:MOST_COMMANDS], strict=True)
+        del self.batch[:MOST_COMMANDS]
+        self.callers.update(enumerate(callers, raft.log.last + 1))
+        self.do("propose", commands)
 
     def event(self, kind: str, value: Any, caller: Caller | None = None) -> None:
         """Put a command of the leader itself into the log."""

@@ -18,8 +18,9 @@ from otpy.ra._courier import Couriers
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError
 from otpy.ra._member import Ask, Change, Propose, ReadIndex, Transfer
 from otpy.runtime import process
-from otpy.runtime._current import check_may_wait, current
+from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_seconds
+from otpy.runtime.process_state import Process
 from otpy.terms.errors import BadArgument, CallExit, CallTimeout, ReceiveTimeout, StoreError
 from otpy.terms.messages import Down
 from otpy.terms.names import At, text_of_pid
@@ -34,6 +35,8 @@ SILENT_MEMBER_PAUSE = 0.5  # seconds for which it is left alone, if there are ot
 
 def members_of(server: Server) -> list[At]:
     """Return the members that a server argument names. Raises ``BadArgument``."""
+    if type(server) is At:
+        return [server]
     several = is_list(server) or is_tuple(server)
     servers: Any = server if several else [server]
     found: list[At] = []
@@ -50,12 +53,11 @@ def members_of(server: Server) -> list[At]:
     return found
 
 
-def next_number() -> tuple[str, int]:
-    """Return the present process as a client, and the number of its next command.
+def next_number(me: Process) -> tuple[str, int]:
+    """Return a process as a client, and the number of its next command.
 
     Its pid alone is not enough: processes of a node that was restarted have the same numbers.
     """
-    me = current()
     return text_of_pid(me.pid), next(me.node.numbers)
 
 
@@ -94,6 +96,8 @@ def connect(name: str, seconds: float) -> None:
 
 def connected_first(members: list[At]) -> list[At]:
     """Return members in the order in which they are asked."""
+    if len(members) == 1:
+        return members.copy()
     return sorted(members, key=lambda member: not is_connected(member.node))
 
 
@@ -114,34 +118,41 @@ def ask(targets: list[At], request: Any, timeout: float) -> Any:
 
     Returns the answer. Raises ``CommandFailed``, ``NotDone`` and ``MaybeDone``.
     """
-    check_may_wait("ra")
+    return _ask(current_for_blocking("ra"), targets, request, timeout, None)
+
+
+def _ask(
+    me: Process, targets: list[At], request: Any, timeout: float, couriers: Couriers | None
+) -> Any:
+    """Do what ``ask`` does. ``couriers`` may take a command along with those of other processes."""
     check_seconds("timeout", timeout)
-    clock = current().node.clock
+    clock = me.node.clock
     deadline, patience = clock.now() + timeout, first_patience(request, timeout)
     cluster, unsure = targets[0].name, False
-    shared: Propose | None = request if type(request) is Propose else None  # travels with others
-    sent: Any = request if shared is None else pack(shared)
     errors: dict[str, Any] = {}
     silent: dict[str, float] = {}  # members that did not answer, and until when to ask others
-    queue, me = connected_first(targets), current()
-    couriers = me.node.own(Couriers)
+    queue = connected_first(targets)
     while True:
         left = deadline - clock.now()
         target = queue.pop(0)
         if unsure:
-            sent = repeated(sent)
+            request = repeated(request)
         try:
             if left <= 0:
                 break
             left = min(left, patience)
-            connect(target.node, left)
-            if shared is not None and couriers.takes(me, target, shared):
-                answer = couriers.call(me, target, shared, left)
+            if target.node not in me.node.peers:
+                connect(target.node, left)
+            if couriers is not None and couriers.takes(me, target, request):
+                answer = couriers.call(me, target, request, left)
             else:
-                answer = gen_server.call(target, sent, timeout=left)
+                sent: Any = pack(request) if type(request) is Propose else request
+                answer = gen_server.call(target, sent, left)
             if type(answer) is bytes:
                 leader, data = read_reply(answer)
                 return "ok", decode(data), leader
+            if answer[0] == "ok":
+                return answer
         except (CallTimeout, ReceiveTimeout) as late:
             patience *= 2
             silent[target.node] = clock.now() + SILENT_MEMBER_PAUSE
@@ -156,7 +167,7 @@ def ask(targets: list[At], request: Any, timeout: float) -> Any:
             errors[target.node] = gone.reason
             answer = ("gone", None)
         if answer[-1] in (None, target.node):  # nobody leads, or there is no answer
-            shared = None  # because a call waits for a leader
+            couriers = None  # because a call waits for a leader
         match answer:
             case ("failed", error, _):
                 raise CommandFailed(error)
@@ -203,15 +214,15 @@ def propose(
     reply_from: str = "",
 ) -> tuple[Any, str | None]:
     """Apply a command; return the machine's reply and the leader. See ``ra.process_command``."""
-    client, number = next_number() if once is None else checked_once(once)
+    me = current_for_blocking("ra")
+    client, number = next_number(me) if once is None else checked_once(once)
     request = Propose(encode(command, "command"), client, number, reply_from)
-    me = current()
-    asking = me.node.own(Couriers).asking
-    asking.add(me)
+    couriers = me.node.own(Couriers)
+    couriers.asking.add(me)
     try:
-        _, reply, leader = ask(members_of(server), request, timeout)
+        _, reply, leader = _ask(me, members_of(server), request, timeout, couriers)
     finally:
-        asking.discard(me)
+        couriers.asking.discard(me)
     return reply, leader
 
 

@@ -131,9 +131,9 @@ def test_rbet_09_the_window_has_some_numbers_of_many_clients():
     assert bench.apply(0, "client", 0).reply.unknown
     assert len(bench.all.sessions["client"][1]) == KEPT_REPLIES
     for client in range(KEPT_CLIENTS):
-        bench.all.session(str(client), 100.0 + KEPT_TIME)
+        bench.apply(0, str(client), time=100.0 + KEPT_TIME)
     assert "client" in bench.all.sessions
-    bench.all.session("later", 101.0 + KEPT_TIME)
+    bench.apply(0, "later", time=101.0 + KEPT_TIME)
     assert "client" not in bench.all.sessions
 
 

@@ -31,7 +31,7 @@ def test_ra_11_each_of_many_processes_gets_its_own_reply(nodes):
     leader = At("counter", nodes.name("a"))
     with nodes["b"].attached():
         totals = all_at_once(30, lambda _: [add(leader) for _ in range(5)])
-        courier = current().node.own(Couriers).pid
+        ((courier, _),) = current().node.own(Couriers).started.values()
         process.send(courier, b"\xc1 nonsense")
         process.send(courier, "nonsense")
         assert sorted(total for some in totals for total in some) == list(range(1, 151))
@@ -107,6 +107,6 @@ def test_ra_21_and_23_a_node_that_was_named_late_gets_its_answers(nodes):
         eventually(lambda: nodes.name("a") in late.peers)
         totals = all_at_once(12, lambda _: [add(leader) for _ in range(3)])
         assert max(map(max, totals)) == 36
-        assert late.own(Couriers).pid is None  # its address would be useless to the members
+        assert not late.own(Couriers).started  # its address would be useless to the members
         ra.pipeline_command(leader, 1, "c")
         assert process.receive(ra.Applied, timeout=PATIENCE).replies == (("c", 37),)

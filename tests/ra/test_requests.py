@@ -2,11 +2,12 @@
 
 from otpy import Node
 from otpy.ra._requests import next_number
+from otpy.runtime._current import current
 
 
 def first_of(name):
     with Node(name) as node, node.attached() as pid:
-        return pid, next_number(), next_number()
+        return pid, next_number(current()), next_number(current())
 
 
 def test_rbet_09_a_restarted_node_is_another_client():
