@@ -71,6 +71,7 @@ SNAPSHOT_ENTRIES = 20_000  # between two snapshots, at which the members also co
 TICK = 1.0  # seconds between two calls of a machine's ``tick``
 SNAPSHOT_BYTES = 32 << 20  # bytes of commands between two snapshots
 ANSWERS_AT_ONCE = 64  # commands whose answers leave together
+ANSWER_DELAY = 0.005  # seconds after which answers wait for no further command
 SLOW_COMMAND = 0.1  # seconds from which on the metrics name a command or query
 READ_TIMEOUT = 2.0  # seconds for a look into the log of the own member
 STOP_TIMEOUT = 5.0  # seconds for the last command and the checkpoint when a member is stopped
@@ -407,9 +408,10 @@ class Applying:
         if len(batch.entries) == 1:  # its answer leaves at once, before the rest of the work
             self.apply_some(batch, 0, piped)
         else:
-            for at in range(0, len(batch.entries), ANSWERS_AT_ONCE):
+            at = 0
+            while at < len(batch.entries):
                 with Together():
-                    self.apply_some(batch, at, piped)
+                    at = self.apply_some(batch, at, piped)
         self.activity.what = None
         for pid, replies in piped.items():
             self.notify(pid, Applied(self.leader, tuple(replies)))
@@ -424,11 +426,12 @@ class Applying:
             self.spreads = False
             gen_server.cast(self.member, "spread")
 
-    def apply_some(self, batch: Batch, at: int, piped: Replies) -> None:
-        """Apply a share of a batch, from this place on."""
+    def apply_some(self, batch: Batch, at: int, piped: Replies) -> int:
+        """Apply a share of a batch, from this place on; return the place of the next share."""
         replicated, activity, clock = self.replicated, self.activity, self.node.clock.now
         share, callers = batch.entries[at : at + ANSWERS_AT_ONCE], batch.callers
         posted: dict[bytes, Answers] = defaultdict(list)
+        until, index = activity.began + ANSWER_DELAY, batch.first + at
         for index, (term, kind, data) in enumerate(share, batch.first + at):
             self.term = term
             if kind != COMMAND:
@@ -460,8 +463,11 @@ class Applying:
             if now - activity.began > SLOW_COMMAND:
                 activity.note((index, data), now - activity.began)
             activity.began = now
+            if now > until:
+                break
         for courier, answers in posted.items():
             answer_courier(courier, self.leader, answers)
+        return index + 1 - batch.first
 
     def answer_command(
         self, caller: Caller, outcome: Outcome, posted: dict[bytes, Answers], piped: Replies

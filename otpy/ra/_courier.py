@@ -5,6 +5,10 @@ node wait for answers to their commands, the commands leave as one stream, in th
 that they share, the *courier*. It gets the answers to a whole batch in one message, and hands them
 out.
 
+Green processes have a courier on their own scheduler. It runs when those that were ready have given
+it their commands, and sends all of them in one message. Other processes send for themselves,
+because the notice of their end could otherwise overtake their last command.
+
 A command that has to be sent again goes by a call.
 """
 
@@ -15,18 +19,18 @@ from otpy.behaviours._loop import answer
 from otpy.behaviours._start import TIMED_OUT, await_reply
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok
-from otpy.distribution.codec import decode, encode
+from otpy.distribution.codec import APART, decode
 from otpy.machines.raft_messages import pack
 from otpy.ra._applier import read_answers
-from otpy.ra._member import Carried, Propose
+from otpy.ra._member import Carried, Parcel, Propose
 from otpy.runtime._current import current
 from otpy.runtime.process_state import NO_REPLY, From, Process
 from otpy.runtime.traces import TRACING
 from otpy.terms.errors import CallExit, CallTimeout
 from otpy.terms.names import At
-from otpy.terms.pid import Pid
 
 MANY_CALLERS = 4  # processes of a node that wait for answers; further commands leave as a stream
+MOST_PARCELS = 128  # commands in one message
 
 
 class Courier(GenServer["Couriers"]):
@@ -40,10 +44,12 @@ class Courier(GenServer["Couriers"]):
     def handle_info(self, message: Any, state: "Couriers") -> None:
         if type(message) is bytes:
             state.hand_out(message)
+        elif message is state:
+            state.send_gathered()
 
 
 class GreenCourier(Courier):
-    """The process that gets the answers for green processes. It needs no other thread for that."""
+    """The process that sends the commands of green processes, and gets their answers."""
 
     kind = "green"
 
@@ -53,10 +59,11 @@ class Couriers:
 
     def __init__(self) -> None:
         self.asking: set[Process] = set()  # all that wait for an answer, whoever brings it
-        self.waiting: dict[int, From] = {}  # those to whom the courier brings it, by their tags
-        self.started: dict[type[Courier], tuple[Pid, bytes]] = {}  # each pid, also encoded
+        self.waiting: dict[int, From] = {}  # those to whom a courier brings it, by their tags
+        self.started: dict[type[Courier], Process] = {}
         self.starting = False
         self.members: dict[At, At] = {}  # a stream needs the same object each time
+        self.gathered: dict[At, list[tuple[Process, Parcel]]] = {}  # for the green courier
 
     def takes(self, me: Process, target: At, request: Propose) -> bool:
         """Return whether a command is to leave in the stream.
@@ -68,7 +75,8 @@ class Couriers:
             len(self.asking) > MANY_CALLERS
             and not self.starting
             and not request.reply_from
-            and target.node in node.peers
+            and len(request.body) < APART  # or the others would wait for its pieces
+            and not node.is_here(target)
             and not (node.connections.busy and node.connections.is_busy(me, target.node))
             and TRACING.tracer is None  # a stream has no spans
             and not node.renamed  # its pids are translated only in objects
@@ -80,19 +88,21 @@ class Couriers:
         node = me.node
         kind = GreenCourier if me.sched is node.user else Courier
         courier = self.started.get(kind)
-        if courier is None or courier[0] not in node.procs:
+        if courier is None or not courier.alive:
             courier = self.start(kind)
-        (pid, address), router = courier, node.router
-        assert router is not None
         node.connections.sessions.of(me, target.node)  # its end is an answer
         tag = next(node.numbers)
         me.reply, me.call_tag, me.call_to = NO_REPLY, tag, (tag, target)
-        self.waiting[tag] = From(me.pid, tag, pid)
-        body, client, number = request.body, request.client, request.number
-        carried = Carried(body, client, number, tag, address, pack(me.pid))
+        self.waiting[tag] = From(me.pid, tag, courier.pid)
+        parcel = Parcel(request.body, request.client, request.number, tag, pack(me.pid))
         try:
-            member = self.members.setdefault(target, target)
-            router.stream_from_thread(pid, member, True, pack(carried))
+            if kind is Courier:
+                self.send(courier, target, [parcel])
+            elif target in self.gathered:
+                self.gathered[target].append((me, parcel))
+            else:
+                self.gathered[target] = [(me, parcel)]
+                courier.put(self)
             ok, value = await_reply(me, timeout, lambda: None)
         finally:
             self.waiting.pop(tag, None)
@@ -106,15 +116,35 @@ class Couriers:
             raise CallTimeout("timeout", called)
         raise CallExit(value, called)
 
-    def start(self, kind: type[Courier]) -> tuple[Pid, bytes]:
+    def start(self, kind: type[Courier]) -> Process:
         """Start a courier. Commands go by calls meanwhile."""
         self.starting = True
         try:
             pid = gen_server.start(kind, self)
         finally:
             self.starting = False
-        self.started[kind] = pid, encode(pid)
-        return self.started[kind]
+        courier = current().node.procs.get(pid)
+        if courier is None:
+            raise CallExit("killed")
+        if kind is GreenCourier:
+            self.gathered = {}  # the one before was killed; their senders try again
+        self.started[kind] = courier
+        return courier
+
+    def send(self, courier: Process, target: At, parcels: list[Parcel]) -> None:
+        """Send commands to a member in the name of a courier."""
+        router, member = courier.node.router, self.members.setdefault(target, target)
+        if router is not None:
+            data = pack(Carried(pack(courier.pid), parcels))
+            router.stream_from_thread(courier.pid, member, True, data)
+
+    def send_gathered(self) -> None:
+        """Send the commands of the green processes that still wait for their answers."""
+        gathered, self.gathered = self.gathered, {}
+        for target, given in gathered.items():
+            parcels = [parcel for sender, parcel in given if sender.call_tag == parcel.tag]
+            for at in range(0, len(parcels), MOST_PARCELS):
+                self.send(current(), target, parcels[at : at + MOST_PARCELS])
 
     def hand_out(self, message: bytes) -> None:
         """Give the answers to a batch to the processes that wait for them."""

@@ -100,18 +100,21 @@ class Propose(msgspec.Struct, frozen=True, array_like=True):
     reply_from: str  # the node whose member answers, or "" for the leader
 
 
-class Carried(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Apply a command, and send its answer to the courier of the sender's node: ``_courier.py``.
-
-    ``courier`` and ``sender`` are encoded pids.
-    """
+class Parcel(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A command that a courier brings. ``sender`` is an encoded pid."""
 
     body: bytes
     client: str
     number: int
     tag: int
-    courier: bytes
     sender: bytes
+
+
+class Carried(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """Apply commands, and send their answers to the encoded pid ``courier``: ``_courier.py``."""
+
+    courier: bytes
+    parcels: list[Parcel]
 
 
 class Pipeline(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -666,7 +669,7 @@ class MemberState:
                 now = self.node.clock.wall()
                 answer = encode((from_, reply_from)) if reply_from else b""
                 command = replicated.Command(now, body, client, number, "", source, answer)
-                self.put(from_, write_command(command))
+                self.put((from_, write_command(command)))
             case Ask(function):
                 self.tell_applier(Query(from_, function))
             case ReadIndex():
@@ -730,23 +733,29 @@ class MemberState:
             self.refuse(caller, why)
         elif raft.takes_commands:
             command = replicated.Command(self.node.clock.wall(), request.body)
-            self.put(caller, write_command(command))
+            self.put((caller, write_command(command)))
         elif caller is not None:
             self.refuse(caller, "not_leader")
         elif raft.leader is not None and raft.role == "follower":
             gen_server.cast(At(self.cluster, raft.leader), pack(request))
 
-    def carry(self, one: Carried) -> None:
-        """Take a command that a courier has brought."""
-        if not self.raft.takes_commands:
-            leader = None if self.raft.role == "removed" else self.raft.leader  # a call says so
-            answer_courier(one.courier, leader, [(one.tag, "not_leader", NOTHING)])
-        elif (why := why_unreadable(one.body)) is not None:
-            answer_courier(one.courier, self.node.name, [(one.tag, "failed", encode(why))])
-        else:
-            now = self.node.clock.wall()
-            command = replicated.Command(now, one.body, one.client, one.number, "", one.sender)
-            self.put(Posted(one.courier, one.tag), write_command(command))
+    def carry(self, request: Carried) -> None:
+        """Take the commands that a courier has brought."""
+        courier, raft = request.courier, self.raft
+        if not raft.takes_commands:
+            leader = None if raft.role == "removed" else raft.leader  # a call says so
+            answers = [(one.tag, "not_leader", NOTHING) for one in request.parcels]
+            answer_courier(courier, leader, answers)
+            return
+        now = self.node.clock.wall()
+        taken: list[tuple[Caller | None, bytes]] = []
+        for one in request.parcels:
+            if (why := why_unreadable(one.body)) is None:
+                command = replicated.Command(now, one.body, one.client, one.number, "", one.sender)
+                taken.append((Posted(courier, one.tag), write_command(command)))
+            else:
+                answer_courier(courier, self.node.name, [(one.tag, "failed", encode(why))])
+        self.put(*taken)
 
     def leave_couriers(self) -> None:
         """Answer what couriers have brought, because the member ends. Calls end by themselves."""
@@ -754,18 +763,20 @@ class MemberState:
             if isinstance(caller, Posted):
                 self.refuse(caller, "lost")
 
-    def put(self, from_: Caller | None, command: bytes) -> None:
-        """Gather commands; all that have arrived go into the log together.
+    def put(self, *commands: tuple[Caller | None, bytes]) -> None:
+        """Gather commands, each with its caller; all that have arrived go into the log together.
 
         While the disk writes, more of them gather, because each batch costs every member much
         more than one more command in it.
         """
-        self.batch.append((from_, command))
+        before = len(self.batch)
+        self.batch += commands
         if not self.me.mailbox and not self.acting:
             self.flush()
-        elif len(self.batch) == 1:
+        elif not before:
             process.send(self.me.pid, "flush")
-        if len(self.batch) % BURST == 0 and self.node.clock.now() >= self.raft.wake_at:
+        burst = len(self.batch) // BURST > before // BURST
+        if burst and self.node.clock.now() >= self.raft.wake_at:
             self.tick()
 
     def flush(self) -> None:
@@ -794,4 +805,4 @@ class MemberState:
                 LOG.error("%s: a command of the machine cannot be stored: %s", self.cluster, error)
                 return
             now = self.node.clock.wall()
-            self.put(caller, write_command(replicated.Command(now, body, kind=kind)))
+            self.put((caller, write_command(replicated.Command(now, body, kind=kind))))

@@ -375,3 +375,21 @@ def test_a_link_that_breaks_does_not_end_the_scheduler(caplog: pytest.LogCapture
         assert record.levelno == logging.ERROR
         assert "what was put off failed" in record.getMessage()
         assert link.outbox.items
+
+
+def test_bytes_that_are_sent_at_once_overtake_nothing(pair):
+    a, b = pair
+    sizes = [10, 200_000, 10, 10, 70_000, 10] * 20
+
+    def send(to):
+        me = current()
+        for number, size in enumerate(sizes):
+            process.send(to, number)  # waits in the queue until this process is done
+            me.node.router.send_now(me.pid, to, bytes([number]) * size)
+
+    with b.attached() as receiver:
+        with a.attached():
+            process.spawn(send, receiver, green=True)
+        for number, size in enumerate(sizes):
+            assert process.receive(timeout=30.0) == number
+            assert process.receive(timeout=30.0) == bytes([number]) * size

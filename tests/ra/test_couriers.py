@@ -1,24 +1,31 @@
 """Commands of many processes of one node, which leave as a stream."""
 
+import threading
+
+import pytest
+
 from otpy import At, Node, node, process, ra, self_pid
-from otpy.ra._courier import Couriers
+from otpy.ra._courier import MANY_CALLERS, MOST_PARCELS, Couriers
 from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.cluster.conftest import COOKIE
-from tests.ra.machines import value
+from tests.ra.machines import Counter, value
 
 PATIENCE = 60.0  # seconds for one command on a busy machine
 
 
-def all_at_once(count, work):
+def all_at_once(count, work, green=True):
     """Run ``work(number)`` in so many processes; return their results in the order of the end."""
     me = self_pid()
 
     def run(number):
         process.send(me, ("result", work(number)))
 
-    for number in range(count):
-        process.spawn_link(run, number, green=True)
+    def start():  # on the scheduler, so that green processes begin in this order, without a pause
+        for number in range(count):
+            process.spawn(run, number, green=green)
+
+    process.spawn_link(start, green=True)
     return [process.receive(tuple, timeout=4 * PATIENCE)[1] for _ in range(count)]
 
 
@@ -26,12 +33,13 @@ def add(server, number=1):
     return ra.process_command(server, number, timeout=PATIENCE).reply
 
 
-def test_ra_11_each_of_many_processes_gets_its_own_reply(nodes):
+@pytest.mark.parametrize("green", [True, False], ids=["green", "threads"])
+def test_ra_11_each_of_many_processes_gets_its_own_reply(nodes, green):
     nodes.counter()
     leader = At("counter", nodes.name("a"))
     with nodes["b"].attached():
-        totals = all_at_once(30, lambda _: [add(leader) for _ in range(5)])
-        ((courier, _),) = current().node.own(Couriers).started.values()
+        totals = all_at_once(30, lambda _: [add(leader) for _ in range(5)], green)
+        (courier,) = (one.pid for one in current().node.own(Couriers).started.values())
         process.send(courier, b"\xc1 nonsense")
         process.send(courier, "nonsense")
         assert sorted(total for some in totals for total in some) == list(range(1, 151))
@@ -95,6 +103,76 @@ def test_rbet_09_commands_of_many_processes_count_once_beside_a_slow_one(nodes):
         results = all_at_once(40, work)
     assert results.count(1.0) == 1
     assert nodes.value() == 39 * 3
+
+
+def test_more_processes_than_one_message_has_room_for_get_their_replies(nodes):
+    nodes.counter()
+    leader, count = At("counter", nodes.name("a")), 2 * MOST_PARCELS + 20
+    with nodes["b"].attached():
+        all_at_once(10, lambda _: add(leader, 0))  # starts the courier
+        assert sorted(all_at_once(count, lambda _: add(leader))) == list(range(1, count + 1))
+
+
+def test_ra_49_a_courier_sends_no_command_after_the_end_of_its_sender(nodes):
+    nodes.counter()
+    leader, doomed = At("counter", nodes.name("a")), []
+
+    def work(number):
+        if number == MANY_CALLERS:
+            process.send(me, ("result", None))
+            doomed.append(self_pid())
+            add(leader, 1000)
+        elif number > MANY_CALLERS:
+            process.exit(doomed[0], "kill")
+        return add(leader)
+
+    with nodes["b"].attached() as me:
+        all_at_once(10, lambda _: add(leader, 0))  # starts the courier
+        all_at_once(MANY_CALLERS + 2, work)
+    assert nodes.value() == MANY_CALLERS + 1
+
+
+def test_processes_get_their_replies_after_their_courier_was_killed(nodes):
+    nodes.counter()
+    leader = At("counter", nodes.name("a"))
+
+    def work(number):
+        if number == 8:
+            process.exit(courier.pid, "kill")  # before it has sent the commands of the others
+        return add(leader)
+
+    with nodes["b"].attached():
+        all_at_once(10, lambda _: add(leader, 0))
+        (courier,) = current().node.own(Couriers).started.values()
+        assert sorted(all_at_once(12, work)) == list(range(1, 13))
+        assert not current().node.own(Couriers).gathered  # or each command would be sent twice
+
+
+class Gated(Counter):
+    """A counter whose command "gate" waits for a test."""
+
+    gate = threading.Event()
+
+    def apply(self, meta, command, state):
+        if command == "gate":
+            return state, self.gate.wait(20.0)
+        return super().apply(meta, command, state)
+
+
+def test_rbet_16_an_answer_does_not_wait_for_a_series_of_slow_commands(nodes):
+    Gated.gate.clear()
+    nodes.run("a", ra.start_cluster, "gated", Gated, nodes.names())
+    leader = At("gated", nodes.name("a"))
+
+    def work(number):
+        if number == MANY_CALLERS:
+            add(leader, ("sleep", 0.02))
+            Gated.gate.set()
+        return add(leader, "gate" if number > MANY_CALLERS else "error")
+
+    with nodes["b"].attached():
+        all_at_once(10, lambda _: add(leader, 0))  # starts the courier
+        assert True in all_at_once(MANY_CALLERS + 2, work)
 
 
 def test_ra_21_and_23_a_node_that_was_named_late_gets_its_answers(nodes):
