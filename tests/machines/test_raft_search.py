@@ -11,7 +11,7 @@ import pytest
 from tests.machines import raft_mistakes as mistakes
 from tests.machines.rafts import World
 
-SEEDS = int(os.environ.get("OTPY_RAFT_SEEDS", "500"))
+SEEDS = int(os.environ.get("OTPY_RAFT_SEEDS", "2000"))
 BATCHES = 20
 
 # Mistakes with the first seed that finds each, and what its world is made of. A change of the core
