@@ -11,12 +11,12 @@ from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar, TypeVar
 
 from otpy.behaviours import gen_server
-from otpy.behaviours._loop import answer
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import NoReply
 from otpy.machines.patterns import guarded
 from otpy.machines.supervision import Child
 from otpy.runtime._current import current
+from otpy.runtime.delivery import answer
 from otpy.runtime.logger import ASIDE, Logger, logger
 from otpy.runtime.process_state import From
 from otpy.terms.errors import NotSendable

@@ -33,9 +33,9 @@ from otpy.behaviours.results import (
 )
 from otpy.machines.supervision import is_demotion
 from otpy.runtime._current import is_cancelled
+from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import (
-    RUNNING,
     Call,
     Cast,
     From,
@@ -59,14 +59,12 @@ from otpy.runtime.reports import (
     with_report,
 )
 from otpy.runtime.scheduler import TimedOut
-from otpy.runtime.threads import LockedProcess, reply_from
 from otpy.runtime.traces import handled
 from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import NotSendable, ProcessExit
 from otpy.terms.messages import Exit, Timeout
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILLED, NORMAL, Crash, is_shutdown, is_word
-from otpy.terms.signals import ReplySignal
 from otpy.terms.texts import shown
 from otpy.terms.values import is_seconds, is_tuple, type_of
 
@@ -211,26 +209,6 @@ def _message(item: Any) -> Any:
     if isinstance(item, Cast):
         return ("$gen_cast", item.request)
     return "timeout" if isinstance(item, TimedOut) else item
-
-
-def answer(me: Process, from_: From, ok: bool, value: Any) -> None:
-    """Send an answer to a caller on this node or another."""
-    node = me.node
-    pid = from_.pid
-    caller = node.procs.get(pid)
-    if caller is not None and me.sched is not None and caller.sched is me.sched:
-        if caller.call_tag == from_.tag:  # ``take_reply``, inlined for each answer
-            caller.call_tag = 0
-            caller.reply = (ok, value)
-            if caller.waiting:
-                caller.waiting = RUNNING
-                me.sched.ready.append(caller)  # type: ignore[arg-type]  # it is green
-        else:
-            caller.take_reply(from_.tag, ok, value)
-    elif isinstance(caller, LockedProcess) and caller.direct and isinstance(me, LockedProcess):
-        reply_from(me, caller, from_.tag, ok, value)
-    elif caller is not None or not node.is_here(pid):
-        node.delivery.send_signal(me, ReplySignal(pid, from_.ref, ok, value))
 
 
 def _has_valid_timeout(result: "Ok[Any] | Reply[Any] | NoReply[Any]") -> bool:

@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypeVar, get_arg
 
 import msgspec
 
-from otpy.behaviours._loop import NOW, Loop, OwnItem, answer
+from otpy.behaviours._loop import NOW, Loop, OwnItem
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply
 from otpy.machines.stages import (
     BUFFER,
@@ -40,6 +40,7 @@ from otpy.machines.stages import (
     Send,
 )
 from otpy.runtime import process
+from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
 from otpy.runtime.names import where
 from otpy.runtime.process_state import ANY, RUNNING, Call, Cast, From, Process

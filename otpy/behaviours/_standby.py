@@ -11,6 +11,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Any
 
 from otpy.machines.supervision import is_demotion
+from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
 from otpy.runtime.names import not_distributed
 from otpy.runtime.offload import as_own_process, offload
@@ -170,8 +171,6 @@ def handle(loop: "BehaviourLoop", item: Any) -> Any:
     ``NameFree`` makes the standby try to get its name. In an async process this may return an
     awaitable, which ends after the try.
     """
-    from otpy.behaviours._loop import answer
-
     standby = loop.standby
     assert standby is not None
     if isinstance(item, NameFree):

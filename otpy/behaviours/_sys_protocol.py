@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from otpy.behaviours._callback_module import CodeChangeRefused
 from otpy.runtime._current import current, ends_caller
+from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
 from otpy.runtime.marks import may_use_files
 from otpy.runtime.process_state import Call, Cast, From, System, Timed
@@ -192,8 +193,6 @@ def _shape(item: Any) -> Any:
 
 def handle(loop: "BehaviourLoop", item: System) -> None:
     """Answer a system message."""
-    from otpy.behaviours._loop import answer
-
     proc = loop.proc
     proc.handling = item.from_  # so that the caller is notified if the process dies meanwhile
     if item.kind == "terminate":

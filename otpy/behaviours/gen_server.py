@@ -9,7 +9,7 @@ from contextlib import AbstractContextManager
 from typing import Any, ClassVar, Generic, TypeVar, overload
 
 from otpy.behaviours._callback_module import CallbackModule, CodeChangeRefused, successor
-from otpy.behaviours._loop import Loop, answer
+from otpy.behaviours._loop import Loop
 from otpy.behaviours._requests import (
     KINDS,
     Asked,
@@ -33,6 +33,7 @@ from otpy.behaviours._start import TIMED_OUT, await_reply, enter_loop, forget_ca
 from otpy.behaviours.results import CallResult, InitResult, Next, Ok, Stop
 from otpy.runtime._current import THREAD, current, current_for_blocking
 from otpy.runtime.arguments import check_timeout, listed
+from otpy.runtime.delivery import answer
 from otpy.runtime.logger import ASIDE, logger
 from otpy.runtime.names import where
 from otpy.runtime.process import Dest

@@ -23,7 +23,6 @@ from pykka.messages import _ActorStop
 
 from otpy.behaviours import gen_server
 from otpy.behaviours._callback_module import CodeChangeRefused
-from otpy.behaviours._loop import answer
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import NoReply, Ok, Stop
@@ -31,6 +30,7 @@ from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.actor_refs import actor_ref as actor_ref
 from otpy.runtime.actor_refs import sender, watch
+from otpy.runtime.delivery import answer
 from otpy.runtime.process_state import From, Process
 from otpy.runtime.reports import reason_of
 from otpy.terms.errors import BadArgument, ProcessExit

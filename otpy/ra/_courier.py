@@ -15,7 +15,6 @@ A command that has to be sent again goes by a call.
 from typing import Any
 
 from otpy.behaviours import gen_server
-from otpy.behaviours._loop import answer
 from otpy.behaviours._start import TIMED_OUT, await_reply
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok
@@ -24,6 +23,7 @@ from otpy.machines.raft_messages import pack
 from otpy.ra._applier import read_answers
 from otpy.ra._member import Carried, Parcel, Propose
 from otpy.runtime._current import current
+from otpy.runtime.delivery import answer
 from otpy.runtime.process_state import NO_REPLY, From, Process
 from otpy.runtime.traces import TRACING
 from otpy.terms.errors import CallExit, CallTimeout

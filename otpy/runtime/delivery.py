@@ -6,15 +6,15 @@ from itertools import repeat
 from typing import TYPE_CHECKING, Any
 
 from otpy.runtime._current import THREAD, shares_thread
-from otpy.runtime.process_state import Effects, Process, Timed, absent, with_reason
+from otpy.runtime.process_state import RUNNING, Effects, From, Process, Timed, absent, with_reason
 from otpy.runtime.scheduler import put_to_all
 from otpy.runtime.spawning import spawn_here
-from otpy.runtime.threads import LockedProcess
+from otpy.runtime.threads import LockedProcess, reply_from
 from otpy.terms.errors import NotSendable
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NOCONNECTION, NOPROC
-from otpy.terms.signals import CastSignal, Message, Signal, SpawnSignal, dead_in
+from otpy.terms.signals import CastSignal, Message, ReplySignal, Signal, SpawnSignal, dead_in
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
@@ -41,6 +41,26 @@ class Together:
             send(link)
 
 
+def answer(me: Process, from_: From, ok: bool, value: Any) -> None:
+    """Send an answer to a caller on this node or another."""
+    node = me.node
+    pid = from_.pid
+    caller = node.procs.get(pid)
+    if caller is not None and me.sched is not None and caller.sched is me.sched:
+        if caller.call_tag == from_.tag:  # ``take_reply``, inlined for each answer
+            caller.call_tag = 0
+            caller.reply = (ok, value)
+            if caller.waiting:
+                caller.waiting = RUNNING
+                me.sched.ready.append(caller)  # type: ignore[arg-type]  # it is green
+        else:
+            caller.take_reply(from_.tag, ok, value)
+    elif isinstance(caller, LockedProcess) and caller.direct and isinstance(me, LockedProcess):
+        reply_from(me, caller, from_.tag, ok, value)
+    elif caller is not None or not node.is_here(pid):
+        node.delivery.send_signal(me, ReplySignal(pid, from_.ref, ok, value))
+
+
 class Delivery:
     """Delivers the signals that the processes of a node send, and those that arrive from others.
 
@@ -60,16 +80,14 @@ class Delivery:
         if dest.node != node.name and dest.node != node.home.node:  # ``is_here``, inlined
             self._remote(dest.node, signal)
             return
-        if type(dest) is Ref:
-            pid: Pid | None = Pid(dest.started, dest.node, dest.bits, dest.owner)
-        elif type(dest) is At:
-            if type(signal) is SpawnSignal:
-                spawn_here(node, signal)
-                return
-            pid = node.names.table.get(dest.name)
+        if type(dest) is Pid:
+            proc = node.procs.get(dest)
+        elif type(signal) is SpawnSignal:
+            spawn_here(node, signal)
+            return
         else:
-            pid = dest  # type: ignore[assignment]  # what is neither Ref nor At is a Pid
-        proc = node.procs.get(pid) if pid is not None else None
+            pid = self.leads_to(dest)
+            proc = None if pid is None else node.procs.get(pid)
         if proc is None:
             self.emit(absent(signal, NOPROC))
             if shares_thread():

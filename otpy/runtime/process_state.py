@@ -836,7 +836,8 @@ class Process:
             effects.extend(listener(pid))
         self._fail_calls(reason, effects)
         if self.links:
-            effects.extend(ExitSignal(pid, peer, reason, True) for peer in self.links)
+            for peer in self.links:
+                effects.append(ExitSignal(pid, peer, reason, True))
         if self.unlinking:  # killed in ``unlink``, the process may not have sent its signal
             effects.extend(ExitSignal(pid, peer, reason, True) for peer in self.unlinking)
         if self.monitored_by:

@@ -20,6 +20,8 @@ def is_coroutine(value: object) -> "TypeGuard[types.CoroutineType[Any, Any, Any]
 
 def is_awaitable(value: object) -> TypeGuard[Awaitable[Any]]:
     """Return whether ``await`` accepts a value."""
+    if type(value) is types.CoroutineType:
+        return True
     if isinstance(value, types.GeneratorType):  # of ``types.coroutine``
         return bool(value.gi_code.co_flags & CO_ITERABLE_COROUTINE)
     return isinstance(value, Awaitable)

@@ -81,7 +81,7 @@ class ProcessExit(BaseException):
     """
 
     def __init__(self, reason: Any = "normal") -> None:
-        super().__init__(reason)
+        self.args = (reason,)  # in less time than ``super().__init__``; most processes end by this
         self.reason = reason
 
     def __str__(self) -> str:
