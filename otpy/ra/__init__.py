@@ -122,6 +122,8 @@ def start(data_dir: str | Path | Store, *, timings: Timings | None = None) -> Pi
 
 
 def _options(data_dir: str | Path | Store, timings: Timings | None) -> Options:
+    if not (timings is None or isinstance(timings, Timings)):
+        raise BadArgument(f"timings={shown(timings)}; expected ra.Timings(...) or None")
     if not isinstance(data_dir, Store):
         data_dir = SqliteStore(checked_path("data_dir", data_dir))
     return Options(data_dir, timings or Timings())
@@ -151,16 +153,23 @@ def start_cluster(
     _check_cluster(cluster)
     if not (isinstance(machine, type) and issubclass(machine, Machine)):
         raise BadArgument(f"machine={shown(machine)}; expected a subclass of ra.Machine")
+    if not is_whole(machine.version, 0):
+        name, version = machine.__qualname__, shown(machine.version)
+        raise BadArgument(f"{name}.version = {version}; expected an int of at least 0")
     for node in nodes:
         if not is_node_name(node):
             raise BadArgument(f"nodes: {shown(node)} is not the name of a node")
     if not nodes or len(set(nodes)) < len(nodes):
         raise BadArgument(f"nodes={shown(nodes)}; expected at least one, and each one once")
     encode(machine().init(config), "state")
-    reached = [node for node in nodes if _manage(node, "metrics", cluster)[0]]
+    asked = {node: _manage(node, "metrics", cluster) for node in nodes}
+    reached = [node for node in nodes if asked[node][0]]
     lacking = [node for node in nodes if node not in reached]
     if len(reached) * 2 <= len(nodes):
-        raise NotDone(f"cluster_not_formed: no answer from {', '.join(lacking)}")
+        why = f"cluster_not_formed: no answer from {', '.join(lacking)}"
+        if idle := [node for node in lacking if asked[node][1] == "noproc"]:
+            why += f"; first call ra.start_link(data_dir) on {', '.join(idle)}"
+        raise NotDone(why)
     uid = f"{current().node.entropy.getrandbits(64):016x}"
     setup = encode((machine, config, machine.version), "config")
     birth = Birth(cluster, uid, setup, Membership(tuple(reached)))
@@ -446,7 +455,7 @@ def replace_member(server: Server, node: str, *, timeout: float = 10.0) -> tuple
     if node in members(server, timeout=timeout)[0]:
         remove_member(server, node, timeout=timeout)
     there, answer = _manage(node, "delete", str(members_of(server)[0].name))
-    if not there:
+    if not there or answer != "ok":
         raise NotDone(answer)
     return add_member(server, node, timeout=timeout)
 

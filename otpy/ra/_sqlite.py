@@ -42,8 +42,10 @@ from otpy.ra._checkpoints import CheckpointFiles
 from otpy.ra._errors import DamagedData, DiskFull, RaftStoreError
 from otpy.ra._reserve import Reserve
 from otpy.ra._store import TRIM, Birth, Found, Store
+from otpy.runtime.logger import logger
 from otpy.terms.texts import shown
 
+LOG = logger("otpy.ra")
 FILE = "raft.db"
 APPLICATION = 0x4F545059  # "OTPY", which SQLite writes into the first hundred bytes of the file
 FORMAT = 2
@@ -183,9 +185,18 @@ class SqliteStore(Store):
         self._fill()
         if version == 0:
             self._create(node, new)
+            if self._reserve.path.exists():  # made after the first database was complete
+                LOG.warning(
+                    "%s was empty or missing in a folder that has been in use; for each cluster "
+                    "that had a member here, %s",
+                    self.path,
+                    REPLACE.format("CLUSTER", node),
+                )
         elif version < FORMAT:
             db.execute(f"PRAGMA user_version={FORMAT}")  # an earlier release must not open it now
-        (name,) = db.execute("SELECT name FROM node").fetchone()
+        (name,) = db.execute("SELECT name FROM node").fetchone() or (None,)
+        if not isinstance(name, str):
+            raise DamagedData(f"{self.path} does not name its node. {self._how_to_go_on(node)}")
         if name != node:
             raise RaftStoreError(
                 f"{self.folder} has the data of {shown(name)}; expected that of {node}. Give each "
@@ -233,8 +244,12 @@ class SqliteStore(Store):
             uid, machine, members = _birth.decode(opened(data, number, f"{where}: its record"))
             birth = Birth(cluster, uid, machine, read_membership(members))
             return Found(birth, self._stored(number, where))
-        except (DamagedData, msgspec.MsgspecError, sqlite3.Error, TypeError) as error:
+        except sqlite3.Error as error:  # a damaged page, which cannot be deleted either
+            return Found(birth, None, f"{where}: {error}. {self._how_to_go_on(self._node)}")
+        except DamagedData as error:
             return Found(birth, None, f"{error}; {REPLACE.format(cluster, self._node)}")
+        except (msgspec.MsgspecError, TypeError) as error:
+            return Found(birth, None, f"{where}: {error}; {REPLACE.format(cluster, self._node)}")
 
     def _stored(self, number: int, where: str) -> Stored:
         db = self._connected()
@@ -309,9 +324,12 @@ class SqliteStore(Store):
             raise self._failure(error) from error
 
     def _failure(self, error: sqlite3.Error) -> RaftStoreError:
-        """Return the error for a write that has failed. Only a full disk leaves the store open."""
-        if getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_FULL:
+        """Return the error for a write that has failed; close the store if the disk has failed."""
+        code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+        if code == sqlite3.SQLITE_FULL:
             return DiskFull(f"{self.path}: {error}")
+        if code == sqlite3.SQLITE_CORRUPT:  # found before anything was written
+            return DamagedData(f"{self.path}: {error}. {self._how_to_go_on(self._node)}")
         self.close()
         return RaftStoreError(
             f"{self.path}: {error}; the disk may have lost data, so restart the node"

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from otpy import At, BadArgument, StartError, gen_server, process, ra
-from otpy.ra._sqlite import FILE
+from otpy.ra._sqlite import FILE, PAGE
 from otpy.testing import eventually
 from tests.ra.machines import Counter, value
 
@@ -40,11 +40,73 @@ def test_rbet_07_08_a_damaged_member_is_replaced_by_the_command_that_the_error_n
     eventually(lambda: nodes.run("c", ra.local_query, "counter", value).value == 5)
 
 
+class Ignoring(Counter):
+    def apply(self, meta, command, state):
+        return state + 1, None
+
+
+def test_rbet_07_08_a_damaged_page_is_named_with_the_way_on_and_ends_no_other_cluster(
+    nodes, caplog
+):
+    nodes.run("a", ra.start_cluster, "hurt", Ignoring, nodes.names())
+    nodes.counter()
+    for _ in range(60):
+        nodes.run("a", ra.process_command, "hurt", b"MARK" * 200)
+    nodes.run("c", ra.consistent_query, "hurt", value)
+    stop(nodes, "c")
+    path = nodes.store_path("c", FILE)
+    data = path.read_bytes()
+    pages = [data[at : at + PAGE] for at in range(0, len(data), PAGE)]
+    leaves = [at for at, page in enumerate(pages) if page[0] == 13 and b"MARK" * 50 in page]
+    pages[leaves[len(leaves) // 2]] = bytes(PAGE)
+    path.write_bytes(b"".join(pages))
+    nodes.start("c")
+    way_on = f"Move {path.parent} away and start ra again"
+    assert f"of 'hurt' in {path}: database disk image is malformed. {way_on}" in caplog.text
+    member = nodes.run("c", process.whereis, "counter")
+    with pytest.raises(ra.NotDone, match=way_on):
+        nodes.run("a", ra.replace_member, "hurt", nodes.name("c"))
+    nodes.add(1)
+    eventually(lambda: nodes.run("c", ra.key_metrics, "counter")["last_written_index"] >= 2)
+    assert nodes.run("c", process.whereis, "counter") == member
+    stop(nodes, "c")
+    path.parent.rename(nodes.folder / "away")
+    nodes.start("c")
+    nodes.run("a", ra.replace_member, "hurt", nodes.name("c"))
+    eventually(lambda: nodes.run("c", ra.local_query, "hurt", value).value == 60)
+
+
+def test_rlog_06_a_database_that_was_emptied_is_reported(nodes, caplog):
+    nodes.counter()
+    stop(nodes, "c")
+    nodes.start("c")
+    assert "was empty" not in caplog.text
+    stop(nodes, "c")
+    nodes.store_path("c", FILE).write_bytes(b"")
+    nodes.start("c")
+    assert f"{nodes.store_path('c', FILE)} was empty or missing" in caplog.text
+    assert "ra.replace_member('CLUSTER', 'c@127.0.0.1')" in caplog.text
+
+
+def test_mistakes_in_a_start_are_named_at_once(nodes):
+    class Misnumbered(Counter):
+        version = "1"
+
+    with pytest.raises(BadArgument, match=r"Misnumbered.version = '1'; expected an int"):
+        nodes.run("a", ra.start_cluster, "wrong", Misnumbered, nodes.names())
+    stop(nodes, "a")
+    with pytest.raises(BadArgument, match=r"timings=\{.*expected ra.Timings"):
+        nodes.run("a", ra.start, nodes.folder / "a", timings={"election": 1.0})
+    with pytest.raises(ra.NotDone, match=r"first call ra.start_link\(data_dir\) on a@127.0.0.1"):
+        nodes.counter("a")
+
+
 @pytest.mark.parametrize(
     ("statement", "text"),
     [
         ("PRAGMA user_version=99", "has the format 99.*install the newer release again"),
         ("PRAGMA application_id=7", "is a database of another program"),
+        ("DELETE FROM node", "does not name its node. Move .* away"),
         ("UPDATE node SET name='x@h'", "has the data of 'x@h'.*Give each node a folder of its own"),
     ],
 )
