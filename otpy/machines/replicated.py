@@ -16,7 +16,7 @@ from typing import Any, ClassVar, Generic, Literal, TypeVar, get_args
 
 import msgspec
 
-from otpy.terms.errors import BadArgument
+from otpy.terms.errors import BadArgument, NotSendable
 from otpy.terms.messages import NodeDown, NodeUp
 from otpy.terms.names import is_node_name
 from otpy.terms.pid import Pid
@@ -284,7 +284,7 @@ class Outcome(msgspec.Struct):
 
     reply: Any
     effects: Sequence[MachineEffect] = ()
-    data: bytes = b""  # the encoded reply, if a client gets it for the first time
+    data: bytes = b""  # the encoded reply to a client, unless that is a ``Failure``
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -431,7 +431,8 @@ class Replicated:
         if len(sessions) > KEPT_CLIENTS:
             self._forget_clients(command.time - KEPT_TIME)
         if number in replies:
-            return Outcome(replies[number])
+            first = replies[number]
+            return Outcome(first, (), b"" if isinstance(first, Failure) else self.encode(first))
         if replies and number <= max(replies) - KEPT_REPLIES:
             return Outcome(Failure("the client has sent many commands since", unknown=True))
         outcome = self._run(index, term, command)
@@ -468,8 +469,10 @@ class Replicated:
                 state, reply = result
             else:
                 state, reply, effects = self._checked(result)
-            # The reply to a client becomes a part of the replicated state.
-            data = self.encode(reply) if command.client else b""
+            data = b""
+            if command.client:  # the reply is kept, and later commands must not change it
+                data = self._encoded(reply)
+                reply = reply if type(reply) in IMMUTABLE else self.decode(data)
         except BaseException as error:  # it is the command's result
             if self.ends_caller(error):
                 raise
@@ -480,6 +483,15 @@ class Replicated:
         for effect in effects:
             self._note(effect, command.time)
         return Outcome(reply, effects, data)
+
+    def _encoded(self, reply: Any) -> bytes:
+        """Return the bytes of a reply. Raises ``NotSendable``, which names the machine."""
+        try:
+            return self.encode(reply)
+        except NotSendable as error:
+            what = f"{type(self.machine).__qualname__}.apply: reply"
+            why = str(error).removeprefix(f"{error.path}: ")
+            raise NotSendable(what + error.path.removeprefix("message"), why) from None
 
     def _source(self, data: bytes) -> Any:
         """Return the pid that sent a command. The latest are kept, because most send many."""

@@ -24,7 +24,7 @@ import msgspec
 from otpy.behaviours import gen_server
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok
-from otpy.distribution.codec import DecodeError, decode, encode
+from otpy.distribution.codec import PLAIN, DecodeError, decode, encode
 from otpy.machines.raft_log import Log, Snapshot
 from otpy.machines.raft_messages import COMMAND, MEMBERS, Entry, pack, read_membership
 from otpy.machines.replicated import (
@@ -52,6 +52,7 @@ from otpy.machines.replicated import (
     error_text,
     read_command,
 )
+from otpy.ra._backlog import Backlog, Writable
 from otpy.ra._checkpoints import MOST_CHECKPOINTS, Checkpoints
 from otpy.runtime import process
 from otpy.runtime._current import current, ends_caller
@@ -126,7 +127,7 @@ class Piped(msgspec.Struct):
 class Posted(msgspec.Struct, gc=False):
     """The sender of a command that a courier has brought: see ``_courier.py``."""
 
-    courier: bytes  # its encoded pid
+    courier: Pid
     tag: int
 
 
@@ -139,12 +140,26 @@ read_answers: Callable[[bytes], tuple[str | None, Answers]] = msgspec.msgpack.De
 NOTHING = encode(None)
 
 
-def answer_courier(courier: bytes, leader: str | None, answers: Answers) -> None:
-    """Send a courier the answers to some of the commands that it has brought."""
+def send_if_connected(to: Any, message: Any) -> None:
+    """Send a message, unless the node of its receiver is not connected."""
+    process.send(to, message, noconnect=True)
+
+
+def cast_if_connected(to: Any, message: Any) -> None:
+    """Cast a message, unless the node of its receiver is not connected."""
+    node = current().node
+    if not isinstance(to, (Pid, At)) or node.is_here(to) or to.node in node.peers:
+        gen_server.cast(to, message)
+
+
+def own_copy(value: Any) -> Any:
+    """Return a value that later commands cannot change, as another node would get it."""
+    if type(value) in PLAIN:
+        return value
     try:
-        process.send(decode(courier), pack((leader, answers)), nosuspend=True, noconnect=True)
-    except (DecodeError, BadArgument):
-        pass  # no courier has made that
+        return decode(encode(value))
+    except (NotSendable, DecodeError):
+        return value  # only a process of this node can get it
 
 
 class Batch(msgspec.Struct):
@@ -307,6 +322,8 @@ class Applier(GenServer["Applying"]):
         match message:
             case Down(ref, _, reason):
                 state.down(ref, reason)
+            case Writable(node):
+                state.backlog.resume(node)
             case TimerDue():
                 state.due(message)
             case NodeUp(node):
@@ -366,6 +383,7 @@ class Applying:
         self.leads = False
         self.leader: str | None = None
         self.waiting: list[Query] = []
+        self.backlog = Backlog(self.cluster)
         self.monitors: dict[Pid | str, Ref | None] = {}  # None for a node, which needs no monitor
         self.ticks = False
         current().node.connections.watch(current())
@@ -430,7 +448,7 @@ class Applying:
         """Apply a share of a batch, from this place on; return the place of the next share."""
         replicated, activity, clock = self.replicated, self.activity, self.node.clock.now
         share, callers = batch.entries[at : at + ANSWERS_AT_ONCE], batch.callers
-        posted: dict[bytes, Answers] = defaultdict(list)
+        posted: dict[Pid, Answers] = defaultdict(list)
         until, index = activity.began + ANSWER_DELAY, batch.first + at
         for index, (term, kind, data) in enumerate(share, batch.first + at):
             self.term = term
@@ -466,11 +484,13 @@ class Applying:
             if now > until:
                 break
         for courier, answers in posted.items():
-            answer_courier(courier, self.leader, answers)
+            self.backlog.send(
+                courier.node, send_if_connected, courier, pack((self.leader, answers))
+            )
         return index + 1 - batch.first
 
     def answer_command(
-        self, caller: Caller, outcome: Outcome, posted: dict[bytes, Answers], piped: Replies
+        self, caller: Caller, outcome: Outcome, posted: dict[Pid, Answers], piped: Replies
     ) -> bool:
         """Answer a caller, or add the answer to those that leave together.
 
@@ -484,13 +504,13 @@ class Applying:
                 posted[caller.courier].append((caller.tag, what, encode(value)))
         elif isinstance(caller, From):
             if outcome.data:
-                gen_server.reply(caller, pack((self.leader, outcome.data)))
+                self.reply(caller, pack((self.leader, outcome.data)))
             else:
                 self.answer(caller, outcome.reply)
         elif caller.correlation is None:
             return False
         else:
-            piped.setdefault(caller.pid, []).append((caller.correlation, outcome.reply))
+            piped.setdefault(caller.pid, []).append((caller.correlation, own_copy(outcome.reply)))
         return True
 
     def follow_up(
@@ -530,15 +550,23 @@ class Applying:
 
     def answer(self, caller: From, reply: Any) -> None:
         """Answer the caller of a command."""
+        self.reply(caller, (*answer_of(reply), self.leader))
+
+    def reply(self, caller: From, answer: Any) -> None:
+        """Answer a call, without waiting for a busy node."""
+        self.backlog.send(caller.pid.node, self.reply_now, caller, answer)
+
+    def reply_now(self, caller: From, answer: Any) -> None:
+        """Answer a call, with an error if the answer cannot be sent."""
         try:
-            gen_server.reply(caller, (*answer_of(reply), self.leader))
+            gen_server.reply(caller, answer)
         except NotSendable as error:
             gen_server.reply(caller, ("failed", str(error), self.leader))
 
     def notify(self, pid: Pid, message: Applied) -> None:
         """Send the results of pipelined commands."""
         try:
-            process.send(pid, message, nosuspend=True, noconnect=True)
+            self.backlog.send(pid.node, send_if_connected, pid, message)
         except NotSendable as error:
             LOG.error("%s: the replies for %r cannot be sent: %s", self.cluster, pid, error)
 
@@ -630,12 +658,13 @@ class Applying:
         activity.began, activity.what = clock.now(), query.function
         try:
             value = query.function(self.replicated.state)
-            answer: Any = ("ok", value, self.replicated.index, self.term, self.leader)
-            gen_server.reply(query.caller, answer)
+            if self.node.is_here(query.caller.pid):
+                value = own_copy(value)
+            self.reply(query.caller, ("ok", value, self.replicated.index, self.term, self.leader))
         except BaseException as error:  # it belongs to the caller
             if ends_caller(error):
                 raise
-            gen_server.reply(query.caller, ("failed", error_text(error), self.leader))
+            self.reply(query.caller, ("failed", error_text(error), self.leader))
         activity.what, seconds = None, clock.now() - activity.began
         if seconds > SLOW_COMMAND:
             activity.note(query.function, seconds)
@@ -708,17 +737,11 @@ class Applying:
         to, message = effect.to, effect.message
         if effect.event:
             message = MachineEvent(At(self.cluster, self.node.name), message)
-        if not effect.cast:
-            process.send(to, message, nosuspend=True, noconnect=True)
-        elif self.is_ready(to):
-            gen_server.cast(to, message)
-
-    def is_ready(self, to: Any) -> bool:
-        """Return whether a cast to this address neither connects nor waits."""
-        if not isinstance(to, (Pid, At)) or self.node.is_here(to):
-            return True
-        connections = self.node.connections
-        return to.node in connections.peers and not connections.is_busy(current(), to.node)
+        if not isinstance(to, (Pid, Ref, At)):
+            to = gen_server.whereis(to) or to
+        node = to.node if isinstance(to, (Pid, Ref, At)) else self.node.name
+        send = cast_if_connected if effect.cast else send_if_connected
+        self.backlog.send(node, send, to, message)
 
     def read_log(self, effect: ReadLog) -> None:
         """Give commands of the log to the machine's function, and carry out what it returns."""

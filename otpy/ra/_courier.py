@@ -135,7 +135,7 @@ class Couriers:
         """Send commands to a member in the name of a courier."""
         router, member = courier.node.router, self.members.setdefault(target, target)
         if router is not None:
-            data = pack(Carried(pack(courier.pid), parcels))
+            data = pack(Carried(courier.pid, parcels))
             router.stream_from_thread(courier.pid, member, True, data)
 
     def send_gathered(self) -> None:

@@ -49,6 +49,7 @@ from otpy.ra._applier import (
     EOL,
     NOTHING,
     Activity,
+    Answers,
     Applier,
     AuxCommand,
     Batch,
@@ -63,8 +64,8 @@ from otpy.ra._applier import (
     Rejected,
     Setup,
     Taken,
-    answer_courier,
     end,
+    send_if_connected,
     why_unreadable,
 )
 from otpy.ra._disk import Disk, Order, StoreFailed
@@ -111,9 +112,9 @@ class Parcel(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Carried(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Apply commands, and send their answers to the encoded pid ``courier``: ``_courier.py``."""
+    """Apply commands, and send their answers to a courier: see ``_courier.py``."""
 
-    courier: bytes
+    courier: Pid
     parcels: list[Parcel]
 
 
@@ -210,6 +211,11 @@ class Start:
     dice: Random  # of all members, because one takes 2.5 kB
     system: Pid  # the member ends with it, and is no child of it, so that it ends quietly
     checkpoint: Snapshot | None = None
+
+
+def answer_courier(courier: Pid, leader: str | None, answers: Answers) -> None:
+    """Send a courier the answers to some of the commands that it has brought."""
+    send_if_connected(courier, pack((leader, answers)))
 
 
 class Member(GenServer["MemberState"]):
@@ -606,7 +612,7 @@ class MemberState:
             answer_courier(caller.courier, leader, [(caller.tag, why, NOTHING)])
         elif caller is not None and caller.correlation is not None:
             rejected = Rejected(why, leader, caller.correlation)
-            process.send(caller.pid, rejected, nosuspend=True, noconnect=True)
+            send_if_connected(caller.pid, rejected)
 
     # Requests.
 

@@ -231,3 +231,29 @@ def add_soon(members):
 def note_node(to):
     """Tell a process on which node this runs."""
     process.send(to, node.self_())
+
+
+class Echo(ra.Machine):
+    """Counts commands, and replies with so many bytes, or sends them to a process."""
+
+    def init(self, config):
+        return 0
+
+    def apply(self, meta, command, state):
+        match command:
+            case "unsendable":
+                return state, {"lock": object()}
+            case (to, size):
+                return state + 1, None, [ra.SendMessage(to, bytes(size))]
+        return state + 1, bytes(command)
+
+
+class Diary(ra.Machine):
+    """Changes its state in place, and replies with it."""
+
+    def init(self, config):
+        return []
+
+    def apply(self, meta, command, state):
+        state.append(command)
+        return state, state
