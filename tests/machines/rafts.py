@@ -14,7 +14,15 @@ import msgspec
 from otpy.machines import raft_replication
 from otpy.machines.raft import Raft
 from otpy.machines.raft_log import Snapshot
-from otpy.machines.raft_messages import MEMBERS, Appended, Install, Membership, Vote, pack
+from otpy.machines.raft_messages import (
+    MEMBERS,
+    Appended,
+    Install,
+    Membership,
+    Vote,
+    pack,
+    read_membership,
+)
 from otpy.machines.raft_state import (
     Apply,
     Done,
@@ -85,6 +93,22 @@ class Disk:
     @property
     def last(self):
         return self.snapshot.index + len(self.entries)
+
+    @property
+    def end(self):
+        """What an election compares."""
+        return (self.entries[-1][0] if self.entries else self.snapshot.term), self.last
+
+    @property
+    def members(self):
+        for _, kind, data in reversed(self.entries):
+            if kind == MEMBERS:
+                return read_membership(data)
+        return self.snapshot.members
+
+    def has(self, index, entry):
+        at = index - self.snapshot.index - 1
+        return at < 0 or self.entries[at : at + 1] == [entry]
 
     def stored(self):
         return Stored(self.snapshot, tuple(self.entries), self.term, self.vote, self.commit)
@@ -183,6 +207,7 @@ class Member:
         if raft is None or self.wait(self.ask, life, key, command):
             return
         if command is None:
+            self.world.floors.setdefault(key, len(self.world.truth))
             self.do("read", [key])
         elif raft.takes_commands:
             self.asked[raft.log.last + 1] = (raft.term, key)
@@ -205,6 +230,9 @@ class Member:
                     self.sync()
             case Apply(first, entries):
                 check(first == self.state.index + 1, "a gap in what is applied")
+                last = first + len(entries) - 1
+                if last not in world.truth:
+                    world.check_safe(last, entries[-1])
                 for index, entry in enumerate(entries, first):
                     self.apply(index, entry)
             case Load(snapshot):
@@ -214,6 +242,8 @@ class Member:
                 message = Install(term, self.name, one.index, one.term, pack(one.members), one.data)
                 world.send(self.name, to, message)
             case Read(keys, index):
+                floor = max(world.floors[key] for key in keys)
+                check(index >= floor, "a read misses the entry", floor)
                 self.reads.append((keys, index))
             case ReadsLost():
                 pass  # the client asks again
@@ -308,6 +338,7 @@ class World:
         self.loss = 0.03  # of messages
         self.cut, self.leaders, self.truth, self.counts = set(), {}, {}, {}
         self.since = {}  # the term in which an entry of ``truth`` was first applied
+        self.floors = {}  # the last entry that was applied anywhere when a read was first asked
         self.history, self.waiting, self.results = [], {}, Counter()
         self.members, self.names = {}, 0
         names = tuple(f"m{number}" for number in range(1, size + 1))
@@ -381,6 +412,20 @@ class World:
                 self.later(self.dice.random() * 0.01, self.change, member)
         else:
             check(known == member.name, "two leaders in term", raft.term)
+
+    def check_safe(self, index, entry):
+        """Check that no member without a committed entry could be elected if all restarted now.
+
+        This finds a mistake long before the faults come that would turn it into a loss.
+        """
+        for name, member in self.members.items():
+            disk = member.disk
+            if not disk.has(index, entry):
+                end = disk.end
+                votes = {other for other, one in self.members.items() if one.disk.end <= end}
+                if len(votes) > 1 and name in (members := disk.members).voters:
+                    elected = len(votes.intersection(members.voters)) >= members.majority
+                    check(not elected, name, "could lead without the committed entry", index)
 
     def send(self, sender, to, message):
         fate = self.dice.random()

@@ -842,7 +842,7 @@ def test_entries_that_cannot_be_read_are_dropped():
     assert bench.raft.log.last == 0
 
 
-# Mistakes that whole clusters show too rarely for a search in every run.
+# Mistakes that whole clusters show rarely, each with the test that says what is wrong.
 
 RARE = {
     mistakes.TakesTheCommitIndexAsItIs: test_raft_33_a_follower_commits_only_what_a_message_proves,

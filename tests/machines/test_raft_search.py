@@ -15,8 +15,10 @@ SEEDS = int(os.environ.get("OTPY_RAFT_SEEDS", "2000"))
 BATCHES = 20
 
 # Mistakes with the first seed that finds each, and what its world is made of. A change of the core
-# changes all worlds, so some more seeds are tried. ``test_raft.py`` finds those that are rarer.
-MORE = 60
+# changes all worlds, so more seeds are tried: the rarest mistake shows in one world of 3,000.
+MORE = 10_000
+CALM = {"changes": 0, "hang": 0.03, "noise": 0, "snapshots": 0}
+FOUR = {"size": 4, "changes": 0.1, "grudge": 0.5, "mercy": 0.01, "pace": 0.25, "tail": 0.06}
 FOUND = [
     (mistakes.VotesBeforeTheDiskHasIt, 0, {}),
     (mistakes.AcknowledgesBeforeTheDiskHasIt, 0, {}),
@@ -26,6 +28,14 @@ FOUND = [
     (mistakes.ChangesTwiceAtOnce, 100, {"changes": 0.15, "checkpoints": False}),
     (mistakes.SnapshotsWithALaterIndex, 9, {"snapshots": 5}),
     (mistakes.WaitsForACandidateThatWaits, 0, {"changes": 0}),
+    (mistakes.CommitsOlderTermsByCounting, 356, {}),
+    (mistakes.TakesTheCommitIndexAsItIs, 13, {}),
+    (mistakes.ComparesLengthsOnly, 96, {}),
+    (mistakes.ReadsWithoutAskingAMajority, 6, {}),
+    (mistakes.KeepsOverwrittenMemberships, 374, {}),
+    (mistakes.SnapshotsWithoutMembers, 33, {}),
+    (mistakes.CountsAnswersToEarlierRounds, 735, {**CALM, "tail": 0.8, "pace": 0.7, "grudge": 0}),
+    (mistakes.ChangesMembersBeforeItsFirstEntry, 2602, {**CALM, **FOUR}),
 ]
 
 
@@ -39,7 +49,8 @@ def test_every_promise_holds_in_every_world(batch):
 @pytest.mark.parametrize(("mistake", "first", "given"), FOUND)
 def test_a_mistake_is_found(mistake, first, given):
     seeds = range(first, first + MORE)
-    assert any(World(seed, kind=mistake, **given).run() for seed in seeds)
+    seed = next(seed for seed in seeds if World(seed, kind=mistake, **given).run())
+    assert World(seed, **given).run() is None
 
 
 def test_a_seed_plays_the_same_world_again():
