@@ -4,35 +4,45 @@ import random
 import threading
 import time
 
-from otpy import At, ra
-from otpy.runtime._current import current
+from otpy import At, Down, process, ra
 from tests.ra.machines import value
 
 CLUSTER = "register"
+CLIENTS = 8  # so many that couriers take some of their commands
+FINISHED = threading.Event()
 
 
-def play(nodes, clients, seconds, seed):
+def play(nodes, seed):
     """Return the history of some clients on this node, as ``linearizable`` wants it."""
-    node, history = current().node, []
-    end = time.monotonic() + seconds
+    history = []
 
     def run(client):
         dice, number = random.Random(seed * 100 + client), 0
-        with node.attached():
-            while time.monotonic() < end:
-                number += 1
-                members = [At(CLUSTER, name) for name in dice.sample(nodes, len(nodes))]
-                call = one_call(members, dice, client, client * 1_000_000 + number)
-                if call is not None:
-                    history.append(call)
-                time.sleep(dice.random() * 0.01)
+        while not FINISHED.is_set():
+            number += 1
+            members = [At(CLUSTER, name) for name in dice.sample(nodes, len(nodes))]
+            call = one_call(members, dice, client, client * 1_000_000 + number)
+            if call is not None:
+                history.append(call)
+            process.sleep(dice.random() * 0.03)
 
-    threads = [threading.Thread(target=run, args=(client,)) for client in range(clients)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    for client in range(CLIENTS):
+        process.spawn_monitor(run, client, green=client % 2 == 0)
+    assert [process.receive(Down).reason for _ in range(CLIENTS)] == ["normal"] * CLIENTS
     return history
+
+
+def finish():
+    """Let ``play`` return."""
+    FINISHED.set()
+
+
+def leader(members):
+    """Return the leader's node, or None."""
+    try:
+        return ra.members(members, timeout=1.0)[1]
+    except ra.NotDone:
+        return None
 
 
 def one_call(members, dice, client, number):

@@ -16,17 +16,23 @@ from tests.machines.linearizable import linearizable, observed, register
 from tests.ra import clients
 from tests.ra.machines import Register
 
-SECONDS = 8.0
+SECONDS = 6.0
 MODULES = ["tests.ra.machines", "tests.ra.clients"]
 HARM = ("kill", "pause", "cut")
 
 
 def harm(cluster, folder, dice, until, kinds):
-    """Harm one of the members after the other. A majority is always there."""
-    done = []
-    while time.monotonic() < until:
+    """Harm one of the members after the other. A majority is always there.
+
+    Each kind of harm first hits the leader, however long that takes.
+    """
+    done, first = [], dice.sample(sorted(set(kinds)), len(set(kinds)))
+    members = [At(clients.CLUSTER, name) for name in cluster.nodes[:3]]
+    while first or time.monotonic() < until:
         victim = dice.choice("abc")
-        what = dice.choice(kinds)
+        if first or dice.random() < 0.5:
+            victim = cluster.wait_for(lambda: cluster.call("d", clients.leader, members), 60.0)[0]
+        what = first.pop() if first else dice.choice(kinds)
         done.append(f"{what} {victim}")
         if what == "kill":
             cluster.kill(victim)
@@ -78,14 +84,15 @@ def play(folder, seed, kinds=HARM, seconds=SECONDS):
         histories = []
 
         def client():
-            history = cluster.call("d", clients.play, nodes, 4, seconds, seed, timeout=seconds + 50)
-            histories.append(history)
+            histories.append(cluster.call("d", clients.play, nodes, seed, timeout=seconds + 250))
 
         player = threading.Thread(target=client)
         player.start()
-        until = time.monotonic() + seconds - 1
-        done = harm(cluster, folder, random.Random(seed), until, kinds)
-        player.join()
+        try:
+            done = harm(cluster, folder, random.Random(seed), time.monotonic() + seconds, kinds)
+        finally:
+            cluster.call("d", clients.finish)
+            player.join()
         (history,) = histories
         answered = [call for call in history if call[2] is not None]
         assert len(answered) > 10, done  # a busy machine answers few
