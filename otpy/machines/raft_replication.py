@@ -18,7 +18,6 @@ from otpy.machines.raft_messages import (
 from otpy.machines.raft_state import Progress, SendSnapshot, State
 
 IN_FLIGHT = 4096  # entries that a member is sent before it acknowledges the first
-MESSAGE_ENTRIES = 256  # entries in one message
 MESSAGE_BYTES = 1 << 20  # bytes of entries in one message, if there are several
 LAST_PAUSE = 60.0  # seconds between two tries to send a snapshot, at most
 
@@ -70,10 +69,10 @@ class Replication(State):
             elif peer.mode == "probe" and not peer.asked:
                 peer.asked = True
                 if peer.next <= log.last:
-                    self._append(name, peer.next - 1, MESSAGE_ENTRIES)
+                    self._append(name, peer.next - 1, self.timings.message_entries)
             elif peer.mode == "replicate":
                 while peer.next <= log.last and peer.next - peer.match <= IN_FLIGHT:
-                    peer.next += self._append(name, peer.next - 1, MESSAGE_ENTRIES)
+                    peer.next += self._append(name, peer.next - 1, self.timings.message_entries)
 
     def _send_snapshot(self, name: str, peer: Progress) -> None:
         peer.mode = "snapshot"

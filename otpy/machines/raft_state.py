@@ -18,18 +18,45 @@ import msgspec
 
 from otpy.machines.raft_log import Log, Snapshot
 from otpy.machines.raft_messages import Entry, Membership, Message
+from otpy.terms.errors import BadArgument
+from otpy.terms.texts import shown
+from otpy.terms.values import is_whole
 
-KEPT_ENTRIES = 1000  # before a snapshot: they stay in memory for members that are a little behind
 Role = Literal["follower", "pre_candidate", "candidate", "leader", "removed"]
 
 
 class Timings(msgspec.Struct, frozen=True):
-    """Times in seconds."""
+    """The times in seconds, and the sizes, with which the Raft members of a node work.
+
+    Give all nodes the same ``snapshot_entries``. The members compare their states at each index
+    that is a multiple of it, so a member with another value is compared less often, or never.
+
+    Raises ``BadArgument`` for a size that is no whole number, or too small.
+    """
 
     heartbeat: float = 0.1
     election: float = 0.6  # the shortest election time-out; the longest is half as long again
     disk: float = 5.0  # for a write; then a leader hands leadership over
     snapshot: float = 5.0  # until a snapshot is sent again; each pause is twice as long
+    hold_timeouts: int = 4  # election time-outs without a leader until requests are refused
+    snapshot_entries: int = 20_000  # entries between two snapshots
+    snapshot_bytes: int = 32 << 20  # bytes of commands between two snapshots
+    kept_entries: int = 1000  # entries before a snapshot that stay in memory for members that lag
+    message_entries: int = 256  # entries in one message
+    piece_bytes: int = 1 << 20  # bytes of a snapshot in one message
+
+    def __post_init__(self) -> None:
+        for name, least in (
+            ("hold_timeouts", 0),
+            ("snapshot_entries", 1),
+            ("snapshot_bytes", 1),
+            ("kept_entries", 0),
+            ("message_entries", 1),
+            ("piece_bytes", 1),
+        ):
+            value = getattr(self, name)
+            if not is_whole(value, least):
+                raise BadArgument(f"{name}={shown(value)}; expected an int of at least {least}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -361,7 +388,7 @@ class State:
                     promises,
                 )
             )
-            drop = snapshot[0].index - KEPT_ENTRIES if snapshot is not None else 0
+            drop = snapshot[0].index - self.timings.kept_entries if snapshot is not None else 0
             self.commit_written = self.commit
             self.writes.append(Pending(self.number, log.last, self.now, drop))
             self.changed, self.changed_from, self.snapshot = False, None, None

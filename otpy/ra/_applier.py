@@ -27,6 +27,7 @@ from otpy.behaviours.results import Ok
 from otpy.distribution.codec import DecodeError, decode, encode
 from otpy.machines.raft_log import Log, Snapshot
 from otpy.machines.raft_messages import COMMAND, MEMBERS, Entry, pack, read_membership
+from otpy.machines.raft_state import Timings
 from otpy.machines.replicated import (
     AppendCommand,
     Aux,
@@ -67,9 +68,7 @@ from otpy.terms.texts import shown, text_of
 from otpy.terms.values import is_whole
 
 LOG = logger("otpy.ra")
-SNAPSHOT_ENTRIES = 20_000  # between two snapshots, at which the members also compare their states
 TICK = 1.0  # seconds between two calls of a machine's ``tick``
-SNAPSHOT_BYTES = 32 << 20  # bytes of commands between two snapshots
 ANSWERS_AT_ONCE = 64  # commands whose answers leave together
 ANSWER_DELAY = 0.005  # seconds after which answers wait for no further command
 SLOW_COMMAND = 0.1  # seconds from which on the metrics name a command or query
@@ -277,6 +276,7 @@ class Setup:
     uid: str
     checkpoints: Checkpoints
     activity: Activity
+    timings: Timings
 
 
 class Applier(GenServer["Applying"]):
@@ -371,6 +371,8 @@ class Applying:
         current().node.connections.watch(current())
         self.timers: dict[Any, tuple[float, Ref]] = {}
         self.weight = 0
+        self.snapshot_entries = setup.timings.snapshot_entries
+        self.snapshot_bytes = setup.timings.snapshot_bytes
         self.replayed = setup.replayed
         self.members = setup.snapshot.members  # as of the last applied entry
         self.uid, self.checkpoints = setup.uid, setup.checkpoints
@@ -418,7 +420,7 @@ class Applying:
         if self.wants or self.timers or self.monitors:
             self.keep_up()
         self.answer_waiting()
-        if self.weight >= SNAPSHOT_BYTES:
+        if self.weight >= self.snapshot_bytes:
             self.copy_state()
         if self.copies or self.cursor:
             self.copy_as_wanted()
@@ -457,7 +459,7 @@ class Applying:
                     self.report_failure(index, data, outcome.reply)
             if command.kind or outcome.effects:
                 self.follow_up(command, outcome.effects, batch.leads, index > self.replayed)
-            if not index % SNAPSHOT_ENTRIES:
+            if not index % self.snapshot_entries:
                 self.copy_state(compare=True)
             now = clock()
             if now - activity.began > SLOW_COMMAND:

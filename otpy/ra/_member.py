@@ -81,7 +81,6 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import SHUTDOWN
 
 LOG = logger("otpy.ra")
-HOLD_TIMEOUTS = 4  # election time-outs without a leader until requests are refused
 MOST_COMMANDS = 1000  # that enter the log in one step, during which the member does nothing else
 KNOCK_INTERVAL = 1.0  # seconds between messages to a node that is not connected
 BURST = 128  # commands after which a leader looks whether a heartbeat is due
@@ -383,6 +382,7 @@ class MemberState:
             self.uid,
             self.disk.store.checkpoints,
             self.activity,
+            start.timings,
         )
         self.applier = gen_server.start_link(Applier, setup)
         self.table[self.cluster] = self
@@ -643,7 +643,8 @@ class MemberState:
 
     def hold(self, request: Any, from_: From) -> None:
         """Keep a request until somebody leads, unless nobody has for long."""
-        until = self.alone_since + HOLD_TIMEOUTS * self.raft.timings.election
+        timings = self.raft.timings
+        until = self.alone_since + timings.hold_timeouts * timings.election
         self.held.append((until, request, from_))
         self.set_timer()
 

@@ -20,7 +20,6 @@ from otpy.runtime.spawning import spawn
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
 
-PIECE = 1 << 20  # bytes
 TAG = "ra_piece"
 
 
@@ -72,10 +71,11 @@ class Transfers:
         data, members = memoryview(found.data), pack(found.members)
         me = current().node.name
         head = pack(Head(term, me, found.index, found.term, members, len(data)))
-        for start in range(0, max(1, len(data)), PIECE):
+        piece_bytes = self.raft.timings.piece_bytes
+        for start in range(0, max(1, len(data)), piece_bytes):
             if self.raft.term != term:
                 return  # there is a new leader, which sends its own
-            piece = bytes(data[start : start + PIECE])
+            piece = bytes(data[start : start + piece_bytes])
             process.send(At(self.cluster, to), (TAG, self.uid, head, start, piece))
 
     def take(self, message: Any) -> Install | None:

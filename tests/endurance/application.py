@@ -48,7 +48,6 @@ from otpy.cron import RaftLedger
 from otpy.gen_stage import Consumer, Emit, Producer
 from otpy.horde.dynamic_supervisor import DynamicSupervisor as Horde
 from otpy.horde.registry import Registry as HordeRegistry
-from otpy.ra import _applier
 from otpy.runtime._current import current
 from otpy.terms.errors import CallExit, OtpyError
 from otpy.testing._cluster_node import refuse
@@ -63,9 +62,6 @@ SESSIONS = range(6)
 EVERY = 10  # work that costs more is done once in so many times
 record = Recorder(FOLDER, NAME)
 leases = {}  # of this node's leaders, by election
-# Raft members keep the commands since their last snapshot in memory. The usual 20,000 of them would
-# hide for an hour whether anything else grows.
-_applier.SNAPSHOT_ENTRIES = 500
 
 
 class Worker(GenServer):
@@ -288,7 +284,10 @@ class Tally(ra.Machine):
 
 def start_ra():
     """Start the Raft members, with fewer heartbeats than usual to spare the processor."""
-    return ra.start_link(FOLDER / f"{NAME}.ra", timings=ra.Timings(heartbeat=0.3, election=1.8))
+    # Members keep the commands since their last snapshot in memory. The usual 20,000 of them would
+    # hide for an hour whether anything else grows.
+    timings = ra.Timings(heartbeat=0.3, election=1.8, snapshot_entries=500)
+    return ra.start_link(FOLDER / f"{NAME}.ra", timings=timings)
 
 
 def whole(state):

@@ -11,7 +11,6 @@ from collections import Counter
 
 import msgspec
 
-from otpy.machines import raft_replication
 from otpy.machines.raft import Raft
 from otpy.machines.raft_log import Snapshot
 from otpy.machines.raft_messages import MEMBERS, Appended, Install, Membership, Vote, pack
@@ -115,7 +114,7 @@ class Member:
             self.state.load(self.disk.snapshot.data)
         self.snapshot_at = self.disk.snapshot.index
         self.raft = world.kind(
-            self.name, self.disk.stored(), self.now(), world.dice.random(), TIMINGS
+            self.name, self.disk.stored(), self.now(), world.dice.random(), world.timings
         )
         if self.checkpoint is not None:
             index, term, data = self.checkpoint
@@ -305,6 +304,7 @@ class World:
         for name, value in given.items():  # a world made for one kind of mistake
             assert hasattr(self, name)
             setattr(self, name, value)
+        self.timings = msgspec.structs.replace(TIMINGS, message_entries=self.chunk)
         self.loss = 0.03  # of messages
         self.cut, self.leaders, self.truth, self.counts = set(), {}, {}, {}
         self.since = {}  # the term in which an entry of ``truth`` was first applied
@@ -340,7 +340,6 @@ class World:
 
     def run(self):
         """Return what was broken, or None."""
-        kept, raft_replication.MESSAGE_ENTRIES = raft_replication.MESSAGE_ENTRIES, self.chunk
         try:
             self._run(LENGTH)
             self.heal()
@@ -349,8 +348,6 @@ class World:
             check(ended and max(ended) > LENGTH + REST / 2, "no command succeeds any more")
         except AssertionError as broken:  # the core has a few of its own
             return str(broken) or "an assertion of the core"
-        finally:
-            raft_replication.MESSAGE_ENTRIES = kept
         calls = observed([tuple(call) for call in self.history if call[3] != ("failed",)])
         return None if linearizable(calls, register, 0) else "not linearizable"
 

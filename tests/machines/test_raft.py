@@ -3,7 +3,6 @@ clusters."""
 
 import pytest
 
-from otpy.machines import raft_state
 from otpy.machines.raft import Raft
 from otpy.machines.raft_log import Snapshot
 from otpy.machines.raft_messages import (
@@ -34,6 +33,7 @@ from otpy.machines.raft_state import (
     Send,
     SendSnapshot,
     Stored,
+    Timings,
     Write,
 )
 from tests.machines import raft_mistakes as mistakes
@@ -50,10 +50,20 @@ def command(term, text=b"x"):
 class Bench:
     """One member under test: events with a clock, and effects by their type."""
 
-    def __init__(self, entries=(), term=1, vote=None, members=ABC, commit=0, snapshot=None, me="a"):
+    def __init__(
+        self,
+        entries=(),
+        term=1,
+        vote=None,
+        members=ABC,
+        commit=0,
+        snapshot=None,
+        me="a",
+        timings=None,
+    ):
         self.now = 10.0
         start = snapshot or Snapshot(0, 0, members)
-        self.raft = Raft(me, Stored(start, entries, term, vote, commit), self.now, 0.5)
+        self.raft = Raft(me, Stored(start, entries, term, vote, commit), self.now, 0.5, timings)
         self.effects, self.promised = [], []  # what the writes under way promise
         self.do("start")
 
@@ -474,9 +484,9 @@ def test_raft_39_a_member_that_needs_a_dropped_entry_gets_the_snapshot():
     assert (message.before, len(read_entries(message.entries))) == (5, 2)
 
 
-def test_raft_39_a_snapshot_replaces_the_entries_before_it_and_no_others(monkeypatch):
-    monkeypatch.setattr(raft_state, "KEPT_ENTRIES", 0)  # entries before the snapshot
-    bench = Bench([command(1, b"%d" % number) for number in range(1, 9)], commit=8)
+def test_raft_39_a_snapshot_replaces_the_entries_before_it_and_no_others():
+    entries = [command(1, b"%d" % number) for number in range(1, 9)]
+    bench = Bench(entries, commit=8, timings=Timings(kept_entries=0))
     bench.do("snapshot_taken", 5, b"state")
     bench.written()
     log = bench.raft.log

@@ -1,6 +1,7 @@
 """Three real nodes with Raft members."""
 
 import pytest
+from msgspec.structs import replace
 
 from otpy import ra
 from otpy.ra._system import Members
@@ -11,11 +12,16 @@ from tests.ra.machines import Counter, value
 PATIENT = ra.Timings(election=2.0)  # a leader keeps its office while a busy machine holds it up
 
 
+def with_timings(**fields):
+    """Mark a test whose ``nodes`` have these fields of ``ra.Timings``."""
+    return pytest.mark.parametrize("nodes", [fields], indirect=True, ids=["-".join(fields)])
+
+
 class RaNodes:
     """Nodes by short name, each with its folder."""
 
-    def __init__(self, cluster, folder):  # noqa: F811
-        self.cluster, self.folder = cluster, folder
+    def __init__(self, cluster, folder, timings=PATIENT):  # noqa: F811
+        self.cluster, self.folder, self.timings = cluster, folder, timings
 
     def __getitem__(self, short):
         return self.cluster.nodes[short]
@@ -33,7 +39,7 @@ class RaNodes:
 
     def start(self, shorts="abc"):
         for short in shorts:
-            self.run(short, ra.start, self.folder / short, timings=PATIENT)
+            self.run(short, ra.start, self.folder / short, timings=self.timings)
 
     def raft(self, short, name="counter"):
         """Return the core of a member."""
@@ -64,8 +70,8 @@ class RaNodes:
 
 
 @pytest.fixture
-def nodes(cluster, tmp_path):  # noqa: F811
+def nodes(cluster, tmp_path, request):  # noqa: F811
     cluster.start("abc")
-    made = RaNodes(cluster, tmp_path)
+    made = RaNodes(cluster, tmp_path, replace(PATIENT, **getattr(request, "param", {})))
     made.start()
     return made

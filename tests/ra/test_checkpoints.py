@@ -10,11 +10,11 @@ from otpy import At, process, ra
 from otpy.distribution.codec import encode
 from otpy.machines.raft_log import Snapshot
 from otpy.machines.raft_messages import Membership
-from otpy.ra import _applier
 from otpy.ra._checkpoints import CheckpointFiles, CheckpointsInMemory
 from otpy.ra._system import Members
 from otpy.runtime._current import current
 from otpy.testing import eventually
+from tests.ra.conftest import with_timings
 from tests.ra.machines import Counted, Mailbag, value
 
 UID = "0123456789abcdef"
@@ -179,8 +179,8 @@ def test_ra_53_a_machine_reads_its_commands_back_from_the_log(nodes):
         assert process.receive(list, timeout=10) == ["one", {"two": 2}]
 
 
-def test_ra_53_the_log_of_such_a_machine_stays_until_it_is_released(nodes, monkeypatch):
-    monkeypatch.setattr(_applier, "SNAPSHOT_ENTRIES", 10)
+@with_timings(snapshot_entries=10)
+def test_ra_53_the_log_of_such_a_machine_stays_until_it_is_released(nodes):
     with nodes["a"].attached() as me:
         ra.start_cluster("mail", Mailbag, nodes.names())
         for number in range(25):

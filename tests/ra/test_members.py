@@ -5,11 +5,11 @@ import threading
 import pytest
 
 from otpy import At, process, ra, sys
-from otpy.machines import raft_state
 from otpy.ra import _transfers
 from otpy.ra._system import Members
 from otpy.runtime._current import current
 from otpy.testing import eventually
+from tests.ra.conftest import with_timings
 from tests.ra.machines import Counter, Large, value
 
 
@@ -114,15 +114,15 @@ class Gate:
         process.send(*args)
 
 
+@with_timings(kept_entries=0)
 def test_raft_43_a_member_that_receives_a_large_snapshot_votes_and_follows(nodes, monkeypatch):
     """Leadership changes when half of the snapshot has arrived."""
-    monkeypatch.setattr(raft_state, "KEPT_ENTRIES", 0)  # none before a snapshot
     monkeypatch.setattr(_transfers, "process", gate := Gate(5))
-    receiver = At("large", nodes.name("c"))
+    receiver, size = At("large", nodes.name("c")), 10 * nodes.timings.piece_bytes
     with nodes["a"].attached():
         ra.start_cluster("large", Large, nodes.names())
         ra.stop_server(receiver)
-        ra.process_command("large", 10 * _transfers.PIECE)
+        ra.process_command("large", size)
         for short in "ab":
             eventually(lambda short=short: nodes.raft(short, "large").log.base == 2)
         ra.restart_server(receiver)
@@ -137,12 +137,11 @@ def test_raft_43_a_member_that_receives_a_large_snapshot_votes_and_follows(nodes
         raft = nodes.raft("c", "large")
         assert (raft.vote, raft.snapshot_index) == (nodes.name("b"), 0)
         gate.go.set()
-        assert ra.local_query(receiver, len, index=2, timeout=60.0).value == 10 * _transfers.PIECE
+        assert ra.local_query(receiver, len, index=2, timeout=60.0).value == size
 
 
+@with_timings(kept_entries=0, piece_bytes=1000)
 def test_raft_44_a_transfer_that_was_cut_off_begins_again(nodes, monkeypatch):
-    monkeypatch.setattr(raft_state, "KEPT_ENTRIES", 0)
-    monkeypatch.setattr(_transfers, "PIECE", 1000)
     receiver = At("large", nodes.name("c"))
     with nodes["a"].attached():
         ra.start_cluster("large", Large, nodes.names())

@@ -21,14 +21,14 @@ from otpy import (
     sys,
 )
 from otpy.distribution.codec import encode
-from otpy.machines import raft_state
 from otpy.machines.raft_messages import NOTHING, Membership
 from otpy.machines.raft_state import Write
-from otpy.ra import _applier, _member
+from otpy.ra import _member
 from otpy.ra._store import Birth
 from otpy.ra._system import Create, Members
 from otpy.runtime._current import current
 from otpy.testing import eventually
+from tests.ra.conftest import with_timings
 from tests.ra.machines import Counter, Wanting, fail, value, wrong_oddly
 
 
@@ -528,8 +528,8 @@ def test_ra_34_35_48_and_54_what_else_a_machine_may_want(nodes):
         assert process.receive(str, timeout=10) == "eol"
 
 
-def test_rbet_23_a_member_whose_state_differs_is_found(nodes, monkeypatch):
-    monkeypatch.setattr(_applier, "SNAPSHOT_ENTRIES", 10)
+@with_timings(snapshot_entries=10)
+def test_rbet_23_a_member_whose_state_differs_is_found(nodes):
     nodes.counter()
     for _ in range(12):
         nodes.add(1)
@@ -542,9 +542,8 @@ def test_rbet_23_a_member_whose_state_differs_is_found(nodes, monkeypatch):
     assert nodes.add(1).reply == 23
 
 
-def test_rbet_23_a_member_on_which_alone_apply_raised_is_found(nodes, monkeypatch, caplog):
-    monkeypatch.setattr(_applier, "SNAPSHOT_ENTRIES", 10)
-    monkeypatch.setattr(raft_state, "KEPT_ENTRIES", 0)  # a new member gets the snapshot
+@with_timings(snapshot_entries=10, kept_entries=0)  # a new member gets the snapshot
+def test_rbet_23_a_member_on_which_alone_apply_raised_is_found(nodes, caplog):
     nodes.counter()
     nodes.add(("raise on", nodes.name("c")))
     for _ in range(10):
@@ -613,9 +612,9 @@ def written(nodes, short):
     return nodes.raft(short).commit_written
 
 
+@with_timings(hold_timeouts=0)
 def test_ra_01_a_cluster_forms_although_its_first_election_takes_long(nodes, monkeypatch):
     """The member refuses requests at once, and may not be asked to stand again because of that."""
-    monkeypatch.setattr(_member, "HOLD_TIMEOUTS", 0)
     stood, tell = [], ra._tell
     monkeypatch.setattr(ra, "_tell", lambda *args: stood.append(args) or tell(*args))
     receive = _member.MemberState.receive

@@ -2,16 +2,15 @@
 
 import pytest
 
-from otpy import At, process, ra
-from otpy.machines import raft_state
+from otpy import At, BadArgument, process, ra
 from otpy.machines.raft import Raft
-from otpy.ra import _applier
 from otpy.testing import eventually
+from tests.ra.conftest import with_timings
 from tests.ra.machines import Counted, Times, value
 
 
-def test_ra_54_a_release_cursor_makes_each_member_drop_its_log(nodes, monkeypatch):
-    monkeypatch.setattr(raft_state, "KEPT_ENTRIES", 0)
+@with_timings(kept_entries=0)
+def test_ra_54_a_release_cursor_makes_each_member_drop_its_log(nodes):
     nodes.counter()
     for _ in range(20):
         nodes.add(1)
@@ -24,9 +23,10 @@ def test_ra_54_a_release_cursor_makes_each_member_drop_its_log(nodes, monkeypatc
     assert nodes.add(1).reply == 21
 
 
-@pytest.mark.parametrize(("name", "most"), [("SNAPSHOT_ENTRIES", 10), ("SNAPSHOT_BYTES", 1000)])
-def test_rbet_20_snapshots_are_taken_by_default(nodes, monkeypatch, name, most):
-    monkeypatch.setattr(_applier, name, most)
+@pytest.mark.parametrize(
+    "nodes", [{"snapshot_entries": 10}, {"snapshot_bytes": 1000}], indirect=True, ids="-".join
+)
+def test_rbet_20_snapshots_are_taken_by_default(nodes):
     nodes.counter()
     for _ in range(50):
         nodes.add(1)
@@ -37,8 +37,24 @@ def test_rbet_20_snapshots_are_taken_by_default(nodes, monkeypatch, name, most):
         )
 
 
-def test_rbet_21_a_restart_after_a_crash_applies_what_came_after_the_snapshot(nodes, monkeypatch):
-    monkeypatch.setattr(_applier, "SNAPSHOT_ENTRIES", 50)
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("hold_timeouts", -1),
+        ("snapshot_entries", 0),
+        ("snapshot_bytes", "1 MiB"),
+        ("kept_entries", -1),
+        ("message_entries", 0),
+        ("piece_bytes", 1e6),
+    ],
+)
+def test_a_size_with_which_no_member_can_work_is_refused(name, value):
+    with pytest.raises(BadArgument, match=f"{name}=.*; expected an int of at least"):
+        ra.Timings(**{name: value})
+
+
+@with_timings(snapshot_entries=50)
+def test_rbet_21_a_restart_after_a_crash_applies_what_came_after_the_snapshot(nodes):
     with nodes["a"].attached():
         ra.start_cluster("counter", Counted, nodes.names("a"))
         for _ in range(120):
