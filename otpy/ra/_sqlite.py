@@ -102,20 +102,21 @@ def runs(entries: Sequence[Entry]) -> Iterator[tuple[int, Sequence[Entry]]]:
 
 
 class SqliteStore(Store):
-    """A store in a folder of this machine."""
+    """A store in a folder of this machine. ``round_bytes`` is the length of a round."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, round_bytes: int = ROUND) -> None:
+        self.round_bytes = round_bytes
         self.folder = folder.absolute()
         self.path = self.folder / FILE
         self.checkpoints = CheckpointFiles(self.folder / "checkpoints")
         self._lock = FileLock(self.folder / "lock")
-        self._reserve = Reserve(self.folder / "reserve", ROUND + (1 << 20))
+        self._reserve = Reserve(self.folder / "reserve", round_bytes + (1 << 20))
         self._numbers: dict[str, int] = {}
         self._states: dict[int, State] = {}  # as they stand in the table
         self._later: dict[int, State] = {}  # those that only runs have
         self._trim: dict[int, int] = {}  # up to which index entries are to be removed; 0: none
         self._last: dict[int, int] = {}  # no entry has a greater index
-        self._room = ROUND
+        self._room = round_bytes
         self._node = ""
         self._db: sqlite3.Connection | None = None
 
@@ -170,7 +171,7 @@ class SqliteStore(Store):
         db.execute("PRAGMA journal_mode=WAL")
         db.execute("PRAGMA synchronous=FULL")
         db.execute("PRAGMA wal_autocheckpoint=0")
-        db.execute(f"PRAGMA journal_size_limit={2 * ROUND}")  # of the write-ahead log
+        db.execute(f"PRAGMA journal_size_limit={2 * self.round_bytes}")  # of the write-ahead log
         db.execute("PRAGMA secure_delete=OFF")  # or a deletion needs as much space as the data
         accepted = db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()[1]
         missing = [frame for frame in commits[:-1] if frame > accepted]
@@ -199,7 +200,7 @@ class SqliteStore(Store):
         """Give the empty write-ahead log the blocks for a round, if the disk has them."""
         try:
             with open(f"{self.path}-wal", "r+b") as file:
-                file.write(bytes(ROUND + ROUND // 4))  # a little more than a round takes
+                file.write(bytes(self.round_bytes * 5 // 4))  # a little more than a round takes
         except OSError:
             pass  # the log grows as it is written
 
@@ -431,7 +432,7 @@ class SqliteStore(Store):
         self._last.update(last)
         self._trim.update(dict.fromkeys(trimmed, 0))
         self._checkpoint(weight)
-        if self._room == ROUND:  # there was a checkpoint
+        if self._room == self.round_bytes:  # there was a checkpoint
             self._reserve.keep()
 
     def _write(self, number: int, write: Write, last: int) -> None:
@@ -501,7 +502,7 @@ class SqliteStore(Store):
         if self._room < 0:
             try:
                 self._connected().execute(f"PRAGMA wal_checkpoint({how})")
-                self._room = ROUND
+                self._room = self.round_bytes
             except sqlite3.OperationalError:
                 pass  # a full disk: the entries are safe in the log, and the next write tries again
 

@@ -15,7 +15,7 @@ from otpy.machines.raft_state import Write
 from otpy.ra import _sqlite
 from otpy.ra._disk import Disk, Order
 from otpy.ra._errors import DamagedData, DiskFull, RaftStoreError
-from otpy.ra._sqlite import FILE, TRIM, SqliteStore
+from otpy.ra._sqlite import FILE, ROUND, TRIM, SqliteStore
 from otpy.ra._store import Birth, MemoryStore
 
 ABC = Membership(("a", "b", "c"))
@@ -166,8 +166,9 @@ def test_rlog_02_what_waits_while_the_disk_syncs_is_one_step():
 
 
 @pytest.fixture
-def disk(tmp_path):
-    made = SqliteStore(tmp_path / "data")
+def disk(tmp_path, request):
+    """An open store. A test may give the bytes of its rounds as the parameter."""
+    made = SqliteStore(tmp_path / "data", getattr(request, "param", ROUND))
     made.open("a@h")
     made.create(BIRTH)
     yield made
@@ -178,12 +179,12 @@ def copied(disk, folder, wal):
     """Return a copy of the store with another write-ahead log, as a crash would leave it."""
     shutil.copytree(disk.folder, folder)
     (folder / f"{FILE}-wal").write_bytes(wal)
-    return SqliteStore(folder)
+    return SqliteStore(folder, disk.round_bytes)
 
 
-def test_rlog_03_a_torn_write_is_dropped_and_all_before_it_is_there(disk, tmp_path, monkeypatch):
+@pytest.mark.parametrize("disk", [1 << 17], indirect=True)
+def test_rlog_03_a_torn_write_is_dropped_and_all_before_it_is_there(disk, tmp_path):
     """Each sector of the last write is old or new by chance. The log begins anew now and then."""
-    monkeypatch.setattr(_sqlite, "ROUND", 1 << 17)
     disk.close()
     disk._room = 0
     disk.open("a@h")
@@ -329,7 +330,6 @@ def test_rlog_09_a_full_disk_refuses_writes_until_there_is_space(disk):
 def test_rlog_09_the_reserve_is_taken_again_when_there_is_space(disk, monkeypatch):
     reserve = disk.folder / "reserve"
     assert reserve.stat().st_size > 4 << 20
-    monkeypatch.setattr(_sqlite, "ROUND", 1 << 16)
     with monkeypatch.context() as full:
         full.setattr(os, "posix_fallocate", lambda *_: (_ for _ in ()).throw(OSError("full")))
         disk.delete("bank")
@@ -502,9 +502,9 @@ def test_a_write_of_many_long_entries_becomes_several_runs(disk):
     assert list(stored(disk).entries) == [*(long * 3)[:5], *entries(1, 2)]
 
 
-def test_rlog_05_entries_that_were_committed_and_are_missing_are_noticed(disk, monkeypatch):
+@pytest.mark.parametrize("disk", [1 << 16], indirect=True)
+def test_rlog_05_entries_that_were_committed_and_are_missing_are_noticed(disk):
     """The table of states, which is brought up to date in each round, shows what runs are gone."""
-    monkeypatch.setattr(_sqlite, "ROUND", 1 << 16)
     disk._room = 0
     for at in range(20):
         disk.write([("bank", write(at + 1, entries(1), commit=at))])
