@@ -45,10 +45,8 @@ from otpy.terms.texts import shown
 
 LOG = logger("otpy.beam")
 SERVER: Final = "beam_names"
-CHECK_INTERVAL = 1.0  # seconds between two checks, at most
 CHECKS = 8  # in ``net_ticktime``, at least
 SILENCE = 0.5  # of ``net_ticktime``, after which a BEAM node may have dropped this one
-NAME_TIMEOUT = 10.0  # seconds in which a name must become known to all BEAM nodes
 RETRY_PAUSE = 0.1  # seconds between two attempts
 ANSWER_TIMEOUT = 5.0  # seconds for a BEAM node to answer a question
 ALONE: Final = "this node is connected with no BEAM node; call node.connect first"
@@ -280,7 +278,8 @@ class State:
     def tick(self) -> None:
         """Look for silent nodes, apply for names that were given up, and check the others."""
         tick = self.beams.tick
-        process.send_after(self.me.pid, Tick(), min(CHECK_INTERVAL, tick / CHECKS))
+        interval = min(self.beams.mesh.timings.beam_check_interval, tick / CHECKS)
+        process.send_after(self.me.pid, Tick(), interval)
         for monitored in self.beams.silent(tick * SILENCE):
             self.do(self.names.lost(monitored))
         self.do(self.names.tick())
@@ -339,7 +338,8 @@ class State:
         loop = Face(self.node, claim.holder)
         face = launch(self.me, "kernel", None, server=loop, link=True)[0].pid
         self.names.began(claim, face)
-        launch(self.me, "kernel", apply, (self.me.pid, face, claim.name))
+        timeout = self.beams.mesh.timings.beam_name_timeout
+        launch(self.me, "kernel", apply, (self.me.pid, face, claim.name, timeout))
 
 
 # The guard, applications and checks: processes that may wait.
@@ -356,10 +356,10 @@ class NotNow(Exception):
     """A name cannot be registered at the moment."""
 
 
-def apply(server: Pid, face: Pid, name: Name) -> None:
-    """Register a face, and report when all BEAM nodes know it."""
+def apply(server: Pid, face: Pid, name: Name, timeout: float) -> None:
+    """Register a face, and report when all BEAM nodes know it, or after ``timeout`` seconds."""
     node = current().node
-    until = node.clock.now() + NAME_TIMEOUT
+    until = node.clock.now() + timeout
     result: bool | str = False
     nodes: list[str] = []
     while process.alive(face):

@@ -24,7 +24,6 @@ from errno import EADDRINUSE
 from typing import Any
 
 from otpy.behaviours._published import PublishedFunctions
-from otpy.distribution import beam_greeting
 from otpy.distribution.beam_connection import BeamConnection
 from otpy.distribution.beam_functions import Published
 from otpy.distribution.beam_greeting import Greeting
@@ -53,12 +52,10 @@ from otpy.terms.signals import CastSignal, Message, Signal
 
 LOG = logger("otpy.beam")
 DIAL_AGAIN = 0.25  # seconds until a node dials again that has given way
-MOST_HANDSHAKES = 100  # that are open at the same time
 MOST_COMPLAINTS = 1000  # nodes whose latest refusal is remembered, so that it is logged once
 TICKS, LOOKS = 4, 16  # of each in ``net_ticktime``
 REGISTER_AGAIN = 1.0  # seconds between attempts after EPMD has ended
 ACCEPT_AGAIN = 1.0  # seconds until connections are accepted again after a failure
-RENEWAL = 60.0  # seconds between two readings of the certificates, which may have been replaced
 STOP_TIMEOUT = 2.0  # seconds
 
 
@@ -159,7 +156,7 @@ class Beams:
                 self._renew_later(files)
 
         if not self.closed:
-            self.sockets.later(RENEWAL, begin)
+            self.sockets.later(self.mesh.timings.beam_renewal_interval, begin)
 
     def _address(self) -> str:
         """Return the address to listen on, which the node's name has."""
@@ -293,7 +290,8 @@ class Beams:
         connection.attempt = "finding"
         if not connection.expires:
             connection.expires = True
-            self.sockets.later(beam_greeting.HANDSHAKE_TIMEOUT, lambda: self._expire(connection))
+            timeout = self.mesh.timings.beam_handshake_timeout
+            self.sockets.later(timeout, lambda: self._expire(connection))
         try:
             self.node.pool.submit(dial)
         except RuntimeError as error:  # the system has no more threads
@@ -383,8 +381,8 @@ class Beams:
             sock.close()
             return
         self._greetings[greeting] = None
-        if len(self._greetings) >= MOST_HANDSHAKES:  # the others wait in the queue of the system
-            self.sockets.forget(self._listener)
+        if len(self._greetings) >= self.mesh.timings.beam_handshakes:
+            self.sockets.forget(self._listener)  # the others wait in the queue of the system
 
     def _listen(self) -> None:
         if self._listener is not None and not self.closed:
@@ -400,7 +398,7 @@ class Beams:
         if greeting not in self._greetings:
             return
         del self._greetings[greeting]
-        if len(self._greetings) == MOST_HANDSHAKES - 1:
+        if len(self._greetings) == self.mesh.timings.beam_handshakes - 1:
             self._listen()
         peer = greeting.side.peer
         connection = None if peer is None else self.connections.get(peer.name)

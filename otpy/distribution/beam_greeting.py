@@ -25,8 +25,6 @@ from otpy.machines.beam_release import NEWEST, Question
 if TYPE_CHECKING:
     from otpy.distribution.beam import Beams
 
-HANDSHAKE_TIMEOUT = 7.0  # seconds, as on a BEAM
-RELEASE_TIMEOUT = 1.0  # seconds for a node to tell its release
 MOST_GREETING = 1024  # bytes of a message of the handshake
 MOST_READ = 64 * 1024  # bytes that are read at once
 TLS_TAGS = (21, 22)  # first bytes of what TLS sends: an alert, or a part of its handshake
@@ -65,7 +63,7 @@ class Greeting:
         sock.setblocking(False)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         beams.sockets.watch(sock, self._readable)
-        beams.sockets.later(HANDSHAKE_TIMEOUT, self.close)
+        beams.sockets.later(beams.mesh.timings.beam_handshake_timeout, self.close)
 
     def begin(self) -> None:
         """Introduce this node to the one that it has dialed; over TLS, encrypt first."""
@@ -186,7 +184,8 @@ class Greeting:
         except OSError:
             self._fail("has closed the connection after the handshake")
             return
-        self.beams.sockets.later(RELEASE_TIMEOUT, lambda: self._begin(NEWEST))
+        timeout = self.beams.mesh.timings.beam_release_timeout
+        self.beams.sockets.later(timeout, lambda: self._begin(NEWEST))
         self._read_frames()
 
     def _read_frames(self) -> None:

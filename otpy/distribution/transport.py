@@ -111,11 +111,11 @@ class Transport(Protocol):
         """Send a control frame back on an incoming connection."""
 
 
-# The time limits of a mesh that tests change.
+# The limits of a mesh that tests change.
 
 
 class Timings(DataClass, frozen=True, kw_only=True):
-    """Time limits of one mesh. ``start_mesh`` takes others than the defaults, for tests."""
+    """The limits of one mesh. ``start_mesh`` takes others than the defaults, for tests."""
 
     connect_timeout: float = 5.0  # seconds that signals and callers wait for a session
     handshake_timeout: float = 3.0  # seconds that the handshake of a new link may take
@@ -123,3 +123,9 @@ class Timings(DataClass, frozen=True, kw_only=True):
     members_interval: float = 30.0  # seconds between two reports of the connected nodes to peers
     dial_again: float = DIAL_AGAIN  # seconds between attempts to dial a node that drained
     refusal_pause: float = 2.0  # seconds between a refused connection and its log line
+    beam_handshake_timeout: float = 7.0  # seconds for a handshake with a BEAM node, as on a BEAM
+    beam_handshakes: int = 100  # handshakes that BEAM nodes may have open at the same time
+    beam_release_timeout: float = 1.0  # seconds for a BEAM node to report its release
+    beam_renewal_interval: float = 60.0  # seconds between two readings of the certificates
+    beam_check_interval: float = 1.0  # seconds between two checks of names on BEAM nodes, at most
+    beam_name_timeout: float = 10.0  # seconds in which a name must become known to all BEAM nodes

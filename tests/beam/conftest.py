@@ -1,14 +1,7 @@
 import pytest
 
 from otpy import process
-from otpy.distribution import beam_greeting
-from tests.beam.nodes import PATIENCE, Elixir, Epmd, python, until
-
-
-@pytest.fixture(autouse=True)
-def _patient_handshakes(monkeypatch):
-    """Give each handshake the time that it may take on an overloaded machine."""
-    monkeypatch.setattr(beam_greeting, "HANDSHAKE_TIMEOUT", PATIENCE)
+from tests.beam.nodes import Elixir, Epmd, python, until
 
 
 @pytest.fixture(scope="session")

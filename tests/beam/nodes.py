@@ -7,16 +7,21 @@ import socket
 import subprocess
 import threading
 import time
+from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from otpy import start_node
 from otpy.beam import Beam
+from otpy.cluster.start import open_node
+from otpy.distribution.start import MeshOptions
+from otpy.distribution.transport import Timings
 
 COOKIE = "loopback-only"
 SCRIPT = Path(__file__).with_name("node.exs")
 PATIENCE = 60.0  # seconds that anything may take on an overloaded machine
+PATIENT = Timings(beam_handshake_timeout=PATIENCE)
 needs_elixir = pytest.mark.skipif(
     shutil.which("elixir") is None or shutil.which("epmd") is None,
     reason="Elixir and Erlang are not installed",
@@ -115,8 +120,27 @@ def join(nodes):
         one.run(":global.sync()")
 
 
-def python(epmd, name="py", **options):
-    """Start an otpy node that is connected with BEAM nodes."""
+def python(epmd, name="py", timings=None, **options):
+    """Start an otpy node that is connected with BEAM nodes. ``timings`` has fields of ``Timings``.
+
+    These are the steps of ``start_node``, which takes no timings.
+    """
     beam = {"cookie": COOKIE, "epmd_port": epmd.port, **options.pop("beam", {})}
     options.setdefault("discovery", [])
-    return start_node(f"{name}@127.0.0.1", beam=Beam(**beam), cookie="x" * 40, **options)
+    options["timings"] = replace(PATIENT, **(timings or {}))
+    node = open_node(
+        f"{name}@127.0.0.1", MeshOptions(beam=Beam(**beam), cookie="x" * 40, **options)
+    )
+    node.readiness.enter("ready")
+    return node
+
+
+@contextmanager
+def changed_timings(node, **fields):
+    """Give a running node other timings, for the waits that begin within the block."""
+    before = node.router.timings
+    node.router.timings = replace(before, **fields)
+    try:
+        yield
+    finally:
+        node.router.timings = before

@@ -20,9 +20,17 @@ from otpy import (
 )
 from otpy import node as nodes
 from otpy.beam import Atom
-from otpy.distribution import beam_greeting
 from otpy.terms.errors import BadArgument, NodeError, NodeNameTaken
-from tests.beam.nodes import PATIENCE, Elixir, Epmd, free_port, needs_elixir, python, until
+from tests.beam.nodes import (
+    PATIENCE,
+    Elixir,
+    Epmd,
+    changed_timings,
+    free_port,
+    needs_elixir,
+    python,
+    until,
+)
 from tests.beam.peer import TICK, Peer, port_of
 from tests.beam.test_calls import HERE, Counter
 from tests.beam.test_signals import start_there
@@ -117,13 +125,13 @@ def test_dist_06_a_node_that_is_back_early_replaces_its_old_connection(epmd, nod
     second.close()
 
 
-def test_dist_05_a_connection_counts_before_the_release_is_known(epmd, node, monkeypatch):
+def test_dist_05_a_connection_counts_before_the_release_is_known(epmd, node):
     """The other node uses it already. So an attempt of this one must give way to it."""
-    monkeypatch.setattr(beam_greeting, "RELEASE_TIMEOUT", PATIENCE)
-    first = Peer(epmd, PY, asked=False)
-    second = Peer(epmd, PY)
-    assert (first.statuses[0], second.statuses[0]) == (b"sok", b"salive")
-    until(lambda: nodes.list_("hidden") == [second.name])
+    with changed_timings(node, beam_release_timeout=PATIENCE):
+        first = Peer(epmd, PY, asked=False)
+        second = Peer(epmd, PY)
+        assert (first.statuses[0], second.statuses[0]) == (b"sok", b"salive")
+        until(lambda: nodes.list_("hidden") == [second.name])
     for peer in (first, second):
         peer.close()
 

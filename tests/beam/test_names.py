@@ -24,11 +24,11 @@ from otpy import (
 )
 from otpy import node as nodes_
 from otpy.beam import Atom, Beam, global_
-from otpy.cluster import _beam_names_server
-from tests.beam.nodes import Elixir, join, needs_elixir, python, until
+from tests.beam.nodes import Elixir, changed_timings, join, needs_elixir, python, until
 
 pytestmark = needs_elixir
 SHOP = Atom("shop")
+NO_CHECKS = {"beam_check_interval": 3600.0}
 
 
 @pytest.fixture(scope="module")
@@ -56,10 +56,12 @@ def joined(node, beams):
 
 
 @pytest.fixture
-def unchecked(monkeypatch, epmd, beams):
+def unchecked(epmd, beams):
     """Such a node without regular checks, so that only what it does at once can help."""
-    monkeypatch.setattr(_beam_names_server, "CHECK_INTERVAL", 3600.0)
-    with python(epmd, beam={"net_ticktime": 3600}) as started, started.attached():
+    with (
+        python(epmd, beam={"net_ticktime": 3600}, timings=NO_CHECKS) as started,
+        started.attached(),
+    ):
         assert nodes_.connect(beams[0].name)
         yield started
 
@@ -183,13 +185,15 @@ def test_bglob_03_a_name_returns_when_the_only_beam_node_was_restarted(node, epm
         again.stop()
 
 
-def test_bglob_04_a_beam_node_out_of_reach_is_named(monkeypatch, joined, beams):
+def test_bglob_04_a_beam_node_out_of_reach_is_named(joined, beams):
     """Without this, the name would exist on two of three nodes."""
-    monkeypatch.setattr(_beam_names_server, "NAME_TIMEOUT", 0.5)
     last = beams[2]
     last.run('Node.set_cookie(:"py@127.0.0.1", :other); Node.disconnect(:"py@127.0.0.1")')
     try:
-        with pytest.raises(NodeError, match=f"{last.name} cannot be reached"):
+        with (
+            changed_timings(joined, beam_name_timeout=0.5),
+            pytest.raises(NodeError, match=f"{last.name} cannot be reached"),
+        ):
             start()
         assert holders(beams) == {"nil"}
     finally:
@@ -236,14 +240,11 @@ wait.(wait, fn -> :erpc.call(:"py@127.0.0.1", :test, :ready, []) end)
 """
 
 
-def test_bglob_05_a_node_that_has_learned_the_name_from_others_counts(
-    epmd, beams, monkeypatch, tmp_path
-):
-    monkeypatch.setattr(_beam_names_server, "CHECK_INTERVAL", 3600.0)
+def test_bglob_05_a_node_that_has_learned_the_name_from_others_counts(epmd, beams, tmp_path):
     late = Elixir(epmd, "late", tmp_path)
     functions = {":test.ready": lambda: True}
     options = {"net_ticktime": 3600, "functions": functions}
-    with python(epmd, beam=options) as started, started.attached():
+    with python(epmd, beam=options, timings=NO_CHECKS) as started, started.attached():
         assert nodes_.connect(beams[0].name)
         _, ended = start()
         if late.run(LEARN + BREAK.replace("TRIES", "100")) == "true":

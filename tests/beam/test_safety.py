@@ -11,8 +11,6 @@ import pytest
 from otpy import At, GenServer, NodeError, NoReply, Ok, Reply, gen_server, process, start_node
 from otpy import node as nodes
 from otpy.beam import Atom, Beam, pg
-from otpy.distribution import beam as beams
-from otpy.distribution import beam_greeting
 from otpy.distribution.epmd import Places, Unreachable, is_loopback
 from tests.beam.nodes import COOKIE, PATIENCE, Elixir, needs_elixir, python, until
 from tests.beam.peer import Peer, port_of
@@ -108,10 +106,8 @@ def test_bsec_06_a_message_over_the_limit_is_dropped_and_the_connection_stays(ep
         assert f"<{elixir.name}." in line
 
 
-def test_bsec_09_an_incomplete_handshake_ends_and_few_are_open(epmd, monkeypatch):
-    monkeypatch.setattr(beam_greeting, "HANDSHAKE_TIMEOUT", 0.5)
-    monkeypatch.setattr(beams, "MOST_HANDSHAKES", 5)
-    with python(epmd) as node:
+def test_bsec_09_an_incomplete_handshake_ends_and_few_are_open(epmd):
+    with python(epmd, timings={"beam_handshake_timeout": 0.5, "beam_handshakes": 5}) as node:
         place = ("127.0.0.1", port_of(epmd, PY).port)
         silent = [socket.create_connection(place, PATIENCE) for _ in range(12)]
         greetings = node.router.beams._greetings

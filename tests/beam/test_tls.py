@@ -12,10 +12,8 @@ import pytest
 from otpy import At, BadArgument, NodeError, gen_server, process, start_node
 from otpy import node as nodes
 from otpy.beam import Atom, Beam, Tls
-from otpy.distribution import beam as beams
-from otpy.distribution import beam_greeting
 from tests.beam.certificates import Authority, erlang_options
-from tests.beam.nodes import COOKIE, PATIENCE, Elixir, needs_elixir, python, until
+from tests.beam.nodes import COOKIE, PATIENCE, Elixir, changed_timings, needs_elixir, python, until
 from tests.beam.peer import TICK, Peer, port_of
 from tests.beam.test_calls import HERE, Counter
 from tests.beam.test_connection import both_dial_at_once
@@ -129,14 +127,11 @@ def test_bsec_02_an_authority_may_be_below_the_common_one(epmd, elixir, authorit
     other.stop()
 
 
-def test_bsec_02_a_node_without_tls_gets_in_neither_way(
-    epmd, elixir, node, tmp_path, monkeypatch, caplog
-):
+def test_bsec_02_a_node_without_tls_gets_in_neither_way(epmd, elixir, node, tmp_path, caplog):
     plain = Elixir(epmd, "plain", tmp_path)
     assert plain.run(f'Node.ping(:"{PY}")') == ":pang"
     until(lambda: "the node at 127.0.0.1 does not speak TLS" in caplog.text)
-    with monkeypatch.context() as patch:
-        patch.setattr(beam_greeting, "HANDSHAKE_TIMEOUT", 0.5)  # Erlang waits in silence
+    with changed_timings(node, beam_handshake_timeout=0.5):  # Erlang waits in silence
         assert nodes.ping(plain.name) == "pang"
     assert "a node without TLS does not answer this one" in caplog.text
     assert nodes.ping(elixir.name) == "pong"
@@ -253,20 +248,17 @@ def test_a_process_waits_for_a_node_that_takes_too_little_with_tls(epmd, node, t
     peer.close()
 
 
-def test_bsec_09_a_silent_client_is_dropped_before_tls(epmd, tls, monkeypatch):
-    monkeypatch.setattr(beam_greeting, "HANDSHAKE_TIMEOUT", 0.5)
-    with python(epmd, beam={"tls": tls}) as node:
+def test_bsec_09_a_silent_client_is_dropped_before_tls(epmd, tls):
+    with python(epmd, beam={"tls": tls}, timings={"beam_handshake_timeout": 0.5}) as node:
         with socket.create_connection(("127.0.0.1", port_of(epmd, PY).port), PATIENCE) as silent:
             assert silent.recv(1) == b""
         assert not node.router.beams._greetings
 
 
-def test_replaced_certificates_are_used_without_a_restart(
-    epmd, elixir, authority, tmp_path, monkeypatch
-):
-    monkeypatch.setattr(beams, "RENEWAL", 0.05)
+def test_replaced_certificates_are_used_without_a_restart(epmd, elixir, authority, tmp_path):
     files = Authority(tmp_path).certificate("replaced")
-    with python(epmd, beam={"tls": files}) as node, node.attached():
+    often = {"beam_renewal_interval": 0.05}
+    with python(epmd, beam={"tls": files}, timings=often) as node, node.attached():
         assert nodes.ping(elixir.name) == "pang"
         valid = authority.certificate("valid")
         for old, new in ((files.ca, valid.ca), (files.cert, valid.cert), (files.key, valid.key)):
