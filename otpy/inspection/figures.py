@@ -8,7 +8,7 @@ from otpy.inspection.rows import in_parts, living
 from otpy.runtime.node import Node
 from otpy.runtime.orphans import clock_seconds
 from otpy.runtime.reports import class_of
-from otpy.runtime.vitals import RECORD_INTERVAL, Record
+from otpy.runtime.vitals import Record
 from otpy.terms.plain import class_name
 
 PROCESSES_AT_ONCE = 2_000  # processes that are read in one go, in less than a millisecond
@@ -20,7 +20,11 @@ def history(node: Node, since: float = 0.0) -> dict[str, Any]:
     ``keys`` names the columns. ``since`` leaves out the rows up to that time.
     """
     rows = [list(record) for record in list(node.vitals.records) if record.at > since]
-    return {"every_seconds": RECORD_INTERVAL, "keys": list(Record._fields), "rows": rows}
+    return {
+        "every_seconds": node.vitals.record_interval,
+        "keys": list(Record._fields),
+        "rows": rows,
+    }
 
 
 def totals(node: Node) -> dict[str, Any]:

@@ -78,8 +78,13 @@ class Looks:
     Several threads ask at the same time, so what is kept may change while it is read.
     """
 
-    def __init__(self, look: Callable[[], AbstractContextManager[Cluster]]) -> None:
+    def __init__(
+        self,
+        look: Callable[[], AbstractContextManager[Cluster]],
+        kept_time: float = ANSWER_KEPT_TIME,
+    ) -> None:
         self._look = look
+        self._kept_time = kept_time  # seconds after which an answer is forgotten
         self._closed = threading.Event()
         self._holding: Future[None] | None = None
         self._cluster: Cluster | None = None
@@ -161,7 +166,7 @@ class Looks:
                 mine = False
             else:
                 self._asked = dict(
-                    (k, one) for k, one in self._asked.items() if now - one.at < ANSWER_KEPT_TIME
+                    (k, one) for k, one in self._asked.items() if now - one.at < self._kept_time
                 )
                 asked = self._asked[key] = Asked(now, Future())
                 mine = True

@@ -25,14 +25,17 @@ HOLD_LIMIT = 1.0  # seconds for which a destructor may hold up the objects behin
 class Disposal:
     """The objects of one node that wait to be freed."""
 
-    def __init__(self, name: str, simulated: bool) -> None:
+    def __init__(
+        self, name: str, simulated: bool, *, idle: float = IDLE, hold_limit: float = HOLD_LIMIT
+    ) -> None:
         self._name = name
         self._simulated = simulated  # a simulation has one thread, so it frees objects at once
         self._values: queue.SimpleQueue[Any] = queue.SimpleQueue()
         self._ready: deque[Any] = deque()
         self._since: float | None = None  # when the present destructor began, by time.monotonic
         self._thread: threading.Thread | None = None  # not one that hangs and was replaced
-        self._idle = IDLE
+        self._idle = idle
+        self._hold_limit = hold_limit
         self._stopped = threading.Event()
 
     def free(self, value: Any) -> None:
@@ -41,7 +44,9 @@ class Disposal:
             return
         self._values.put(value)
         since = self._since
-        if self._thread is None or (since is not None and time.monotonic() - since > HOLD_LIMIT):
+        if self._thread is None or (
+            since is not None and time.monotonic() - since > self._hold_limit
+        ):
             self._begin()
 
     def leave(self) -> None:

@@ -69,8 +69,17 @@ PAGE = _page()
 class Vitals:
     """The latest look at a node's queues, and the records of the last hour."""
 
-    def __init__(self, node: "Node") -> None:
+    def __init__(
+        self,
+        node: "Node",
+        *,
+        look_interval: float = LOOK_INTERVAL,
+        record_interval: float = RECORD_INTERVAL,
+        kept_records: int = KEPT_RECORDS,
+    ) -> None:
         self._node = node
+        self._look_interval = look_interval
+        self.record_interval = record_interval
         self._walk: Iterator[None] | None = None
         self._next_look = 0.0
         self._next_record = 0.0
@@ -82,7 +91,7 @@ class Vitals:
         self.longest = 0
         self.noticed: dict[Pid, int] = {}  # the longer queues of the last look
         self.long: dict[Pid, Process] = {}  # processes for which ``queue_long`` was emitted
-        self.records: deque[Record] = deque(maxlen=KEPT_RECORDS)
+        self.records: deque[Record] = deque(maxlen=kept_records)
 
     def look(self, now: float, submit: Callable[[Callable[[], None]], Any]) -> float:
         """Do a part of what is due; return the seconds until the next part.
@@ -92,7 +101,7 @@ class Vitals:
         if self._walk is None:
             if now < self._next_look:
                 return self._next_look - now
-            self._next_look = now + LOOK_INTERVAL
+            self._next_look = now + self._look_interval
             self._walk = self._look(submit)
         try:
             over = next(self._walk, self) is self
@@ -103,9 +112,9 @@ class Vitals:
             self._walk = None
             self.looked = now
             if now >= self._next_record:
-                self._next_record = now + RECORD_INTERVAL - READ_PAUSE
+                self._next_record = now + self.record_interval - READ_PAUSE
                 self._record(now)
-            return LOOK_INTERVAL
+            return self._look_interval
         return READ_PAUSE
 
     def _look(self, submit: Callable[[Callable[[], None]], Any]) -> Iterator[None]:

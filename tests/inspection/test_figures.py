@@ -58,12 +58,11 @@ def test_met_01_messages_are_counted_for_each_class_also_of_the_dead(kind):
         json.dumps(found, allow_nan=False)
 
 
-def test_obs_09_a_node_keeps_an_hour_of_figures(monkeypatch):
+def test_obs_09_a_node_keeps_an_hour_of_figures():
     assert vitals.KEPT_RECORDS * vitals.RECORD_INTERVAL == 3600
-    monkeypatch.setattr(vitals, "LOOK_INTERVAL", 0.02)
-    monkeypatch.setattr(vitals, "RECORD_INTERVAL", 0.05)
-    monkeypatch.setattr(vitals, "KEPT_RECORDS", 5)
-    with Node("a@127.0.0.1") as node, node.attached():
+    node = Node("a@127.0.0.1")
+    node.vitals = vitals.Vitals(node, look_interval=0.02, record_interval=0.05, kept_records=5)
+    with node, node.attached():
         pid = process.spawn(process.sleep, float("inf"), green=True)
         for _ in range(300):
             process.send(pid, "message")

@@ -214,9 +214,8 @@ def test_obs_10_a_node_with_many_processes_sends_a_hundred_rows(observe, own):
     assert found["matching"] == len(found["items"]) == 2
 
 
-def test_obs_11_and_obet_05_it_forgets_what_no_page_shows(two, monkeypatch):
-    monkeypatch.setattr(looks_module, "ANSWER_KEPT_TIME", 0.0)
-    looks = Looks(lambda: looking(cookie=two.cookie, directory=two.directory))
+def test_obs_11_and_obet_05_it_forgets_what_no_page_shows(two):
+    looks = Looks(lambda: looking(cookie=two.cookie, directory=two.directory), kept_time=0.0)
     pids = [two.call("a", shop.spawn_one) for _ in range(30)]
     with looks:
         for pid in pids:

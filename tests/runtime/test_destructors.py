@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from otpy import Node, gen_server, process, registry, self_pid
-from otpy.runtime import disposal
+from otpy.runtime.disposal import Disposal
 from otpy.testing import eventually
 from tests.runtime.test_giving_way import Echo
 
@@ -107,8 +107,8 @@ def test_a_destructor_that_never_returns_does_not_keep_others(node, held):
     assert eventually(drop_another)
 
 
-def test_objects_are_freed_while_a_destructor_hangs_for_ever(node, held, monkeypatch):
-    monkeypatch.setattr(disposal, "HOLD_LIMIT", 0.01)
+def test_objects_are_freed_while_a_destructor_hangs_for_ever(held):
+    disposal = Disposal("freeing@127.0.0.1", False, hold_limit=0.01)
     begun, go_on = held
     freed = []
 
@@ -121,17 +121,18 @@ def test_objects_are_freed_while_a_destructor_hangs_for_ever(node, held, monkeyp
         def __del__(self):
             freed.append(threading.current_thread())
 
-    node.disposal.free(Hangs())
+    disposal.free(Hangs())
     assert eventually(lambda: begun)
     for _ in range(3):  # each time the thread that took over has ended in between
         freed.clear()
-        assert eventually(lambda: node.disposal.free(Quick()) or freed)
+        assert eventually(lambda: disposal.free(Quick()) or freed)
         assert eventually(lambda: not freed[-1].is_alive())
 
 
-def test_the_thread_that_frees_ends_with_its_node(monkeypatch):
-    monkeypatch.setattr(disposal, "IDLE", 3600.0)
-    node = Node("freeing@127.0.0.1").start()
+def test_the_thread_that_frees_ends_with_its_node():
+    node = Node("freeing@127.0.0.1")
+    node.disposal = Disposal(node.name, False, idle=3600.0)
+    node.start()
     freed = threading.Event()
 
     class Dropped:
