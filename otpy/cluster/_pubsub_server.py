@@ -72,6 +72,7 @@ class PubSubTable:
         self.subscriptions = Subscriptions()
         self.ended = Ended(server, ENDED)
         self.backlogs: dict[str, Backlog] = {}  # by node, if something waits for it
+        self.backlog_limit = BACKLOG  # bytes of each of them
         self.missed: dict[str, int] = {}  # how many messages were not sent, by node
         self.reporting = False  # True while ``MISSED`` is in the server's mailbox, or due
 
@@ -125,7 +126,7 @@ class PubSubTable:
         size = MESSAGE_OVERHEAD + len(encode(body))
         with self.lock:
             backlog = self.backlogs.get(peer)
-            if backlog is not None and backlog.size + size > BACKLOG:
+            if backlog is not None and backlog.size + size > self.backlog_limit:
                 self.missed[peer] = self.missed.get(peer, 0) + 1
                 first, self.reporting = not self.reporting, True
                 notice: Any = MISSED

@@ -64,8 +64,8 @@ def missed():
     return [kept.data for kept in current().node.events.kept.since(0, "broadcast_missed")]
 
 
-def limit_backlog(size):
-    _pubsub_server.BACKLOG = size
+def limit_backlog(name, size):
+    _pubsub_server.find(current().node, name).backlog_limit = size
 
 
 def idle_subscriber(name):

@@ -229,7 +229,7 @@ def test_pubsub_10_broadcasts_reach_the_only_other_node_while_the_server_restart
 
 def test_exb_11_a_frozen_node_delays_nobody_and_an_event_reports_what_it_missed(three):
     cluster, name, inbox = three
-    cluster.call("a", inboxes.limit_backlog, 10_000_000)
+    cluster.call("a", inboxes.limit_backlog, name, 10_000_000)
     cluster.pause("b")
     for sent in range(50, 550, 50):  # 5 MB each, so that node c has time to read them
         cluster.call("a", inboxes.numbers, name, 50, 100_000)

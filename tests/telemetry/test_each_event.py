@@ -362,10 +362,10 @@ def test_tel_01_the_events_of_a_slow_peer(cluster, far):
 
 
 @emits("broadcast_missed")
-def test_tel_01_the_event_of_a_node_that_misses_broadcasts(cluster, far, monkeypatch):
+def test_tel_01_the_event_of_a_node_that_misses_broadcasts(cluster, far):
     seen = Seen(cluster.nodes["a"])
-    monkeypatch.setattr(_pubsub_server, "BACKLOG", 10_000)
     supervisor.start_link([(PubSub, {"name": "news"})], strategy="one_for_one")
+    _pubsub_server.find(cluster.nodes["a"], "news").backlog_limit = 10_000
     freeze(cluster, far)
     for _ in range(3):
         pubsub.direct_broadcast(FAR, "news", "weather", b"x" * 6_000)
