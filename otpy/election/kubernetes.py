@@ -20,7 +20,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from datetime import UTC, datetime
 from http.client import HTTPMessage
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any, ClassVar, TypeAlias
 
 from otpy.election._http import (
     Answer,
@@ -110,6 +110,7 @@ class KubernetesLease(StoreElection):
     key: str | None = None
     ttl: int = DURATION
     seen: Records = field(default_factory=Records, init=False, repr=False, compare=False)
+    _account: ClassVar[Path] = ACCOUNT  # the folder of the service account
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -149,7 +150,8 @@ class KubernetesLease(StoreElection):
         return KubernetesWatch(self, candidate, now)
 
     def _use_service_account(self) -> None:
-        host, token, ca = os.environ.get("KUBERNETES_SERVICE_HOST"), ACCOUNT / "token", None
+        account = self._account
+        host, token, ca = os.environ.get("KUBERNETES_SERVICE_HOST"), account / "token", None
         missing = [] if host else ["the variable KUBERNETES_SERVICE_HOST"]
         if self.token is None and not token.is_file():
             missing.append(f"the file {token}")
@@ -158,16 +160,16 @@ class KubernetesLease(StoreElection):
                 f"KubernetesLease({self.name!r}): outside a pod with a service account, pass "
                 f"server=, token= and ca= (missing: {' and '.join(missing)})"
             )
-        if self.ca is None and (ACCOUNT / "ca.crt").is_file():
-            ca = str(ACCOUNT / "ca.crt")
+        if self.ca is None and (account / "ca.crt").is_file():
+            ca = str(account / "ca.crt")
         port = os.environ.get("KUBERNETES_SERVICE_PORT") or "443"
         found = {
             "server": f"https://{f'[{host}]' if ':' in host else host}:{port}",
             "token": self.token or token,
             "ca": self.ca or ca,
         }
-        if self.namespace is None and (ACCOUNT / "namespace").is_file():
-            found["namespace"] = (ACCOUNT / "namespace").read_text().strip()
+        if self.namespace is None and (account / "namespace").is_file():
+            found["namespace"] = (account / "namespace").read_text().strip()
         for name, value in found.items():
             object.__setattr__(self, name, value)
 

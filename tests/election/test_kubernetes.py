@@ -11,7 +11,6 @@ import time
 import pytest
 
 from otpy import gen_server
-from otpy.election import kubernetes
 from otpy.election.kubernetes import TOKEN, KubernetesLease
 from otpy.election.store import Held, Lost, Taken
 from otpy.machines.election import Candidate
@@ -312,21 +311,24 @@ def test_klease_11_a_pod_needs_no_options(name, tmp_path, monkeypatch):
     signed = certificate(tmp_path)
     account = tmp_path / "account"
     account.mkdir()
-    monkeypatch.setattr(kubernetes, "ACCOUNT", account)
+
+    class InPod(KubernetesLease):
+        _account = account
+
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     with pytest.raises(BadArgument, match=r"KUBERNETES_SERVICE_HOST and the file .*/token"):
-        KubernetesLease(name)
+        InPod(name)
     server = servers.Server(tmp_path, tls=signed)
     try:
         server.allow("secret", "get", "create", "update")
         monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
         monkeypatch.setenv("KUBERNETES_SERVICE_PORT", server.url.rpartition(":")[2])
         with pytest.raises(BadArgument, match=r"missing: the file .*/token"):
-            KubernetesLease(name)
+            InPod(name)
         shutil.copy(signed, account / "ca.crt")
         (account / "token").write_text("secret")
         (account / "namespace").write_text("blue\n")
-        election = KubernetesLease(name)
+        election = InPod(name)
         assert "secret" not in repr(election)
         assert isinstance(election.store("me", now).acquire(None, 5.0), Held)
         assert server.ask("GET", f"/{name}", token="secret", space="blue")[0] == 200
