@@ -85,7 +85,7 @@ def test_the_fork_server_ends_with_a_cluster_whose_network_fails(
         raise OSError("no bridge")
 
     monkeypatch.setattr(cluster, "check_possible", lambda: None)
-    monkeypatch.setattr(cluster, "APART", ())
+    monkeypatch.setattr(cluster, "ForkServer", lambda apart: ForkServer())  # in no namespace
     monkeypatch.setattr(cluster, "Namespaces", failing)
     failed = Cluster(1, network="netns")
     with pytest.raises(OSError, match="no bridge"):

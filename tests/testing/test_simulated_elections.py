@@ -142,7 +142,7 @@ def test_elec_03_elected_and_surrendered_come_in_pairs():
 
 
 def test_a_missing_margin_is_found(monkeypatch):
-    monkeypatch.setattr(machine, "DRIFT", -0.2)
+    monkeypatch.setattr(machine.Candidate, "lasts", property(lambda self: self.ttl * 1.2))
     assert breaks_within(300, SEARCH)
 
 
