@@ -19,6 +19,7 @@ CALLS: dict[str, tuple[Measure, int]] = {
     "otpy async to async": (peers.async_to_async_call, 5_000),
     "otpy from a coroutine": (peers.coroutine_call, 5_000),
     "Pykka": (peers.pykka_call, 2_000),
+    "two bare threads": (peers.bare_threads_call, 2_000),
     "asyncio actor": (peers.asyncio_call, 5_000),
 }
 CASTS: dict[str, tuple[Measure, int]] = {
@@ -38,16 +39,16 @@ STARTS: dict[str, tuple[Measure, int]] = {
 REACHES: dict[str, dict[str, tuple[Reach, ...]]] = {
     "call": {
         "otpy green": (
-            Reach("<= 2.5 x BEAM", 2.5, "BEAM"),
+            Reach("<= 1.8 x BEAM", 1.8, "BEAM"),
             Reach("<= Pykka / 15", 1 / 15, "Pykka"),
         ),
-        "otpy thread": (Reach("<= 1.1 x Pykka", 1.1, "Pykka"),),
+        "otpy thread": (Reach("<= 0.4 x Pykka", 0.4, "Pykka"),),
         "otpy async to async": (Reach("<= 2 x asyncio actor", 2.0, "asyncio actor"),),
     },
     "cast": {
         "otpy green": (Reach(">= 1 M/s", 1e-6), Reach("<= Pykka / 4", 1 / 4, "Pykka")),
     },
-    "start_stop": {"otpy green": (Reach(">= 40,000/s", 1 / 40_000),)},
+    "start_stop": {"otpy green": (Reach("<= 4 x BEAM", 4.0, "BEAM"),)},
 }
 ROWS = {"call": CALLS, "cast": CASTS, "start_stop": STARTS}
 BEAM_COUNT = 100_000

@@ -1,6 +1,7 @@
 """The candidates: the same work on otpy, Pykka and a bare asyncio actor."""
 
 import asyncio
+import threading
 import time
 from collections.abc import Callable, Coroutine
 from typing import Any
@@ -157,6 +158,26 @@ def pykka_call(count: int) -> float:
     seconds = timed(count, work)
     ref.stop()
     return seconds
+
+
+def bare_threads_call(count: int) -> float:
+    """Two threads that do nothing but wake each other: the least that such a call can cost."""
+    asked, answered = threading.Lock(), threading.Lock()
+    asked.acquire()
+    answered.acquire()
+
+    def serve() -> None:
+        for _ in range(count):
+            asked.acquire()
+            answered.release()
+
+    def work() -> None:
+        for _ in range(count):
+            asked.release()
+            answered.acquire()
+
+    threading.Thread(target=serve, daemon=True).start()
+    return timed(count, work)
 
 
 def async_cast(count: int) -> float:

@@ -195,6 +195,26 @@ class Ra(Cluster):
         return grown / count
 
 
+class Floor:
+    """Messages and writes without Raft: ``raft_floor.py``. It knows only one caller."""
+
+    def __init__(self, stack: ExitStack) -> None:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="otpy-bench-"))
+        ends = [stack.enter_context(worker("raft_floor:End", f"{folder}/{n}")) for n in range(4)]
+        self.caller, leader, *followers = ends
+        self.caller.do("begin", "caller", leader.do("port"))
+        leader.do("begin", "leader", *(end.do("port") for end in (self.caller, *followers)))
+        for follower in followers:
+            follower.do("begin", "follower", leader.do("port"))
+
+    def find(self) -> None:
+        self.callers(1, 1)
+
+    def callers(self, callers: int, count: int) -> float:
+        seconds: float = self.caller.do("call", count)
+        return seconds
+
+
 def paths() -> list[str]:
     """The folders with the code of ``ra``; empty if it is not installed."""
     found = [sorted(Path("/").glob(PLUGINS.format(name)[1:])) for name in LIBRARIES]
@@ -237,7 +257,8 @@ def _row(
 
 def _skipped(made: list[Figure], missing: str) -> list[Figure]:
     """Add the figures of ``ra`` that are missing, with the reason."""
-    absent = [Figure(one.row, "ra", one.unit, skipped=missing) for one in made if missing]
+    rows = [one for one in made if one.candidate == "otpy"]
+    absent = [Figure(one.row, "ra", one.unit, skipped=missing) for one in rows if missing]
     return [*made, *absent]
 
 
@@ -257,8 +278,11 @@ def raft(plan: Plan) -> list[Figure]:
     half, second = Reach("<= 0.5 x ra", 0.5, "ra"), Reach("<= 1 s", 1.0)
     with _clusters(missing) as clusters:
         row = partial(_row, clusters)
+        with ExitStack() as stack:
+            three = {**clusters, "bare ZeroMQ and SQLite": Floor(stack)}
+            alone = _row(three, "1 caller", "op", plan.rounds, same, lambda it: it.callers(1, one))
         found = [
-            *row("1 caller", "op", plan.rounds, same, lambda it: it.callers(1, one)),
+            *alone,
             *row("64 callers", "op", plan.rounds, faster, lambda it: it.callers(64, many)),
             *row("5,000 sent", "op", plan.rounds, same, lambda it: it.pipeline(5000, stream)),
             *row("kill", "s", plan.rounds, half, lambda it: it.killed()),

@@ -205,6 +205,6 @@ def entries(plan: Plan) -> list[Figure]:
         if absent:
             made.append(Figure(row, "BEAM", "op", skipped=absent))
         few, many = f"otpy green, {sizes[0]:,}", f"otpy green, {sizes[-1]:,}"
-        judge(made, many, Reach(f"<= 2 x {sizes[0]:,}", 2.0, few))
+        judge(made, many, Reach(f"<= 1.3 x {sizes[0]:,}", 1.3, few))
         found += made
     return found

@@ -230,12 +230,27 @@ def _curve(socket: "zmq.Socket[bytes]") -> "zmq.Socket[bytes]":
     return socket
 
 
+def server_socket(kind: int) -> "zmq.Socket[bytes]":
+    """An encrypted socket that is yet to be bound."""
+    made = _curve(_context().socket(kind))
+    made.curve_server = True
+    return made
+
+
+def client_socket(kind: int, port: int) -> "zmq.Socket[bytes]":
+    """An encrypted socket that is connected to a port of this machine."""
+    made = _curve(_context().socket(kind))
+    made.curve_serverkey = _PUBLIC
+    made.sndhwm = 0
+    made.connect(f"tcp://{HOST}:{port}")
+    return made
+
+
 class ZeroMQServer:
     """Counts what is cast and answers calls with the count."""
 
     def __init__(self) -> None:
-        self.socket = _curve(_context().socket(zmq.ROUTER))
-        self.socket.curve_server = True
+        self.socket = server_socket(zmq.ROUTER)
         self.bound = self.socket.bind_to_random_port(f"tcp://{HOST}")
         threading.Thread(target=self._serve, daemon=True).start()
 
@@ -256,10 +271,7 @@ class ZeroMQClient:
     """Asks a ``ZeroMQServer``."""
 
     def __init__(self, port: int) -> None:
-        self.socket = _curve(_context().socket(zmq.DEALER))
-        self.socket.curve_serverkey = _PUBLIC
-        self.socket.sndhwm = 0
-        self.socket.connect(f"tcp://{HOST}:{port}")
+        self.socket = client_socket(zmq.DEALER, port)
         self._ask()
 
     def _ask(self) -> Any:

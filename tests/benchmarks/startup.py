@@ -1,5 +1,6 @@
 """Rows about what one pays before anything runs: the import, and the disk."""
 
+import os
 import subprocess
 import sys
 from functools import partial
@@ -16,6 +17,14 @@ IMPORTS = {
         "from otpy import GenServer, Node, gen_server, supervisor, global_; "
         "from otpy.distribution.start import start_mesh"
     ),
+    "otpy, a started node": (
+        "from otpy import GenServer, gen_server, start_node, supervisor; "
+        "start_node('a@127.0.0.1', cookie='x' * 32, discovery=[])"
+    ),
+    "the key of a cookie": (
+        "import hashlib; hashlib.scrypt(bytes(32), salt=bytes(16), n=2**14, r=8, p=1)"
+    ),
+    "its dependencies": "import greenlet, msgspec, pykka, zmq",
     "Pykka": "import pykka",
 }
 CORE = ("otpy-actors", "greenlet", "msgspec", "pykka", "pyzmq", "tenacity")
@@ -24,7 +33,12 @@ CORE = ("otpy-actors", "greenlet", "msgspec", "pykka", "pyzmq", "tenacity")
 def _import(code: str) -> float:
     timed = f"import time; t = time.perf_counter(); {code}; print(time.perf_counter() - t)"
     done = subprocess.run(
-        [sys.executable, "-c", timed], capture_output=True, text=True, check=True, timeout=60
+        [sys.executable, "-c", timed],
+        env={**os.environ, "PYTHONDONTWRITEBYTECODE": ""},  # an installed package is compiled
+        capture_output=True,
+        text=True,
+        check=True,
+        timeout=60,
     )
     return float(done.stdout)
 
@@ -42,6 +56,7 @@ def import_(plan: Plan) -> list[Figure]:
     candidates = {name: partial(_import, code) for name, code in IMPORTS.items()}
     made = figures("import", "s", alternate(candidates, plan.rounds))
     judge(made, "import otpy", Reach("< 150 ms", 0.150))
+    judge(made, "otpy, a started node", Reach("<= 4 x Pykka", 4.0, "Pykka"))
     sizes = [float(installed_size(name)) for name in CORE]
     disk = [
         Figure("installed", name, "B", size, [size]) for name, size in zip(CORE, sizes, strict=True)

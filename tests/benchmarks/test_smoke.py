@@ -9,10 +9,11 @@ from dataclasses import replace
 
 import pytest
 
-from tests.benchmarks import beam, border, cluster, tasks
+from tests.benchmarks import beam, border, cluster, tasks, versions
 from tests.benchmarks.__main__ import ROWS
 from tests.benchmarks.plan import TINY
 from tests.benchmarks.table import Reach, document, figures, head, judge, line
+from tests.released.released import REPOSITORY, unpack_for_tests
 
 LONG = ("workers_replaced", "raft", "raft_idle", "hand_over", "silence", "global_register")
 ALL = "OTPY_ALL_ROWS" in os.environ
@@ -35,6 +36,22 @@ def test_the_table_tells_ratios_and_what_was_reached() -> None:
     assert " ".join(shown.split()) == "call otpy 3.00 µs 333,333 3.00 <= 2 x BEAM: MISSED"
     assert head().split()[0] == "row"
     assert json.dumps(document(made, TINY, "none"))
+
+
+@pytest.mark.parametrize(
+    ("factor", "verdict"), [(0.9, "faster"), (1.0, "same"), (1.05, "unclear"), (1.2, "SLOWER")]
+)
+def test_two_versions_are_compared_in_spite_of_a_few_wild_rounds(factor, verdict):
+    old = [1.0, 2.0, 3.0] * 7
+    noise = [0.3, 4.0, *(0.98 + number / 500 for number in range(19))]
+    new = [one * factor * other for one, other in zip(old, noise, strict=True)]
+    assert versions.Comparison(old, new).verdict == verdict
+
+
+def test_each_version_measures_its_own_code(tmp_path):
+    unpack_for_tests(tmp_path, "otpy", "tests", "examples")
+    found = versions.compare(tmp_path.resolve(), REPOSITORY, "registry_lookup", 1, "TINY")
+    assert {candidate for _, candidate, _ in found} == {"otpy green", "otpy thread"}
 
 
 @pytest.mark.skipif(bool(beam.missing()), reason=beam.missing())
