@@ -5,7 +5,7 @@ import asyncio
 from otpy import GenServer, Ok, Reply, aio, gen_server, process
 from otpy.beam import Atom, pg
 from tests.beam.classes import Get
-from tests.beam.nodes import needs_elixir, python
+from tests.beam.nodes import needs_elixir, python, until
 
 pytestmark = needs_elixir
 
@@ -33,6 +33,20 @@ def test_coroutines_call_elixir_and_join_groups(epmd, elixir):
 
     with python(epmd) as node:
         asyncio.run(attached(node, main))
+
+
+def test_a_lock_of_a_task_that_was_no_process_lasts_until_the_task_ends(elixir, node):
+    theirs = ":global.trans({:of_a_task, :theirs}, fn -> :taken end, [node()], 0)"
+
+    async def main():
+        lock = (Atom("of_a_task"), "mine")
+        assert await aio.beam.global_.set_lock(lock, [elixir.name])
+        # The answer comes behind all signals of the call above, such as the end of its process.
+        assert await aio.erpc.call(elixir.name, "Enum.sum", [1, 2]) == 3
+        assert elixir.run(theirs) == ":aborted"
+
+    asyncio.run(main())
+    until(lambda: elixir.run(theirs) == ":taken")
 
 
 async def attached(node, main):

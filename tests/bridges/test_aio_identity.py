@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from otpy import BadArgument, Down, Node, Pid, ProcessExit, aio, gen_server, process, self_pid
+from otpy import BadArgument, Down, Node, Pid, ProcessExit, aio, gen_server, process, ra, self_pid
 from otpy.runtime._current import THREAD
 from otpy.runtime._default import default_or_none, set_default_node
 from otpy.testing import eventually
@@ -199,3 +199,23 @@ def test_an_answer_comes_to_the_task_that_asked(run: Callable[[Main], Any]) -> N
         await aio.stop(pid)
 
     run(main)
+
+
+class Watcher(ra.Machine):
+    """Answers with the process that gave the command, which a machine may monitor or send to."""
+
+    def init(self, config):
+        return None
+
+    def apply(self, meta, command, state):
+        return state, meta.source
+
+
+def test_the_source_of_a_raft_command_is_the_task(node):
+    async def main():
+        replied = await aio.ra.process_command("watcher", "who")
+        assert replied.reply == self_pid()
+
+    ra.start_link(ra.MemoryStore())
+    ra.start_cluster("watcher", Watcher, [node.name])
+    asyncio.run(main())

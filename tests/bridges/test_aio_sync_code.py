@@ -104,6 +104,16 @@ def test_an_async_function_runs_under_the_lock(echo):
     asyncio.run(main())
 
 
+def test_what_the_function_takes_belongs_to_the_task(node):
+    async def main():
+        inner = ("inner", "mine")
+        assert await aio.global_.trans(LOCK, lambda: global_.set_lock(inner))
+        assert await aio.global_.trans(LOCK, self_pid) == self_pid()
+        assert not await aio.blocking(global_.set_lock, ("inner", "theirs"), retries=0)
+
+    asyncio.run(main())
+
+
 def test_a_destructor_in_the_midst_of_otpys_work_cannot_wait(echo):
     def work():
         # As when the garbage collector runs while a message is put.

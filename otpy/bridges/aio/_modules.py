@@ -5,7 +5,7 @@ others that are used with them. The wrapper of a function determines how it runs
 
 - ``awaited``: as the task's process, which may be a temporary one;
 - ``linking``: the task becomes a process until it ends, because a link, a monitor, a lock or a
-  result belongs to that process;
+  result belongs to that process, also one that a user's function or Raft machine makes for it;
 - ``on_node``, ``linking_on_node``, ``calling_node``: the same with the keyword ``node``;
 - ``offloaded``, ``on_thread``: on another thread, because the function, or one that it calls, may
   block its thread.
@@ -161,7 +161,7 @@ class _Global:
         self.set_lock = linking(otpy.global_.set_lock)
         self.start = on_thread(otpy.global_.start)
         self.sync = awaited(otpy.global_.sync)
-        self.trans = awaited(otpy.global_.trans)
+        self.trans = linking(otpy.global_.trans)
         self.unregister_name = awaited(otpy.global_.unregister_name)
 
 
@@ -234,7 +234,7 @@ class _BeamGlobal:
         self.del_lock = awaited(beam_global.del_lock)
         self.register_name = awaited(beam_global.register_name)
         self.send = awaited(beam_global.send)
-        self.set_lock = awaited(beam_global.set_lock)
+        self.set_lock = linking(beam_global.set_lock)
         self.unregister_name = awaited(beam_global.unregister_name)
         self.whereis_name = awaited(beam_global.whereis_name)
 
@@ -267,7 +267,7 @@ class _Ra:
         self.local_query = awaited(otpy.ra.local_query)
         self.members = awaited(otpy.ra.members)
         self.members_info = awaited(otpy.ra.members_info)
-        self.process_command = awaited(otpy.ra.process_command)
+        self.process_command = linking(otpy.ra.process_command)
         self.remove_member = awaited(otpy.ra.remove_member)
         self.replace_member = awaited(otpy.ra.replace_member)
         self.restart_server = awaited(otpy.ra.restart_server)
