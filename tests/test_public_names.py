@@ -1,12 +1,15 @@
 """The public names: adding or removing one is a decision, seen in this file."""
 
+import asyncio
 import importlib
 import inspect
 import operator
 import subprocess
 import sys as python
 from collections.abc import Iterator
-from types import CodeType, FunctionType, ModuleType
+from contextlib import closing
+from functools import partial
+from types import CodeType, FunctionType, MethodType, ModuleType
 
 import pytest
 
@@ -49,6 +52,7 @@ from otpy import (
     timer,
     tracing,
 )
+from otpy.distribution.codec import decode, encode
 from otpy.runtime import _current
 from otpy.simulation import faults
 
@@ -193,8 +197,9 @@ MODULES = [
     (
         aio,
         """
+        Cron Node Presence PubSub
         agent application attached beam blocking call cast cluster_ready connect cron
-        disconnect election gen_stage consumer_supervisor
+        disconnect election ets gen_stage consumer_supervisor
         dynamic_supervisor enter_loop erpc gen_server gen_statem global_ horde multi_call
         node partition_supervisor pg ping process ra receive receive_response registry rpc
         sleep spawn
@@ -356,6 +361,7 @@ MODULES = [
         "redistribute set_members start_child start_link stop terminate_child wait_for_quorum",
     ),
     (aio.election, "leader"),
+    (aio.ets, "Table"),
     (
         aio.cron,
         """
@@ -474,16 +480,11 @@ MODULES = [
 
 # Functions that name one which waits, and do not wait themselves.
 DO_NOT_WAIT = {
-    "pg.child_spec",  # the supervisor starts the scope
-    "ra.child_spec",
-    "pykka_child",  # so does it here
+    "pykka_child",  # as ``child_spec``: the supervisor calls the function
+    "ra.Raft.known_token",  # a callback, as the next one: otpy calls it in a process of its own
+    "registry.Registry.init",
     "timer.send_interval",  # the process that it starts waits
 }
-PLAIN = [
-    name
-    for name in dir(otpy)
-    if isinstance(getattr(otpy, name), ModuleType) and name not in ("aio", "asgi")
-]
 WAITS = {
     _current.current_for_blocking,
     _current.check_may_wait,
@@ -503,6 +504,8 @@ def mentioned(function: FunctionType) -> Iterator[FunctionType]:
     names = [name for code in codes(function.__code__) for name in code.co_names]
     for name in names:
         value = function.__globals__.get(name)
+        if isinstance(value, partial):
+            value = value.func
         if isinstance(value, FunctionType):
             yield value
         elif isinstance(value, ModuleType) and value.__name__.startswith("otpy."):
@@ -520,41 +523,130 @@ def waits(function: FunctionType, seen: set[FunctionType]) -> bool:
     return any(waits(other, seen) for other in mentioned(function))
 
 
-def waiting(path: str, values: dict[str, object]) -> list[str]:
-    """The functions among some values of a module that wait, by their paths in ``otpy``."""
-    return [
-        f"{path}{key}"
-        for key, value in values.items()
-        if isinstance(value, FunctionType)
-        and waits(value, set())
-        and f"{path}{key}" not in DO_NOT_WAIT
-    ]
+def functions_in(path, holder):
+    """The public functions of a module or class, and of those within it, by their paths."""
+    for name in public_in(holder):
+        value = getattr(holder, name)
+        is_module = isinstance(value, ModuleType) and name not in ("aio", "asgi")
+        is_class = inspect.isclass(value) and not inspect.isclass(holder)
+        if isinstance(value, FunctionType | MethodType):
+            yield f"{path}{name}", getattr(value, "__func__", value)
+        elif is_module or (is_class and is_home(holder, name)):
+            yield from functions_in(f"{path}{name}.", value)
 
 
-def waiting_in(name: str) -> list[str]:
-    """The public functions of a module that wait."""
-    module = getattr(otpy, name)
-    return waiting(f"{name}.", {key: getattr(module, key) for key in module.__all__})
+def public_in(holder):
+    """The public names of a module or class."""
+    names = dir(otpy) if holder is otpy else getattr(holder, "__all__", dir(holder))
+    return [name for name in names if not name.startswith("_")]
 
 
+def is_home(module, name):
+    """Whether a class is listed for this module. The path in ``otpy`` itself comes first."""
+    return module is otpy or getattr(otpy, name, None) is not getattr(module, name)
+
+
+FUNCTIONS = dict(functions_in("", otpy))
 WAITING = [
-    *waiting("", {name: getattr(otpy, name) for name in dir(otpy)}),
-    *(path for name in PLAIN for path in waiting_in(name)),
+    path
+    for path, function in FUNCTIONS.items()
+    if waits(function, set()) and path not in DO_NOT_WAIT and not path.endswith(".child_spec")
 ]
+# A behaviour's class is started by a function of its module, which takes the class or its keywords.
+STARTED_BY = {
+    "Agent": "agent",
+    "ConsumerSupervisor": "consumer_supervisor",
+    "DynamicSupervisor": "dynamic_supervisor",
+    "GenServer": "gen_server",
+    "GenStage": "gen_server",
+    "GenStatem": "gen_statem",
+    "Leader": "gen_server",
+    "PartitionSupervisor": "partition_supervisor",
+    "Supervisor": "supervisor",
+    "TaskSupervisor": "task_supervisor",
+    "registry.Registry": "registry",
+}
+
+
+def await_nothing(await_coroutine):
+    with closing(asyncio.sleep(0)) as coroutine:
+        await_coroutine(coroutine)
+
+
+# Calls of the functions that check their arguments first. All others get None for each.
+CALLS = {
+    "application.stop": lambda stop: stop("x"),
+    "dynamic_supervisor.start_child": lambda start: start("x", (otpy.Agent, int)),
+    "dynamic_supervisor.terminate_child": lambda stop: stop("x", otpy.Pid(0, "a@b", 0, 1)),
+    "global_.start": lambda start: start(otpy.Node()),
+    "partition_supervisor.resize": lambda resize: resize("x", 1),
+    "process.await_coroutine": await_nothing,
+    "process.blocking": lambda blocking: blocking(int),
+    "process.sleep": lambda sleep: sleep(1),
+    "registry.dispatch": lambda dispatch: dispatch("x", "x", len, parallel=True),
+    "rpc.block_call": lambda call: call("a@b", int),
+    "rpc.multicall": lambda call: call([], int),
+    "supervisor.start_child": lambda start: start("x", (otpy.Agent, int)),
+    "sys.change_code": lambda change: change("x", otpy.GenServer, 1, 2),
+    "sys.install": lambda install: install("x", (int, 0)),
+    "sys.log": lambda log: log("x", 1),
+    "sys.log_to_file": lambda log: log("x", False),
+    "sys.replace_state": lambda replace: replace("x", int),
+    "sys.statistics": lambda statistics: statistics("x", True),
+    "sys.trace": lambda trace: trace("x", True),
+    "PartitionSupervisor.start_link": lambda start: start({"name": "x", "child_spec": otpy.Agent}),
+}
+
+
+def path_in_aio(path):
+    holder, _, name = path.rpartition(".")
+    return f"{STARTED_BY[holder]}.{name}" if holder in STARTED_BY else path
+
+
+def call_somehow(path):
+    """Call a function as ``CALLS`` says, or with None for each argument that it needs."""
+    function = operator.attrgetter(path)(otpy)
+    if path in CALLS:
+        return CALLS[path](function)
+    needed = [
+        one
+        for one in inspect.signature(function).parameters.values()
+        if one.default is one.empty and one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD)
+    ]
+    keywords = {one.name: None for one in needed if one.kind is one.KEYWORD_ONLY}
+    return function(*[None] * (len(needed) - len(keywords)), **keywords)
 
 
 def test_what_waits_is_seen() -> None:
     names = ("await_coroutine", "blocking", "receive", "sleep")
-    assert {*waiting_in("process")} == {f"process.{name}" for name in names}
+    found = {path for path in WAITING if path.startswith("process.")}
+    assert found == {f"process.{name}" for name in names}
     assert "gen_server.cast" not in WAITING
-    assert {"cluster_ready", "global_.sync", "pg.join", "node.start"} <= {*WAITING}
+    assert {"cluster_ready", "global_.sync", "pg.join", "supervisor.which_children"} <= {*WAITING}
+    assert {"PubSub.start_link", "beam.global_.send", "horde.registry.stop"} <= {*WAITING}
 
 
-@pytest.mark.parametrize("path", WAITING)
+@pytest.mark.parametrize("path", [*WAITING, "Node.stop", "Node.wait"])
 def test_whatever_waits_can_be_awaited_under_the_same_path_in_aio(path: str) -> None:
-    value = operator.attrgetter(path)(aio)
+    value = operator.attrgetter(path_in_aio(path))(aio)
     # That of a stream is an iterator for ``async for``.
     assert inspect.iscoroutinefunction(value) or "async_stream" in path
+
+
+@pytest.mark.parametrize("path", [path for path in WAITING if "async_stream" not in path])
+def test_in_a_coroutine_whatever_waits_names_its_own_function_of_aio(path):
+    async def main():
+        with pytest.raises(otpy.WouldBlockLoop) as refused:
+            call_somehow(path)
+        return str(refused.value)
+
+    assert asyncio.run(main()).endswith(f"; use await aio.{path_in_aio(path)}(...)")
+
+
+@pytest.mark.parametrize("path", [path for path in WAITING if path.islower()])
+def test_a_function_that_waits_can_be_sent_to_another_node(path):
+    function = FUNCTIONS[path]
+    assert inspect.unwrap(decode(encode(function, path))) is inspect.unwrap(function)
 
 
 def test_aio_has_only_functions_of_the_module_of_the_same_name() -> None:
@@ -598,10 +690,10 @@ def test_every_name_of_a_module_is_there_and_explained(module: ModuleType) -> No
 
 
 PATHS = """
-import importlib, sys
+import importlib, operator, sys
 import otpy
 for name in sys.argv[1:]:
-    assert importlib.import_module(f"otpy.{name}") is getattr(otpy, name), name
+    assert importlib.import_module(f"otpy.{name}") is operator.attrgetter(name)(otpy), name
 """
 
 

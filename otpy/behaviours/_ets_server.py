@@ -6,7 +6,7 @@ from typing import Any
 
 from otpy.behaviours import gen_server
 from otpy.behaviours._internal_server import InternalServer
-from otpy.behaviours.child_spec import ChildSpec, keywords
+from otpy.behaviours.child_spec import ChildSpec, check_may_start, keywords
 from otpy.behaviours.results import Ok
 from otpy.machines.ets import TYPES, NoRows, Rows
 from otpy.runtime._current import current
@@ -61,6 +61,7 @@ class Table:
     @classmethod
     def start_link(cls, arg: Any, /) -> Pid:
         """Start a process that owns a public table, linked to the caller; return its pid."""
+        check_may_start(cls, Table, "ets.Table")
         return gen_server.start_link(TableServer, _child_options(arg))
 
     @classmethod

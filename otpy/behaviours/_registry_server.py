@@ -14,7 +14,7 @@ from otpy.machines.patterns import exact
 from otpy.machines.registry import DuplicateEntries, Entries, UniqueEntries, share
 from otpy.machines.supervision import Strategy
 from otpy.runtime import process
-from otpy.runtime._current import THREAD, current
+from otpy.runtime._current import THREAD, check_may_wait, current
 from otpy.runtime.node import Node
 from otpy.terms.errors import BadArgument, NotRegistered
 from otpy.terms.messages import Exit
@@ -128,6 +128,7 @@ class Registry(Supervisor):
 
     @classmethod
     def start_link(cls, arg: Any = None, /) -> Pid:
+        check_may_wait("registry.start_link")
         checked = cls._checked(arg)
         return supervisor.start_link(cls, checked, name=checked["name"])
 

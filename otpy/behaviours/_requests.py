@@ -363,6 +363,9 @@ def waits_as(module: str, function: F) -> F:
         current_for_blocking(what)
         return function(*args, **kwargs)
 
+    # It has the name of ``function``, so it is sent to other nodes as that. The key tells it from
+    # a user's wrapper, to which ``wraps`` copies the attribute.
+    vars(named)["travels_as"] = {named: function}
     return cast("F", named)
 
 

@@ -25,13 +25,26 @@ from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Done, Exited, NoReply, Ok, Stop
 from otpy.machines.task_stream import StreamWindow
 from otpy.runtime import process
-from otpy.runtime._current import current, current_for_blocking, current_or_none, may_wait
+from otpy.runtime._current import (
+    current,
+    current_for_blocking,
+    current_or_none,
+    may_wait,
+    running_loop,
+)
 from otpy.runtime.arguments import check_flag, check_function, check_timeout, usable_cpus
 from otpy.runtime.interrupt import is_own
 from otpy.runtime.process_state import Cast, From, Process
 from otpy.runtime.spawning import kind_of
 from otpy.runtime.threads import ThreadProcess
-from otpy.terms.errors import BadArgument, CallExit, CallTimeout, OtpyError, ReceiveTimeout
+from otpy.terms.errors import (
+    BadArgument,
+    CallExit,
+    CallTimeout,
+    OtpyError,
+    ReceiveTimeout,
+    WouldBlockLoop,
+)
 from otpy.terms.messages import Down, Exit, Timeout
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_word
@@ -309,7 +322,13 @@ class Stream(ClosingIterator, Generic[A, T]):
 
     def __next__(self) -> Done[T] | Exited:
         """Wait for the next result and return it."""
-        me = current_for_blocking(self._options.called)
+        called = self._options.called
+        if running_loop() is not None and not may_wait():
+            raise WouldBlockLoop(
+                f"{called} would block the event loop of this thread; "
+                f"use async for with aio.{called}(...)"
+            )
+        me = current_for_blocking(called)
         if self._monitor is None:
             if self._source is None:
                 raise StopIteration

@@ -7,6 +7,7 @@ from typing import Any, Literal, TypedDict, Unpack
 from msgspec.structs import replace
 
 from otpy.machines.supervision import Restart
+from otpy.runtime._current import check_may_wait
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument, BadChildSpec
 from otpy.terms.texts import shown
@@ -137,6 +138,17 @@ def of_class(cls: Any, arg: Any, **defaults: Any) -> ChildSpec:
     """Return the specification of a class as a child; class options override ``defaults``."""
     base: dict[str, Any] = {"id": cls, "start": (cls.start_link, (arg,))}
     return ChildSpec(**{**base, **defaults, **cls.child_options})
+
+
+def check_may_start(cls: type, base: type, path: str) -> None:
+    """Raise ``WouldBlockLoop`` if ``cls.start_link`` cannot wait here.
+
+    ``aio`` has the class ``base`` at ``path``. It has no subclass, so a supervisor must start that.
+    """
+    if cls is base:
+        check_may_wait(f"{path}.start_link")
+    else:
+        check_may_wait(f"{cls.__name__}.start_link", "aio.supervisor.start_link")
 
 
 def keywords(what: str, of: str, arg: object) -> dict[str, Any]:

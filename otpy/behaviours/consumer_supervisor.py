@@ -10,10 +10,11 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
-from otpy.behaviours import gen_server
+from otpy.behaviours import dynamic_supervisor, gen_server
 from otpy.behaviours._callback_module import SupervisorClass
 from otpy.behaviours._children import LOG, ChildCount, ChildInfo, become_supervisor
 from otpy.behaviours._internal_server import as_request
+from otpy.behaviours._requests import waits_as
 from otpy.behaviours._stage_loop import (
     Consumer,
     Manual,
@@ -23,7 +24,7 @@ from otpy.behaviours._stage_loop import (
     subscriptions,
 )
 from otpy.behaviours.child_spec import ChildSpec, child_spec, of_class
-from otpy.behaviours.dynamic_supervisor import Driver, count_children, stop, which_children
+from otpy.behaviours.dynamic_supervisor import Driver
 from otpy.behaviours.dynamic_supervisor import init as check_flags
 from otpy.behaviours.gen_stage import GenStage, ask
 from otpy.behaviours.results import Ignore, NoReply
@@ -35,6 +36,10 @@ from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
+
+count_children = waits_as("consumer_supervisor", dynamic_supervisor.count_children)
+stop = waits_as("consumer_supervisor", dynamic_supervisor.stop)
+which_children = waits_as("consumer_supervisor", dynamic_supervisor.which_children)
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from typing import (
 
 from otpy.behaviours import gen_server
 from otpy.behaviours._closing import ClosingIterator
+from otpy.behaviours._requests import waits_as
 from otpy.behaviours._stage_loop import (
     LOG,
     Again,
@@ -51,7 +52,7 @@ from otpy.behaviours._stage_loop import (
     located,
     subscriptions,
 )
-from otpy.behaviours.gen_server import GenServer, call, cast, reply, stop
+from otpy.behaviours.gen_server import GenServer, cast, reply
 from otpy.behaviours.results import Next, NoReply
 from otpy.machines.stages import (
     NO_LIMIT,
@@ -91,6 +92,9 @@ S = TypeVar("S")
 T = TypeVar("T")
 QUICK_READ = 0.001  # seconds of a read after which ``from_enumerable`` reads twice as many events
 MOST_READ = 1000  # events that it reads before it emits them
+
+call = waits_as("gen_stage", gen_server.call)
+stop = waits_as("gen_stage", gen_server.stop)
 
 
 class SubscriptionOptions(TypedDict, total=False):

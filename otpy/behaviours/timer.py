@@ -10,12 +10,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, TypeVar, overload
 
+from otpy.behaviours._requests import waits_as
 from otpy.runtime import arguments, process
 from otpy.runtime._current import current
 from otpy.runtime.arguments import check_function, check_seconds, hours, minutes, seconds
 from otpy.runtime.names import where
 from otpy.runtime.node import Node
-from otpy.runtime.process import Dest, sleep
+from otpy.runtime.process import Dest
 from otpy.runtime.process_state import Process, timed
 from otpy.runtime.spawning import launch
 from otpy.runtime.traces import bound
@@ -26,6 +27,8 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
 
 T = TypeVar("T")
+
+sleep = waits_as("timer", process.sleep)
 
 
 @dataclass(frozen=True, slots=True)

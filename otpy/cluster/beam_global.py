@@ -110,6 +110,7 @@ def send(name: Any, message: Any) -> Pid:
 
     Raises ``NotRegistered``, and as ``whereis_name``.
     """
+    check_may_wait("beam.global_.send")
     pid = whereis_name(name)
     if pid is None:
         raise NotRegistered(f"no process has the name {shown(name)} in global")

@@ -14,11 +14,11 @@ from typing import Any
 
 from otpy.behaviours import gen_server, supervisor
 from otpy.behaviours._callback_module import ChildClass
-from otpy.behaviours.child_spec import ChildSpec, of_class
+from otpy.behaviours.child_spec import ChildSpec, check_may_start, of_class
 from otpy.cluster import pg
 from otpy.cluster._pubsub_server import GROUP, Name, PubSubServer, PubSubTable, find, scope_of
 from otpy.machines.pubsub import Broadcast
-from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime._current import current
 from otpy.runtime.process_state import Process
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import At, is_node_name, local_key
@@ -37,7 +37,7 @@ class PubSub(ChildClass):
         Raises ``StartError``, ``BadArgument`` and ``NotAName``; in a coroutine ``WouldBlockLoop``.
         ``Phoenix.PubSub.Supervisor.start_link/1``.
         """
-        current_for_blocking("PubSub.start_link")
+        check_may_start(cls, PubSub, "PubSub")
         name = _name(arg)
         server = ChildSpec("server", (_start_server, (name,)), modules=(PubSubServer,))
         children = [pg.child_spec(scope_of(name)), server]

@@ -17,7 +17,7 @@ from typing import Any, Required, TypedDict
 
 from otpy.behaviours import gen_server
 from otpy.behaviours._callback_module import ChildClass
-from otpy.behaviours.child_spec import ChildSpec
+from otpy.behaviours.child_spec import ChildSpec, check_may_start
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok, Reply
 from otpy.cron import _listing
@@ -176,6 +176,7 @@ class Cron(GenServer["Scheduler"]):
 
         Raises ``StoreRefused`` if there is no place for the default ledger.
         """
+        check_may_start(cls, Cron, "Cron")
         options = check_options(arg)
         planned = read_crontab(options["crontab"])
         ledger = ledger_of(options, planned)

@@ -357,6 +357,8 @@ def _named(value: Any) -> str:
         owner: Any = value.__self__
         module, name = owner.__module__, f"{owner.__qualname__}.{value.__name__}"
     found = _find(module, name)
+    if found is not value and type(value) is types.FunctionType:
+        value = getattr(value, "travels_as", {}).get(value, value)  # see ``waits_as``
     if "<" in name or not (found is value or (_is_class_method(value) and found == value)):
         raise _Unfit(f"{shown(value)} cannot be named from another node; move it to a module")
     if module == "__main__":

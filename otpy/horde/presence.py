@@ -20,14 +20,14 @@ from typing import Any, Generic, TypeVar, overload
 
 from otpy.behaviours import gen_server, supervisor
 from otpy.behaviours._loop import NOW, Loop
-from otpy.behaviours.child_spec import ChildSpec, keywords, of_class
+from otpy.behaviours.child_spec import ChildSpec, check_may_start, keywords, of_class
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import InitResult, Next, Ok
 from otpy.distribution.codec import DecodeError
 from otpy.horde._presence_server import Changed, PresenceServer, Tracker, Trackers, find
 from otpy.horde._registry_server import checked_scalar, loaded, stored
 from otpy.runtime import process
-from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime._current import current
 from otpy.runtime.node import Node
 from otpy.terms.errors import AlreadyRegistered, BadArgument, NotRegistered
 from otpy.terms.names import local_key
@@ -148,7 +148,7 @@ class Presence(GenServer[S], Generic[S]):
 
         Raises ``StartError``, ``BadArgument`` and ``NotAName``; in a coroutine ``WouldBlockLoop``.
         """
-        current_for_blocking("Presence.start_link")
+        check_may_start(cls, Presence, "Presence")
         name, given = _options(cls, arg)
         children = [ChildSpec("tracker", (_start_tracker, (name, cls)), modules=(PresenceServer,))]
         base: Any = Presence

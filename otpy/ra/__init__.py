@@ -66,7 +66,7 @@ from otpy.ra._store import Birth, MemoryStore, Store
 from otpy.ra._system import SERVER, Create, Manage, Members, Options, System
 from otpy.ra._trial import Step, try_out
 from otpy.runtime import process
-from otpy.runtime._current import check_may_wait, current
+from otpy.runtime._current import check_may_wait, current, current_for_blocking
 from otpy.runtime.arguments import check_seconds, checked_path
 from otpy.terms.errors import BadArgument, CallExit, CallTimeout
 from otpy.terms.names import At, is_node_name
@@ -245,16 +245,19 @@ def _managed(server: Server, what: str) -> Any:
 
 def restart_server(server: Server) -> None:
     """Start a stopped member with its data. Raises ``NotDone``: "already_started", or no data."""
+    check_may_wait("ra.restart_server")
     _managed(server, "restart")
 
 
 def stop_server(server: Server) -> None:
     """Stop a member; its data stays. A second call does nothing."""
+    check_may_wait("ra.stop_server")
     _managed(server, "stop")
 
 
 def force_delete_server(server: Server) -> None:
     """Stop a member and delete its data, without asking the others."""
+    check_may_wait("ra.force_delete_server")
     _managed(server, "delete")
 
 
@@ -264,6 +267,7 @@ def delete_cluster(server: Server, *, timeout: float = 5.0) -> list[str]:
     Needs a majority. Raises ``NotDone`` or ``MaybeDone``. The leader is the first to go, so that
     its machine can carry out the effects of its end.
     """
+    check_may_wait("ra.delete_cluster")
     names, leader = members(server, timeout=timeout)
     names.sort(key=lambda node: node != leader)
     ask(members_of(server), ReadIndex(), timeout)
@@ -273,6 +277,7 @@ def delete_cluster(server: Server, *, timeout: float = 5.0) -> list[str]:
 
 def trigger_election(server: Server) -> None:
     """Make a member stand for election now. Raises ``NotDone`` if it does not run."""
+    check_may_wait("ra.trigger_election")
     _tell(_member_of(server), Stand())
 
 
@@ -309,7 +314,7 @@ def process_command(
     was surely not applied, ``MaybeDone`` if nobody knows, and ``NotSendable``.
     """
     if reply_from == "local":
-        reply_from = current().node.name
+        reply_from = current_for_blocking("ra.process_command").node.name
     elif reply_from is not None and not is_node_name(reply_from):
         raise BadArgument(
             f"reply_from={shown(reply_from)}; expected the name of a node, or 'local'"
@@ -340,6 +345,7 @@ def local_query(
     With ``index`` it waits until the member has applied that entry. The function must not change
     the state. For a member of another node it must be one that can be sent: defined in a module.
     """
+    check_may_wait("ra.local_query")
     if not is_whole(index, 0):
         raise BadArgument(f"index={shown(index)}; expected an int of at least 0")
     return _answer(ask(members_of(server), Ask(function, "local", index), timeout))
@@ -347,6 +353,7 @@ def local_query(
 
 def leader_query(server: Server, function: Callable[[Any], Any], *, timeout: float = 5.0) -> Answer:
     """Call a function with the state of the leader. It may be old if there is a newer leader."""
+    check_may_wait("ra.leader_query")
     return _answer(ask(members_of(server), Ask(function, "leader"), timeout))
 
 
@@ -358,6 +365,7 @@ def consistent_query(
     The function runs on the member that is asked, when that has applied all such commands. Raises
     ``NotDone`` if no majority answers.
     """
+    check_may_wait("ra.consistent_query")
     return _answer(query(server, function, timeout))
 
 
@@ -410,6 +418,7 @@ def add_member(
     Raises ``NotDone``: "already_member", or data of such a member on the node; and ``MaybeDone`` if
     no leader has answered in time.
     """
+    check_may_wait("ra.add_member")
     targets = members_of(server)
     if vote not in get_args(Vote):
         raise BadArgument(f"vote={shown(vote)}; expected one of {get_args(Vote)}")
@@ -434,6 +443,7 @@ def remove_member(server: Server, node: str, *, timeout: float = 10.0) -> tuple[
     Returns the index and the term of the change when it is in the leader's log. Raises ``NotDone``:
     "not_member"; and ``MaybeDone`` as ``add_member``.
     """
+    check_may_wait("ra.remove_member")
     return _change(members_of(server), Change(node, None), timeout)
 
 
@@ -443,6 +453,7 @@ def replace_member(server: Server, node: str, *, timeout: float = 10.0) -> tuple
     To be called on another node of the cluster. The data on ``node`` is deleted. Returns the index
     and the term of the change as ``add_member`` does.
     """
+    check_may_wait("ra.replace_member")
     if node in members(server, timeout=timeout)[0]:
         remove_member(server, node, timeout=timeout)
     there, answer = _manage(node, "delete", str(members_of(server)[0].name))
@@ -453,6 +464,7 @@ def replace_member(server: Server, node: str, *, timeout: float = 10.0) -> tuple
 
 def leave_and_delete_server(server: Server, node: str, *, timeout: float = 10.0) -> None:
     """Remove a member, and delete its data if its node answers."""
+    check_may_wait("ra.leave_and_delete_server")
     remove_member(server, node, timeout=timeout)
     _manage(node, "delete", str(members_of(server)[0].name))
 
@@ -463,6 +475,7 @@ def transfer_leadership(server: Server, node: str, *, timeout: float = 5.0) -> N
     Raises ``NotDone``: "already_leader", "unknown_member", "non_voter", or "timeout" if the member
     did not take over, in which case the old leader leads on.
     """
+    check_may_wait("ra.transfer_leadership")
     _change(members_of(server), Transfer(node), timeout)
 
 
@@ -483,6 +496,7 @@ def force_shrink_to(server: Server) -> int:
     that were answered. Add new members afterwards. Raises ``NotDone`` if a majority answers, or if
     another member that answers has more.
     """
+    check_may_wait("ra.force_shrink_to")
     member = _member_of(server)
     own = key_metrics(member)
     found: dict[str, dict[str, Any]] = {}
@@ -513,6 +527,7 @@ def members(
 
     ``own``: as the member that is asked sees them, whether it leads or not.
     """
+    check_may_wait("ra.members")
     _, voters, others, leader = ask(members_of(server), ListMembers(own), timeout)
     return [*voters, *others], leader
 
@@ -525,6 +540,7 @@ def members_info(
     The status is "voter", "promotable" or "non_voter". A member that does not answer has no
     figures. ``own`` is as for ``members``.
     """
+    check_may_wait("ra.members_info")
     targets = members_of(server)
     _, voters, others, _ = ask(targets, ListMembers(own), timeout)
     found: dict[str, dict[str, Any]] = {node: {"status": "voter"} for node in voters}
@@ -551,6 +567,7 @@ def key_metrics(server: Server) -> dict[str, Any]:
 
     Raises ``NotDone`` if the member does not run.
     """
+    check_may_wait("ra.key_metrics")
     found = _managed(server, "metrics")
     if found is None:
         raise NotDone("noproc")

@@ -118,7 +118,7 @@ def ask(targets: list[At], request: Any, timeout: float) -> Any:
 
     Returns the answer. Raises ``CommandFailed``, ``NotDone`` and ``MaybeDone``.
     """
-    return _ask(current_for_blocking("ra"), targets, request, timeout, None)
+    return _ask(current(), targets, request, timeout, None)
 
 
 def _ask(
@@ -214,7 +214,7 @@ def propose(
     reply_from: str = "",
 ) -> tuple[Any, str | None]:
     """Apply a command; return the machine's reply and the leader. See ``ra.process_command``."""
-    me = current_for_blocking("ra")
+    me = current_for_blocking("ra.process_command")
     client, number = next_number(me) if once is None else checked_once(once)
     request = Propose(encode(command, "command"), client, number, reply_from)
     couriers = me.node.own(Couriers)

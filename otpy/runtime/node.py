@@ -165,6 +165,8 @@ class Node:
         The node drains first (``drain``). Then the ``before_stop`` hooks run, which also stop the
         applications; together they have ``timeout`` seconds. Then every process is killed.
         ``reason`` is passed to the hooks.
+
+        In a coroutine it blocks the event loop; use ``await aio.Node.stop(node)``.
         """
         check_number("stop", timeout)
         timeout = min(timeout, LONGEST_WAIT)
@@ -236,7 +238,10 @@ class Node:
         self.stopping.after.append(hook)
 
     def wait(self, timeout: float | None = None) -> Any:
-        """Wait until the node has stopped; return the reason, or None after ``timeout`` seconds."""
+        """Wait until the node has stopped; return the reason, or None after ``timeout`` seconds.
+
+        In a coroutine it blocks the event loop; use ``await aio.Node.wait(node)``.
+        """
         if timeout is None:
             return self.stopping.wait(None)
         check_number("wait", timeout)

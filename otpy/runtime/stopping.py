@@ -8,7 +8,8 @@ other calls wait until it has stopped.
 """
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from otpy.runtime._current import THREAD, current_or_none, ends_caller, running_loop
@@ -35,6 +36,7 @@ class Stopping:
         self.after: list[After] = []
         self._begun = False
         self._ended = threading.Event()
+        self._wakers: list[Callable[[], None]] = []  # of coroutines that wait for the end
 
     def begin(self, reason: Any, timeout: float) -> bool:
         """Return whether the caller must stop the node; False if an earlier call does or did it."""
@@ -130,6 +132,19 @@ class Stopping:
                     LOG.exception("%s: %r raised after the stop", self.node.name, hook)
         finally:
             self._ended.set()
+            for wake in self._wakers.copy():
+                wake()
+
+    @contextmanager
+    def waking(self, wake: Callable[[], None]) -> Generator[None, None, None]:
+        """Call ``wake()`` at least once if the node has stopped, or stops during the block."""
+        self._wakers.append(wake)
+        try:
+            if self._ended.is_set():
+                wake()
+            yield
+        finally:
+            self._wakers.remove(wake)
 
     def wait(self, timeout: float | None) -> Any:
         """Wait until the node has stopped; return the reason, or None after ``timeout`` seconds."""

@@ -2,8 +2,9 @@
 
 import asyncio
 
-from otpy import GenServer, Ok, Reply, aio, gen_server, process
-from otpy.beam import Atom, pg
+import otpy
+from otpy import GenServer, Ok, Reply, Via, aio, gen_server, process
+from otpy.beam import Atom, global_, pg
 from tests.beam.classes import Get
 from tests.beam.nodes import needs_elixir, python, until
 
@@ -47,6 +48,18 @@ def test_a_lock_of_a_task_that_was_no_process_lasts_until_the_task_ends(elixir, 
 
     asyncio.run(main())
     until(lambda: elixir.run(theirs) == ":taken")
+
+
+def test_a_coroutine_calls_a_server_by_a_name_that_a_beam_node_looks_up(elixir, node):
+    async def main():
+        assert await aio.call(name, Get("a")) == "a"
+
+    name = Via(global_, Atom("looked_up"))
+    assert otpy.node.connect(elixir.name)
+    server = gen_server.start(Later, None, name=name)
+    asyncio.run(main())
+    global_.unregister_name(name.key)
+    gen_server.stop(server)
 
 
 async def attached(node, main):

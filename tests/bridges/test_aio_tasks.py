@@ -217,8 +217,10 @@ CALLS: dict[str, Callable[[], Any]] = {
 
 @pytest.mark.parametrize("what", CALLS)
 def test_what_waits_names_the_function_of_aio_to_use(node: Node, what: str) -> None:
+    how = "async for with" if "async_stream" in what else "await"
+
     async def main() -> None:
-        with pytest.raises(WouldBlockLoop, match=rf"^{what} would block .* await aio\.{what}\("):
+        with pytest.raises(WouldBlockLoop, match=rf"^{what} would block .* {how} aio\.{what}\("):
             CALLS[what]()
 
     run(main)

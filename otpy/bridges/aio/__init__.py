@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from otpy.bridges.aio._modules import (
     MADE_LATER,
+    Node,
     agent,
     consumer_supervisor,
     dynamic_supervisor,
@@ -36,11 +37,15 @@ from otpy.bridges.aio._run import attached, blocking
 
 if TYPE_CHECKING:
     from otpy.bridges.aio._modules import (
+        Cron,
+        Presence,
+        PubSub,
         application,
         beam,
         cluster_ready,
         cron,
         election,
+        ets,
         global_,
         horde,
         pg,
@@ -79,6 +84,10 @@ receive = process.receive
 sleep = process.sleep
 
 __all__ = [
+    "Cron",
+    "Node",
+    "Presence",
+    "PubSub",
     "agent",
     "application",
     "attached",
@@ -95,6 +104,7 @@ __all__ = [
     "election",
     "enter_loop",
     "erpc",
+    "ets",
     "gen_server",
     "gen_stage",
     "gen_statem",

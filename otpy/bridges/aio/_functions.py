@@ -6,6 +6,7 @@ double the cost of a ``receive``.
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from typing import Any, NoReturn, TypeVar, overload
 
 from otpy.behaviours import gen_server, gen_statem, task
@@ -17,14 +18,21 @@ from otpy.behaviours.gen_statem import Actions, GenStatem, Ok
 from otpy.behaviours.results import UNSET
 from otpy.behaviours.task import Task
 from otpy.bridges.aio._run import own_process, persistent_process, process, receiver
-from otpy.runtime.arguments import check_function, check_timeout, check_wanted
+from otpy.runtime._default import check_node
+from otpy.runtime.arguments import (
+    LONGEST_WAIT,
+    check_function,
+    check_number,
+    check_timeout,
+    check_wanted,
+)
 from otpy.runtime.node import Node
 from otpy.runtime.process import Dest, no_message, scan
 from otpy.runtime.process_state import ANY, NO_REPLY, REPLY, Call, From
 from otpy.runtime.tasks import TaskProcess, await_step, run_sync
 from otpy.runtime.threads import LockedProcess, put_from
 from otpy.runtime.traces import TRACING
-from otpy.terms.errors import BadArgument, CallExit, CallTimeout
+from otpy.terms.errors import BadArgument, CallExit, CallTimeout, WouldBlockLoop
 from otpy.terms.pid import Pid
 
 S = TypeVar("S")
@@ -60,7 +68,10 @@ async def call(
             return await call(server, request, timeout)
     if TRACING.tracer is not None:
         return await run_sync(gen_server.call, server, request, timeout)
-    dest = server if type(server) is Pid else gen_server.resolve(me, server, request, timeout)
+    try:
+        dest = server if type(server) is Pid else gen_server.resolve(me, server, request, timeout)
+    except WouldBlockLoop:  # the registry of a ``Via`` name waits for its answer
+        dest = await run_sync(gen_server.resolve, me, server, request, timeout)
     here = me.node
     target = here.procs.get(dest)  # type: ignore[arg-type]  # an At is simply not found
     if target is me:
@@ -205,6 +216,24 @@ def completed(result: T, *, node: Node | None = None) -> Task[T]:
     """Return a task that has this result and no process."""
     persistent_process(node)
     return task.completed(result)
+
+
+async def wait_for_node(node: Node, /, timeout: float | None = None) -> Any:
+    """Do as ``node.wait(timeout)``. It takes no thread, because that could not be cancelled."""
+    check_node("Node.wait", node)
+    if timeout is not None:
+        check_number("wait", timeout)
+        timeout = min(timeout, LONGEST_WAIT)
+    loop, stopped = asyncio.get_running_loop(), asyncio.Event()
+
+    def wake() -> None:
+        with suppress(RuntimeError):  # the loop is closed, so no task waits any more
+            loop.call_soon_threadsafe(stopped.set)
+
+    with node.stopping.waking(wake), suppress(TimeoutError):
+        async with asyncio.timeout(timeout):
+            await stopped.wait()
+    return node.wait(0)
 
 
 async def enter_loop(

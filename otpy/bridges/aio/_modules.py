@@ -1,7 +1,8 @@
 """The modules of ``aio``: ``await aio.pg.join(...)`` is ``pg.join(...)`` in a coroutine.
 
 Each module wraps those functions of the ``otpy`` module of the same name that wait, and has a few
-others that are used with them. The wrapper of a function determines how it runs:
+others that are used with them. A few classes stand here likewise, for their methods that wait. The
+wrapper of a function determines how it runs:
 
 - ``awaited``: as the task's process, which may be a temporary one;
 - ``linking``: the task becomes a process until it ends, because a link, a monitor, a lock or a
@@ -88,6 +89,11 @@ class _Cron:
         self.runs = awaited(otpy.cron.runs)
 
 
+class _CronClass:
+    def __init__(self) -> None:
+        self.start_link = linking_on_node(otpy.Cron.start_link)
+
+
 class _DynamicSupervisor:
     def __init__(self) -> None:
         self.count_children = awaited(otpy.dynamic_supervisor.count_children)
@@ -109,6 +115,16 @@ class _Erpc:
         self.multicall = on_node(otpy.erpc.multicall)
         self.receive_response = awaited(otpy.erpc.receive_response)
         self.wait_response = awaited(otpy.erpc.wait_response)
+
+
+class _EtsTable:
+    def __init__(self) -> None:
+        self.start_link = linking_on_node(otpy.ets.Table.start_link)
+
+
+class _Ets:
+    def __init__(self) -> None:
+        self.Table = _EtsTable()
 
 
 class _GenServer:
@@ -201,6 +217,12 @@ class _Node:
         self.view = on_node(otpy.node.view)
 
 
+class _NodeClass:
+    def __init__(self) -> None:
+        self.stop = on_thread(otpy.Node.stop)
+        self.wait = _functions.wait_for_node
+
+
 class _PartitionSupervisor:
     def __init__(self) -> None:
         self.count_children = awaited(otpy.partition_supervisor.count_children)
@@ -245,12 +267,22 @@ class _Beam:
         self.pg = _module("beam.pg", _BeamPg())
 
 
+class _PresenceClass:
+    def __init__(self) -> None:
+        self.start_link = linking_on_node(otpy.Presence.start_link)
+
+
 class _Process:
     def __init__(self) -> None:
         self.await_coroutine = awaited(otpy.process.await_coroutine)
         self.blocking = _run.blocking
         self.receive = _functions.receive
         self.sleep = awaited(otpy.process.sleep)
+
+
+class _PubSubClass:
+    def __init__(self) -> None:
+        self.start_link = linking_on_node(otpy.PubSub.start_link)
 
 
 class _Ra:
@@ -357,6 +389,7 @@ class _Timer:
         self.sleep = awaited(otpy.timer.sleep)
 
 
+Node = _NodeClass()
 agent = _module("agent", _Agent())
 consumer_supervisor = _module("consumer_supervisor", _ConsumerSupervisor())
 dynamic_supervisor = _module("dynamic_supervisor", _DynamicSupervisor())
@@ -377,11 +410,15 @@ timer = _module("timer", _Timer())
 
 # These import the whole cluster, so they are made when they are first used.
 MADE_LATER: dict[str, Callable[[], Any]] = {
+    "Cron": _CronClass,
+    "Presence": _PresenceClass,
+    "PubSub": _PubSubClass,
     "application": lambda: _module("application", _Application()),
     "beam": lambda: _module("beam", _Beam()),
     "cron": lambda: _module("cron", _Cron()),
     "election": lambda: _module("election", _Election()),
     "cluster_ready": lambda: awaited(otpy.cluster_ready),
+    "ets": lambda: _module("ets", _Ets()),
     "global_": lambda: _module("global_", _Global()),
     "horde": lambda: _module("horde", _Horde()),
     "pg": lambda: _module("pg", _Pg()),
@@ -389,11 +426,15 @@ MADE_LATER: dict[str, Callable[[], Any]] = {
     "start_node": lambda: on_thread(otpy.start_node),
 }
 if TYPE_CHECKING:
+    Cron = _CronClass()
+    Presence = _PresenceClass()
+    PubSub = _PubSubClass()
     application = _Application()
     beam = _Beam()
     cluster_ready = awaited(otpy.cluster_ready)
     cron = _Cron()
     election = _Election()
+    ets = _Ets()
     global_ = _Global()
     horde = _Horde()
     pg = _Pg()

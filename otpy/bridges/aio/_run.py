@@ -234,7 +234,7 @@ def offloaded(fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
 def on_thread(fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
     """Make a coroutine function of ``fn``, which runs on a thread without a process.
 
-    It is for functions that start a node, because processes need a node that runs.
+    It is for functions that start or stop a node, because processes need a node that runs.
     """
 
     @wraps(fn)
