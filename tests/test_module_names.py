@@ -1,0 +1,57 @@
+"""A module that otpy names in a string exists. No other check notices when such a module moves."""
+
+import ast
+import pkgutil
+import re
+from pathlib import Path
+
+import otpy
+from otpy.distribution.released_names import MOVED
+from otpy.inspection.answers import QUESTIONS
+
+HOME = Path(otpy.__file__).parent
+NAME = re.compile(r"\botpy(?:\.\w+)+")
+NO_MODULES = {
+    *(released for released, _, _ in MOVED),  # modules of the released version
+    "otpy.applications",  # a group of entry points
+    "otpy.door",  # in the address of a socket
+    "otpy.queue_seconds",  # an attribute of spans
+}
+
+
+def strings(node):
+    """The strings in some code, but for docstrings and the names of loggers."""
+    match node:
+        case ast.Constant(str(text)):
+            yield text
+        case ast.Expr(ast.Constant()):
+            pass
+        case ast.Call(ast.Name("logger") | ast.Attribute(attr="getLogger")):
+            pass
+        case _:
+            for child in ast.iter_child_nodes(node):
+                yield from strings(child)
+
+
+def exists(name):
+    try:
+        pkgutil.resolve_name(name)
+    except (ImportError, AttributeError):
+        return False
+    return True
+
+
+def test_each_module_that_a_string_names_exists():
+    named = {
+        name: path.relative_to(HOME)
+        for path in HOME.rglob("*.py")
+        for text in strings(ast.parse(path.read_text(encoding="utf-8")))
+        for name in NAME.findall(text)
+    }
+    assert {"otpy.machines.statem_types", "otpy.behaviours._typed_requests"} <= {*named}
+    assert {name: named[name] for name in named.keys() - NO_MODULES if not exists(name)} == {}
+
+
+def test_each_question_to_a_node_names_a_function_that_exists():
+    names = [f"otpy.inspection.{module}:{name}" for module, name in QUESTIONS.values()]
+    assert [name for name in names if not exists(name)] == []
