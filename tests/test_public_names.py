@@ -697,6 +697,27 @@ for name in sys.argv[1:]:
 """
 
 
+@pytest.mark.parametrize("first", ["import otpy", "from otpy.aio import *; from otpy import beam"])
+def test_modules_within_modules_are_imported_by_their_public_path(first):
+    paths = [path for outer in ("aio", "beam", "horde") for path in modules_in(outer)]
+    assert {"aio.gen_server", "aio.pg", "aio.horde.registry", "beam.global_"} <= {*paths}
+    subprocess.run([python.executable, "-c", first + PATHS, *reversed(paths)], check=True)
+
+
+def modules_in(path):
+    module = operator.attrgetter(path)(otpy)
+    for name in module.__all__:
+        if isinstance(getattr(module, name), ModuleType):
+            yield f"{path}.{name}"
+            yield from modules_in(f"{path}.{name}")
+
+
+@pytest.mark.parametrize("name", ["otpy.aio.nothing", "otpy.aio.call", "otpy.aio.pg.join"])
+def test_what_is_no_module_of_aio_cannot_be_imported(name):
+    with pytest.raises(ModuleNotFoundError):
+        importlib.import_module(name)
+
+
 def test_modules_are_imported_by_their_public_path():
     names = [name for name in dir(otpy) if isinstance(getattr(otpy, name), ModuleType)]
     public = [name for name in names if name in otpy.__all__ or name == "sys"]

@@ -15,7 +15,8 @@ To add a function that waits, add a line here. A test fails if that is missing.
 """
 
 from collections.abc import Callable
-from sys import modules
+from importlib.machinery import ModuleSpec
+from sys import meta_path, modules
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
@@ -43,9 +44,33 @@ def _module(name: str, functions: T) -> T:
     """
     text = f"The functions of ``otpy.{name}`` that wait, for coroutines."
     module = ModuleType(f"{__package__}.{name}", text)
-    vars(module).update(vars(functions), __all__=sorted(vars(functions)))
+    # With a ``__path__`` it is a package, so that the modules within it can be imported.
+    vars(module).update(vars(functions), __all__=sorted(vars(functions)), __path__=[])
     modules[module.__name__] = module
     return cast("T", module)
+
+
+class _Importer:
+    """The finder and loader for ``import otpy.aio.pg``, because these modules have no file."""
+
+    def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
+        if name.startswith(("otpy.aio.", f"{__package__}.")) and self._found(name) is not None:
+            return ModuleSpec(name, cast("Any", self))
+        return None
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        modules[module.__name__] = self._found(module.__name__) or module
+
+    def _found(self, name: str) -> ModuleType | None:
+        parent, _, last = name.rpartition(".")
+        found = getattr(modules.get(parent), last, None)
+        return found if isinstance(found, ModuleType) else None
+
+
+meta_path.append(_Importer())
 
 
 class _Agent:
