@@ -32,6 +32,7 @@ from otpy.behaviours.supervisor import flags_of
 from otpy.machines.supervision import Dynamic
 from otpy.runtime import process
 from otpy.runtime._current import current_for_blocking
+from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid, Ref
@@ -57,8 +58,8 @@ def init(
     *,
     subscribe_to: Sequence[Any],
     strategy: Literal["one_for_one"] = "one_for_one",
-    max_restarts: int = 3,
-    max_seconds: float = 5.0,
+    max_restarts: int = MAX_RESTARTS,
+    max_seconds: float = MAX_SECONDS,
 ) -> Flags:
     """Check a child and flags, and return them as the result for ``ConsumerSupervisor.init``.
 

@@ -42,6 +42,7 @@ from otpy.runtime import process
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag
 from otpy.runtime.process import Dest
+from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
 from otpy.terms.messages import Exit
 from otpy.terms.names import Global, Via
@@ -67,8 +68,8 @@ class Flags:
 def init(
     *,
     strategy: Literal["one_for_one"] = "one_for_one",
-    max_restarts: int = 3,
-    max_seconds: float = 5.0,
+    max_restarts: int = MAX_RESTARTS,
+    max_seconds: float = MAX_SECONDS,
     max_children: int | None = None,
     extra_arguments: tuple[Any, ...] | list[Any] = (),
 ) -> Flags:
@@ -268,8 +269,8 @@ def start_link(
     *,
     name: str | type | Global | Via | None = None,
     strategy: Literal["one_for_one"] = "one_for_one",
-    max_restarts: int = 3,
-    max_seconds: float = 5.0,
+    max_restarts: int = MAX_RESTARTS,
+    max_seconds: float = MAX_SECONDS,
     max_children: int | None = None,
     extra_arguments: tuple[Any, ...] | list[Any] = (),
     green: bool = False,

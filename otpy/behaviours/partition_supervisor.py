@@ -25,6 +25,7 @@ from otpy.runtime import process
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import usable_cpus
 from otpy.runtime.names import where
+from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
@@ -124,8 +125,8 @@ def start_link(
     partitions: int | None = None,
     with_arguments: WithArguments | None = None,
     strategy: Strategy = "one_for_one",
-    max_restarts: int = 3,
-    max_seconds: float = 5.0,
+    max_restarts: int = MAX_RESTARTS,
+    max_seconds: float = MAX_SECONDS,
 ) -> Pid:
     """Start a supervisor of ``partitions`` children, by default one for each CPU.
 

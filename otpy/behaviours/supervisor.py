@@ -50,6 +50,7 @@ from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag
 from otpy.runtime.process import Dest
 from otpy.terms.data_class import DataClass
+from otpy.terms.defaults import AUTO_SHUTDOWN, MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import (
     BadArgument,
     BadChildSpec,
@@ -94,9 +95,9 @@ def init(
     children: list[Any] | tuple[Any, ...],
     *,
     strategy: Strategy | None = None,
-    max_restarts: int = 3,
-    max_seconds: float = 5.0,
-    auto_shutdown: AutoShutdown = "never",
+    max_restarts: int = MAX_RESTARTS,
+    max_seconds: float = MAX_SECONDS,
+    auto_shutdown: AutoShutdown = AUTO_SHUTDOWN,
 ) -> Flags:
     """Check flags and children, and return them as the result for ``Supervisor.init``.
 
@@ -483,9 +484,9 @@ def start_link(
     *,
     name: str | type | Global | Via | None = None,
     strategy: Strategy | None = None,
-    max_restarts: int = 3,
-    max_seconds: float = 5.0,
-    auto_shutdown: AutoShutdown = "never",
+    max_restarts: int = MAX_RESTARTS,
+    max_seconds: float = MAX_SECONDS,
+    auto_shutdown: AutoShutdown = AUTO_SHUTDOWN,
     green: bool = False,
 ) -> Pid:
     """Start a supervisor with these children, or a ``Supervisor`` class with ``arg``.

@@ -19,6 +19,7 @@ from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_flag, check_function, options_of
 from otpy.runtime.process import Dest
 from otpy.runtime.process_state import Process
+from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, ChildError
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
@@ -70,8 +71,8 @@ def start_link(
     *,
     name: Name = None,
     max_children: int | None = None,
-    max_restarts: int = 3,
-    max_seconds: float = 5.0,
+    max_restarts: int = MAX_RESTARTS,
+    max_seconds: float = MAX_SECONDS,
     green: bool = False,
 ) -> Pid:
     """Start a supervisor of tasks, linked to the caller. ``Task.Supervisor.start_link``.

@@ -27,6 +27,12 @@ from otpy.runtime.nodes import (
     spawn_request,
     view,
 )
+from otpy.terms.defaults import (
+    AUTO_CONNECT,
+    NET_TICKTIME,
+    PREVENT_OVERLAPPING_PARTITIONS,
+    SYNC_NODES_TIMEOUT,
+)
 
 if TYPE_CHECKING:
     from otpy.distribution.discovery import Opens, Strategy
@@ -40,11 +46,11 @@ def start(
     discovery: "Sequence[Strategy | Opens] | None" = None,
     host: str | None = None,
     port: int = 0,
-    net_ticktime: float = 10.0,
-    auto_connect: AutoConnect = "always",
-    sync_nodes_timeout: float = 2.0,
+    net_ticktime: float = NET_TICKTIME,
+    auto_connect: AutoConnect = AUTO_CONNECT,
+    sync_nodes_timeout: float = SYNC_NODES_TIMEOUT,
     hidden: bool = False,
-    prevent_overlapping_partitions: bool = True,
+    prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
 ) -> None:
     """Start the distribution of this running node under ``name``: ``Node.start/3``.
 

@@ -25,6 +25,13 @@ from otpy.runtime._current import check_may_wait
 from otpy.runtime.arguments import LONGEST_WAIT, check_seconds
 from otpy.runtime.node import Node
 from otpy.runtime.scheduler import start_thread
+from otpy.terms.defaults import (
+    AUTO_CONNECT,
+    NET_TICKTIME,
+    ORPHAN_GRACE,
+    PREVENT_OVERLAPPING_PARTITIONS,
+    SYNC_NODES_TIMEOUT,
+)
 from otpy.terms.errors import CallExit, NodeError
 
 if TYPE_CHECKING:
@@ -85,17 +92,17 @@ def start_node(
     discovery: Sequence[Strategy | Opens] | None = None,
     host: str | None = None,
     port: int = 0,
-    net_ticktime: float = 10.0,
-    auto_connect: AutoConnect = "always",
-    sync_nodes_timeout: float = 2.0,
+    net_ticktime: float = NET_TICKTIME,
+    auto_connect: AutoConnect = AUTO_CONNECT,
+    sync_nodes_timeout: float = SYNC_NODES_TIMEOUT,
     lease_time: float = LEASE_TIME,
     state_dir: str | Path | None = None,
     names_per_minute: int | None = NAMES_PER_MINUTE,
     network: Network | None = None,
     refused: Iterable[str] = (),
     hidden: bool = False,
-    prevent_overlapping_partitions: bool = True,
-    orphan_grace: float = 5.0,
+    prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
+    orphan_grace: float = ORPHAN_GRACE,
     beam: "Beam | None" = None,
 ) -> Node:
     """Start a node with its mesh and the cluster's names: ``elixir --name NAME --cookie COOKIE``.
@@ -171,11 +178,11 @@ def open_node(
     name: str,
     options: MeshOptions,
     *,
-    sync_nodes_timeout: float = 2.0,
+    sync_nodes_timeout: float = SYNC_NODES_TIMEOUT,
     lease_time: float = LEASE_TIME,
     state_dir: str | Path | None = None,
     names_per_minute: int | None = NAMES_PER_MINUTE,
-    orphan_grace: float = 5.0,
+    orphan_grace: float = ORPHAN_GRACE,
 ) -> Node:
     """Start a node as ``start_node`` does, but leave it "starting": its tree is yet to start."""
     check_seconds("sync_nodes_timeout", sync_nodes_timeout)

@@ -26,6 +26,7 @@ from otpy.runtime.connections import is_of
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.ports import NodeType
+from otpy.terms.defaults import PREVENT_OVERLAPPING_PARTITIONS
 from otpy.terms.signals import Signal
 
 LOG = logger("otpy.mesh")
@@ -66,7 +67,7 @@ class Mesh:
         *,
         hidden: bool = False,
         looks: bool = False,
-        prevent_overlapping_partitions: bool = True,
+        prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
     ) -> None:
         self.node = node
         self.host = host

@@ -30,6 +30,7 @@ from otpy.machines.discovery import AutoConnect, bare, check_port
 from otpy.runtime.arguments import check_flag, listed
 from otpy.runtime.node import Node
 from otpy.runtime.scheduler import start_thread
+from otpy.terms.defaults import AUTO_CONNECT, NET_TICKTIME, PREVENT_OVERLAPPING_PARTITIONS
 from otpy.terms.errors import BadArgument, NodeError, OtpyError
 from otpy.terms.names import NODE_EXPECTED, is_node_name
 from otpy.terms.texts import shown
@@ -49,12 +50,12 @@ class MeshOptions(msgspec.Struct, frozen=True, kw_only=True):
     cookie: str | None = None
     directory: str | Path | None = None
     discovery: Sequence[Strategy | Opens] | None = None
-    net_ticktime: float = 10.0
-    auto_connect: AutoConnect = "always"
+    net_ticktime: float = NET_TICKTIME
+    auto_connect: AutoConnect = AUTO_CONNECT
     refused: Iterable[str] = ()
     hidden: bool = False
     looks: bool = False
-    prevent_overlapping_partitions: bool = True
+    prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS
     beam: "Beam | None" = None
     timings: Timings = msgspec.field(default_factory=Timings)
 
@@ -97,11 +98,11 @@ def start_mesh(
     cookie: str | None = None,
     directory: str | Path | None = None,
     discovery: Sequence[Strategy | Opens] | None = None,
-    net_ticktime: float = 10.0,
-    auto_connect: AutoConnect = "always",
+    net_ticktime: float = NET_TICKTIME,
+    auto_connect: AutoConnect = AUTO_CONNECT,
     refused: Iterable[str] = (),
     hidden: bool = False,
-    prevent_overlapping_partitions: bool = True,
+    prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
     timings: Timings | None = None,
 ) -> Mesh:
     """Start the mesh of a node: listen, and connect to every node that the discovery finds.

@@ -25,6 +25,7 @@ from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import From, Process
+from otpy.terms.defaults import NET_TICKTIME
 from otpy.terms.errors import NotRegistered, NotSendable, ReceiveTimeout, StartError
 from otpy.terms.messages import Down, Exit, NodeDown, NodeUp
 from otpy.terms.names import local_key
@@ -56,7 +57,7 @@ class Options:
     redistribution: Literal["passive", "active"]
     distribution: Literal["hash", "least_loaded"] | Choose
     quorum: tuple[str, ...] | None = None
-    net_ticktime: float = 10.0
+    net_ticktime: float = NET_TICKTIME
 
 
 class Horde:

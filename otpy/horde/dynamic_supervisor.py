@@ -41,6 +41,7 @@ from otpy.runtime import process
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.node import Node
+from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS, NET_TICKTIME
 from otpy.terms.errors import BadArgument, CallTimeout, ChildError
 from otpy.terms.names import quorum_of
 from otpy.terms.pid import Pid
@@ -64,14 +65,14 @@ class DynamicSupervisor:
 def start_link(
     *,
     name: Name,
-    max_restarts: int = 3,
-    max_seconds: float = 5.0,
+    max_restarts: int = MAX_RESTARTS,
+    max_seconds: float = MAX_SECONDS,
     max_children: int | None = None,
     takeover_after: float = 5.0,
     process_redistribution: Literal["passive", "active"] = "passive",
     distribution: Literal["hash", "least_loaded"] | Choose = "hash",
     quorum: list[str] | tuple[str, ...] | None = None,
-    net_ticktime: float = 10.0,
+    net_ticktime: float = NET_TICKTIME,
 ) -> Pid:
     """Start this node's part of a dynamic supervisor, linked to the caller.
 

@@ -30,6 +30,7 @@ from typing import Any, Literal
 import msgspec
 
 from otpy.machines.patterns import guarded
+from otpy.terms.defaults import AUTO_SHUTDOWN
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import is_shutdown, is_word
 from otpy.terms.values import is_tuple
@@ -90,7 +91,7 @@ class Restarts(msgspec.Struct):
     strategy: Strategy
     max_restarts: int
     max_seconds: float
-    auto_shutdown: AutoShutdown = "never"
+    auto_shutdown: AutoShutdown = AUTO_SHUTDOWN
     children: dict[Any, Child] = msgspec.field(default_factory=dict[Any, Child])
     by_pid: dict[Pid, Child] = msgspec.field(default_factory=dict[Pid, Child])
     recent: deque[float] = msgspec.field(default_factory=deque[float])

@@ -36,6 +36,7 @@ from otpy.runtime.threads import PooledProcess, ThreadProcess
 from otpy.runtime.timers import Timers
 from otpy.runtime.vitals import Vitals
 from otpy.runtime.watchdog import Watchdog
+from otpy.terms.defaults import ORPHAN_GRACE
 from otpy.terms.errors import NodeError, NodeStopped
 from otpy.terms.names import NO_NODE, NODE_EXPECTED, At, is_node_name
 from otpy.terms.pid import Creation, Pid, Ref
@@ -68,7 +69,7 @@ class Node:
         clock: Clock | None = None,
         entropy: Entropy | None = None,
         scheduler: Scheduler | None = None,
-        orphan_grace: float = 5.0,
+        orphan_grace: float = ORPHAN_GRACE,
         green_limit: float = 5.0,
         watchdog: bool = True,
     ) -> None:

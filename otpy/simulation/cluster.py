@@ -37,6 +37,7 @@ from otpy.simulation.faults import (
 )
 from otpy.simulation.scheduler import Simulation, VirtualClock
 from otpy.simulation.timeline import History
+from otpy.terms.defaults import AUTO_CONNECT, PREVENT_OVERLAPPING_PARTITIONS
 from otpy.terms.errors import BadArgument, NodeError, ProcessExit, StartError
 from otpy.terms.names import Global
 from otpy.terms.pid import Pid
@@ -71,8 +72,8 @@ class ClusterSimulation(Simulation):
         *,
         start: Callable[[], Any] | None = None,
         recording: bool = False,
-        auto_connect: AutoConnect = "always",
-        prevent_overlapping_partitions: bool = True,
+        auto_connect: AutoConnect = AUTO_CONNECT,
+        prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
         lease_time: float = LEASE_TIME,
         state_dir: str | None = None,
     ) -> None:

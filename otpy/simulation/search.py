@@ -25,6 +25,7 @@ from otpy.cluster.lease import LEASE_TIME
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.simulation.faults import KINDS, Fault, Schedule, check_fault, draw_schedule
 from otpy.simulation.timeline import timeline
+from otpy.terms.defaults import PREVENT_OVERLAPPING_PARTITIONS
 from otpy.terms.errors import BadArgument, ProcessExit
 from otpy.terms.texts import MOST_TRACE, shown, text_of
 from otpy.terms.values import is_whole
@@ -193,7 +194,7 @@ def simulate(
     kinds: Sequence[type[Fault]] = KINDS,
     window: tuple[float, float] = (1.0, 60.0),
     start: Callable[[], Any] | None = None,
-    prevent_overlapping_partitions: bool = True,
+    prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
     lease_time: float = LEASE_TIME,
     state_dir: str | None = None,
 ) -> int:

@@ -25,6 +25,7 @@ from otpy.cluster.start import start_node
 from otpy.distribution.codec import encode
 from otpy.distribution.erpc import LOST, Outcome, value_of
 from otpy.runtime.arguments import check_timeout
+from otpy.terms.defaults import NET_TICKTIME
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
@@ -84,7 +85,7 @@ class Cluster:
         nodes: int = 3,
         *,
         network: Network = "mesh",
-        net_ticktime: float = 10.0,
+        net_ticktime: float = NET_TICKTIME,
         modules: Iterable[ModuleType | str] = (),
         folder: str | Path | None = None,
         forks: ForkServer | None = None,

@@ -1,0 +1,17 @@
+"""The defaults of options that several functions take. Each constant has its option's name."""
+
+from typing import Final
+
+# Supervisors.
+
+AUTO_SHUTDOWN: Final = "never"
+MAX_RESTARTS: Final = 3  # within ``MAX_SECONDS``, before a supervisor gives up
+MAX_SECONDS: Final = 5.0
+
+# Nodes.
+
+AUTO_CONNECT: Final = "always"
+NET_TICKTIME: Final = 10.0  # seconds of silence before a peer counts as down
+ORPHAN_GRACE: Final = 5.0  # seconds for which a killed process that runs on keeps its global names
+PREVENT_OVERLAPPING_PARTITIONS: Final = True
+SYNC_NODES_TIMEOUT: Final = 2.0  # seconds for which a new node waits for nodes that do not answer
