@@ -14,10 +14,12 @@ The instant ``sent`` is by the candidate's clock. The granter only returns it to
 no node compares its clock with another's.
 """
 
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
+
+import msgspec
 
 from otpy.terms.pid import Pid
-from otpy.terms.values import is_hashable, is_seconds, is_tuple, is_whole
+from otpy.terms.values import is_hashable, is_tuple
 
 HELD, BEHIND, STALE, OTHER_QUORUM, OTHER_LEASE, CROWDED, NO_MEMBER = (
     "held",  # promised to another process, or the granter has just started
@@ -30,12 +32,17 @@ HELD, BEHIND, STALE, OTHER_QUORUM, OTHER_LEASE, CROWDED, NO_MEMBER = (
 )
 MISTAKES = (OTHER_QUORUM, OTHER_LEASE, CROWDED, NO_MEMBER)  # waiting does not help
 
+Count = Annotated[int, msgspec.Meta(ge=0)]
+Positive = Annotated[int, msgspec.Meta(ge=1)]
+Seconds = Annotated[float, msgspec.Meta(ge=0)]
+Members = Annotated[tuple[str, ...], msgspec.Meta(min_length=1)]
+
 
 class Quorum(NamedTuple):
     """The granters of a name: ``members``, or any ``size`` nodes if there are no members."""
 
-    version: int
-    size: int
+    version: Count
+    size: Positive
     members: tuple[str, ...] = ()
 
     @classmethod
@@ -62,8 +69,8 @@ class Quorum(NamedTuple):
 class Pending(NamedTuple):
     """The members that a granter has accepted for the next version, with the proposal's token."""
 
-    token: int
-    members: tuple[str, ...]
+    token: Count
+    members: Members
 
 
 class Ask(NamedTuple):
@@ -71,10 +78,10 @@ class Ask(NamedTuple):
 
     name: Any
     pid: Pid
-    token: int
+    token: Count
     quorum: Quorum
-    lease: float
-    sent: float
+    lease: Seconds
+    sent: Seconds
 
 
 class Granted(NamedTuple):
@@ -82,9 +89,9 @@ class Granted(NamedTuple):
 
     name: Any
     pid: Pid
-    token: int
-    version: int
-    sent: float
+    token: Count
+    version: Count
+    sent: Seconds
     durable: bool
     pending: Pending | None
 
@@ -98,13 +105,13 @@ class Refused(NamedTuple):
 
     name: Any
     pid: Pid
-    token: int
+    token: Count
     why: str
-    highest: int
-    wait: float
+    highest: Count
+    wait: Seconds
     quorum: Quorum
-    lease: float
-    nodes: int
+    lease: Seconds
+    nodes: Positive
 
 
 class Release(NamedTuple):
@@ -112,7 +119,7 @@ class Release(NamedTuple):
 
     name: Any
     pid: Pid
-    token: int
+    token: Count
 
 
 class Free(NamedTuple):
@@ -126,9 +133,9 @@ class Propose(NamedTuple):
 
     name: Any
     pid: Pid
-    token: int
-    version: int
-    members: tuple[str, ...]
+    token: Count
+    version: Count
+    members: Members
 
 
 class Accepted(NamedTuple):
@@ -136,8 +143,8 @@ class Accepted(NamedTuple):
 
     name: Any
     pid: Pid
-    token: int
-    version: int
+    token: Count
+    version: Count
 
 
 ToGranter = Ask | Release | Propose
@@ -146,53 +153,25 @@ ToCandidate = Granted | Refused | Free | Accepted
 
 def read(message: Any) -> ToGranter | ToCandidate | None:
     """Return a message with its parts checked, or None if it is not valid."""
-    if not isinstance(message, Ask | Granted | Refused | Release | Free | Propose | Accepted):
+    if not isinstance(message, ToGranter | ToCandidate) or not is_hashable(message.name):
         return None
-    if not is_hashable(message.name):
+    # As plain tuples, because ``convert`` does not look into a value that has its class already.
+    plain = [tuple(part) if isinstance(part, Quorum | Pending) else part for part in message]
+    try:
+        typed = msgspec.convert(plain, type(message))
+    except msgspec.ValidationError:
         return None
-    good = all(_good(field, value) for field, value in message._asdict().items())
-    return message if good else None
+    return message if all(map(_is_valid, message[1:], typed[1:])) else None
 
 
-def _good(field: str, value: Any) -> bool:
-    match field:
-        case "pid":
-            return isinstance(value, Pid)
-        case "token" | "highest" | "version":
-            return is_whole(value, 0)
-        case "nodes":
-            return is_whole(value, 1)
-        case "sent" | "wait" | "lease":
-            return is_seconds(value)
-        case "durable":
-            return isinstance(value, bool)
-        case "why":
-            return isinstance(value, str)
-        case "members":
-            return _are_members(value)
-        case "quorum":
-            return _is_quorum(value)
-        case "pending":
-            return value is None or _is_pending(value)
+def _is_valid(given: Any, typed: Any) -> bool:
+    """Check what ``convert`` does not: it takes a list for a pid or a tuple, and any members."""
+    match typed:
+        case Quorum(_, size, members) if len(members) not in (0, size):
+            return False
+        case Quorum() | Pending():
+            return type(given) is type(typed) and _is_valid(given.members, typed.members)
+        case _ if is_tuple(typed):  # members
+            return is_tuple(given) and len(set(typed)) == len(typed)
         case _:
-            return True
-
-
-def _is_quorum(value: Any) -> bool:
-    return (
-        isinstance(value, Quorum)
-        and is_whole(value.version, 0)
-        and is_whole(value.size, 1)
-        and (value.members == () or _are_members(value.members))
-        and len(value.members) in (0, value.size)
-    )
-
-
-def _is_pending(value: Any) -> bool:
-    return isinstance(value, Pending) and is_whole(value.token, 0) and _are_members(value.members)
-
-
-def _are_members(value: Any) -> bool:
-    if not is_tuple(value) or not all(isinstance(node, str) for node in value):
-        return False
-    return 0 < len(value) == len(set(value))
+            return isinstance(given, Pid) == isinstance(typed, Pid)

@@ -472,5 +472,10 @@ def test_what_is_no_message_is_not_read() -> None:
         good._replace(pending=Pending(1, ("a", "a"))),
         ask(quorum=Quorum(0, 2, ("a", "b", "c"))),
         ask(quorum=Quorum(0, 0)),
+        ask(quorum=(0, 3, ())),
+        ask(quorum=Quorum(0, 1, ["a"])),
+        good._replace(pid=(5, 1, "a@b", 1, 1)),
+        good._replace(pending=Pending(1, ())),
+        Propose("x", P, 1, 0, ["a"]),
     ):
         assert read(bad) is None
