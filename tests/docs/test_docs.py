@@ -1,4 +1,4 @@
-"""Each block of the documentation marked ``run``, ``pytest``, ``uvicorn`` or ``wsgi`` runs."""
+"""The blocks of the documentation run as the word after ``python`` at their top says."""
 
 import importlib
 import inspect
@@ -43,6 +43,18 @@ def test_an_example_of_the_documentation_runs(text: str, own_cluster: dict[str, 
         program, env=own_cluster, capture_output=True, text=True, timeout=30, check=False
     )
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize(
+    "page",
+    [page for page in PAGES if "```python continued" in page.read_text()],
+    ids=lambda page: page.name,
+)
+def test_blocks_that_continue_a_web_application_run_behind_it(page, own_cluster):
+    """No web server runs the application, so its node does not start."""
+    parts = re.findall(r"```python (?:uvicorn|continued)\n(.*?)```", page.read_text(), re.DOTALL)
+    env = {**own_cluster, "HOST_IP": "127.0.0.1", "COOKIE": "the cookie of the documentation"}
+    test_an_example_of_the_documentation_runs("\n".join(parts), env)
 
 
 @pytest.mark.parametrize("text", blocks("pytest"))
