@@ -109,7 +109,7 @@ def reqids_to_list(reqids: RequestIds) -> list[tuple[RequestId[Any], Any]]:
 def checked(reqids: object) -> RequestIds:
     """Return the collection; raise ``BadArgument`` if ``reqids`` is not one."""
     if not isinstance(reqids, RequestIds):
-        raise BadArgument(f"{shown(reqids)} is not a collection of requests; expected reqids_new()")
+        raise BadArgument(f"{shown(reqids)} is no collection of requests; expected reqids_new()")
     return reqids
 
 

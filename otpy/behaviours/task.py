@@ -314,7 +314,7 @@ def _checked(tasks: Iterable[Task[Any]], me: Process) -> list[Task[Any]]:
     for task in given:
         own(task, me)
     if len({task.ref for task in given}) < len(given):
-        raise BadArgument(f"{shown(given)}: the same task is listed twice")
+        raise BadArgument(f"{shown(given)}: the same task stands there twice")
     return given
 
 

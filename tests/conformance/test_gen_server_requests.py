@@ -199,7 +199,7 @@ def test_gs_67_what_is_no_request_is_refused(run: Runner) -> None:
         wrong: Any = "wrong"
         with pytest.raises(BadArgument, match="expected what send_request gave"):
             gen_server.receive_response(wrong)
-        with pytest.raises(BadArgument, match="not a collection"):
+        with pytest.raises(BadArgument, match="no collection"):
             gen_server.reqids_size(wrong)
         with pytest.raises(BadArgument, match="what send_request gave"):
             gen_server.reqids_add(wrong, 1, gen_server.reqids_new())

@@ -196,7 +196,7 @@ def test_task_09_await_many_gives_results_in_order(run: Runner) -> None:
             assert t.pid is not None
             process.unlink(t.pid)
             process.exit(t.pid, "kill")
-        with pytest.raises(BadArgument, match="the same task is listed twice"):
+        with pytest.raises(BadArgument, match="the same task stands there twice"):
             task.await_many([slow[0], slow[0]])
 
     run(body)
