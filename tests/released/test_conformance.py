@@ -1,0 +1,58 @@
+"""The conformance tests of the released version run unchanged on the current one.
+
+They take minutes, so they run only with ``OTPY_RELEASED_CONFORMANCE=1``, as in ``tox -e search``.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import otpy
+from tests.released.released import unpack_for_tests
+
+LEFT_OUT = [
+    # Reads ``Node.node_watchers``.
+    "test_between_nodes.py::test_proc_25_a_nodes_messages_come_before_its_nodedown",
+    # Reads ``Node.node_monitors``.
+    "test_node.py::test_node_02_the_monitors_of_a_dead_process_are_forgotten",
+    # Patches ``mesh.PATIENCE``.
+    "test_node_auto_connect.py::test_node_14_never_asked_for_what_does_not_come_is_given_up",
+    # Reads ``Deaths.masks``.
+    "test_pg_nodes.py::test_pg_05_a_mask_stays_as_long_as_the_scope_has_the_pid",
+    # Patches ``machines.pg.PIECE``.
+    "test_pg_nodes.py::test_pg_18_joins_are_dealt_with_between_the_pieces_of_a_sync",
+    # Patches ``Node.inbound``.
+    "test_spawn_request_elsewhere.py::test_proc_49_a_demonitor_before_the_reply_does_nothing",
+    # Expect a wrong result: a report that names the base class, not the class that was started.
+    "test_log.py::test_log_11_a_start_of_a_child_is_progress[green]",
+    "test_log.py::test_log_11_a_start_of_a_child_is_progress[simulated]",
+    # Expects a wrong result: that ``Registry`` has no child specification without options, which
+    # ``supervisor.child_spec(Registry, id=..., start=...)`` needs.
+    "test_registry_more.py::test_reg_25_the_name_is_a_local_one_and_the_childs_id",
+]
+
+
+@pytest.mark.skipif(
+    "OTPY_RELEASED_CONFORMANCE" not in os.environ, reason="it takes minutes: tox -e search"
+)
+@pytest.mark.timeout(3600)  # it is a whole run of pytest
+def test_released_conformance_tests_pass_on_the_current_version(tmp_path):
+    released = unpack_for_tests(tmp_path, "tests", "docs/departures.md", "pyproject.toml")
+    shutil.copy(Path(__file__).with_name("moved.py"), released / "tests" / "__init__.py")
+    current = Path(otpy.__file__).parents[1]
+    kept = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
+    left_out = [f"--deselect=tests/conformance/{test}" for test in LEFT_OUT]
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", "-n", "2", "tests/conformance", *left_out],
+        cwd=released,
+        env={**kept, "PYTHONPATH": f"{released}{os.pathsep}{current}"},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    print(done.stdout, done.stderr)
+    assert done.returncode == 0
