@@ -109,7 +109,7 @@ def reqids_to_list(reqids: RequestIds) -> list[tuple[RequestId[Any], Any]]:
 def checked(reqids: object) -> RequestIds:
     """Return the collection; raise ``BadArgument`` if ``reqids`` is not one."""
     if not isinstance(reqids, RequestIds):
-        raise BadArgument(f"{shown(reqids)} is not a collection of requests; expected reqids_new()")
+        raise BadArgument(f"{shown(reqids)} is no collection of requests; expected reqids_new()")
     return reqids
 
 
@@ -363,6 +363,9 @@ def waits_as(module: str, function: F) -> F:
         current_for_blocking(what)
         return function(*args, **kwargs)
 
+    # It has the name of ``function``, so it is sent to other nodes as that. The key tells it from
+    # a user's wrapper, to which ``wraps`` copies the attribute.
+    vars(named)["travels_as"] = {named: function}
     return cast("F", named)
 
 

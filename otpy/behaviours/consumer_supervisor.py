@@ -10,10 +10,11 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
-from otpy.behaviours import gen_server
+from otpy.behaviours import dynamic_supervisor, gen_server
 from otpy.behaviours._callback_module import SupervisorClass
 from otpy.behaviours._children import LOG, ChildCount, ChildInfo, become_supervisor
 from otpy.behaviours._internal_server import as_request
+from otpy.behaviours._requests import waits_as
 from otpy.behaviours._stage_loop import (
     Consumer,
     Manual,
@@ -23,7 +24,7 @@ from otpy.behaviours._stage_loop import (
     subscriptions,
 )
 from otpy.behaviours.child_spec import ChildSpec, child_spec, of_class
-from otpy.behaviours.dynamic_supervisor import Driver, count_children, stop, which_children
+from otpy.behaviours.dynamic_supervisor import Driver
 from otpy.behaviours.dynamic_supervisor import init as check_flags
 from otpy.behaviours.gen_stage import GenStage, ask
 from otpy.behaviours.results import Ignore, NoReply
@@ -31,10 +32,15 @@ from otpy.behaviours.supervisor import flags_of
 from otpy.machines.supervision import Dynamic
 from otpy.runtime import process
 from otpy.runtime._current import current_for_blocking
+from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
+
+count_children = waits_as("consumer_supervisor", dynamic_supervisor.count_children)
+stop = waits_as("consumer_supervisor", dynamic_supervisor.stop)
+which_children = waits_as("consumer_supervisor", dynamic_supervisor.which_children)
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,8 +58,8 @@ def init(
     *,
     subscribe_to: Sequence[Any],
     strategy: Literal["one_for_one"] = "one_for_one",
-    max_restarts: int = 3,
-    max_seconds: float = 5.0,
+    max_restarts: int = MAX_RESTARTS,
+    max_seconds: float = MAX_SECONDS,
 ) -> Flags:
     """Check a child and flags, and return them as the result for ``ConsumerSupervisor.init``.
 

@@ -36,6 +36,7 @@ from otpy.runtime.threads import PooledProcess, ThreadProcess
 from otpy.runtime.timers import Timers
 from otpy.runtime.vitals import Vitals
 from otpy.runtime.watchdog import Watchdog
+from otpy.terms.defaults import ORPHAN_GRACE
 from otpy.terms.errors import NodeError, NodeStopped
 from otpy.terms.names import NO_NODE, NODE_EXPECTED, At, is_node_name
 from otpy.terms.pid import Creation, Pid, Ref
@@ -68,7 +69,7 @@ class Node:
         clock: Clock | None = None,
         entropy: Entropy | None = None,
         scheduler: Scheduler | None = None,
-        orphan_grace: float = 5.0,
+        orphan_grace: float = ORPHAN_GRACE,
         green_limit: float = 5.0,
         watchdog: bool = True,
     ) -> None:
@@ -165,6 +166,8 @@ class Node:
         The node drains first (``drain``). Then the ``before_stop`` hooks run, which also stop the
         applications; together they have ``timeout`` seconds. Then every process is killed.
         ``reason`` is passed to the hooks.
+
+        In a coroutine it blocks the event loop; use ``await aio.Node.stop(node)``.
         """
         check_number("stop", timeout)
         timeout = min(timeout, LONGEST_WAIT)
@@ -236,7 +239,10 @@ class Node:
         self.stopping.after.append(hook)
 
     def wait(self, timeout: float | None = None) -> Any:
-        """Wait until the node has stopped; return the reason, or None after ``timeout`` seconds."""
+        """Wait until the node has stopped; return the reason, or None after ``timeout`` seconds.
+
+        In a coroutine it blocks the event loop; use ``await aio.Node.wait(node)``.
+        """
         if timeout is None:
             return self.stopping.wait(None)
         check_number("wait", timeout)

@@ -1,11 +1,12 @@
 """The modules of ``aio``: ``await aio.pg.join(...)`` is ``pg.join(...)`` in a coroutine.
 
 Each module wraps those functions of the ``otpy`` module of the same name that wait, and has a few
-others that are used with them. The wrapper of a function determines how it runs:
+others that are used with them. A few classes stand here likewise, for their methods that wait. The
+wrapper of a function determines how it runs:
 
 - ``awaited``: as the task's process, which may be a temporary one;
 - ``linking``: the task becomes a process until it ends, because a link, a monitor, a lock or a
-  result belongs to that process;
+  result belongs to that process, also one that a user's function or Raft machine makes for it;
 - ``on_node``, ``linking_on_node``, ``calling_node``: the same with the keyword ``node``;
 - ``offloaded``, ``on_thread``: on another thread, because the function, or one that it calls, may
   block its thread.
@@ -14,7 +15,8 @@ To add a function that waits, add a line here. A test fails if that is missing.
 """
 
 from collections.abc import Callable
-from sys import modules
+from importlib.machinery import ModuleSpec
+from sys import meta_path, modules
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
@@ -42,9 +44,33 @@ def _module(name: str, functions: T) -> T:
     """
     text = f"The functions of ``otpy.{name}`` that wait, for coroutines."
     module = ModuleType(f"{__package__}.{name}", text)
-    vars(module).update(vars(functions), __all__=sorted(vars(functions)))
+    # With a ``__path__`` it is a package, so that the modules within it can be imported.
+    vars(module).update(vars(functions), __all__=sorted(vars(functions)), __path__=[])
     modules[module.__name__] = module
     return cast("T", module)
+
+
+class _Importer:
+    """The finder and loader for ``import otpy.aio.pg``, because these modules have no file."""
+
+    def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
+        if name.startswith(("otpy.aio.", f"{__package__}.")) and self._found(name) is not None:
+            return ModuleSpec(name, cast("Any", self))
+        return None
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        modules[module.__name__] = self._found(module.__name__) or module
+
+    def _found(self, name: str) -> ModuleType | None:
+        parent, _, last = name.rpartition(".")
+        found = getattr(modules.get(parent), last, None)
+        return found if isinstance(found, ModuleType) else None
+
+
+meta_path.append(_Importer())
 
 
 class _Agent:
@@ -88,6 +114,11 @@ class _Cron:
         self.runs = awaited(otpy.cron.runs)
 
 
+class _CronClass:
+    def __init__(self) -> None:
+        self.start_link = linking_on_node(otpy.Cron.start_link)
+
+
 class _DynamicSupervisor:
     def __init__(self) -> None:
         self.count_children = awaited(otpy.dynamic_supervisor.count_children)
@@ -109,6 +140,16 @@ class _Erpc:
         self.multicall = on_node(otpy.erpc.multicall)
         self.receive_response = awaited(otpy.erpc.receive_response)
         self.wait_response = awaited(otpy.erpc.wait_response)
+
+
+class _EtsTable:
+    def __init__(self) -> None:
+        self.start_link = linking_on_node(otpy.ets.Table.start_link)
+
+
+class _Ets:
+    def __init__(self) -> None:
+        self.Table = _EtsTable()
 
 
 class _GenServer:
@@ -161,7 +202,7 @@ class _Global:
         self.set_lock = linking(otpy.global_.set_lock)
         self.start = on_thread(otpy.global_.start)
         self.sync = awaited(otpy.global_.sync)
-        self.trans = awaited(otpy.global_.trans)
+        self.trans = linking(otpy.global_.trans)
         self.unregister_name = awaited(otpy.global_.unregister_name)
 
 
@@ -201,6 +242,12 @@ class _Node:
         self.view = on_node(otpy.node.view)
 
 
+class _NodeClass:
+    def __init__(self) -> None:
+        self.stop = on_thread(otpy.Node.stop)
+        self.wait = _functions.wait_for_node
+
+
 class _PartitionSupervisor:
     def __init__(self) -> None:
         self.count_children = awaited(otpy.partition_supervisor.count_children)
@@ -234,7 +281,7 @@ class _BeamGlobal:
         self.del_lock = awaited(beam_global.del_lock)
         self.register_name = awaited(beam_global.register_name)
         self.send = awaited(beam_global.send)
-        self.set_lock = awaited(beam_global.set_lock)
+        self.set_lock = linking(beam_global.set_lock)
         self.unregister_name = awaited(beam_global.unregister_name)
         self.whereis_name = awaited(beam_global.whereis_name)
 
@@ -245,12 +292,22 @@ class _Beam:
         self.pg = _module("beam.pg", _BeamPg())
 
 
+class _PresenceClass:
+    def __init__(self) -> None:
+        self.start_link = linking_on_node(otpy.Presence.start_link)
+
+
 class _Process:
     def __init__(self) -> None:
         self.await_coroutine = awaited(otpy.process.await_coroutine)
         self.blocking = _run.blocking
         self.receive = _functions.receive
         self.sleep = awaited(otpy.process.sleep)
+
+
+class _PubSubClass:
+    def __init__(self) -> None:
+        self.start_link = linking_on_node(otpy.PubSub.start_link)
 
 
 class _Ra:
@@ -267,7 +324,7 @@ class _Ra:
         self.local_query = awaited(otpy.ra.local_query)
         self.members = awaited(otpy.ra.members)
         self.members_info = awaited(otpy.ra.members_info)
-        self.process_command = awaited(otpy.ra.process_command)
+        self.process_command = linking(otpy.ra.process_command)
         self.remove_member = awaited(otpy.ra.remove_member)
         self.replace_member = awaited(otpy.ra.replace_member)
         self.restart_server = awaited(otpy.ra.restart_server)
@@ -357,6 +414,7 @@ class _Timer:
         self.sleep = awaited(otpy.timer.sleep)
 
 
+Node = _NodeClass()
 agent = _module("agent", _Agent())
 consumer_supervisor = _module("consumer_supervisor", _ConsumerSupervisor())
 dynamic_supervisor = _module("dynamic_supervisor", _DynamicSupervisor())
@@ -377,11 +435,15 @@ timer = _module("timer", _Timer())
 
 # These import the whole cluster, so they are made when they are first used.
 MADE_LATER: dict[str, Callable[[], Any]] = {
+    "Cron": _CronClass,
+    "Presence": _PresenceClass,
+    "PubSub": _PubSubClass,
     "application": lambda: _module("application", _Application()),
     "beam": lambda: _module("beam", _Beam()),
     "cron": lambda: _module("cron", _Cron()),
     "election": lambda: _module("election", _Election()),
     "cluster_ready": lambda: awaited(otpy.cluster_ready),
+    "ets": lambda: _module("ets", _Ets()),
     "global_": lambda: _module("global_", _Global()),
     "horde": lambda: _module("horde", _Horde()),
     "pg": lambda: _module("pg", _Pg()),
@@ -389,11 +451,15 @@ MADE_LATER: dict[str, Callable[[], Any]] = {
     "start_node": lambda: on_thread(otpy.start_node),
 }
 if TYPE_CHECKING:
+    Cron = _CronClass()
+    Presence = _PresenceClass()
+    PubSub = _PubSubClass()
     application = _Application()
     beam = _Beam()
     cluster_ready = awaited(otpy.cluster_ready)
     cron = _Cron()
     election = _Election()
+    ets = _Ets()
     global_ = _Global()
     horde = _Horde()
     pg = _Pg()
