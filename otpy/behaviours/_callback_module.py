@@ -98,7 +98,7 @@ class CallbackModule(ChildClass):
 
     kind: ClassVar[str] = "thread"
     is_async: ClassVar[bool] = False
-    refuses: ClassVar[bool] = False  # a reply that cannot be sent fails only the call
+    survives_bad_reply: ClassVar[bool] = False  # a reply that cannot be sent fails only the call
     ends_in_order: ClassVar[bool] = False  # its parent's exit signal runs ``terminate``
     interrupt: ClassVar[Interrupt] = "once"  # for a thread that outlives its process
     own_options: ClassVar[tuple[str, ...]] = ("interrupt",)

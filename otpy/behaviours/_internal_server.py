@@ -29,7 +29,7 @@ V = TypeVar("V")
 class InternalServer(GenServer[S], kernel=True):
     """A server on whose state other processes depend."""
 
-    refuses = True
+    survives_bad_reply = True
     log: ClassVar[Logger] = logger("otpy.gen_server")
     title: ClassVar[str]
 

@@ -651,9 +651,10 @@ class Loop(BehaviourLoop):
     def _unanswered(self, error: NotSendable, item: Call) -> None:
         """Fail the call, because its reply cannot be sent to the caller's node.
 
-        That is the server's mistake, so it crashes too, unless its class sets ``refuses``.
+        That is the server's mistake, so it crashes too, unless its class sets
+        ``survives_bad_reply``.
         """
-        if self.module.refuses:
+        if self.module.survives_bad_reply:
             answer(self.proc, item.from_, False, ("not_sendable", str(error)))
             return
         self.crash(error, item)

@@ -165,7 +165,7 @@ def _part(how: str, pid: Pid, ref: Ref | None) -> None:
     if how == "start_link":
         process.unlink(pid)
         with contextlib.suppress(ReceiveTimeout):  # as in OTP 26, the caller gets no ``Exit``
-            process.take(Exit, where=lambda exit_: exit_.pid == pid)
+            process.receive_nowait(Exit, where=lambda exit_: exit_.pid == pid)
     if ref is not None:
         process.demonitor(ref, flush=True)  # the caller has no ``ref`` to match a ``Down``
 

@@ -422,7 +422,7 @@ def cast(server: Dest, request: Any) -> None:
                 put_from(me, target, Cast(request))
             else:
                 node.delivery.put(me, target, Cast(request))
-        elif server.node != node.name and server.node != node.home.node:
+        elif server.node != node.name and server.node != node.original_identity.node:
             router = node.router
             if me.sched is not None and router is not None and not node.connections.busy:
                 router.stream(me.pid, server, True, request)

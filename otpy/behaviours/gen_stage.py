@@ -434,7 +434,7 @@ class Stream(ClosingIterator, Generic[T]):
         if mine:
             with contextlib.suppress(ReceiveTimeout):
                 while True:
-                    process.take(Events, Closed, where=lambda one: one.ref in upstreams)
+                    process.receive_nowait(Events, Closed, where=lambda one: one.ref in upstreams)
 
     def __del__(self) -> None:
         if self._upstreams:

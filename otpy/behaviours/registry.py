@@ -120,7 +120,7 @@ def _register(me: Process, table: Table, key: Any, value: Any) -> Pid:
     # The partition's process learns of a death only when the gate is free. So it removes all that
     # was written before, and nothing is written after.
     if isinstance(me, LockedProcess):
-        with me.gate, partition.lock:
+        with me.send_lock, partition.lock:
             if not me.alive:
                 me.raise_dead()
             holder = partition.entries.add(key, pid, value, procs)
@@ -318,7 +318,9 @@ def dispatch(
     me = current_for_blocking("registry.dispatch") if parallel else current()
     table, procs = find(me.node, registry), me.node.procs
     if parallel and table.kind == "duplicate" and len(table.partitions) > 1:
-        _dispatch_apart(me, [part.entries.lookup(key, procs) for part in table.partitions], fn)
+        _dispatch_in_parallel(
+            me, [part.entries.lookup(key, procs) for part in table.partitions], fn
+        )
         return
     for part in list(table.readable()):
         entries = part.entries.lookup(key, procs)
@@ -326,7 +328,7 @@ def dispatch(
             fn(entries)
 
 
-def _dispatch_apart(
+def _dispatch_in_parallel(
     me: Process, parts: list[list[Entry]], fn: Callable[[list[Entry]], Any]
 ) -> None:
     def work(entries: list[Entry]) -> None:
@@ -348,7 +350,7 @@ def _ended(pid: Pid, ref: Ref) -> Any:
     down: Down = process.receive(Down, where=lambda down: down.ref == ref)
     if not is_word(down.reason, NORMAL):
         try:
-            process.take(Exit, where=lambda exit_: exit_.pid == pid)
+            process.receive_nowait(Exit, where=lambda exit_: exit_.pid == pid)
         except ReceiveTimeout:
             pass  # it had unlinked itself before it failed
     return down.reason

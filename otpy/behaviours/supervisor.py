@@ -420,7 +420,7 @@ def _stop(child: Child) -> None:
             down = process.receive(Exit, where=lambda exit_: exit_.pid == pid, timeout=EXIT_TIMEOUT)
     process.unlink(pid)
     try:
-        reason = process.take(Exit, where=lambda exit_: exit_.pid == pid).reason
+        reason = process.receive_nowait(Exit, where=lambda exit_: exit_.pid == pid).reason
     except ReceiveTimeout:
         reason = down.reason
     if not is_word(reason, expected) and ended_badly(child, reason):
@@ -435,11 +435,11 @@ def _count(state: Restarts) -> ChildCount:
     children = list(state.children.values())
     supervisors = sum(child.spec.type == "supervisor" for child in children)
     # As in OTP, a dead child whose exit has not been handled yet counts in specs, not in active.
-    active = sum(child.pid is not None and _lives(child.pid) for child in children)
+    active = sum(child.pid is not None and _is_alive(child.pid) for child in children)
     return ChildCount(len(children), active, supervisors, len(children) - supervisors)
 
 
-def _lives(pid: Pid) -> bool:
+def _is_alive(pid: Pid) -> bool:
     return not current().node.is_here(pid) or process.alive(pid)
 
 

@@ -326,7 +326,7 @@ def _forget(ref: Ref) -> None:
 
 def _in_mailbox(ref: Ref) -> Any:
     try:
-        return process.take(where=_of(ref))
+        return process.receive_nowait(where=_of(ref))
     except ReceiveTimeout:
         return NOTHING
 
@@ -342,7 +342,7 @@ def _result(got: Any, request: tuple[Any, ...]) -> Any:
 
 def _reason_told(ref: Ref) -> Any:
     try:
-        down = process.take(Down, where=lambda down: down.ref == ref)
+        down = process.receive_nowait(Down, where=lambda down: down.ref == ref)
     except ReceiveTimeout:
         return NOPROC
     return down.reason

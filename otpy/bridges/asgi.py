@@ -181,8 +181,8 @@ class _Tree:
         self.starter = starter
         self.shutdown = shutdown
         self.on_end = on_end
-        self._start: Callable[[Node], Awaitable[Pid]] = lambda home: supervisor.start_link(
-            children, arg, node=home, **flags
+        self._start: Callable[[Node], Awaitable[Pid]] = lambda running: supervisor.start_link(
+            children, arg, node=running, **flags
         )
 
     @asynccontextmanager
@@ -190,36 +190,36 @@ class _Tree:
         """Run the tree while the block runs."""
         near = self.node
         if self.starter is not None:
-            home = await _started(self.starter)
+            node = await _started(self.starter)
         else:
             near = _node_here() if near is None else near
-            home = Node() if near is None else near
-        home.start()
-        outer, default = home.outer_loop, default_or_none()
-        home.outer_loop = outer or asyncio.get_running_loop()
-        set_default_node(home)
+            node = Node() if near is None else near
+        node.start()
+        outer, default = node.outer_loop, default_or_none()
+        node.outer_loop = outer or asyncio.get_running_loop()
+        set_default_node(node)
         try:
-            async with _process_of(home):
+            async with _process_of(node):
                 begun: asyncio.Future[Pid] = asyncio.get_running_loop().create_future()
-                begin = partial(self._start, home)
-                keeper = asyncio.create_task(_keep(home, begin, begun, self.on_end))
+                begin = partial(self._start, node)
+                keeper = asyncio.create_task(_keep(node, begin, begun, self.on_end))
                 try:
                     top_supervisor = await begun
                     try:
-                        async with _handing_over(home, top_supervisor, budget):
-                            yield home
+                        async with _handing_over(node, top_supervisor, budget):
+                            yield node
                     finally:
                         keeper.cancel()
-                        await _stop(home, top_supervisor, budget)
+                        await _stop(node, top_supervisor, budget)
                 finally:
                     keeper.cancel()
                     await asyncio.wait({keeper}, timeout=LEAST_STEP_TIME)
         finally:
-            _restore_default(home, default)
+            _restore_default(node, default)
             if near is None:
-                await _stop_node(home, max(LEAST_STEP_TIME, budget.left()))
+                await _stop_node(node, max(LEAST_STEP_TIME, budget.left()))
             else:
-                home.outer_loop = outer  # the node may outlive this loop
+                node.outer_loop = outer  # the node may outlive this loop
 
 
 async def _started(starter: Starter) -> Node:
@@ -233,9 +233,9 @@ async def _started(starter: Starter) -> Node:
         raise
 
 
-async def _stop_node(home: Node, seconds: float) -> None:
+async def _stop_node(node: Node, seconds: float) -> None:
     # On another thread, because async processes need this one to end.
-    orphans = await asyncio.get_running_loop().run_in_executor(None, home.stop, seconds)
+    orphans = await asyncio.get_running_loop().run_in_executor(None, node.stop, seconds)
     if orphans:
         LOG.warning("bodies that run on after the node's end: %s", orphans)
 
@@ -264,31 +264,31 @@ async def _process_of(node: Node) -> AsyncGenerator[None, None]:
 
 @asynccontextmanager
 async def _handing_over(
-    home: Node, top_supervisor: Pid, budget: _Budget
+    node: Node, top_supervisor: Pid, budget: _Budget
 ) -> AsyncGenerator[None, None]:
     """Hand the names of the cluster over to workers that stay or come, and take over none.
 
     The signal that stops a server reaches all its workers. Each first finishes its requests, and
     the worker that holds a name may end long before the others.
     """
-    if home.router is None:
+    if node.router is None:
         yield
         return
     stops = asyncio.Event()
-    successors = Successors(home)
+    successors = Successors(node)
 
     async def leave() -> None:
         await stops.wait()
         successors.note()
-        async with _run.process(home):
+        async with _run.process(node):
             await _run.blocking(withdraw, top_supervisor)
 
-    home.takeover_pause = TAKEOVER_PAUSE
+    node.takeover_pause = TAKEOVER_PAUSE
     leaving = asyncio.create_task(leave())
     try:
         with _at_stop_signals(partial(asyncio.get_running_loop().call_soon_threadsafe, stops.set)):
             yield
-        if top_supervisor in home.procs:
+        if top_supervisor in node.procs:
             await successors.joined(budget.left() - budget.seconds * (1 - SUCCESSOR_SHARE))
     finally:
         stops.set()
@@ -325,9 +325,9 @@ def _at_stop_signals(notify: Callable[[], object]) -> Generator[None, None, None
                 signal.signal(handled, before)
 
 
-def _restore_default(home: Node, before: Node | None) -> None:
+def _restore_default(node: Node, before: Node | None) -> None:
     # Trees may end in any order, so a node that became the default later stays the default.
-    if default_or_none() is home:
+    if default_or_none() is node:
         stopped = before is None or before.state != "running"
         set_default_node(None if stopped else before)
 
@@ -362,11 +362,11 @@ async def _keep(
         on_end(end.reason)
 
 
-async def _stop(home: Node, top_supervisor: Pid, budget: _Budget) -> None:
+async def _stop(node: Node, top_supervisor: Pid, budget: _Budget) -> None:
     # The inner application stops before the tree, and may have used up the time.
     seconds = max(min(LEAST_STEP_TIME, budget.seconds), budget.left())
     # The two halves of an async fixture need not run as the same process.
-    async with _process_of(home):
+    async with _process_of(node):
         if not process.alive(top_supervisor):
             return
         try:

@@ -440,7 +440,7 @@ def is_free(node: Node, known: Any) -> bool:
     """
     if not isinstance(known, Pid):
         return True
-    return known.node in (node.name, node.home.node) and known not in node.procs
+    return known.node in (node.name, node.original_identity.node) and known not in node.procs
 
 
 def check(server: Pid, held: Iterable[tuple[Pid, Name]]) -> None:

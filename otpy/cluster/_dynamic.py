@@ -22,8 +22,8 @@ from otpy.terms.texts import shown
 
 
 def rename(node: Node, name: str) -> None:
-    """Give another name to a node without a mesh. Its processes keep their pids (``Node.home``)."""
-    node.creation = Creation(node.home.started, name, node.home.bits)
+    """Give another name to a node without a mesh. Its processes keep their pids."""
+    node.creation = Creation(node.original_identity.started, name, node.original_identity.bits)
     node.name = name
 
 

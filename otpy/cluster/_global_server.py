@@ -176,7 +176,9 @@ class State:
 
     def asked(self, from_: From) -> int:
         """Return a number for a request that no earlier server or run of this node has used."""
-        number = (self.node.home.bits & 0x7FFFFFFF) << 32 | next(self.node.numbers) & 0xFFFFFFFF
+        number = (self.node.original_identity.bits & 0x7FFFFFFF) << 32 | next(
+            self.node.numbers
+        ) & 0xFFFFFFFF
         self.requests[number] = from_
         return number
 

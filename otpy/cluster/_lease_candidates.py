@@ -355,7 +355,7 @@ class Candidates:
             if contest.ref is None or contest.request is not None:
                 del self.contests[name, pid]  # the process exits, asks again, or its call fails
             self.contend(contest, effects)
-        for here in dict.fromkeys((self.here, self.node.home.node)):
+        for here in dict.fromkeys((self.here, self.node.original_identity.node)):
             for name, pid in self.holders.of(here):
                 self.freed(self.holders.gone(name, pid, "lease_lost"))
                 self.tell_all(("gone", name, pid, "lease_lost"))

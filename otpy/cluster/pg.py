@@ -218,7 +218,7 @@ def checked_members(what: str, pids: Any) -> list[Pid]:
     node = current().node
     listed: list[Any] = [*pids] if isinstance(pids, (list, tuple)) else [pids]
     for pid in listed:
-        if not isinstance(pid, Pid) or pid.creation != node.home:
+        if not isinstance(pid, Pid) or pid.creation != node.original_identity:
             raise BadArgument(
                 f"{what}: {shown(pid):.80}; expected the pid of a process of {node.name}, or a "
                 "list of them"

@@ -45,7 +45,7 @@ from otpy.runtime.connections import is_of
 from otpy.runtime.logger import logger
 from otpy.runtime.ports import NodeType
 from otpy.terms.errors import BadArgument, NodeError
-from otpy.terms.etf import Codec, Home
+from otpy.terms.etf import Codec, LocalNode
 from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid
 from otpy.terms.signals import CastSignal, Message, Signal
@@ -103,7 +103,7 @@ class Beams:
             listener.setblocking(False)
             self._registration, creation = self._register()
             self._here = Here(self.node.name, creation, self._cookie)
-            self.codec.home = Home(self.node.home, self.node.name, creation)
+            self.codec.local = LocalNode(self.node.original_identity, self.node.name, creation)
             self.codec.peers = self.node.connections.peers
             self.sockets.soon(self._begin)
         except BaseException:

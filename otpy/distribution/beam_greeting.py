@@ -178,7 +178,7 @@ class Greeting:
         self.beams.replace(peer.name)
         self._peer = peer
         self._frames = Frames(self.beams.codec, peer.fragments)
-        self._question = question = Question(self.beams.node.home, peer.name)
+        self._question = question = Question(self.beams.node.original_identity, peer.name)
         try:
             self.sock.sendall(self._frames.pack(question.frames()))
         except OSError:

@@ -1,9 +1,9 @@
 """Translating the pids of a node that was named after its first processes had started.
 
 Pids and references are values, so on their own node they keep the node's first name
-(``Node.home``), "nonode@nohost". Other nodes need the present name to reach the node. The mesh of a
-renamed node therefore writes the present name into outgoing pids and references, and restores the
-first name in its own ones that come back.
+(``Node.original_identity``), "nonode@nohost". Other nodes need the present name to reach the node.
+The mesh of a renamed node therefore writes the present name into outgoing pids and references, and
+restores the first name in its own ones that come back.
 
 Pids must sort equally on all nodes. They are sorted by the start time of their node, and by its
 name only if two nodes started in the same millisecond. A renamed node refuses connections of nodes
@@ -33,12 +33,12 @@ PLACE = 2  # index of the node's name in a packed pid or reference, after the ta
 class Renamer:
     """Translates pids and references of a renamed node.
 
-    ``home`` is the node's incarnation under its first name. ``name`` is the name that other nodes
-    know.
+    ``original`` is the node's incarnation under its first name. ``name`` is the name that other
+    nodes know.
     """
 
-    def __init__(self, home: Creation, name: str) -> None:
-        self.home = home
+    def __init__(self, original: Creation, name: str) -> None:
+        self.original = original
         self.name = name
 
     # Out.
@@ -55,7 +55,7 @@ class Renamer:
 
     def outward(self, term: Any) -> Any:
         """The pid or reference with the name that other nodes know; any other value unchanged."""
-        if isinstance(term, (Pid, Ref)) and term.node == self.home.node:
+        if isinstance(term, (Pid, Ref)) and term.node == self.original.node:
             return msgspec.structs.replace(term, node=self.name)
         return term
 
@@ -64,7 +64,7 @@ class Renamer:
     def homeward(self, term: Any) -> Any:
         """The received pid or reference with the node name that it has on this node."""
         if self._ours(term.node, term.started, term.bits):
-            return msgspec.structs.replace(term, node=self.home.node)
+            return msgspec.structs.replace(term, node=self.original.node)
         return term
 
     def inward(self, held: Signal | Stream) -> None:
@@ -87,14 +87,14 @@ class Renamer:
             items = left.pop()
             if len(items) > PLACE + 1 and (items[0] == PID or items[0] == REF):
                 if self._ours(items[PLACE], items[PLACE - 1], items[PLACE + 1]):
-                    items[PLACE] = self.home.node
+                    items[PLACE] = self.original.node
             else:
                 nested: list[Any] = [item for item in items if type(item) is list]
                 left.extend(nested)
 
     def _ours(self, node: Any, started: Any, bits: Any) -> bool:
-        home = self.home
-        return bool(node == self.name and started == home.started and bits == home.bits)
+        original = self.original
+        return bool(node == self.name and started == original.started and bits == original.bits)
 
 
 class RenamedRouting(Routing):
@@ -123,11 +123,11 @@ class RenamedRouting(Routing):
 def routing_of(mesh: "Mesh") -> tuple[Routing, Renamer | None]:
     """The routing of a mesh, and its ``Renamer`` if the node was renamed."""
     node = mesh.node
-    if node.home == node.creation:
+    if node.original_identity == node.creation:
         return Routing(mesh), None
     routing = RenamedRouting(mesh)
-    routing.renamer = Renamer(node.home, node.name)
-    routing.barred_start = node.home.started
+    routing.renamer = Renamer(node.original_identity, node.name)
+    routing.barred_start = node.original_identity.started
     return routing, routing.renamer
 
 

@@ -89,7 +89,7 @@ class Routing:
         This does the same as the rest of ``route``, in a third of the time.
         """
         sched = THREAD.sched
-        if THREAD.late is not None or (sched is not None and sched.ready):
+        if THREAD.deferred_sends is not None or (sched is not None and sched.ready):
             return False
         link = self.up.get(node)
         if link is None or self.node.simulated or get_ident() == MAIN_THREAD:
@@ -144,7 +144,7 @@ class Routing:
             self.wire.soon(self._route_early)
         elif (
             type(signal) in URGENT
-            and THREAD.late is None
+            and THREAD.deferred_sends is None
             and ((sched := THREAD.sched) is None or not sched.ready)
         ):
             self.wire.send(link)
@@ -170,13 +170,13 @@ class Routing:
         are sent after the dispatch. If the kernel scheduler dispatches, the I/O thread sends them,
         because the kernel scheduler also runs the timers.
         """
-        sched, node, late = THREAD.sched, self.node, THREAD.late
-        if late is not None and not link.outbox.full:
-            late[link] = self.wire.send
+        sched, node, deferred = THREAD.sched, self.node, THREAD.deferred_sends
+        if deferred is not None and not link.outbox.full:
+            deferred[link] = self.wire.send
         elif sched is None or sched is node.user:
             self.wire.push(link)
-        elif link not in sched.late:
-            sched.late[link] = self.wire.send
+        elif link not in sched.after_dispatch:
+            sched.after_dispatch[link] = self.wire.send
             self.wire.send(link)
         elif sched is not node.cluster:
             self.wire.push(link)
@@ -239,7 +239,7 @@ class Routing:
             link is None
             or len(data) >= APART
             or self.untold
-            or THREAD.late is not None
+            or THREAD.deferred_sends is not None
             or not link.send_first(write(Stream(sender, dest, False, [data])))
         ):
             self.stream(sender, dest, False, data)

@@ -56,20 +56,20 @@ class Serving:
 
     def begin(self) -> None:
         """Let both schedulers wait here while they have nothing to run."""
-        self._rest_in(self.host, self.host)
+        self._set_poller(self.host, self.host)
         if self.guest is not None:
-            self._rest_in(self.guest, self.guest)
+            self._set_poller(self.guest, self.guest)
 
-    def _rest_in(self, seat: "Seat", rest: Poller) -> None:
-        seat.sched.post(None, lambda: seat.sched.rest_in(rest))
+    def _set_poller(self, seat: "Seat", poller: Poller) -> None:
+        seat.sched.post(None, lambda: seat.sched.set_poller(poller))
 
-    def ring(self) -> None:
+    def wakeup(self) -> None:
         """Wake the thread that serves the sockets, from any thread, because a job is queued."""
         server = self.server  # read after the job was queued: see ``Seat.serve``
         if server is not None:
-            server.sched.ring()
+            server.sched.wakeup()
         elif self.wanted is self.host or THREAD.sched is not self.wanted.sched:
-            self.host.sched.ring()
+            self.host.sched.wakeup()
         # The guest itself has queued it, and serves soon. If it does not, the host takes over.
 
     def is_here(self) -> bool:
@@ -89,9 +89,9 @@ class Serving:
     def end(self) -> None:
         """Stop serving, because the sockets are closed. The schedulers go on."""
         self.over = True
-        self._rest_in(self.host, WakeupPoller())
+        self._set_poller(self.host, WakeupPoller())
         if self.guest is not None:
-            self._rest_in(self.guest, WakeupPoller())
+            self._set_poller(self.guest, WakeupPoller())
 
 
 class Seat:
@@ -100,8 +100,8 @@ class Seat:
     def __init__(self, serving: Serving, sched: Scheduler) -> None:
         self.serving = serving
         self.sched = sched
-        self._bell = threading.Lock()  # released by a ring
-        self._bell.acquire()
+        self._wakeup_lock = threading.Lock()  # released by a ring
+        self._wakeup_lock.acquire()
         self._polls = False  # true while the thread waits at the sockets
         self._woken = float("-inf")  # when the other scheduler last woke this one with a message
 
@@ -113,7 +113,7 @@ class Seat:
                 serving.wanted = self
             self._woken = now
         try:
-            self._bell.release()
+            self._wakeup_lock.release()
         except RuntimeError:
             pass  # another thread has rung already
         if self._polls:  # read after the release: see ``serve``
@@ -122,7 +122,7 @@ class Seat:
     def wait(self, seconds: float) -> None:
         serving = self.serving
         if serving.over:
-            self._bell.acquire(timeout=seconds)
+            self._wakeup_lock.acquire(timeout=seconds)
         elif self is serving.host:
             if serving.wanted is self:
                 if not self.serve(seconds):
@@ -130,7 +130,7 @@ class Seat:
             elif not (serving.sockets.has_work() and self.serve(0.0)):
                 self._follow(seconds)
         elif serving.wanted is not self or not self._serve_as_guest(seconds):
-            self._bell.acquire(timeout=seconds)
+            self._wakeup_lock.acquire(timeout=seconds)
 
     def look(self) -> None:
         serving = self.serving
@@ -147,11 +147,11 @@ class Seat:
             # Whoever queues a job or rings from now on sees these flags. Whoever did so before is
             # seen by the checks that follow.
             self._polls = True
-            if self._bell.acquire(blocking=False) or sockets.has_work():
+            if self._wakeup_lock.acquire(blocking=False) or sockets.has_work():
                 seconds = 0.0
             events = sockets.poll(seconds)
             self._polls = False
-            self._bell.acquire(blocking=False)
+            self._wakeup_lock.acquire(blocking=False)
             self.sched.awake()
             if events:
                 self._woken = self.sched.now()
@@ -163,7 +163,7 @@ class Seat:
             serving.server = None
             serving.lock.release()
         if self is not serving.host and (serving.wanted is not self or sockets.has_work()):
-            serving.host.sched.ring()  # this thread may be busy from now on
+            serving.host.sched.wakeup()  # this thread may be busy from now on
         return True
 
     def _serve_as_guest(self, seconds: float) -> bool:
@@ -172,7 +172,7 @@ class Seat:
         served = self.serve(QUIET if seconds < 0.0 else min(seconds, QUIET))
         if served and self.sched.now() - self._woken > QUIET:
             serving.wanted = serving.host
-            serving.host.sched.ring()
+            serving.host.sched.wakeup()
         return served
 
     def _follow(self, seconds: float) -> None:
@@ -180,7 +180,7 @@ class Seat:
         serving = self.serving
         until = float("inf") if seconds < 0.0 else self.sched.now() + seconds
         turns = -1
-        while not self._bell.acquire(timeout=UNSERVED):
+        while not self._wakeup_lock.acquire(timeout=UNSERVED):
             if self.sched.now() >= until:
                 return
             if not serving.lock.locked():

@@ -98,7 +98,7 @@ BUSY = "no handshake within {:g} s: the node is busy or suspended, or something 
 
 
 class Waker:
-    """A file descriptor that becomes readable when ``ring`` is called.
+    """A file descriptor that becomes readable when ``wakeup`` is called.
 
     It is an eventfd, or a pipe on systems without eventfd, such as macOS.
     """
@@ -113,7 +113,7 @@ class Waker:
         # Prevents a write after the close, because the OS soon reuses the descriptor's number.
         self._closing = threading.RLock()  # reentrant, because a signal handler may ring, too
 
-    def ring(self) -> None:
+    def wakeup(self) -> None:
         """Make the descriptor readable, from any thread."""
         with self._closing:
             try:
@@ -524,12 +524,12 @@ class Wire:
     def soon(self, job: Callable[[], None]) -> None:
         """Run a job on the I/O thread."""
         self.jobs.append(job)
-        self.serving.ring()
+        self.serving.wakeup()
 
     def push(self, link: Any) -> None:
         """Let the I/O thread send the queue of a link."""
         self.dirty[link] = None
-        self.serving.ring()
+        self.serving.wakeup()
 
     def send(self, link: Any) -> None:
         """Send the queue of a link on the calling thread."""
@@ -537,7 +537,7 @@ class Wire:
 
     def wake(self) -> None:
         """Wake the I/O thread from its wait."""
-        self._waker.ring()
+        self._waker.wakeup()
 
     def stop(self, last: Callable[[], None] | None = None, timeout: float = 2.0) -> None:
         """Run ``last`` on the I/O thread, then close every socket."""

@@ -98,8 +98,8 @@ def registry(node: Node | None = None) -> CollectorRegistry:
     It also has what the program has in ``prometheus_client.REGISTRY``. Events count from the first
     call on.
     """
-    home = current().node if node is None else node
-    return home.own(_Registry).of(home)
+    source = current().node if node is None else node
+    return source.own(_Registry).of(source)
 
 
 def page(node: Node | None, accept: str = "") -> tuple[bytes, str]:
@@ -118,11 +118,11 @@ def app(node: Node | None = None) -> Answer:
     """
 
     async def answer(scope: Any, receive: Any, send: Any) -> None:
-        home = node or scope.get("state", {}).get("otpy_node")
-        if home is None:
+        source = node or scope.get("state", {}).get("otpy_node")
+        if source is None:
             raise BadArgument("metrics.app() is not below an asgi.lifespan; pass the node to it")
         headers = {name: value.decode("latin-1") for name, value in scope["headers"]}
-        body, kind = await asyncio.to_thread(page, home, headers.get(b"accept", ""))
+        body, kind = await asyncio.to_thread(page, source, headers.get(b"accept", ""))
         told = [(b"content-type", kind.encode()), (b"content-length", str(len(body)).encode())]
         await send({"type": "http.response.start", "status": 200, "headers": told})
         await send({"type": "http.response.body", "body": body})

@@ -175,7 +175,7 @@ def _events(node: Node, pid: str) -> list[dict[str, Any]]:
 def _dead(node: Node, text: str) -> dict[str, Any]:
     """Return the last report of a process that has ended, or that nothing is known."""
     number = number_of(node, text)
-    names = (node.name, node.home.node)
+    names = (node.name, node.original_identity.node)
     pids = [f"{name}.{number}" for name in names] if number is not None else []
     kept = node.events.kept.since()
     if not pids:  # a name or a class, of which the latest one counts

@@ -23,7 +23,7 @@ MOST_FOUND = 100  # processes that are found
 def number_of(node: Node, text: str) -> int | None:
     """Return the number in the text of a pid, if the process belongs to this node; else None."""
     place, dot, number = text.strip("<>").rpartition(".")
-    names = (node.name, node.home.node)
+    names = (node.name, node.original_identity.node)
     here = place in names or place in [name.partition("@")[0] for name in names]
     return int(number) if dot and here and number.isdecimal() else None
 

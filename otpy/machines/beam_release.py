@@ -25,11 +25,11 @@ REX: Final = Atom("rex")
 
 
 class Question:
-    """The question of the node ``home`` to the node ``peer``."""
+    """The question of the node ``local`` to the node ``peer``."""
 
-    def __init__(self, home: Creation, peer: str) -> None:
-        self._me = Pid(home.started, home.node, home.bits, 0)  # no process has this number
-        self._ref = Ref(home.started, home.node, home.bits, 0)
+    def __init__(self, local: Creation, peer: str) -> None:
+        self._me = Pid(local.started, local.node, local.bits, 0)  # no process has this number
+        self._ref = Ref(local.started, local.node, local.bits, 0)
         self._to = At("rex", peer)
 
     def frames(self) -> list[Frame]:

@@ -89,7 +89,7 @@ class Presences:
 
     def __init__(self, replicated: ReplicatedMap) -> None:
         self.map = replicated
-        self.home: Incarnation = (replicated.me.started, replicated.me.bits)
+        self.incarnation: Incarnation = (replicated.me.started, replicated.me.bits)
         self.topics: dict[str, dict[str | int, dict[Pid, Any]]] = {}
         self.local: dict[Key, Row] = {}
         self.held: dict[Pid, dict[Key, None]] = {}  # the keys of each process of this node
@@ -106,7 +106,7 @@ class Presences:
         if made in self.local:
             return False
         self.held.setdefault(pid, {})[made] = None
-        self._put(made, EntryName(topic, key, *self.home, pid.number), (pid, meta, 0))
+        self._put(made, EntryName(topic, key, *self.incarnation, pid.number), (pid, meta, 0))
         return True
 
     def row(self, pid: Pid, topic: str, key: str | int) -> Row | None:
@@ -119,7 +119,7 @@ class Presences:
         made = entry_key(pid, topic, key)
         if self.local.get(made) is not old:
             return False
-        self._put(made, EntryName(topic, key, *self.home, pid.number), (pid, meta, 0))
+        self._put(made, EntryName(topic, key, *self.incarnation, pid.number), (pid, meta, 0))
         return True
 
     def _put(self, made: Key, name: EntryName, row: Row) -> None:
@@ -177,7 +177,7 @@ class Presences:
 
     def _read(self, made: Key, name: EntryName) -> None:
         incarnation = (name.started, name.bits)
-        if incarnation == self.home:
+        if incarnation == self.incarnation:
             self._correct(made)
             return
         rows = [one.value for one in self.map.versions(made) if _is_row(one.value, name)]

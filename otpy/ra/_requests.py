@@ -73,7 +73,11 @@ def checked_once(once: object) -> tuple[str, int]:
 def is_connected(name: str) -> bool:
     """Return whether a node is this one, or is connected."""
     here = current().node
-    return name in (here.name, here.home.node) or name in here.peers or name in here.hidden
+    return (
+        name in (here.name, here.original_identity.node)
+        or name in here.peers
+        or name in here.hidden
+    )
 
 
 def connect(name: str, seconds: float) -> None:

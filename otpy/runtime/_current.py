@@ -67,12 +67,12 @@ TASK_PROCESS: "ContextVar[TaskProcess | None]" = ContextVar("otpy_process", defa
 class ThreadState(threading.local):
     proc: "Process | None" = None
     sched: "Scheduler | None" = None
-    draining: "deque[Any] | None" = None
+    pending_signals: "deque[Any] | None" = None
     node: "Node | None" = None  # the node whose event loop runs on this thread
     at: "LockedProcess | None" = None  # its record was locked last here: see ``threads.py``
-    ringing: "Scheduler | None" = None  # the scheduler that this thread is about to wake
-    late: "dict[Any, Callable[[Any], None]] | None" = None  # links to send on: see ``Together``
-    left: "Process | None" = None  # in a forked child: the process that ran here in the parent
+    waking: "Scheduler | None" = None  # the scheduler that this thread is about to wake
+    deferred_sends: "dict[Any, Callable[[Any], None]] | None" = None  # by link: see ``Together``
+    forked_from: "Process | None" = None  # in a forked child: the process of the parent
 
 
 THREAD = ThreadState()
@@ -80,8 +80,8 @@ THREAD = ThreadState()
 
 def _forked() -> None:
     """Clear this thread's state in a forked child, because its process belongs to the parent."""
-    THREAD.left = THREAD.proc or TASK_PROCESS.get()
-    THREAD.proc = THREAD.sched = THREAD.draining = THREAD.node = None
+    THREAD.forked_from = THREAD.proc or TASK_PROCESS.get()
+    THREAD.proc = THREAD.sched = THREAD.pending_signals = THREAD.node = None
     TASK_PROCESS.set(None)
 
 
@@ -217,8 +217,8 @@ def current() -> "Process":
         # A destructor runs, and the interpreter has frozen the threads of all nodes.
         raise NodeStopped("the program is at its end, and its nodes with it")
     if proc is None:
-        if THREAD.left is not None:
-            raise forked_from(THREAD.left.node.name)
+        if THREAD.forked_from is not None:
+            raise forked_from(THREAD.forked_from.node.name)
         from otpy.runtime._default import implicit_process
 
         return implicit_process()

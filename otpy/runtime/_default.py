@@ -25,7 +25,7 @@ class _Guard:
 
     def __del__(self) -> None:
         # At interpreter exit, daemon threads were stopped anywhere: one may hold the record's lock.
-        if not self.proc.node.elsewhere and not sys.is_finalizing():
+        if not self.proc.node.is_forked_child and not sys.is_finalizing():
             self.proc.end("normal")
 
 

@@ -157,13 +157,13 @@ class Answer(pykka.ThreadingFuture[Any]):
 
     def set(self, value: Any | None = None) -> None:
         super().set(value)
-        self._ring()
+        self._notify_waiters()
 
     def set_exception(self, exc_info: Any = None) -> None:
         super().set_exception(exc_info)
-        self._ring()
+        self._notify_waiters()
 
-    def _ring(self) -> None:
+    def _notify_waiters(self) -> None:
         with self._guard:
             self._settled = True
             waiters, self._waiters = self._waiters, []

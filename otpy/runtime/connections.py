@@ -338,7 +338,7 @@ class Connections:
 
     def _must_wait(self, me: Process) -> bool:
         own = me.sched is not None and me.sched is not self.node.user
-        return self.node.router is not None and not own and THREAD.draining is None
+        return self.node.router is not None and not own and THREAD.pending_signals is None
 
     def _wait(self, me: Process, held: Congested) -> None:
         node, peer = self.node, held if isinstance(held, str) else held[0]

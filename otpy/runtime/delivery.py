@@ -33,11 +33,11 @@ class Together:
 
     def __enter__(self) -> None:
         if THREAD.sched is None:
-            THREAD.late = {}
+            THREAD.deferred_sends = {}
 
     def __exit__(self, *_: object) -> None:
-        late, THREAD.late = THREAD.late, None
-        for link, send in (late or {}).items():
+        deferred, THREAD.deferred_sends = THREAD.deferred_sends, None
+        for link, send in (deferred or {}).items():
             send(link)
 
 
@@ -77,7 +77,8 @@ class Delivery:
     def signal(self, signal: Signal) -> None:
         """Deliver a signal to its destination on this or another node."""
         node, dest = self.node, signal.dest
-        if dest.node != node.name and dest.node != node.home.node:  # ``is_here``, inlined
+        # ``is_here``, inlined
+        if dest.node != node.name and dest.node != node.original_identity.node:
             self._remote(dest.node, signal)
             return
         if type(dest) is Pid:
@@ -105,7 +106,7 @@ class Delivery:
         """
         if not effects:
             return
-        pending = THREAD.draining
+        pending = THREAD.pending_signals
         if pending is not None:
             pending.extend(zip(repeat(self), effects))
             return
@@ -113,20 +114,20 @@ class Delivery:
 
     def emit_after_sends(self, dead: LockedProcess, effects: Effects) -> None:
         """Send signals as ``emit`` does, after the last send of the process just killed is over."""
-        pending = THREAD.draining
+        pending = THREAD.pending_signals
         if pending is None:
-            self._emit_behind(dead, effects)
+            self._emit_when_sent(dead, effects)
         else:
-            pending.append((self, lambda: self._emit_behind(dead, effects)))
+            pending.append((self, lambda: self._emit_when_sent(dead, effects)))
 
-    def _emit_behind(self, dead: LockedProcess, effects: Effects) -> None:
-        if THREAD.sched is None or dead.gate_is_free():
-            dead.close_gate()
+    def _emit_when_sent(self, dead: LockedProcess, effects: Effects) -> None:
+        if THREAD.sched is None or dead.send_lock_is_free():
+            dead.wait_for_sends()
             self.emit(effects)
             return
 
         def later() -> None:
-            dead.close_gate()
+            dead.wait_for_sends()
             self.emit(effects)
 
         # The dead process still packs a large message or waits for a busy peer. The scheduler's
@@ -134,11 +135,11 @@ class Delivery:
         self.node.pool.submit(later)
 
     def _drain(self, pending: Pending) -> None:
-        THREAD.draining = pending
+        THREAD.pending_signals = pending
         try:
             self.send_pending(pending)
         finally:
-            THREAD.draining = None
+            THREAD.pending_signals = None
 
     def send_pending(self, pending: Pending) -> None:
         """Send the queued signals, and those that follow from them, until the queue is empty."""
@@ -160,18 +161,18 @@ class Delivery:
         connections = self.node.connections
         if connections.busy:
             connections.wait_until_writable(me, signal.dest.node)
-        if not isinstance(me, LockedProcess) or THREAD.draining is not None:
+        if not isinstance(me, LockedProcess) or THREAD.pending_signals is not None:
             self.signal(signal)
             return
         pending: Pending = deque()
-        THREAD.draining = pending
+        THREAD.pending_signals = pending
         try:
-            with me.gate:
+            with me.send_lock:
                 if not me.alive:
                     me.raise_dead()
                 self.signal(signal)
         finally:
-            THREAD.draining = None
+            THREAD.pending_signals = None
         if pending:
             self._drain(pending)
 
@@ -198,7 +199,7 @@ class Delivery:
         elif not isinstance(me, LockedProcess):
             router.stream(me.pid, dest, cast, body)
         else:
-            with me.gate:
+            with me.send_lock:
                 if not me.alive:
                     me.raise_dead()
                 router.stream_from_thread(me.pid, dest, cast, body)
@@ -206,7 +207,7 @@ class Delivery:
     def put(self, me: Process, proc: Process, item: Any) -> None:
         """Put an item of the current process into a mailbox on this node."""
         if isinstance(me, LockedProcess):
-            with me.gate:
+            with me.send_lock:
                 if not me.alive:
                     me.raise_dead()
                 proc.put(item)
@@ -216,7 +217,7 @@ class Delivery:
     def put_to_all(self, me: Process, procs: Iterable[Process], item: Any) -> None:
         """Put one item of the current process into many mailboxes on this node."""
         if isinstance(me, LockedProcess):
-            with me.gate:
+            with me.send_lock:
                 if not me.alive:
                     me.raise_dead()
                 put_to_all(procs, item)
@@ -265,10 +266,10 @@ class Delivery:
         def tell() -> None:
             self.node.events.emit("send_unreachable", signal=type(signal).__name__)
 
-        if THREAD.draining is None:
+        if THREAD.pending_signals is None:
             tell()
         else:  # the sender may hold its gate: event handlers must run after it is released
-            THREAD.draining.append((self, tell))
+            THREAD.pending_signals.append((self, tell))
         self.emit(absent(signal, NOCONNECTION))
 
     # Signals from other nodes.

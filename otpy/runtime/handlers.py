@@ -26,7 +26,7 @@ HANDLERS_TIMEOUT = 1.0  # seconds for which a process waits for handlers
 MOST_CALLS = 10_000  # calls queued behind a handler that hangs; further ones are dropped
 
 
-def _elsewhere() -> bool:
+def _needs_other_thread() -> bool:
     """Return whether handlers must be called on another thread than this one."""
     me = THREAD.proc
     return shares_thread() or (me is not None and me.pooled)
@@ -51,7 +51,7 @@ class Aside:
 
     def call(self, fn: Callable[[], None]) -> None:
         """Call ``fn``, which must not raise, on this thread or on the other one."""
-        if not _elsewhere():
+        if not _needs_other_thread():
             fn()
         elif self._calls.qsize() >= MOST_CALLS:
             self.dropped += 1
@@ -145,7 +145,7 @@ class Aside:
         Raises ``ProcessExit`` if the process is ended meanwhile.
         """
         me = THREAD.proc
-        if me is None or not _elsewhere() or self._quiet or self.hangs:
+        if me is None or not _needs_other_thread() or self._quiet or self.hangs:
             return
         wait_until(me, self._put, me.node.clock.now() + HANDLERS_TIMEOUT)
 

@@ -60,7 +60,7 @@ current_frames = sys._current_frames  # pyright: ignore[reportPrivateUsage]  # d
 # No exception is raised where a function begins within one of these, because they release resources
 # or swallow the exception.
 SPARED = frozenset(("__exit__", "__aexit__", "__del__"))
-STRIKE = 0.002  # seconds between attempts to end a process
+INTERRUPT_INTERVAL = 0.002  # seconds between attempts to end a process
 _JUMPS = frozenset(
     number
     for name, number in opcode.opmap.items()
@@ -179,7 +179,7 @@ class Target(Protocol):
 class Interrupter(Protocol):
     """Raises an exception in one thread."""
 
-    def strike(self, turn: int, package: str, reason: Any) -> bool:
+    def interrupt(self, turn: int, package: str, reason: Any) -> bool:
         """Try to raise ``ProcessExit(reason)`` in the process that runs in ``turn``.
 
         Return whether it has been raised; the caller repeats the call until then. ``package`` is
@@ -187,7 +187,7 @@ class Interrupter(Protocol):
         """
         ...
 
-    def rest(self) -> None:
+    def cancel(self) -> None:
         """Stop trying."""
         ...
 
@@ -198,11 +198,11 @@ class NoInterrupter:
     def __init__(self, sched: "Scheduler") -> None:
         self.sched = sched
 
-    def strike(self, turn: int, package: str, reason: Any) -> bool:
+    def interrupt(self, turn: int, package: str, reason: Any) -> bool:
         """Return False."""
         return False
 
-    def rest(self) -> None:
+    def cancel(self) -> None:
         """Do nothing."""
 
 
@@ -231,7 +231,7 @@ class AsyncExcInterrupter:
         prototype = ctypes.PYFUNCTYPE(ctypes.c_int, ctypes.c_ulong, ctypes.c_void_p)
         return prototype(("PyThreadState_SetAsyncExc", ctypes.pythonapi))
 
-    def strike(self, turn: int, package: str, reason: Any) -> bool:
+    def interrupt(self, turn: int, package: str, reason: Any) -> bool:
         """See ``Interrupter``."""
         frames = frames_of(self.target.thread)
         if not frames or not _stands_safe(frames):
@@ -260,7 +260,7 @@ class AsyncExcInterrupter:
         except KeyError:  # the thread has ended
             return False
 
-    def rest(self) -> None:
+    def cancel(self) -> None:
         """Do nothing, because an exception that was set has been raised already."""
 
 
@@ -298,7 +298,7 @@ if sys.version_info >= (3, 12):
             self._raised = False
             self._round: tuple[CodeType, int] | None = None  # where a loop's next iteration begins
 
-        def strike(self, turn: int, package: str, reason: Any) -> bool:
+        def interrupt(self, turn: int, package: str, reason: Any) -> bool:
             """See ``Interrupter``."""
             if self._aim is None and not self._arm(turn, package, reason):
                 return False
@@ -365,7 +365,7 @@ if sys.version_info >= (3, 12):
                 self._raised = True
                 raise ProcessExit(self._aim[2])
 
-        def rest(self) -> None:
+        def cancel(self) -> None:
             """Stop watching and release the tool id."""
             tool, self._tool, self._aim = self._tool, None, None
             codes, self._codes = self._codes, []

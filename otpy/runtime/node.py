@@ -84,7 +84,7 @@ class Node:
         self.takeover_pause = 0.0  # seconds a standby waits after an orderly end of the holder
         bits = self.entropy.getrandbits(32)
         # Pids keep the node's first name for good; the mesh replaces it by the current one.
-        self.home = self.creation = Creation(int(self.clock.wall() * 1000), name, bits)
+        self.original_identity = self.creation = Creation(int(self.clock.wall() * 1000), name, bits)
         self.numbers = itertools.count(1)  # of references and requests
         self.pid_numbers = itertools.count(1)  # apart, because BEAM nodes know fewer bits of a pid
         self.procs: dict[Pid, Process] = {}
@@ -171,7 +171,7 @@ class Node:
         """
         check_number("stop", timeout)
         timeout = min(timeout, LONGEST_WAIT)
-        if self.elsewhere:
+        if self.is_forked_child:
             return []  # its threads and connections belong to the parent process
         if not self.stopping.begin(reason, timeout):
             return []
@@ -217,7 +217,7 @@ class Node:
         not connect to it again until it is restarted. Draining cannot be undone. ``stop`` begins
         with it.
         """
-        if self.router is not None and not self.elsewhere:
+        if self.router is not None and not self.is_forked_child:
             if self.readiness.phase != "stopping":
                 self.readiness.enter("draining", "drain")
             self.router.drain()
@@ -268,7 +268,7 @@ class Node:
 
     def check(self) -> None:
         """Raise ``NodeStopped`` or ``NodeForked`` if the node cannot be used."""
-        if self.elsewhere:
+        if self.is_forked_child:
             raise forked_from(self.name)
         if self.state == "new":
             self.start()
@@ -276,7 +276,7 @@ class Node:
             raise NodeStopped(f"{self.name} was stopped")
 
     @property
-    def elsewhere(self) -> bool:
+    def is_forked_child(self) -> bool:
         """True in a forked child process, because the node belongs to the parent."""
         return os.getpid() != self._pid_of_os
 
@@ -300,20 +300,20 @@ class Node:
 
         Other nodes know its pids under another name: see ``distribution/renaming.py``.
         """
-        return self.home.node != self.name
+        return self.original_identity.node != self.name
 
     def is_here(self, dest: Pid | Ref | At) -> bool:
         """Return whether ``dest`` is on this node, under its current name or its first one."""
-        return dest.node == self.name or dest.node == self.home.node
+        return dest.node == self.name or dest.node == self.original_identity.node
 
     def new_pid(self) -> Pid:
         """Return a pid that no process of this node had before."""
-        made = self.home
+        made = self.original_identity
         return Pid(made.started, made.node, made.bits, next(self.pid_numbers))
 
     def new_ref(self, owner: int = 0) -> Ref:
         """Return a reference that was never used before."""
-        made = self.home
+        made = self.original_identity
         return Ref(made.started, made.node, made.bits, next(self.numbers), owner)
 
     def make(
@@ -344,7 +344,7 @@ class Node:
         """
         if self.state != "running":
             self.check()
-        made = self.home
+        made = self.original_identity
         pid = Pid(made.started, made.node, made.bits, next(self.pid_numbers))  # as ``new_pid``
         sched = self.user if self.simulated else self.schedulers.get(kind)
         if kind == "async":
@@ -364,7 +364,7 @@ class Node:
         proc.server = server
         return proc
 
-    def forget(self, proc: Process) -> None:
+    def clean_up(self, proc: Process) -> None:
         """Release what a dead process held: its sockets, its name and its timers.
 
         This happens before its links and monitors are notified.
@@ -408,8 +408,8 @@ class Node:
         try:
             yield proc.pid
         finally:
-            THREAD.proc = before if not self.elsewhere else None
-            if not self.elsewhere:
+            THREAD.proc = before if not self.is_forked_child else None
+            if not self.is_forked_child:
                 proc.end("normal")
 
     def implicit(self) -> ThreadProcess:

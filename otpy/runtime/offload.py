@@ -186,10 +186,10 @@ def start_offload(me: Process, begin: Starter[T], code: bool = False) -> None:
     me.reply = NO_REPLY
     me.call_tag = tag
     if code and not me.node.simulated:
-        me.outside = tag
+        me.offload_tag = tag
     ref = me.pid.request(tag)
     resources = me.node.resources
-    counted = bool(resources.table) and resources.outside_begins(me.pid)
+    counted = bool(resources.table) and resources.offload_begins(me.pid)
 
     def done(result: Callable[[], T]) -> None:
         try:
@@ -197,14 +197,14 @@ def start_offload(me: Process, begin: Starter[T], code: bool = False) -> None:
         except BaseException as error:  # noqa: BLE001 - handed to the process that waits
             value = (False, error)
         if counted:
-            resources.outside_over(me.pid)
+            resources.offload_over(me.pid)
         me.submit(ReplySignal(me.pid, ref, True, value))
 
     try:
         begin(done)
     except BaseException:
         if counted:
-            resources.outside_over(me.pid)
+            resources.offload_over(me.pid)
         me.call_tag = 0
         raise
 

@@ -21,7 +21,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from otpy.runtime.interrupt import (
-    STRIKE,
+    INTERRUPT_INTERVAL,
     frames_of,
     orphan_interrupter,
     package_of_process,
@@ -171,12 +171,12 @@ class Orphans(dict[Pid, "ThreadProcess"]):
         ended_by = orphan_interrupter(proc)
         try:
             for _ in range(ATTEMPTS):
-                if ended_by.strike(proc.turn, package, proc.reason):
+                if ended_by.interrupt(proc.turn, package, proc.reason):
                     self._interrupted(proc)
                     return
-                time.sleep(STRIKE)
+                time.sleep(INTERRUPT_INTERVAL)
         finally:
-            ended_by.rest()
+            ended_by.cancel()
 
     def _interrupted(self, proc: "ThreadProcess") -> None:
         self._cases.pop(proc.pid, None)

@@ -292,7 +292,7 @@ def send(dest: Dest, message: Any, *, nosuspend: bool = False, noconnect: bool =
         proc = node.procs.get(dest)
         if proc is not None:
             node.delivery.put(me, proc, message)
-        elif dest.node != node.name and dest.node != node.home.node:  # ``is_here``, inlined
+        elif dest.node != node.name and dest.node != node.original_identity.node:  # not ``is_here``
             node.delivery.stream(me, dest, False, message)
         return message
     if type(dest) is At and not node.is_here(dest):
@@ -365,7 +365,7 @@ def scan(
     return False, None, seen
 
 
-def take(*types: type, where: Callable[[Any], bool]) -> Any:
+def receive_nowait(*types: type, where: Callable[[Any], bool]) -> Any:
     """Receive with a time-out of 0 and without yielding to other processes; for otpy's own code."""
     found, item, _ = scan(current(), 0, types, where)
     if not found:

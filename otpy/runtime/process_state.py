@@ -360,7 +360,7 @@ class Process:
         "monitors",
         "name",
         "node",
-        "outside",
+        "offload_tag",
         "part_of",
         "peers",
         "pid",
@@ -394,7 +394,7 @@ class Process:
         self.held_names: list[Any] | None = None  # while it lingers: its names in the cluster
         self.at_work: AtWork | None = None  # while it lingers: the code that keeps its names taken
         self.part_of: AtWork | None = None  # of a dead process that waits for this one's code, too
-        self.outside = 0  # the tag of the latest offloaded call that runs user code
+        self.offload_tag = 0  # the tag of the latest offloaded call that runs user code
         self.spared = False  # True if a supervisor shuts it down, and will kill it if it is late
         self.trap_exit = False
         self.mailbox: deque[Any] = deque()
@@ -505,13 +505,15 @@ class Process:
             if self.waiting == ANY:
                 self.wake()
 
-    def take(self, signal: Internal) -> Effects:
+    def apply(self, signal: Internal) -> Effects:
         """Apply one signal and return the signals that must be sent because of it."""
         if not self.alive and (self.held_names is None or type(signal) not in _TIES):
-            return absent(signal, NOPROC) if self.held_names is None else self._take_late(signal)
+            return (
+                absent(signal, NOPROC) if self.held_names is None else self._apply_lingering(signal)
+            )
         return _HANDLERS[type(signal)](self, signal)
 
-    def _take_late(self, signal: Internal) -> Effects:
+    def _apply_lingering(self, signal: Internal) -> Effects:
         """Apply a signal to a lingering process if it affects the lingering, else reject it."""
         match signal:
             case WorkOver():
@@ -772,9 +774,9 @@ class Process:
         added to the ``AtWork`` of that one.
         """
         midst = self.runs_elsewhere()
-        outside = self.outside if self.outside == self.call_tag else 0
+        offload_tag = self.offload_tag if self.offload_tag == self.call_tag else 0
         held: list[Any] = []
-        if midst or outside or self.links or self.node.orphans:
+        if midst or offload_tag or self.links or self.node.orphans:
             held = self.node.cluster_names(self.pid)
         at_work = AtWork(self) if held else self.part_of
         if at_work is None:
@@ -791,8 +793,8 @@ class Process:
             return False
         if midst:
             at_work.add(self.pid)
-        if outside:
-            at_work.add(outside)
+        if offload_tag:
+            at_work.add(offload_tag)
         if not at_work:
             return False
         self.at_work = at_work
@@ -831,7 +833,7 @@ class Process:
     def _announce(self, effects: list[Signal]) -> None:
         """Release the names, then add the signals that announce the death to ``effects``."""
         reason, pid = self.reason, self.pid
-        self.node.forget(self)
+        self.node.clean_up(self)
         for listener in list(self.node.end_listeners.values()):
             effects.extend(listener(pid))
         self._fail_calls(reason, effects)

@@ -195,7 +195,7 @@ class ResourceTable:
         self._idle = threading.Condition(self._lock)
         self.table: dict[Pid, _Held] = {}
         self._owners: dict[int, Pid] = {}
-        self._outside: dict[Pid, int] = {}  # jobs under way elsewhere, by the process that waits
+        self._offloads: dict[Pid, int] = {}  # jobs under way elsewhere, by the process that waits
         self._ended: dict[Pid, Process] = {}  # dead owners whose resources wait for those jobs
         self._closing: set[Any] = set()  # jobs on the pool
         self._tasks: set[Any] = set()
@@ -276,20 +276,20 @@ class ResourceTable:
 
     # Work done elsewhere for a process, which may use the resources of that process.
 
-    def outside_begins(self, pid: Pid) -> bool:
-        """Count a job for an owner; return whether ``outside_over`` must be called after it."""
+    def offload_begins(self, pid: Pid) -> bool:
+        """Count a job for an owner; return whether ``offload_over`` must be called after it."""
         with self._lock:
             if pid not in self.table:
                 return False
-            self._outside[pid] = self._outside.get(pid, 0) + 1
+            self._offloads[pid] = self._offloads.get(pid, 0) + 1
             return True
 
-    def outside_over(self, pid: Pid) -> None:
+    def offload_over(self, pid: Pid) -> None:
         """End a job; after the last one of a dead owner, close the owner's resources."""
         with self._lock:
-            left = self._outside.pop(pid) - 1
+            left = self._offloads.pop(pid) - 1
             if left:
-                self._outside[pid] = left
+                self._offloads[pid] = left
                 return
             proc = self._ended.pop(pid, None)
         if proc is not None:
@@ -297,7 +297,7 @@ class ResourceTable:
 
     def _waits(self, proc: "Process") -> bool:
         with self._lock:
-            waits = proc.pid in self._outside
+            waits = proc.pid in self._offloads
             if waits:
                 self._ended[proc.pid] = proc
             return waits
@@ -324,7 +324,7 @@ class ResourceTable:
         if proc.kind == "green":
             if not self._waits(proc):
                 self._body_is_over(proc)
-        elif proc.waiting and proc.pid not in self._outside:
+        elif proc.waiting and proc.pid not in self._offloads:
             self._close_parked(proc.pid, held)
 
     def shut_down_sockets(self, pid: Pid) -> list[OwnedResource]:
@@ -365,9 +365,9 @@ class ResourceTable:
             else:
                 rest.append(owned)
         if rest:
-            self._close_apart(proc, rest)
+            self._offload_close(proc, rest)
 
-    def _close_apart(self, proc: "Process", rest: list[OwnedResource]) -> None:
+    def _offload_close(self, proc: "Process", rest: list[OwnedResource]) -> None:
         node = self._node
         if node.simulated:
             # A process runs at an instant that the seed determines. The pool refuses work while the
@@ -405,7 +405,7 @@ class ResourceTable:
         elif proc.kind == "thread" or owned.quick:
             close(proc, owned)
         else:
-            self._close_apart(proc, [owned])
+            self._offload_close(proc, [owned])
 
     def wait(self, timeout: float) -> None:
         """Wait until the pool has closed its resources; log an error if ``timeout`` passes."""
@@ -422,8 +422,8 @@ class ResourceTable:
         what came meanwhile. Plain sockets wait for the end of work that is done elsewhere for the
         process.
         """
-        apart = self._waits(proc)
-        while (owned := self._latest(proc.pid, apart)) is not None:
+        offloading = self._waits(proc)
+        while (owned := self._latest(proc.pid, offloading)) is not None:
             owned.shut_down()
             close(proc, owned)
 

@@ -92,7 +92,7 @@ class GreenProcess(Process):
     def submit(self, signal: Internal) -> None:
         sched = self.sched
         if THREAD.sched is sched:
-            self.node.delivery.emit(self.take(signal))
+            self.node.delivery.emit(self.apply(signal))
         else:
             sched.post(self, signal)
 
@@ -215,7 +215,7 @@ def let_others_run() -> None:
     Called in the middle of long work, such as packing a large message.
     """
     proc, sched = THREAD.proc, THREAD.sched
-    if sched is None or THREAD.draining is not None or not isinstance(proc, GreenProcess):
+    if sched is None or THREAD.pending_signals is not None or not isinstance(proc, GreenProcess):
         return
     if proc.alive and sched is proc.node.user:
         sched.poll()  # otherwise done only once in ``POLL_EVERY`` dispatches
@@ -298,10 +298,10 @@ class Scheduler:
         self.running: GreenProcess | None = None
         self.turn = 0  # changes with every dispatch, so that the watchdog detects a held scheduler
         self.on_wake: Callable[[], None] | None = None  # called when the thread has slept
-        self.late: dict[Any, Callable[[Any], None]] = {}  # to call after the dispatch
+        self.after_dispatch: dict[Any, Callable[[Any], None]] = {}  # to call after the dispatch
         self.stopping = False
         self.now = clock.now
-        self.rest: Poller = WakeupPoller()
+        self.poller: Poller = WakeupPoller()
         self._sleeping = False
         self.root: Any = None  # the greenlet that runs the loop on a new one when none is free
         self.over = False
@@ -324,21 +324,21 @@ class Scheduler:
     def post(self, proc: GreenProcess | None, what: Any) -> None:
         """Hand a signal, an item or a function to this thread."""
         self.inbound.append((proc, what))
-        self.ring()
+        self.wakeup()
 
-    def ring(self) -> None:
+    def wakeup(self) -> None:
         """Wake the thread if it sleeps."""
         if self._sleeping:
             # A signal handler may interrupt this before ``wake``. If it waits, it rings first.
-            THREAD.ringing = self
+            THREAD.waking = self
             self._sleeping = False  # one ring is enough, until it sleeps again
             try:
-                self.rest.wake()
+                self.poller.wake()
             except BaseException:  # Ctrl-C, maybe before the thread was woken
-                self.rest.wake()
-                THREAD.ringing = None
+                self.poller.wake()
+                THREAD.waking = None
                 raise
-            THREAD.ringing = None
+            THREAD.waking = None
 
     @property
     def sleeping(self) -> bool:
@@ -357,9 +357,9 @@ class Scheduler:
 
     # Called on this thread only.
 
-    def rest_in(self, rest: Poller) -> None:
-        """Use ``rest`` as the poller from now on."""
-        self.rest = rest
+    def set_poller(self, poller: Poller) -> None:
+        """Use ``poller`` as the poller from now on."""
+        self.poller = poller
 
     def awake(self) -> None:
         """Mark the thread as awake: it will see what is posted without a ring."""
@@ -412,11 +412,11 @@ class Scheduler:
         mask = self.every - 1
         while True:
             self.turn = turn = self.turn + 1
-            if self.late:
+            if self.after_dispatch:
                 self.run_after_dispatch()
             if not turn & mask:
                 self.poll()
-                self.rest.look()
+                self.poller.look()
             if not ready:
                 self.turn = (turn | mask) + 1  # ``idle`` polls: the next poll is a period away
                 if not self.idle():
@@ -534,7 +534,7 @@ class Scheduler:
                 if proc is None:
                     what()
                 elif is_signal:
-                    proc.node.delivery.emit(proc.take(what))
+                    proc.node.delivery.emit(proc.apply(what))
                 elif what is _START:
                     self.ready.append(proc)
                 else:
@@ -550,13 +550,13 @@ class Scheduler:
                 heap = timers.heap
                 if heap and heap[0][0] <= now:
                     timers.fire(now)
-        if self.late:
+        if self.after_dispatch:
             self.run_after_dispatch()
 
     def run_after_dispatch(self) -> None:
         """Make the calls that were put off until the dispatch is over."""
-        late, self.late = self.late, {}
-        for what, do in late.items():
+        calls, self.after_dispatch = self.after_dispatch, {}
+        for what, do in calls.items():
             try:
                 do(what)
             except GreenletExit:
@@ -607,13 +607,13 @@ class Scheduler:
         if self.ready:
             return True
         if self.stopping and not self.inbound:
-            self.rest.look()  # finishes what the poller has left to do
+            self.poller.look()  # finishes what the poller has left to do
             return bool(self.ready or self.inbound)
         # The flag is set before these checks, so a thread that posts or arms a timer later rings.
         self._sleeping = True
         due = self.next_due()
         if not self.inbound:
-            self.rest.wait(-1.0 if due is None else min(max(0.0, due - self.now()), 3600.0))
+            self.poller.wait(-1.0 if due is None else min(max(0.0, due - self.now()), 3600.0))
         self._sleeping = False
         if self.on_wake is not None:
             self.on_wake()

@@ -34,8 +34,9 @@ if TYPE_CHECKING:
 # Processes whose body has a thread or a task of its own. Locks protect their records.
 #
 # There are two locks. ``lock`` guards the record. It is a leaf: no other lock is taken under it.
-# The process holds ``gate`` while it sends. Whoever kills it takes ``gate`` before announcing the
-# death, so no send of the dead process is under way then, and nothing arrives after its ``Down``.
+# The process holds ``send_lock`` while it sends. Whoever kills it takes ``send_lock`` before
+# announcing the death, so no send of the dead process is under way then, and nothing arrives after
+# its ``Down``.
 #
 # A signal handler or a destructor may interrupt a thread that holds one of these locks, and wait
 # for an answer that needs the lock. So the thread releases the locks while it sleeps
@@ -49,14 +50,14 @@ NO_THREAD_RETRY = 0.05  # seconds until the next attempt if the system gave no t
 class LockedProcess(Process):
     """A process whose state any thread may touch while it holds the lock."""
 
-    __slots__ = ("body_over", "gate", "lock")
+    __slots__ = ("body_over", "lock", "send_lock")
     direct = True  # True if an answer may bypass ``submit``
 
     def __init__(self, node: "Node", pid: Any, fn: Callable[..., Any] | None, args: Any) -> None:
         super().__init__(node, pid, fn, args)
         self.lock: Any = threading.RLock()  # a signal handler may run while it is held
         self.body_over = False  # pyright: ignore[reportIncompatibleVariableOverride]
-        self.gate: Any = threading.RLock()
+        self.send_lock: Any = threading.RLock()
 
     @property  # a fixed field elsewhere
     def owned(self) -> AbstractContextManager[Any]:  # type: ignore[override]
@@ -72,18 +73,18 @@ class LockedProcess(Process):
         THREAD.at = self
         with self.lock:
             was_alive = self.alive
-            effects = self.take(signal)
+            effects = self.apply(signal)
             died = was_alive and not self.alive
         if died:
             self.node.delivery.emit_after_sends(self, effects)
         else:
             self.node.delivery.emit(effects)
 
-    def gate_is_free(self) -> bool:
+    def send_lock_is_free(self) -> bool:
         """Return whether no send of this process is under way."""
-        free: bool = self.gate.acquire(blocking=False)
+        free: bool = self.send_lock.acquire(blocking=False)
         if free:
-            self.gate.release()
+            self.send_lock.release()
         return free
 
     def leave(self) -> None:
@@ -93,9 +94,9 @@ class LockedProcess(Process):
             self.node.delivery.emit(effects)
             self.raise_dead()
 
-    def close_gate(self) -> None:
+    def wait_for_sends(self) -> None:
         """Wait until no send of this process is under way."""
-        with self.gate:
+        with self.send_lock:
             pass
 
     def put(self, item: Any) -> None:
@@ -158,7 +159,7 @@ def put_from(me: LockedProcess, target: LockedProcess, item: Any) -> bool:
 
     This is the fast path between two processes of one node that have threads or tasks of their own.
     """
-    with me.gate:
+    with me.send_lock:
         if not me.alive:
             me.raise_dead()
         THREAD.at = target
@@ -171,7 +172,7 @@ def put_from(me: LockedProcess, target: LockedProcess, item: Any) -> bool:
 
 def reply_from(me: LockedProcess, caller: LockedProcess, tag: int, ok: bool, value: Any) -> None:
     """Deliver an answer of the current process to its caller, as ``put_from`` does a request."""
-    with me.gate:
+    with me.send_lock:
         if not me.alive:
             me.raise_dead()
         THREAD.at = caller
@@ -181,7 +182,7 @@ def reply_from(me: LockedProcess, caller: LockedProcess, tag: int, ok: bool, val
 
 def was_interrupted(me: LockedProcess) -> bool:
     """Return whether this code interrupted its thread in work that other threads wait for."""
-    if THREAD.draining is not None or THREAD.ringing is not None or me.lock._is_owned():
+    if THREAD.pending_signals is not None or THREAD.waking is not None or me.lock._is_owned():
         return True
     at = THREAD.at
     return at is not None and bool(at.lock._is_owned())
@@ -200,13 +201,13 @@ class LocksReleased:
         self._me = me
 
     def __enter__(self) -> None:
-        sched, THREAD.ringing = THREAD.ringing, None
+        sched, THREAD.waking = THREAD.waking, None
         if sched is not None:
-            sched.rest.wake()
-        pending = THREAD.draining
+            sched.poller.wake()
+        pending = THREAD.pending_signals
         if pending is not None:
             self._me.node.delivery.send_pending(pending)
-        locks = [self._me.lock, self._me.gate]
+        locks = [self._me.lock, self._me.send_lock]
         if THREAD.at is not None and THREAD.at is not self._me:
             locks.append(THREAD.at.lock)
         self._held = [(lock, lock._release_save()) for lock in locks if lock._is_owned()]
@@ -220,12 +221,12 @@ class Parking(LockedProcess):
     """A process whose thread blocks on a lock, its bell, until another thread releases that."""
 
     __slots__ = ()
-    _bell: threading.Lock  # held, except between a ring and the wakeup
+    _wakeup_lock: threading.Lock  # held, except between a ring and the wakeup
 
     def wake(self) -> None:
         if self.waiting:  # else a signal handler has just woken it
             self.waiting = RUNNING
-            self._bell.release()
+            self._wakeup_lock.release()
 
     def runs_elsewhere(self) -> bool:
         if self.waiting != RUNNING or self.body_over or THREAD.proc is self:
@@ -242,7 +243,7 @@ class Parking(LockedProcess):
         with self.lock:
             # A signal handler may wait while another wait of this thread is interrupted. The outer
             # wait is woken afterwards, because a ring for it may have been consumed here.
-            nested = self.waiting != RUNNING or self._bell.acquire(blocking=False)
+            nested = self.waiting != RUNNING or self._wakeup_lock.acquire(blocking=False)
             self.waiting = mode  # set before the check, so that an item added after it rings
             ready = not self.alive or self.reply is not None or self.leaving is not None
             if ready or (mode == ANY and len(self.mailbox) > seen):
@@ -255,22 +256,22 @@ class Parking(LockedProcess):
         if nested:
             with self.lock:
                 self.waiting = RUNNING
-                self._bell.release()
+                self._wakeup_lock.release()
         if not self.alive:
             self.raise_dead()
 
     def _sleep(self, deadline: float | None) -> None:
         if deadline is None:
-            self._bell.acquire()
+            self._wakeup_lock.acquire()
             return
         left = 0.0 if deadline == PASSED else deadline - self.node.clock.now()
-        if left > 0 and self._bell.acquire(timeout=min(left, threading.TIMEOUT_MAX)):
+        if left > 0 and self._wakeup_lock.acquire(timeout=min(left, threading.TIMEOUT_MAX)):
             return
         with self.lock:
             if self.waiting:
                 self.waiting = RUNNING
                 return
-        self._bell.acquire()  # another thread rang at the same instant: consume that ring
+        self._wakeup_lock.acquire()  # another thread rang at the same instant: consume that ring
 
     def end(self, reason: Any) -> None:
         self.body_over = True
@@ -287,14 +288,14 @@ class Parking(LockedProcess):
 class ThreadProcess(Parking):
     """A process with an OS thread of its own; an implicit one borrows an existing thread."""
 
-    __slots__ = ("_bell", "actor", "cpu_clock", "on_loop", "thread")
+    __slots__ = ("_wakeup_lock", "actor", "cpu_clock", "on_loop", "thread")
     kind = "thread"
     turn = 0  # constant, because the thread runs only this process (see ``interrupt.Target``)
 
     def __init__(self, node: "Node", pid: Any, fn: Callable[..., Any] | None, args: Any) -> None:
         super().__init__(node, pid, fn, args)
-        self._bell = threading.Lock()
-        self._bell.acquire()
+        self._wakeup_lock = threading.Lock()
+        self._wakeup_lock.acquire()
         self.actor: ThreadActor | None = None
         self.thread: threading.Thread | None = None
         self.cpu_clock: int | None = None

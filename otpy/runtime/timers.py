@@ -63,7 +63,7 @@ class Timers:
     ) -> None:
         """Arm a timer. ``action`` runs on the kernel scheduler's thread, so it must not wait."""
         if self._add(Timer(when, ref, dest, message, period, action)):
-            self.node.kernel.ring()
+            self.node.kernel.wakeup()
         if isinstance(dest, Pid) and dest not in self.node.procs:
             self.forget(dest)  # it died before the timer was recorded for its pid
 

@@ -21,7 +21,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from otpy.runtime.interrupt import (
-    STRIKE,
+    INTERRUPT_INTERVAL,
     callback_of,
     frames_of,
     interrupter,
@@ -44,14 +44,14 @@ if TYPE_CHECKING:
 LOG = logger("otpy.scheduler")
 LOOK_INTERVAL = 0.01  # seconds between checks
 HELD = 0.05  # seconds after which a held scheduler is reported
-REST = 1.0  # seconds between checks while every scheduler sleeps, in case a wakeup was missed
+IDLE_INTERVAL = 1.0  # seconds between checks while all schedulers sleep, in case a wakeup is missed
 
 
 class _Watch:
     """The state of one scheduler: the dispatch seen at the last check, and its reports."""
 
     __slots__ = (
-        *("again", "ended_by", "held", "limit", "named", "proc", "sched", "since", "struck"),
+        *("again", "ended_by", "held", "limit", "named", "proc", "sched", "since", "interrupts"),
         "turn",
     )
 
@@ -67,7 +67,7 @@ class _Watch:
         self.since = now
         self.held = 0.0
         self.again = 0.0
-        self.struck = 0
+        self.interrupts = 0
         self.proc: GreenProcess | None = None
         self.named: dict[str, Any] | None = None
 
@@ -84,15 +84,15 @@ class Watchdog:
     ) -> None:
         self.node = node
         self.green_limit = green_limit
-        self._ringing = schedulers
+        self._schedulers = schedulers
         self._watches = [_Watch(sched, green_limit) for sched in schedulers]
         if servers is not None:
             # If a user's handler blocks one of otpy's own servers, the server is reported, but
             # never terminated. Its scheduler does not wake the watchdog, because every incoming
             # frame would do so.
             self._watches.append(_Watch(servers, float("inf")))
-        self._bell = threading.Lock()
-        self._bell.acquire()
+        self._wakeup_lock = threading.Lock()
+        self._wakeup_lock.acquire()
         self._stopping = False
         self.sampling: Sampling | None = None  # set by those who look at what processes do
         self._looked = 0.0
@@ -114,25 +114,25 @@ class Watchdog:
     def stop(self, timeout: float) -> None:
         """End the thread."""
         self._stopping = True
-        self._ring()
+        self._wakeup()
         if self._thread.is_alive() and self._thread is not threading.current_thread():
             self._thread.join(timeout)
 
-    def _ring(self) -> None:
-        for sched in self._ringing:
+    def _wakeup(self) -> None:
+        for sched in self._schedulers:
             sched.on_wake = None
         try:
-            self._bell.release()
+            self._wakeup_lock.release()
         except RuntimeError:
             pass  # another scheduler has rung already
 
     def _main(self) -> None:
         pause = LOOK_INTERVAL
         while not self._stopping:
-            rang = self._bell.acquire(timeout=pause)
-            pause = LOOK_INTERVAL if rang else self.look()
+            woken = self._wakeup_lock.acquire(timeout=pause)
+            pause = LOOK_INTERVAL if woken else self.look()
         for watch in self._watches:
-            watch.ended_by.rest()
+            watch.ended_by.cancel()
 
     def holding(self) -> "list[tuple[GreenProcess, float, str | None]]":
         """Return the processes that hold a scheduler now: for how long, and by which callback."""
@@ -158,11 +158,11 @@ class Watchdog:
         due = self.node.vitals.look(now, self._submit)
         if any(pauses):
             return min(pause for pause in pauses if pause)
-        for sched in self._ringing:
-            sched.on_wake = self._ring
+        for sched in self._schedulers:
+            sched.on_wake = self._wakeup
         # ``on_wake`` is set before this check, so a scheduler that wakes up after it rings.
-        if all(sched.sleeping for sched in self._ringing):
-            return min(REST, max(LOOK_INTERVAL, min(orphaned, due)))
+        if all(sched.sleeping for sched in self._schedulers):
+            return min(IDLE_INTERVAL, max(LOOK_INTERVAL, min(orphaned, due)))
         return LOOK_INTERVAL
 
     def _look_at_orphans(self, now: float) -> None:
@@ -230,7 +230,7 @@ class Watchdog:
         )
 
     def _let_go(self, watch: _Watch, now: float) -> None:
-        watch.ended_by.rest()
+        watch.ended_by.cancel()
         proc, named = watch.proc, watch.named
         if proc is None or named is None:
             return
@@ -268,14 +268,14 @@ class Watchdog:
             return LOOK_INTERVAL
         limit = self.green_limit
         package = package_of_process(proc)
-        if watch.ended_by.strike(watch.turn, package, (GREEN_LIMIT, limit)):
-            watch.struck += 1
-            watch.ended_by.rest()
+        if watch.ended_by.interrupt(watch.turn, package, (GREEN_LIMIT, limit)):
+            watch.interrupts += 1
+            watch.ended_by.cancel()
             watch.again = watch.held + limit / 5  # time for its ``terminate`` and other clean-up
-        elif watch.struck == 0 and watch.held > limit * 1.2:
-            watch.struck = -1
+        elif watch.interrupts == 0 and watch.held > limit * 1.2:
+            watch.interrupts = -1
             self._cannot(watch, now)
-        return STRIKE
+        return INTERRUPT_INTERVAL
 
     def _cannot(self, watch: _Watch, now: float) -> None:
         assert watch.named is not None

@@ -169,7 +169,7 @@ class ClusterSimulation(Simulation):
 
         Raises ``TimeoutError`` after ``seconds`` virtual seconds.
         """
-        with self.sched.fence.up():  # once, not in every step
+        with self.sched.sandbox.up():  # once, not in every step
             return self._wait(condition, seconds)
 
     def _wait(self, condition: Callable[[], bool], seconds: float) -> float:

@@ -109,7 +109,7 @@ _HOOKED: list[bool] = []  # not empty once the audit hook is added, as it cannot
 def here() -> Sandbox | None:
     """Return the sandbox of the simulation that runs on this thread, or None."""
     sched: Any = THREAD.sched
-    return getattr(sched, "fence", None)
+    return getattr(sched, "sandbox", None)
 
 
 def _install() -> None:
@@ -152,9 +152,9 @@ def refuse(what: str) -> NoReturn:
         f"{what} needs the world outside{who}; a simulation has virtual time and its own "
         "network only: put it behind a process that the test replaces\n" + _stack()
     )
-    fence = here()
-    if fence is not None:
-        fence.refused.append(error)
+    sandbox = here()
+    if sandbox is not None:
+        sandbox.refused.append(error)
     raise error
 
 

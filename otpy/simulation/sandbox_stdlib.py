@@ -31,31 +31,31 @@ _BEFORE: list[Replacement] = []  # the originals of what ``replace`` has replace
 
 
 def _instead(real: Any, simulated: Callable[..., Any]) -> Callable[..., Any]:
-    """Return a function that calls ``simulated(fence, ...)`` in a simulation, or ``real(...)``."""
+    """Return a function that calls ``simulated(sandbox, ...)`` if simulated, else ``real(...)``."""
 
     def either(*args: Any, **options: Any) -> Any:
-        fence = here()
-        return real(*args, **options) if fence is None else simulated(fence, *args, **options)
+        sandbox = here()
+        return real(*args, **options) if sandbox is None else simulated(sandbox, *args, **options)
 
     either.__name__ = getattr(real, "__name__", "either")
     either.__doc__ = getattr(real, "__doc__", None)
     return either
 
 
-def _seconds(fence: Sandbox) -> float:
-    return fence.now()
+def _seconds(sandbox: Sandbox) -> float:
+    return sandbox.now()
 
 
-def _nanoseconds(fence: Sandbox) -> int:
-    return int(fence.now() * 1e9)
+def _nanoseconds(sandbox: Sandbox) -> int:
+    return int(sandbox.now() * 1e9)
 
 
-def _sleep(fence: Sandbox, seconds: float) -> None:
+def _sleep(sandbox: Sandbox, seconds: float) -> None:
     if seconds < 0:
         raise ValueError("sleep length must be non-negative")
-    until = fence.now() + seconds
+    until = sandbox.now() + seconds
     me = waiting_process("time.sleep")
-    sleep_until(me, fence.now, until)
+    sleep_until(me, sandbox.now, until)
 
 
 def _clocks() -> Iterator[Replacement]:
@@ -71,8 +71,8 @@ def _clocks() -> Iterator[Replacement]:
         yield time, name, _now_as_default(getattr(time, name))
     strftime, localtime = time.strftime, time.localtime
 
-    def formatted(fence: Sandbox, form: str, t: Any = None) -> str:
-        return strftime(form, localtime(_seconds(fence)) if t is None else t)
+    def formatted(sandbox: Sandbox, form: str, t: Any = None) -> str:
+        return strftime(form, localtime(_seconds(sandbox)) if t is None else t)
 
     yield time, "strftime", _instead(strftime, formatted)
     # Modules of the standard library that have imported the clock by name.
@@ -82,20 +82,20 @@ def _clocks() -> Iterator[Replacement]:
 
 
 def _of_any_clock(tell: Callable[[Sandbox], Any]) -> Callable[..., Any]:
-    def now(fence: Sandbox, which: int) -> Any:
-        return tell(fence)
+    def now(sandbox: Sandbox, which: int) -> Any:
+        return tell(sandbox)
 
     return now
 
 
 def _now_as_default(real: Any) -> Callable[..., Any]:
-    def now(fence: Sandbox, seconds: float | None = None) -> Any:
-        return real(_seconds(fence) if seconds is None else seconds)
+    def now(sandbox: Sandbox, seconds: float | None = None) -> Any:
+        return real(_seconds(sandbox) if seconds is None else seconds)
 
     return _instead(real, now)
 
 
-def _dice() -> Iterator[Replacement]:
+def _randomness() -> Iterator[Replacement]:
     inst = vars(random)["_inst"]
     for name, value in list(vars(random).items()):
         if getattr(value, "__self__", None) is inst:
@@ -103,9 +103,9 @@ def _dice() -> Iterator[Replacement]:
     seed = random.Random.seed
 
     def seeded(self: random.Random, a: Any = None, version: int = 2) -> None:
-        fence = here()
-        if a is None and fence is not None:
-            a = fence.random.getrandbits(64)
+        sandbox = here()
+        if a is None and sandbox is not None:
+            a = sandbox.random.getrandbits(64)
         seed(self, a, version)
 
     yield random.Random, "seed", seeded
@@ -120,20 +120,20 @@ def _dice() -> Iterator[Replacement]:
             yield uuid, name, _instead(real, _identifier(int(name[-1])))
 
 
-def _random_bytes(fence: Sandbox, size: int, flags: int = 0) -> bytes:
-    return fence.random.randbytes(size)
+def _random_bytes(sandbox: Sandbox, size: int, flags: int = 0) -> bytes:
+    return sandbox.random.randbytes(size)
 
 
 def _method(name: str) -> Callable[..., Any]:
-    def method(fence: Sandbox, *args: Any, **options: Any) -> Any:
-        return getattr(fence.random, name)(*args, **options)
+    def method(sandbox: Sandbox, *args: Any, **options: Any) -> Any:
+        return getattr(sandbox.random, name)(*args, **options)
 
     return method
 
 
 def _identifier(version: int) -> Callable[..., uuid.UUID]:
-    def made(fence: Sandbox, *_: Any, **__: Any) -> uuid.UUID:
-        bits = fence.random.getrandbits(128) & ~(0xF << 76) & ~(0x3 << 62)
+    def made(sandbox: Sandbox, *_: Any, **__: Any) -> uuid.UUID:
+        bits = sandbox.random.getrandbits(128) & ~(0xF << 76) & ~(0x3 << 62)
         return uuid.UUID(int=bits | (version << 76) | (0x2 << 62))
 
     return made
@@ -169,8 +169,8 @@ def _dates() -> Iterator[Replacement]:
         @classmethod
         def now(cls, tz: Any = None) -> Any:
             kind: Any = super() if cls is not Datetime else real
-            fence = here()
-            return kind.now(tz) if fence is None else kind.fromtimestamp(fence.now(), tz)
+            sandbox = here()
+            return kind.now(tz) if sandbox is None else kind.fromtimestamp(sandbox.now(), tz)
 
         @classmethod
         def today(cls) -> Any:
@@ -237,7 +237,7 @@ def _threads() -> Iterator[Replacement]:
 
 REPLACED: list[Replacement] = [
     *_clocks(),
-    *_dice(),
+    *_randomness(),
     *_dates(),
     *_locks(),
     *_threads(),

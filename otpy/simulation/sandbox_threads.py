@@ -78,18 +78,18 @@ class SimulatedLock(_Lock):
             return True
         if not blocking:
             return False
-        fence = here()
-        if fence is None:
+        sandbox = here()
+        if sandbox is None:
             return self._lock.acquire(True, timeout)
-        until = FOREVER if timeout == -1 else fence.now() + timeout
+        until = FOREVER if timeout == -1 else sandbox.now() + timeout
         me = waiting_process("a lock that is taken")
         while not self._lock.acquire(False):
-            if fence.now() >= until:
+            if sandbox.now() >= until:
                 return False
-            self._wait(me, fence, until)
+            self._wait(me, sandbox, until)
         return True
 
-    def _wait(self, me: Process, fence: Sandbox, until: float) -> None:
+    def _wait(self, me: Process, sandbox: Sandbox, until: float) -> None:
         self._number += 1
         number = self._number
 
@@ -98,7 +98,7 @@ class SimulatedLock(_Lock):
 
         start_offload(me, begin)
         try:
-            while me.reply is None and fence.now() < until:
+            while me.reply is None and sandbox.now() < until:
                 me.park(REPLY, None if until == FOREVER else until)
         finally:
             me.call_tag = 0
@@ -178,10 +178,10 @@ def _me() -> Any:
 class SimulatedThread(threading.Thread):
     """The result of ``threading.current_thread()`` in a process of a simulation."""
 
-    def __init__(self, number: int, name: str, lives: Callable[[], bool]) -> None:
+    def __init__(self, number: int, name: str, alive: Callable[[], bool]) -> None:
         super().__init__(name=name, daemon=True)
         self._number = number
-        self._lives = lives
+        self._alive = alive
 
     def __repr__(self) -> str:
         return f"<SimulatedThread({self.name}, {self._number})>"
@@ -198,7 +198,7 @@ class SimulatedThread(threading.Thread):
 
     def is_alive(self) -> bool:
         """Return whether the thread's process is alive; if it is shared, whether its node runs."""
-        return self._lives()
+        return self._alive()
 
     def start(self) -> None:
         """Raise ``RuntimeError``, because the thread already runs."""
@@ -227,24 +227,24 @@ def _stands_for() -> tuple[Any, str, Callable[[], bool]] | None:
     return (node, shared), f"otpy-{shared}-{node.name}", lambda: node.state == "running"
 
 
-def _thread(fence: Sandbox) -> threading.Thread:
+def _thread(sandbox: Sandbox) -> threading.Thread:
     stands = _stands_for()
     if stands is None:
         return _current_thread()
-    key, name, lives = stands
-    threads = fence.threads
+    key, name, alive = stands
+    threads = sandbox.threads
     found: threading.Thread | None = threads.get(key)
     if found is None:
-        if len(threads) >= fence.many_threads:
+        if len(threads) >= sandbox.many_threads:
             for old in [old for old, thread in threads.items() if not thread.is_alive()]:
                 del threads[old]
-            fence.many_threads = max(FEW_THREADS, 2 * len(threads))
-        found = threads[key] = SimulatedThread(next(fence.thread_numbers), name, lives)
+            sandbox.many_threads = max(FEW_THREADS, 2 * len(threads))
+        found = threads[key] = SimulatedThread(next(sandbox.thread_numbers), name, alive)
     return found
 
 
-def _identity(fence: Sandbox) -> int:
-    thread = _thread(fence)
+def _identity(sandbox: Sandbox) -> int:
+    thread = _thread(sandbox)
     return thread.ident if isinstance(thread, SimulatedThread) else _get_ident()
 
 
@@ -254,19 +254,19 @@ def is_own(caller: FrameType) -> bool:
 
 
 def _asked(real: Ask, simulated: Callable[[Sandbox], Any], besides: str = "") -> Ask:
-    """Return a function that calls ``simulated(fence)`` in a simulation, and else ``real()``.
+    """Return a function that calls ``simulated(sandbox)`` in a simulation, and else ``real()``.
 
     It also calls ``real()`` for otpy itself and for the module ``besides``.
     """
 
     def either() -> Any:
-        fence = here()
-        if fence is None:
+        sandbox = here()
+        if sandbox is None:
             return real()
         caller = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]
         if is_own(caller) or caller.f_globals.get("__name__") == besides:
             return real()
-        return simulated(fence)
+        return simulated(sandbox)
 
     return either
 

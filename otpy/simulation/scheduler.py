@@ -142,7 +142,7 @@ class SimulatedScheduler(Scheduler):
         self.clock = VirtualClock()
         super().__init__("simulated", self.clock)
         self.draw = random.Random(seed)
-        self.fence = Sandbox(self, seed)
+        self.sandbox = Sandbox(self, seed)
         self.drawn = RandomQueue(self.draw)
         self.ready = self.drawn
         self.until: Callable[[], bool] = lambda: False
@@ -248,7 +248,7 @@ class SimulatedScheduler(Scheduler):
         THREAD.sched = self
         self.until = until
         try:
-            with self.fence.up():
+            with self.sandbox.up():
                 self.work()
         finally:
             THREAD.proc, THREAD.sched = before, sched
@@ -291,8 +291,8 @@ class Simulation:
         node that does not run, and ``NodeError`` if ``fn`` has not ended after ``limit`` virtual
         seconds, or never can.
         """
-        home = self.nodes.get(node) if node else next(iter(self.nodes.values()), None)
-        if home is None:
+        target = self.nodes.get(node) if node else next(iter(self.nodes.values()), None)
+        if target is None:
             running = ", ".join(self.nodes) or "but all are down"
             raise BadArgument(f"node={shown(node)}; expected a node that runs: {running}")
         box: list[Any] = []
@@ -312,11 +312,11 @@ class Simulation:
                 errors.append(error)
                 raise
 
-        boss: Process = home.implicit()
+        parent: Process = target.implicit()
         is_async = inspect.iscoroutinefunction(fn)
-        proc, _ = launch(boss, "async" if is_async else "green", coroutine if is_async else body)
+        proc, _ = launch(parent, "async" if is_async else "green", coroutine if is_async else body)
         self.sched.drive(lambda: not proc.alive, limit)
-        boss.end("normal")  # type: ignore[attr-defined]  # implicit processes have it
+        parent.end("normal")  # type: ignore[attr-defined]  # implicit processes have it
         if errors:
             raise errors[0]
         if not box:

@@ -158,11 +158,11 @@ class _Search:
         raised: BaseException | None = None
         try:
             sim.schedule(faults)
-            with sim.sched.fence.up():  # once, not whenever the test lets time pass
+            with sim.sched.sandbox.up():  # once, not whenever the test lets time pass
                 _none_to_await(self.test, self.test(sim))
             sim.check()
-            if sim.sched.fence.refused:  # and the test swallowed the error
-                raise sim.sched.fence.refused[0]
+            if sim.sched.sandbox.refused:  # and the test swallowed the error
+                raise sim.sched.sandbox.refused[0]
         except _failures() as error:  # the test's own, which ``simulate`` reports
             raised = error
             if record:

@@ -13,7 +13,7 @@ A pid of a BEAM is ``Pid(0, node, creation, serial << 32 | id)``. The identifier
 form that OTP 23 accepts, too. It knows 15 bits of an ``id`` and 13 of a ``serial``, so the number
 of a process is spread over both. When they are used up, the next processes get another creation,
 which no release checks. A reference has three words, and the creation of the process that owns it.
-``Home`` says how the identifiers of this node look outside.
+``LocalNode`` says how the identifiers of this node look outside.
 """
 
 from collections.abc import Mapping
@@ -133,7 +133,7 @@ class MapPairs(tuple[tuple[Any, Any], ...]):
 OPAQUE: Final = (Port, Fun, ExternalFun, ImproperList, BitString, FrozenList, MapPairs)
 
 
-class Home(msgspec.Struct, frozen=True):
+class LocalNode(msgspec.Struct, frozen=True):
     """This node, as its processes name it, and as a BEAM does."""
 
     inside: Creation
@@ -153,13 +153,13 @@ class _Refused(Exception):
 class Codec:
     """Encodes and decodes the terms of one node.
 
-    Any number of threads may use it at once. ``home`` may be set later, when the name and creation
+    Any number of threads may use it at once. ``local`` may be set later, when the name and creation
     of the node are known. ``peers`` has the nodes that it is connected with, so that the pids of
     otpy nodes are the same whether they arrive from there or from a BEAM.
     """
 
-    def __init__(self, home: Home | None = None) -> None:
-        self.home = home
+    def __init__(self, local: LocalNode | None = None) -> None:
+        self.local = local
         self.peers: Mapping[str, Creation] = {}
         self._shared: dict[bytes, Atom] = {}
         self._sent: dict[str, bytes] = {}  # the term of each atom that was sent
@@ -406,11 +406,11 @@ class Codec:
         The second value is the number of processes before those that have this creation. Another
         otpy node sends a pid of this one on with the random bits of its incarnation.
         """
-        home = self.home
+        local = self.local
         made: Creation | None
         known: tuple[int, ...]
-        if home is not None and node == home.node:
-            made, known = home.inside, (home.creation, home.inside.bits)
+        if local is not None and node == local.node:
+            made, known = local.inside, (local.creation, local.inside.bits)
         else:
             made = self.peers.get(node)
             if made is None:
@@ -635,11 +635,11 @@ class Codec:
         return term
 
     def _put_pid(self, out: bytearray, pid: Pid) -> None:
-        home = self.home
+        local = self.local
         out.append(NEW_PID)
-        if home is not None and _is_of(pid, home.inside):
-            out += _atom_term(home.node)
-            creation = home.creation
+        if local is not None and _is_of(pid, local.inside):
+            out += _atom_term(local.node)
+            creation = local.creation
         else:
             out += _atom_term(pid.node)
             creation = pid.bits
@@ -651,11 +651,11 @@ class Codec:
             out += _PID.pack(number & _LOW, number >> 32, creation)
 
     def _put_reference(self, out: bytearray, ref: Ref) -> None:
-        home = self.home
+        local = self.local
         node, creation, number, owner = ref.node, ref.bits, ref.number, ref.owner
-        own = home is not None and _is_of(ref, home.inside)
-        if home is not None and own:
-            node, creation = home.node, home.creation
+        own = local is not None and _is_of(ref, local.inside)
+        if local is not None and own:
+            node, creation = local.node, local.creation
         if own or ref.started >= _EPOCH:
             out += b"Z\0\3"
             out += _atom_term(node)

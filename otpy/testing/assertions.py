@@ -186,7 +186,7 @@ def assert_received(*what: Any, where: Where | None = None, message: str | None 
     """Take a message as ``assert_receive`` does, but only if it is in the mailbox already."""
     expected = Expected(what, where)
     try:
-        return process.take(where=expected.matches)
+        return process.receive_nowait(where=expected.matches)
     except ReceiveTimeout:
         told = message or f"no matching message in the mailbox: {expected}\n{_mailbox()}"
         current().yield_now()  # a polling process must yield, or the sender never runs

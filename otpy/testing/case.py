@@ -68,14 +68,14 @@ class Exited(Exception):
 class CaseProcess(Parking, TaskProcess):
     """The process that a test runs as."""
 
-    __slots__ = ("_bell",)
+    __slots__ = ("_wakeup_lock",)
     kind = "thread"
 
     def __init__(self, node: Node) -> None:
         # It awaits on the loop of its current task, and has no loop without one.
         super().__init__(node, node.new_pid(), None, (), None)  # type: ignore[arg-type]
-        self._bell = threading.Lock()
-        self._bell.acquire()
+        self._wakeup_lock = threading.Lock()
+        self._wakeup_lock.acquire()
         node.procs[self.pid] = self
 
     def wake(self) -> None:
@@ -166,7 +166,7 @@ class Case:
         self._before = THREAD.proc
         self._runner: ThreadProcess = self.node.implicit()
         self.test = CaseProcess(self.node)
-        self._boss: Pid | None = None
+        self._supervisor: Pid | None = None
         self._callbacks: dict[Any, Callable[[], Any]] = {}
         self.end_told = False  # whether the exit of the test's process was reported
         THREAD.proc = self.test
@@ -200,15 +200,15 @@ class Case:
         return self._start_child(spec)
 
     def _start_child(self, spec: ChildSpec) -> Any:
-        if self._boss is None:
+        if self._supervisor is None:
             with self._as_runner():
-                self._boss = supervisor.start_link(
+                self._supervisor = supervisor.start_link(
                     [], strategy="one_for_one", max_restarts=MANY_RESTARTS
                 )
         try:
-            return supervisor.start_child(self._boss, spec)
+            return supervisor.start_child(self._supervisor, spec)
         except AlreadyStarted as failed:
-            if not any(row.id == spec.id for row in supervisor.which_children(self._boss)):
+            if not any(row.id == spec.id for row in supervisor.which_children(self._supervisor)):
                 raise
             raise _duplicate(spec.id) from failed
         except ChildError as failed:
@@ -239,13 +239,13 @@ class Case:
         return None
 
     def _stop_child(self, child_id: Any) -> None:
-        if self._boss is None:
+        if self._supervisor is None:
             raise ChildError(
                 "not_found", f"{shown(child_id)} was not started with start_supervised"
             )
-        supervisor.terminate_child(self._boss, child_id)
+        supervisor.terminate_child(self._supervisor, child_id)
         try:
-            supervisor.delete_child(self._boss, child_id)
+            supervisor.delete_child(self._supervisor, child_id)
         except ChildError as gone:
             if gone.reason != "not_found":  # the supervisor deletes a temporary child itself
                 raise
@@ -311,11 +311,11 @@ class Case:
         return f"** (EXIT from {self.test.pid!r}) {shown_reason(self.test.reason)}"
 
     def _stop_children(self, failures: Failures) -> None:
-        if self._boss is None or not process.alive(self._boss):
+        if self._supervisor is None or not process.alive(self._supervisor):
             return
-        process.unlink(self._boss)
+        process.unlink(self._supervisor)
         try:
-            supervisor.stop(self._boss, SHUTDOWN, self.patience)
+            supervisor.stop(self._supervisor, SHUTDOWN, self.patience)
         except CallTimeout:
             failures.append(f"supervisor shutdown timed out after {self.patience} s")
 

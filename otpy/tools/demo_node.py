@@ -46,8 +46,8 @@ def watch(node: Node, done: threading.Event) -> None:
                 seen = view
                 leader = view[0]
                 pid = None if leader is None else repr(leader)
-                home = None if leader is None else leader.node
-                tell(node, "view", leader=home, pid=pid, nodes=view[1])
+                leader_node = None if leader is None else leader.node
+                tell(node, "view", leader=leader_node, pid=pid, nodes=view[1])
             done.wait(LOOK_INTERVAL)
 
 

@@ -15,7 +15,7 @@ from otpy.machines.beam_handshake import (
     Dialing,
     Here,
 )
-from otpy.terms.etf import Codec, Home
+from otpy.terms.etf import Codec, LocalNode
 from otpy.terms.pid import Creation, Pid
 from tests.beam.nodes import COOKIE, PATIENCE
 
@@ -49,7 +49,7 @@ class Peer:
         tls=None,
         flags=PLAIN,
     ):
-        self.codec = Codec(Home(Creation(1, name, 1), name, creation))
+        self.codec = Codec(LocalNode(Creation(1, name, 1), name, creation))
         self.name = name
         self.fragments = bool(flags & FRAGMENTS)
         self.assembly = Assembly(1 << 30)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from otpy.terms import etf
 from otpy.terms.atom import Atom, to_bytes
 from otpy.terms.errors import NotSendable
-from otpy.terms.etf import MAX_BITS, TEXT_STEP, BadTerm, Codec, Home, MapPairs, decode, encode
+from otpy.terms.etf import MAX_BITS, TEXT_STEP, BadTerm, Codec, LocalNode, MapPairs, decode, encode
 from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid, Ref
 from tests.beam.programs import elixir, needs_elixir
@@ -88,7 +88,7 @@ def test_etf_01_terms_that_follow_each_other_are_decoded_one_by_one():
 
 def test_etf_01_pids_and_references_of_this_node_are_those_of_otpy():
     made = 1_700_000_000_000, "inside", 77
-    codec = Codec(Home(Creation(*made), "py@127.0.0.1", 5))
+    codec = Codec(LocalNode(Creation(*made), "py@127.0.0.1", 5))
     other = Codec()  # of a node that knows this one by the mesh of otpy
     other.peers = {"py@127.0.0.1": Creation(made[0], "py@127.0.0.1", made[2])}
     terms = set()
@@ -100,12 +100,12 @@ def test_etf_01_pids_and_references_of_this_node_are_those_of_otpy():
         outside = decode(data)
         assert {(one.node, one.bits & 0xFFFFFF) for one in outside} == {("py@127.0.0.1", 5)}
         assert codec.decode(encode(outside)) == identifiers
-        assert Codec(codec.home).decode(data) == identifiers  # without what was remembered
+        assert Codec(codec.local).decode(data) == identifiers  # without what was remembered
         sent_on = [replace(one, node="py@127.0.0.1") for one in identifiers]
         assert codec.decode(other.encode(sent_on)) == identifiers
         assert other.decode(other.encode(sent_on)) == sent_on
     assert len(terms) == 6
-    earlier = Codec(Home(Creation(*made), "py@127.0.0.1", 4)).encode(Pid(*made, 3))
+    earlier = Codec(LocalNode(Creation(*made), "py@127.0.0.1", 4)).encode(Pid(*made, 3))
     assert codec.decode(earlier) == Pid(0, "py@127.0.0.1", 4, 3)
     with pytest.raises(NotSendable, match="the number of a process"):
         codec.encode(Pid(*made, 1 << 36))
@@ -113,7 +113,7 @@ def test_etf_01_pids_and_references_of_this_node_are_those_of_otpy():
 
 def test_dist_03_pids_and_references_have_the_size_that_otp_23_accepts():
     made = 1_700_000_000_000, "inside", 77
-    codec = Codec(Home(Creation(*made), "n", 5))
+    codec = Codec(LocalNode(Creation(*made), "n", 5))
     last = (1 << 28) - 1
     pid = codec.encode(Pid(*made, last))
     assert pid == b"\x83Xw\x01n" + pack(">III", (1 << 15) - 1, (1 << 13) - 1, 5)

@@ -8,7 +8,7 @@ from otpy.beam import Atom
 from otpy.machines.beam_frames import LARGEST_FRAME, Frames
 from otpy.machines.beam_link import Answer
 from otpy.terms.errors import NotSendable
-from otpy.terms.etf import BadTerm, Codec, Home, ImproperList
+from otpy.terms.etf import BadTerm, Codec, ImproperList, LocalNode
 from otpy.terms.pid import Creation, Pid, Ref
 
 HERE = Creation(1 << 40, "py@h", 5)
@@ -49,7 +49,7 @@ def request(chance, caller, ref):
 
 
 def codec():
-    found = Codec(Home(HERE, "py@h", 3))
+    found = Codec(LocalNode(HERE, "py@h", 3))
     found.peers = {"ex@h": THERE}
     return found
 

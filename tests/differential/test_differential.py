@@ -116,7 +116,7 @@ def counts_the_dead(pid: Any) -> bool:
 
 def break_it(monkeypatch: pytest.MonkeyPatch, broken: type[Restarts]) -> None:
     if broken is CountsTheDead:
-        monkeypatch.setattr(supervisor, "_lives", counts_the_dead)
+        monkeypatch.setattr(supervisor, "_is_alive", counts_the_dead)
     else:
         monkeypatch.setattr(supervisor, "Restarts", broken)
 

@@ -21,8 +21,8 @@ Note = Callable[[str, Any], None]  # adds a call to the log of a node
 class FakeScheduler(Scheduler):
     """One that ends when the mesh does: a fake node is not stopped."""
 
-    def rest_in(self, rest: Poller) -> None:
-        super().rest_in(rest)
+    def set_poller(self, rest: Poller) -> None:
+        super().set_poller(rest)
         self.stopping = isinstance(rest, WakeupPoller)
 
 
@@ -68,7 +68,7 @@ class FakeNode:
 
     def __init__(self, name: str, bits: int = 0) -> None:
         self.name = name
-        self.home = self.creation = Creation(1000, name, bits)
+        self.original_identity = self.creation = Creation(1000, name, bits)
         self.clock = SystemClock()
         self.cluster = FakeScheduler(f"otpy-mesh-{name}", self.clock)
         self.user: Scheduler | None = None

@@ -107,7 +107,7 @@ def test_a_job_is_done_while_the_guest_is_busy(serving):
     done = threading.Event()
     try:
         serving.sockets.jobs.append(done.set)
-        serving.ring()
+        serving.wakeup()
         assert done.wait(10)
     finally:
         over.set()
@@ -124,7 +124,7 @@ def test_no_ring_is_lost_while_the_sockets_change_hands(serving):
             assert done.wait(10)
             job = threading.Event()
             serving.sockets.jobs.append(job.set)
-            serving.ring()
+            serving.wakeup()
             assert job.wait(10)
         left.release()
 

@@ -49,11 +49,11 @@ def test_a_process_that_cannot_be_buried_leaves_the_others_alone(node, monkeypat
 
     with capture_log(logging.ERROR) as log:
         with monkeypatch.context() as patched:
-            forget = node.forget
-            patched.setattr(node, "forget", broken)
+            clean_up = node.clean_up
+            patched.setattr(node, "clean_up", broken)
             process.spawn(int, green=True)
             process.sleep(0)
             while "the end of a process failed" not in log:
                 process.sleep(0.001)
-            patched.setattr(node, "forget", forget)
+            patched.setattr(node, "clean_up", clean_up)
         assert answers(node)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import otpy
 
-LOCKS = ("lock", "owned", "gate")  # parts of the names of otpy's locks
+LOCKS = ("lock", "owned")  # parts of the names of otpy's locks
 COMPREHENSIONS = ast.ListComp | ast.SetComp | ast.DictComp
 
 

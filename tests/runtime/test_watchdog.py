@@ -352,11 +352,11 @@ class Striker:
             self.aimed.add(proc.pid)
             hit = False
             while sched.turn == turn and not self._stop:
-                if not hit and way.strike(turn, "tests", ENDED):
+                if not hit and way.interrupt(turn, "tests", ENDED):
                     hit = True
                     self.hits += 1
                 time.sleep(0)
-            way.rest()
+            way.cancel()
 
 
 @pytest.mark.usefixtures("eager_switching")

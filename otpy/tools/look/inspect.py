@@ -113,8 +113,8 @@ def _living(about: dict[str, Any], short: Short) -> Iterator[Part]:
         ("monitored by", "monitored_by"),
     ):
         if about.get(key):
-            boss = about.get("supervisor") if key == "links" else None
-            marks = [" (supervisor)" if pid == boss else "" for pid in about[key]]
+            supervisor = about.get("supervisor") if key == "links" else None
+            marks = [" (supervisor)" if pid == supervisor else "" for pid in about[key]]
             yield label, ", ".join(map(add, map(short.pid, about[key]), marks))
     if about.get("stage"):
         yield from _stage(about["stage"], short)
