@@ -22,9 +22,9 @@ def beside_a_pool(body: Callable[[Database], None], seed: int = 1) -> Database:
     database = Database()
 
     def process_() -> None:
-        boss = supervisor.start_link(PoolSupervisor, Options("db", database.connect, 2, retry=1.0))
+        sup = supervisor.start_link(PoolSupervisor, Options("db", database.connect, 2, retry=1.0))
         body(database)
-        supervisor.stop(boss)
+        supervisor.stop(sup)
 
     Simulation(seed).run(process_)
     return database
@@ -49,32 +49,32 @@ def test_clients_wait_for_a_database_that_is_out_of_reach() -> None:
 class Clients:
     """Clients that come, stay and leave as the dice say; what they saw."""
 
-    def __init__(self, dice: Random) -> None:
-        self.dice = dice
+    def __init__(self, rng: Random) -> None:
+        self.rng = rng
         self.used: set[Pid] = set()
         self.seen: Counter[str] = Counter()
 
-    def client(self, boss: Pid) -> None:
+    def client(self, sup: Pid) -> None:
         """Take a connection three times, for a second or two, and wait as long for it."""
         for _ in range(3):
-            process.sleep(self.dice.randrange(3))
+            process.sleep(self.rng.randrange(3))
             try:
-                with connection("db", timeout=self.dice.randrange(3)) as lent:
+                with connection("db", timeout=self.rng.randrange(3)) as lent:
                     self.use(lent)
             except CallTimeout:
                 self.seen["late"] += 1
             except CallExit:
                 self.seen["broken"] += 1
-        process.send(boss, "done")
+        process.send(sup, "done")
         process.receive()  # it lives on: what it has lost does not come back by its death
 
     def use(self, lent: Pid) -> None:
         assert lent not in self.used, "a connection is lent twice"
         self.used.add(lent)
         try:
-            process.sleep(self.dice.randrange(1, 3))
+            process.sleep(self.rng.randrange(1, 3))
             assert run(lent, lambda link: link.double(21)) == 42
-            if self.dice.random() < 0.1:
+            if self.rng.random() < 0.1:
                 run(lent, Link.reset)
             self.seen["served"] += 1
         finally:
@@ -101,7 +101,7 @@ def test_no_connection_is_lost_or_lent_twice_whatever_clients_do() -> None:
     seen: Counter[str] = Counter()
 
     def body(database: Database) -> None:
-        clients = Clients(dice)
+        clients = Clients(rng)
         left = clients.play()
         eventually(lambda: status("db") == Status(free=2))
         assert len(database.connected) == 2
@@ -111,7 +111,7 @@ def test_no_connection_is_lost_or_lent_twice_whatever_clients_do() -> None:
             process.exit(pid, "kill")
 
     for seed in range(200):
-        dice = Random(seed)
+        rng = Random(seed)
         assert beside_a_pool(body, seed).connected == set()
     # What is asserted was put to the test.
     assert all(seen[what] > 50 for what in ("served", "late", "broken", "killed")), seen

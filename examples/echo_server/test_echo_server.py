@@ -105,10 +105,10 @@ def test_an_acceptor_that_is_killed_comes_back_on_its_port(server: Pid, port: in
 def test_a_server_that_stops_leaves_no_socket_and_no_thread(
     node: Node, port: int, capture_reports: Reports
 ) -> None:
-    boss = supervisor.start_link(EchoServer, Options(port))
+    sup = supervisor.start_link(EchoServer, Options(port))
     with connect(port) as client:
         assert ask(client, b"a\n") == b"a\n"
-        supervisor.stop(boss)
+        supervisor.stop(sup)
         assert client.recv(100) == b""
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection(("127.0.0.1", port), timeout=5)

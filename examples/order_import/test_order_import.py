@@ -56,11 +56,11 @@ def test_killed_stages_cost_no_order(node: Node, job: Job) -> None:
     killed: list[type] = []
 
     def kill() -> None:
-        dice = random.Random(1)
+        rng = random.Random(1)
         with node.attached():
             eventually(lambda: rows(job, "SELECT * FROM orders LIMIT 1") != [])
             while not over.wait(0.02):
-                stage = dice.choice((Reader, Parser, Writer))
+                stage = rng.choice((Reader, Parser, Writer))
                 pid = process.whereis(stage)
                 if pid is not None:
                     killed.append(stage)

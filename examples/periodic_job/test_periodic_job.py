@@ -11,11 +11,11 @@ def beside(work: Callable[[], object], body: Callable[[], None]) -> None:
     """Run ``body`` beside a job that does ``work`` every minute."""
 
     def run() -> None:
-        boss = supervisor.start_link(
+        sup = supervisor.start_link(
             [(PeriodicJob, Job("minutely", minutes(1), work))], strategy="one_for_one"
         )
         body()
-        supervisor.stop(boss)
+        supervisor.stop(sup)
 
     Simulation(seed=1).run(run)
 

@@ -34,9 +34,9 @@ def beside(body: Callable[[Model], None]) -> None:
 
     def run() -> None:
         model = Model()
-        boss = supervisor.start_link([(Search, model.load)], strategy="one_for_one")
+        sup = supervisor.start_link([(Search, model.load)], strategy="one_for_one")
         body(model)
-        supervisor.stop(boss)
+        supervisor.stop(sup)
 
     for seed in range(10):
         Simulation(seed=seed).run(run)

@@ -11,9 +11,9 @@ def limited(body: Callable[[], None]) -> None:
     """Run ``body`` beside a limiter of two requests in ten seconds."""
 
     def beside_it() -> None:
-        boss = supervisor.start_link([(RateLimiter, Limit("api", 2, 10))], strategy="one_for_one")
+        sup = supervisor.start_link([(RateLimiter, Limit("api", 2, 10))], strategy="one_for_one")
         body()
-        supervisor.stop(boss)
+        supervisor.stop(sup)
 
     Simulation(seed=1).run(beside_it)
 

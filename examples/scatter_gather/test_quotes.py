@@ -12,9 +12,9 @@ from otpy.testing import eventually
 
 @pytest.fixture(autouse=True)
 def asking(node: Node) -> Iterator[None]:
-    boss = quotes.start_link()
+    sup = quotes.start_link()
     yield
-    supervisor.stop(boss)
+    supervisor.stop(sup)
 
 
 def fair(item: str) -> float:

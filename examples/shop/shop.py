@@ -80,8 +80,8 @@ class ShopApp(Application):
     """Its state is the name of the shop, from the specification's ``mod``."""
 
     def start(self, type: str, args: dict[str, str], /) -> tuple[Pid, str]:
-        boss = supervisor.start_link([(Orders, None)], strategy="one_for_one")
-        return boss, args["name"]
+        sup = supervisor.start_link([(Orders, None)], strategy="one_for_one")
+        return sup, args["name"]
 
     def start_phase(self, phase: str, type: str, args: None, /) -> None:
         match phase:

@@ -11,9 +11,9 @@ from otpy.testing import Simulation, eventually
 
 def in_time(body: Callable[[], Any]) -> None:
     def beside_a_cache() -> None:
-        boss = supervisor.start_link([(Cache, "c")], strategy="one_for_one")
+        sup = supervisor.start_link([(Cache, "c")], strategy="one_for_one")
         body()
-        supervisor.stop(boss)
+        supervisor.stop(sup)
 
     Simulation(seed=1).run(beside_a_cache)
 

@@ -19,9 +19,9 @@ from otpy.testing import Simulation
 
 def in_time(body: Callable[[], None], seed: int = 1) -> None:
     def beside_sessions() -> None:
-        boss = supervisor.start_link(Sessions, None)
+        sup = supervisor.start_link(Sessions, None)
         body()
-        supervisor.stop(boss)
+        supervisor.stop(sup)
 
     Simulation(seed).run(beside_sessions, limit=hours(3))
 

@@ -22,9 +22,9 @@ def beside(options: Options, body: Callable[[], None]) -> None:
     """Run ``body`` beside a queue, under a few seeds: the order of what happens is drawn."""
 
     def run() -> None:
-        boss = supervisor.start_link(WorkQueue, options)
+        sup = supervisor.start_link(WorkQueue, options)
         body()
-        supervisor.stop(boss)
+        supervisor.stop(sup)
 
     for seed in range(10):
         Simulation(seed=seed).run(run)

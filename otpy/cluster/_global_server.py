@@ -29,7 +29,7 @@ from otpy.machines.global_ import (
     Unwatch,
     Watch,
     read,
-    wanted_of,
+    registration_of,
 )
 from otpy.machines.global_locks import GiveBack, Locks, TableEvent, Take
 from otpy.machines.rate_alarm import RateAlarm
@@ -84,13 +84,15 @@ class Server(GenServer["State"]):
 
     def handle_call(self, request: Any, from_: From, state: "State") -> Any:
         match request:
-            case (str("register"), parts) if (wanted := wanted_of(parts)) is not None:
-                state.do(state.names.register(state.asked(from_), wanted))
+            case (str("register"), parts) if (registration := registration_of(parts)) is not None:
+                state.do(state.names.register(state.asked(from_), registration))
                 return NoReply()
             case (str("register_or_monitor"), parts, Ref() as ref) if (
-                wanted := wanted_of(parts)
+                registration := registration_of(parts)
             ) is not None:
-                state.do(state.names.register(state.asked(from_), wanted, (wanted.pid, ref)))
+                state.do(
+                    state.names.register(state.asked(from_), registration, (registration.pid, ref))
+                )
                 return NoReply()
             case (str("unregister"), name) if is_hashable(name):
                 state.do(state.names.unregister(name))
@@ -222,7 +224,7 @@ class State:
         for pid in self.names.table.get(name, ()):
             if self.node.is_here(pid):
                 self.since.setdefault(pid, self.node.clock.now())
-        alarm = self.rate_alarm and self.rate_alarm.happened(self.node.clock.now())
+        alarm = self.rate_alarm and self.rate_alarm.record(self.node.clock.now())
         if not alarm:
             return
         self.node.events.emit(

@@ -83,7 +83,7 @@ class Service(Protocol):
     store: LeaseStore | None
     kept: StoredLeases | None
     holders: Holders
-    contests: dict[tuple[Any, Pid], Candidacy]
+    candidacies: dict[tuple[Any, Pid], Candidacy]
     asked: int
     told: dict[Pid, Pid]
 
@@ -101,7 +101,7 @@ class Candidates:
         self.service = service
         self.lease = service.lease_time
         self.holders = service.holders
-        self.contests = service.contests
+        self.candidacies = service.candidacies
         self.whereis = service.whereis
         self.own: deque[Any] = deque()  # messages between the candidates and the granter here
         self.watched: dict[Pid, Ref] = {}
@@ -113,22 +113,22 @@ class Candidates:
         """Return the time by the clock of leases, which also runs during a suspend."""
         return self.node.clock.boottime()
 
-    def contend(self, contest: Candidacy, effects: Effects) -> None:
+    def contend(self, candidacy: Candidacy, effects: Effects) -> None:
         """Carry out the effects that a candidate returned."""
-        candidate = contest.candidate
+        candidate = candidacy.candidate
         for effect in effects:
             match effect:
                 case Send(node, message):
                     self.send(node, message)
                 case Won(token):
-                    contest.token, contest.since = token, self.now()
-                    self.won(contest)
+                    candidacy.token, candidacy.since = token, self.now()
+                    self.won(candidacy)
                 case Lost():
-                    self.lost(contest)
+                    self.lost(candidacy)
                 case Refusals():
-                    if contest.deadline == NEVER:
-                        self.answer(contest, False)
-                    self.note_majority(contest)
+                    if candidacy.deadline == NEVER:
+                        self.answer(candidacy, False)
+                    self.note_majority(candidacy)
                 case Mistake(node, refused):
                     LOG.error(
                         "%s: %s does not grant %r: %s; it sees %d nodes, itself among them, and "
@@ -145,20 +145,20 @@ class Candidates:
                     )
                 case Changed(quorum):
                     LOG.info("%s: %r has the members %r", self.here, candidate.name, quorum)
-                    self.changed(contest, quorum.members)
+                    self.changed(candidacy, quorum.members)
                 case _:
                     assert_never(effect)
 
-    def note_majority(self, contest: Candidacy) -> None:
+    def note_majority(self, candidacy: Candidacy) -> None:
         """Log once that nobody can win, because too few granters are connected for too long."""
-        candidate, now = contest.candidate, self.now()
+        candidate, now = candidacy.candidate, self.now()
         near, majority = len(candidate.reachable()), candidate.quorum.majority
         if near >= majority:
-            contest.cut_off = NEVER
-        elif contest.cut_off == NEVER:
-            contest.cut_off = now  # nodes that start one after the other are no fault
-        elif OVER < contest.cut_off <= now - self.lease:
-            contest.cut_off = OVER
+            candidacy.cut_off = NEVER
+        elif candidacy.cut_off == NEVER:
+            candidacy.cut_off = now  # nodes that start one after the other are no fault
+        elif OVER < candidacy.cut_off <= now - self.lease:
+            candidacy.cut_off = OVER
             LOG.warning(
                 "%s: no process here can get %r: it needs the consent of %d nodes, and %d of those "
                 "that can give it are connected",
@@ -196,7 +196,7 @@ class Candidates:
 
     def of(self, name: Any) -> list[Candidacy]:
         """Return the contests for a name."""
-        return [one for (wanted, _), one in self.contests.items() if wanted == name]
+        return [one for (wanted, _), one in self.candidacies.items() if wanted == name]
 
     def holding(self, name: Any) -> Candidacy | None:
         """Return the contest of the process of this node that holds the name, or None."""
@@ -206,35 +206,35 @@ class Candidates:
 
     def register(self, from_: From, name: Any, pid: Pid, quorum: Quorum, ref: Ref | None) -> None:
         """Register a process; with ``ref`` it may wait as a standby."""
-        contest = self.contests.get((name, pid))
-        if contest is not None and contest.candidate.wake <= self.now():
-            self.tick(contest)  # the lease may have expired while this server did not run
-            contest = self.contests.get((name, pid))
+        candidacy = self.candidacies.get((name, pid))
+        if candidacy is not None and candidacy.candidate.wake <= self.now():
+            self.tick(candidacy)  # the lease may have expired while this server did not run
+            candidacy = self.candidacies.get((name, pid))
         if self.closed or self.service.plain(name) is not None:
             self.turn_away(name, pid, from_, ref)
-        elif contest is None:
+        elif candidacy is None:
             other = self.whereis(name)
             if other is not None and ref is None:
                 gen_server.reply(from_, False)
                 return
-            contest = self.begin(name, pid, quorum)
-            contest.request, contest.ref = from_, ref
+            candidacy = self.begin(name, pid, quorum)
+            candidacy.request, candidacy.ref = from_, ref
             if ref is None:
-                contest.deadline = self.now() + MAJORITY_LEASES * self.lease
+                candidacy.deadline = self.now() + MAJORITY_LEASES * self.lease
             elif other is not None:
-                self.answer(contest, False)
-        elif contest.candidate.state == HOLDING:
-            contest.request, contest.ref = from_, None
-            self.announce(contest)
+                self.answer(candidacy, False)
+        elif candidacy.candidate.state == HOLDING:
+            candidacy.request, candidacy.ref = from_, None
+            self.announce(candidacy)
         else:
-            contest.ref = ref if ref is not None else contest.ref
+            candidacy.ref = ref if ref is not None else candidacy.ref
             gen_server.reply(from_, False)
 
     def turn_away(self, name: Any, pid: Pid, from_: From, ref: Ref | None) -> None:
         """Refuse a process, because the name has a plain holder or this node is stopping."""
-        contest = self.contests.get((name, pid))
-        if contest is not None:
-            self.end(contest, "refused")
+        candidacy = self.candidacies.get((name, pid))
+        if candidacy is not None:
+            self.end(candidacy, "refused")
         if ref is not None and not self.closed:
             self.service.monitor_plain(name, pid, ref)
         gen_server.reply(from_, False)
@@ -244,68 +244,68 @@ class Candidates:
         others = tuple(self.node.connections.visible())
         asked = self.service.asked
         candidate = Candidate(self.here, name, pid, quorum, self.lease, others, asked)
-        contest = self.contests[name, pid] = Candidacy(candidate)
+        candidacy = self.candidacies[name, pid] = Candidacy(candidate)
         self.watch(pid)
-        return contest
+        return candidacy
 
-    def tick(self, contest: Candidacy) -> None:
+    def tick(self, candidacy: Candidacy) -> None:
         """Let the candidate do what is due."""
-        effects = contest.candidate.tick(self.now(), self.node.entropy.random())
-        self.contend(contest, effects)
+        effects = candidacy.candidate.tick(self.now(), self.node.entropy.random())
+        self.contend(candidacy, effects)
 
     def watch(self, pid: Pid) -> None:
         """Monitor a process of this node, if that is not done yet."""
         if pid not in self.watched:
             self.watched[pid] = process.monitor(pid)
 
-    def answer(self, contest: Candidacy, ok: bool) -> None:
+    def answer(self, candidacy: Candidacy, ok: bool) -> None:
         """Answer the registration of the contest, if one still waits."""
-        request, contest.request = contest.request, None
-        contest.deadline = NEVER
+        request, candidacy.request = candidacy.request, None
+        candidacy.deadline = NEVER
         if request is not None:
             gen_server.reply(request, ok)
 
-    def won(self, contest: Candidacy) -> None:
+    def won(self, candidacy: Candidacy) -> None:
         """Announce the holder of a new lease, or ask a standby to register and take the lease."""
-        name, request, ref = contest.candidate.name, contest.request, contest.ref
+        name, request, ref = candidacy.candidate.name, candidacy.request, candidacy.ref
         if request is not None and self.service.plain(name) is not None:
-            contest.request = None
-            self.turn_away(name, contest.candidate.pid, request, ref)
+            candidacy.request = None
+            self.turn_away(name, candidacy.candidate.pid, request, ref)
         elif request is not None:
-            self.announce(contest)
+            self.announce(candidacy)
         elif ref is not None:
-            contest.ref = None
-            process.send(contest.candidate.pid, NameFree(ref, name, self.holders.why(name)))
+            candidacy.ref = None
+            process.send(candidacy.candidate.pid, NameFree(ref, name, self.holders.why(name)))
 
-    def announce(self, contest: Candidacy) -> None:
+    def announce(self, candidacy: Candidacy) -> None:
         """Notify all nodes that the process holds the name, and answer its registration."""
-        if not contest.announced:
-            contest.announced = True
-            _, name, pid, token = message = held(contest)
+        if not candidacy.announced:
+            candidacy.announced = True
+            _, name, pid, token = message = held(candidacy)
             self.holders.held(name, pid, token)
             self.tell_all(message)
-        self.answer(contest, True)
+        self.answer(candidacy, True)
 
     def refuse_waiting(self, name: Any) -> None:
         """Refuse the candidates that cannot stand by, if another process holds the name now."""
-        for contest in self.of(name):
-            if contest.deadline < NEVER and self.whereis(name) is not None:
-                self.refuse(contest)
+        for candidacy in self.of(name):
+            if candidacy.deadline < NEVER and self.whereis(name) is not None:
+                self.refuse(candidacy)
 
-    def refuse(self, contest: Candidacy) -> None:
+    def refuse(self, candidacy: Candidacy) -> None:
         """Answer False to the registration, and end the contest."""
-        self.answer(contest, False)
-        self.end(contest, "refused")
+        self.answer(candidacy, False)
+        self.end(candidacy, "refused")
 
-    def lost(self, contest: Candidacy) -> None:
+    def lost(self, candidacy: Candidacy) -> None:
         """End a lease that could not be renewed, before another process can hold the name.
 
         The holder gets the exit reason ``("lease_lost", name)``. A standby that has not taken the
         lease yet must wait again.
         """
-        candidate = contest.candidate
-        self.end(contest, "lease_lost")
-        if contest.announced:
+        candidate = candidacy.candidate
+        self.end(candidacy, "lease_lost")
+        if candidacy.announced:
             self.tell_lost(candidate.pid, candidate.name)
 
     def tell_lost(self, pid: Pid, name: Any) -> None:
@@ -316,29 +316,29 @@ class Candidates:
         else:
             process.send(elector, ("lease_lost", name))
 
-    def end(self, contest: Candidacy, reason: Any) -> None:
+    def end(self, candidacy: Candidacy, reason: Any) -> None:
         """End a contest. Its lease ends before any process or node is notified."""
-        candidate = contest.candidate
+        candidate = candidacy.candidate
         name, pid = candidate.name, candidate.pid
-        self.contests.pop((name, pid), None)
+        self.candidacies.pop((name, pid), None)
         self.service.asked = max(self.service.asked, candidate.token)
         # A node drops what it has not read when the connection ends, which may be soon.
         self.granters |= dict.fromkeys(candidate.places)
         effects = candidate.end()
-        self.changed(contest, ())
-        self.answer(contest, False)
-        if contest.announced:
+        self.changed(candidacy, ())
+        self.answer(candidacy, False)
+        if candidacy.announced:
             self.freed(self.holders.gone(name, pid, reason))
             self.tell_all(("gone", name, pid, reason))
-        self.contend(contest, effects)
-        if self.closed and not self.contests:
+        self.contend(candidacy, effects)
+        if self.closed and not self.candidacies:
             self.stopped()
 
     def unregister(self, name: Any) -> None:
         """Release a name that a process of this node holds."""
-        contest = self.holding(name)
-        if contest is not None:
-            self.end(contest, "unregistered")
+        candidacy = self.holding(name)
+        if candidacy is not None:
+            self.end(candidacy, "unregistered")
 
     # The end of the lease server, and of the node.
 
@@ -347,14 +347,14 @@ class Candidates:
 
         The contests of standbys are kept for ``resume``.
         """
-        for (name, pid), contest in list(self.contests.items()):
-            effects = contest.candidate.end()
-            self.service.asked = max(self.service.asked, contest.candidate.token)
-            if contest.announced:
+        for (name, pid), candidacy in list(self.candidacies.items()):
+            effects = candidacy.candidate.end()
+            self.service.asked = max(self.service.asked, candidacy.candidate.token)
+            if candidacy.announced:
                 self.tell_lost(pid, name)
-            if contest.ref is None or contest.request is not None:
-                del self.contests[name, pid]  # the process exits, asks again, or its call fails
-            self.contend(contest, effects)
+            if candidacy.ref is None or candidacy.request is not None:
+                del self.candidacies[name, pid]  # the process exits, asks again, or its call fails
+            self.contend(candidacy, effects)
         for here in dict.fromkeys((self.here, self.node.original_identity.node)):
             for name, pid in self.holders.of(here):
                 self.freed(self.holders.gone(name, pid, "lease_lost"))
@@ -364,8 +364,8 @@ class Candidates:
         """Take over the standbys, and the monitors of names, of the previous lease server."""
         for pid in self.holders.watching():
             self.watch(pid)
-        for (name, pid), contest in list(self.contests.items()):
-            self.begin(name, pid, contest.candidate.quorum).ref = contest.ref
+        for (name, pid), candidacy in list(self.candidacies.items()):
+            self.begin(name, pid, candidacy.candidate.quorum).ref = candidacy.ref
 
     def stop(self, from_: From) -> None:
         """Kill the holders and refuse the other candidates, because this node is stopping.
@@ -374,12 +374,12 @@ class Candidates:
         """
         self.closed = True
         self.stopping.append(from_)
-        for contest in list(self.contests.values()):
-            if contest.announced:
-                process.exit(contest.candidate.pid, KILL)
+        for candidacy in list(self.candidacies.values()):
+            if candidacy.announced:
+                process.exit(candidacy.candidate.pid, KILL)
             else:
-                self.refuse(contest)
-        if not self.contests:
+                self.refuse(candidacy)
+        if not self.candidacies:
             self.stopped()
 
     def stopped(self) -> None:
@@ -393,7 +393,7 @@ class Candidates:
         """Note that a granter has confirmed or is lost; after the last, answer ``stop``."""
         if node is not None:
             self.granters.pop(node, None)
-        if self.closed and not self.contests and not self.granters:
+        if self.closed and not self.candidacies and not self.granters:
             for from_ in self.stopping:
                 gen_server.reply(from_, None)
             self.stopping.clear()
@@ -402,30 +402,30 @@ class Candidates:
 
     def change(self, from_: From, name: Any, action: str, member: str) -> None:
         """Add or remove a member; the caller gets its answer when that is done."""
-        contest = self.holding(name)
-        if contest is None:
+        candidacy = self.holding(name)
+        if candidacy is None:
             gen_server.reply(from_, "not_holder")
             return
-        members = [node for node in contest.candidate.quorum.members if node != member]
+        members = [node for node in candidacy.candidate.quorum.members if node != member]
         if action == "add":
             members.append(member)
         wish = tuple(sorted(members))
-        effects = contest.candidate.change(wish, self.now())
+        effects = candidacy.candidate.change(wish, self.now())
         if isinstance(effects, str):
             gen_server.reply(from_, effects)
             return
-        contest.change = (from_, wish)
-        self.contend(contest, effects)
+        candidacy.change = (from_, wish)
+        self.contend(candidacy, effects)
 
-    def changed(self, contest: Candidacy, members: tuple[str, ...]) -> None:
+    def changed(self, candidacy: Candidacy, members: tuple[str, ...]) -> None:
         """Answer a pending change. ``members`` is empty when the process has lost the name."""
-        if contest.change is not None:
-            (from_, wish), contest.change = contest.change, None
+        if candidacy.change is not None:
+            (from_, wish), candidacy.change = candidacy.change, None
             other = "busy" if members else "not_holder"
             gen_server.reply(from_, "changed" if members == wish else other)
 
 
-def held(contest: Candidacy) -> tuple[str, Any, Pid, int]:
+def held(candidacy: Candidacy) -> tuple[str, Any, Pid, int]:
     """Return the message that announces a holder to the other nodes."""
-    candidate = contest.candidate
+    candidate = candidacy.candidate
     return "held", candidate.name, candidate.pid, candidate.first

@@ -1,7 +1,7 @@
 """The lease server of one node: the process that runs the state machines for leases.
 
 It grants leases to candidates on any node, and asks for leases for the processes of its own node
-(``_lease_candidates.py``). ``LeaseKeeper`` starts the server, and starts it again when it has
+(``_lease_candidates.py``). ``LeaseRestarter`` starts the server, and starts it again when it has
 ended. The processes of the node have lost their leases then.
 """
 
@@ -40,21 +40,21 @@ class LeaseServer(GenServer["LeaseServerState"]):
         me, state = current(), LeaseServerState(arg)
         for up in me.node.connections.watch(me):
             state.node_up(up.node)
-        state.rest()
+        state.flush()
         return Ok(state)
 
     def handle_call(self, request: Any, from_: From, state: "LeaseServerState") -> Any:
         state.call(request, from_)
-        state.rest()
+        state.flush()
         return NoReply()
 
     def handle_cast(self, request: Any, state: "LeaseServerState") -> None:
         state.cast(request)
-        state.rest()
+        state.flush()
 
     def handle_info(self, message: Any, state: "LeaseServerState") -> None:
         state.info(message)
-        state.rest()
+        state.flush()
 
     def terminate(self, reason: Any, state: "LeaseServerState") -> None:
         state.abandon()
@@ -69,7 +69,7 @@ class LeaseServerState(Candidates):
         self.abandon()
         self.resume()
         kept = self.load()
-        self.life = kept.life
+        self.incarnation = kept.incarnation
         durable = service.store is not None
         self.granter = Granter(self.here, self.lease, self.now(), durable, kept.records, kept.floor)
 
@@ -81,12 +81,12 @@ class LeaseServerState(Candidates):
         """
         self.here = here
         self.granter = Granter(here, self.lease, self.now())
-        for contest in list(self.contests.values()):
-            name, pid, ref = contest.candidate.name, contest.candidate.pid, contest.ref
-            if contest.candidate.state == HOLDING:
-                self.lost(contest)
+        for candidacy in list(self.candidacies.values()):
+            name, pid, ref = candidacy.candidate.name, candidacy.candidate.pid, candidacy.ref
+            if candidacy.candidate.state == HOLDING:
+                self.lost(candidacy)
             else:
-                self.end(contest, "renamed")
+                self.end(candidacy, "renamed")
                 if ref is not None:
                     process.send(pid, NameFree(ref, name, "renamed"))
 
@@ -106,9 +106,9 @@ class LeaseServerState(Candidates):
         """Write to the disk by ``fn``; return whether that succeeded."""
         try:
             if self.node.simulated:
-                fn(self.life, *args)
+                fn(self.incarnation, *args)
             else:
-                process.blocking(fn, self.life, *args)
+                process.blocking(fn, self.incarnation, *args)
         except OSError as error:
             LOG.error("%s: cannot write %s in state_dir (%s); it %s", self.here, what, error, so)
             return False
@@ -145,11 +145,11 @@ class LeaseServerState(Candidates):
         assert store is not None
         self.disk("what is over", "stays there", store.drop, names, floor)
 
-    def rest(self) -> None:
+    def flush(self) -> None:
         """Deliver the messages between this node's state machines, and set the timer."""
         while self.own:
             self.dispatch(self.here, self.own.popleft())
-        wake = min((contest.wake for contest in self.contests.values()), default=NEVER)
+        wake = min((candidacy.wake for candidacy in self.candidacies.values()), default=NEVER)
         if wake == NEVER or (self.timer is not None and self.timer[0] <= wake):
             return
         if self.timer is not None:
@@ -179,8 +179,8 @@ class LeaseServerState(Candidates):
                 self.renamed(here)
                 gen_server.reply(from_, None)
             case (str("members"), name):
-                contest = self.holding(name)
-                found = None if contest is None else contest.candidate.quorum.members
+                candidacy = self.holding(name)
+                found = None if candidacy is None else candidacy.candidate.quorum.members
                 gen_server.reply(from_, found)
             case _:
                 LOG.warning("%s: the lease server does not know the call %r", self.here, request)
@@ -224,9 +224,9 @@ class LeaseServerState(Candidates):
             case (str("gone"), name, Pid() as pid, reason) if self.is_of(name, pid, sender):
                 self.freed(self.holders.gone(name, pid, reason))
             case (str("hello"),) if type(body) is tuple:
-                for contest in self.contests.values():
-                    if contest.announced:
-                        self.send(sender, held(contest))
+                for candidacy in self.candidacies.values():
+                    if candidacy.announced:
+                        self.send(sender, held(candidacy))
             case (str("sync"),) if type(body) is tuple:
                 self.send(sender, ("synced",))
             case (str("synced"),) if type(body) is tuple:
@@ -246,33 +246,33 @@ class LeaseServerState(Candidates):
         if isinstance(message, Ask | Release | Propose):
             self.grant(self.granter.message(sender, message, self.now()))
             return
-        for contest in self.of(message.name):
-            now, chance = self.now(), self.node.entropy.random()
-            self.contend(contest, contest.candidate.message(sender, message, now, chance))
+        for candidacy in self.of(message.name):
+            now, draw = self.now(), self.node.entropy.random()
+            self.contend(candidacy, candidacy.candidate.message(sender, message, now, draw))
 
     def due(self, wake: float) -> None:
         """Handle the timer: run what is due, and refuse registrations past their deadline."""
         if self.timer is not None and self.timer[0] == wake:
             self.timer = None
         now = self.now()
-        for contest in list(self.contests.values()):
-            if contest.candidate.wake <= now:
-                self.tick(contest)
-            if contest.deadline <= now:
-                self.refuse(contest)
+        for candidacy in list(self.candidacies.values()):
+            if candidacy.candidate.wake <= now:
+                self.tick(candidacy)
+            if candidacy.deadline <= now:
+                self.refuse(candidacy)
 
     def node_up(self, peer: str) -> None:
         """Add a node that came up, and ask it for the holders there."""
         self.granter.node_up(peer)
         self.send(peer, ("hello",))
-        for contest in self.contests.values():
-            contest.candidate.node_up(peer, self.now(), self.node.entropy.random())
+        for candidacy in self.candidacies.values():
+            candidacy.candidate.node_up(peer, self.now(), self.node.entropy.random())
 
     def node_down(self, peer: str) -> None:
         """Remove a node that went down, with the holders there."""
         self.granter.node_down(peer)
-        for contest in self.contests.values():
-            contest.candidate.node_down(peer)
+        for candidacy in self.candidacies.values():
+            candidacy.candidate.node_down(peer)
         self.freed(self.holders.node_down(peer))
         self.heard(peer)
 
@@ -280,9 +280,9 @@ class LeaseServerState(Candidates):
         """Handle the end of a process of this node."""
         self.watched.pop(pid, None)
         self.holders.pid_down(pid)
-        for contest in list(self.contests.values()):
-            if contest.candidate.pid == pid:
-                self.end(contest, reason)
+        for candidacy in list(self.candidacies.values()):
+            if candidacy.candidate.pid == pid:
+                self.end(candidacy, reason)
 
 
 def _configured(quorum: Any) -> Quorum | None:
@@ -305,7 +305,7 @@ def _configured(quorum: Any) -> Quorum | None:
 # | ends because the keeper ended       | it ends them itself, in ``terminate``                  |
 
 
-class LeaseKeeper(GenServer[Pid | None]):
+class LeaseRestarter(GenServer[Pid | None]):
     """The keeper process. Its state is the lease server, or None while there is none."""
 
     kind = "cluster"  # as the lease server, so that a stopping node kills both in order

@@ -136,9 +136,9 @@ def _sync(directory: Path) -> None:
 
 
 class StoredLeases(NamedTuple):
-    """The stored state for a new lease server, and ``life``, the number of that server."""
+    """The stored state for a new lease server, and ``incarnation``, the number of that server."""
 
-    life: int
+    incarnation: int
     records: tuple[Record, ...]
     floor: int
 
@@ -151,7 +151,7 @@ class LeaseStore:
         self.node = node
         self.close_timeout = close_timeout
         self._busy = threading.Lock()
-        self._life = 0
+        self._incarnation = 0
         self._closed = False
 
     def load(self) -> StoredLeases:
@@ -160,7 +160,7 @@ class LeaseStore:
         Raises ``NodeError`` for a damaged file and if another node uses the folder, in this OS
         process or in another, and ``OSError``, also after ``close``.
         """
-        self._life += 1
+        self._incarnation += 1
         with self._at_work():
             if self._closed:
                 raise OSError(f"{self.folder} was given back when {self.node} stopped")
@@ -172,18 +172,18 @@ class LeaseStore:
                 )
             names = self.folder.names()
             records = tuple(self._record(name) for name in names if name.endswith(SUFFIX))
-            return StoredLeases(self._life, records, self._floor() if FLOOR in names else 0)
+            return StoredLeases(self._incarnation, records, self._floor() if FLOOR in names else 0)
 
-    def write(self, life: int, record: Record) -> None:
+    def write(self, incarnation: int, record: Record) -> None:
         """Store a record, and return when it is on the disk. Raises ``OSError``."""
         with self._at_work():
-            self._check(life)
+            self._check(incarnation)
             self._bring(_file(record.name), record)
 
-    def drop(self, life: int, names: Iterable[Any], floor: int) -> None:
+    def drop(self, incarnation: int, names: Iterable[Any], floor: int) -> None:
         """Store ``floor``, then remove the records of these names. Raises ``OSError``."""
         with self._at_work():
-            self._check(life)
+            self._check(incarnation)
             self._bring(FLOOR, floor)
             for name in names:
                 self.folder.remove(_file(name))
@@ -194,7 +194,7 @@ class LeaseStore:
         It waits ``close_timeout`` seconds for a write that is under way. A write that takes longer
         unlocks the folder when it has ended.
         """
-        self._life += 1
+        self._incarnation += 1
         self._closed = True
         if self._busy.acquire(timeout=self.close_timeout):
             try:
@@ -211,8 +211,8 @@ class LeaseStore:
                 if self._closed:
                     self.folder.leave()
 
-    def _check(self, life: int) -> None:
-        if life != self._life:
+    def _check(self, incarnation: int) -> None:
+        if incarnation != self._incarnation:
             raise OSError(f"{self.folder} is in the hands of a later lease server")
 
     def _bring(self, file: str, content: Any) -> None:

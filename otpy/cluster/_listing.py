@@ -41,11 +41,11 @@ def leases(service: "GlobalNames", own: bool) -> Iterator[dict[str, Any]]:
         holder = found.whereis(name)
         if holder is None or (own and not node.is_here(holder)):
             continue
-        contest = found.contests.get((name, holder))
-        token = pids.get(holder) if contest is None else contest.token
-        seconds = None if contest is None or contest.since is None else now - contest.since
+        candidacy = found.candidacies.get((name, holder))
+        token = pids.get(holder) if candidacy is None else candidacy.token
+        seconds = None if candidacy is None or candidacy.since is None else now - candidacy.since
         yield item(node, Global(name), "lease", holder, seconds=seconds, token=token)
-    wanted = dict.fromkeys(name for name, _ in list(found.contests))
+    wanted = dict.fromkeys(name for name, _ in list(found.candidacies))
     for name in wanted:
         if not own and found.whereis(name) is None:
             yield item(node, Global(name), "lease", election=True)

@@ -106,7 +106,7 @@ class Scopes:
     def add(self, node: Node, scope: Scope) -> None:
         """Add a scope, whose server has just started."""
         node.listings["pg"] = partial(self.listing, node)
-        node.delivery.death_listeners["pg"] = self.deaths.mask
+        node.delivery.death_listeners["pg"] = self.deaths.mark_dead
         self.table[scope.name] = scope
 
     def find(self, node: Node, name: str) -> Scope | None:
@@ -117,7 +117,7 @@ class Scopes:
     def living(self, node: Node, pids: list[Pid]) -> list[Pid]:
         """Return the processes that are alive and within reach, as far as the node knows."""
         # This is ``DeadPids.reaches``, inlined for groups of thousands.
-        procs, peers, masked = node.procs, node.connections.peers, self.deaths.masked
+        procs, peers, dead_pids = node.procs, node.connections.peers, self.deaths.pids
         return [
             pid
             for pid in pids
@@ -126,7 +126,7 @@ class Scopes:
                 (incarnation := peers.get(pid.node)) is not None
                 and incarnation.bits == pid.bits
                 and incarnation.started == pid.started
-                and pid not in masked
+                and pid not in dead_pids
             )
         ]
 

@@ -39,7 +39,7 @@ from otpy.machines.global_ import (
     RANDOM_EXIT,
     RANDOM_NOTIFY,
     Names,
-    Wanted,
+    Registration,
 )
 from otpy.machines.rate_alarm import RateAlarm
 from otpy.runtime import nodes, process
@@ -153,7 +153,7 @@ class GlobalNames:
             return False
         dead = self._dead_holders(name)
         while True:
-            request = ("register", Wanted(name, pid, resolver, force, dead))
+            request = ("register", Registration(name, pid, resolver, force, dead))
             done, others = gen_server.call(server_of(self.node), request, timeout=None)
             if done or not others or not all(self.dead(other) for other in others):
                 return bool(done)
@@ -179,8 +179,8 @@ class GlobalNames:
         if self.leases.whereis(name) is not None:
             self.monitor_name(name, pid, ref)
             return False
-        wanted = Wanted(name, pid, DEFAULT, dead=self._dead_holders(name))
-        request = ("register_or_monitor", wanted, ref)
+        registration = Registration(name, pid, DEFAULT, dead=self._dead_holders(name))
+        request = ("register_or_monitor", registration, ref)
         done, _ = gen_server.call(server_of(self.node), request, timeout=None)
         return bool(done)
 
@@ -289,7 +289,7 @@ def start(
     with _process_of(node):
         service.leases.start()
         gen_server.start(Server, service, name=SERVER)
-    node.delivery.death_listeners["global"] = service.deaths.mask
+    node.delivery.death_listeners["global"] = service.deaths.mark_dead
     node.names_of.append(service.names_of)
     node.before_stop(service.end_holders)
     node.name_services["global"] = service

@@ -9,7 +9,7 @@ from typing import Any, Final, Literal, Protocol
 
 from otpy.behaviours import gen_server
 from otpy.cluster._lease_candidates import SERVER, Candidacy
-from otpy.cluster._lease_server import LeaseKeeper
+from otpy.cluster._lease_server import LeaseRestarter
 from otpy.cluster._lease_store import Folder, LeaseStore, StoredLeases
 from otpy.distribution.codec import encode
 from otpy.machines.lease import HOLDING
@@ -53,26 +53,26 @@ NO_TOKEN: Final = NoToken.NO_TOKEN
 class Lease:
     """The lease under which a process of this node holds a name. Reading it never waits."""
 
-    __slots__ = ("_contest", "_node")
+    __slots__ = ("_candidacy", "_node")
 
     def __init__(self, node: Node, contest: Candidacy) -> None:
         self._node = node
-        self._contest = contest
+        self._candidacy = contest
 
     def __repr__(self) -> str:
-        candidate = self._contest.candidate
+        candidate = self._candidacy.candidate
         state = "valid" if self.valid() else "over"
         return f"<Lease of {candidate.name!r} by {candidate.pid!r}, {state}>"
 
     @property
     def name(self) -> Any:
         """The name."""
-        return self._contest.candidate.name
+        return self._candidacy.candidate.name
 
     @property
     def pid(self) -> Pid:
         """The holder."""
-        return self._contest.candidate.pid
+        return self._candidacy.candidate.pid
 
     @property
     def until(self) -> float:
@@ -80,7 +80,7 @@ class Lease:
 
         Renewals move it. After the lease was lost or released it is ``-inf`` for good.
         """
-        return self._contest.candidate.until
+        return self._candidacy.candidate.until
 
     def valid(self) -> bool:
         """Return whether the lease is valid now, so that no other process can hold the name.
@@ -88,7 +88,7 @@ class Lease:
         The lease may expire, at ``until``, while work is under way. If that work must not be done
         twice, send the ``token`` with it.
         """
-        candidate = self._contest.candidate
+        candidate = self._candidacy.candidate
         while True:
             # The clock is read last, so that a pause between the two lines is counted.
             until = candidate.until
@@ -104,7 +104,7 @@ class Lease:
         A store that refuses a token lower than the greatest it has seen is safe from a holder that
         does not know yet that its lease has expired. ``NO_TOKEN`` if the lease has no token.
         """
-        token = self._contest.token
+        token = self._candidacy.token
         return NO_TOKEN if token is None else token
 
 
@@ -140,7 +140,7 @@ class Leases:
         self.store = None if state_dir is None else LeaseStore(state_dir, node.name)
         self.kept: StoredLeases | None = None
         self.holders = Holders()
-        self.contests: dict[tuple[Any, Pid], Candidacy] = {}
+        self.candidacies: dict[tuple[Any, Pid], Candidacy] = {}
         self.asked = 0  # the greatest token that a former candidate of this node asked for
         self.told: dict[Pid, Pid] = {}  # who hears of a lost lease in place of its holder
 
@@ -154,12 +154,12 @@ class Leases:
             except BaseException:
                 store.close()
                 raise
-        gen_server.start(LeaseKeeper, self)
+        gen_server.start(LeaseRestarter, self)
         self.node.before_stop(self._give_back)
 
     def _give_back(self, _: Any, seconds: float) -> None:
         """End the leases of a node that stops, so that no other node must wait for their expiry."""
-        if not self.contests:
+        if not self.candidacies:
             return
         try:
             self.ask(self.node.name, ("stop",), min(seconds, LAST_WORDS))
@@ -176,8 +176,8 @@ class Leases:
                 continue
             if pid.node in self.node.connections.peers:
                 return pid
-            contest = self.contests.get((name, pid))
-            if contest is not None and Lease(self.node, contest).valid():
+            candidacy = self.candidacies.get((name, pid))
+            if candidacy is not None and Lease(self.node, candidacy).valid():
                 return pid
         return None
 
@@ -259,9 +259,9 @@ def lease(name: Any) -> Lease:
     ``NotAName``, ``NotDistributed``.
     """
     key, leases = Global(name).name, _leases()
-    for (held, _), contest in list(leases.contests.items()):
-        if held == key and contest.candidate.state == HOLDING:
-            return Lease(leases.node, contest)
+    for (held, _), candidacy in list(leases.candidacies.items()):
+        if held == key and candidacy.candidate.state == HOLDING:
+            return Lease(leases.node, candidacy)
     raise NotRegistered(f"no process of {leases.node.name} holds a lease of {shown(key)}")
 
 

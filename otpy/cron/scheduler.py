@@ -308,7 +308,7 @@ class Scheduler:
             self.report_silence(error)
         if self.timer is not None:
             process.cancel_timer(self.timer)
-        self.timer = process.send_after(process.self_pid(), TICK, self.rest())
+        self.timer = process.send_after(process.self_pid(), TICK, self.seconds_until_due())
 
     def report_silence(self, error: StoreError) -> None:
         """Log that the ledger does not answer, once until it does."""
@@ -322,7 +322,7 @@ class Scheduler:
             self.woken = True
             process.send(process.self_pid(), TICK)
 
-    def rest(self) -> float:
+    def seconds_until_due(self) -> float:
         """Return the seconds until something is due."""
         if self.silent:
             return min(RETRY, self.poll_time)

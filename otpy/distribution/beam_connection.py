@@ -348,7 +348,7 @@ class BeamConnection:
     def tick(self) -> None:
         """Show the other node that this one is alive, and forget what will never be completed."""
         self._ticked = True
-        self._show_life()
+        self._send_keepalive()
         abandoned = self.link.abandoned(self.node.procs)
         if abandoned:
             self.reply(abandoned)
@@ -360,9 +360,9 @@ class BeamConnection:
         if self._ticked:
             self._ticked = False
         else:
-            self._show_life()
+            self._send_keepalive()
 
-    def _show_life(self) -> None:
+    def _send_keepalive(self) -> None:
         if not self._unsent():  # otherwise bytes are on their way
             self._enqueue(TICK, None)
 

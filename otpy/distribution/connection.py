@@ -406,7 +406,7 @@ class Connection:
         if session is not None:
             self._carry_out(session.end(reason))
         self._return_signals()
-        if not self.mesh.stopped and not self.retrying and not self.mesh.shut(self.name):
+        if not self.mesh.stopped and not self.retrying and not self.mesh.is_blocked(self.name):
             self.retrying = True
             self.wire.later(self.backoff.next(self.node.entropy), self._retry)
 

@@ -46,8 +46,8 @@ def plain(cookie: str) -> str:
 def spellings(cookie: str) -> list[str]:
     """The texts that other nodes may have been given for the same cookie, ``cookie`` first."""
     told = plain(cookie)
-    apart = unicodedata.normalize("NFD", told)
-    others = [told, told + "\n", told + "\r\n", MARK + told, apart, apart + "\n"]
+    decomposed = unicodedata.normalize("NFD", told)
+    others = [told, told + "\n", told + "\r\n", MARK + told, decomposed, decomposed + "\n"]
     return list(dict.fromkeys([cookie, *others]))
 
 

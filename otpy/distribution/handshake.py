@@ -32,7 +32,7 @@ T = TypeVar("T")
 UNDERSTOOD = ("zones",)  # times with their fold and the key or name of their zone: ``codec.py``
 LOOKS = "looks"  # the word of a hidden node that only looks at others, as ``otpy ls`` does
 Members = list[tuple[str, str]]
-Accounts = list[str]
+Reachable = list[str]
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True):
@@ -118,7 +118,7 @@ def members(known: Members) -> bytes:
     return b"M" + msgspec.msgpack.encode(known)
 
 
-def accounts(known: Accounts | None) -> bytes:
+def reachable(known: Reachable | None) -> bytes:
     """The V frame; ``known`` is None for a node that drains."""
     return b"V" if known is None else b"V" + msgspec.msgpack.encode(known)
 
@@ -137,9 +137,9 @@ def question(number: int) -> bytes:
     return b"Q" + msgspec.msgpack.encode(number)
 
 
-def answer(number: int, sight: NodeView) -> bytes:
+def answer(number: int, view: NodeView) -> bytes:
     """The W frame that answers question ``number``."""
-    words = Answer(number, sight.hidden, sight.visible, sight.concealed)
+    words = Answer(number, view.hidden, view.visible, view.concealed)
     return b"W" + msgspec.msgpack.encode(words)
 
 

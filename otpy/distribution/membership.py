@@ -62,9 +62,9 @@ class Membership:
         self.leaving = True
         self._changed()
 
-    def apart(self, name: str) -> bool:
+    def is_excluded(self, name: str) -> bool:
         """Return whether this node keeps apart from another one."""
-        return name in self.overlaps.apart
+        return name in self.overlaps.excluded
 
     # Sessions.
 
@@ -133,12 +133,12 @@ class Membership:
 
     def _tell_accounts(self) -> None:
         self.telling = False
-        frame = handshake.accounts(None if self.leaving else self.overlaps.accounts())
+        frame = handshake.reachable(None if self.leaving else self.overlaps.reachable())
         for connection in self._visible():
             connection.control(frame)
 
     def _heard_accounts(self, connection: Connection, data: bytes) -> str | None:
-        told = handshake.read(data, handshake.Accounts) if data else None
+        told = handshake.read(data, handshake.Reachable) if data else None
         if isinstance(told, str):
             return told
         if self.settle is not None:

@@ -298,10 +298,10 @@ class MemoryLink:
         """Deliver an answer of the other node."""
         way = (self.far_name, self.transport.name)
         self.last_back = self._after(
-            self.last_back, lambda: self._came_back(data), way, self.transport
+            self.last_back, lambda: self._on_reply(data), way, self.transport
         )
 
-    def _came_back(self, data: bytes) -> None:
+    def _on_reply(self, data: bytes) -> None:
         if self.open:
             self.transport.handler.on_reply(self, data)
 

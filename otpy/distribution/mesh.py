@@ -4,7 +4,7 @@ It decides which nodes to connect to. ``connection.py`` does the rest for each o
 
 | reason not to dial a node                                       | decided by                |
 |-----------------------------------------------------------------|---------------------------|
-| it was cut off, or this node keeps apart from it; it is also    | ``Mesh.shut``             |
+| it was cut off, or this node keeps apart from it; it is also    | ``Mesh.is_blocked``       |
 | refused when it dials                                           |                           |
 | it drained, or this node drains                                 | ``machines/discovery.py`` |
 | ``auto_connect`` forbids it                                     | ``machines/discovery.py`` |
@@ -269,13 +269,13 @@ class Mesh:
 
     # Which nodes to connect to.
 
-    def shut(self, name: str) -> bool:
+    def is_blocked(self, name: str) -> bool:
         """Return whether a node is neither dialed nor accepted."""
-        return name in self.refused or self.membership.apart(name)
+        return name in self.refused or self.membership.is_excluded(name)
 
     def may_open(self, name: str) -> bool:
         """Return whether a link to a node may be opened at all."""
-        return not (self.shut(name) or self.dialing.draining or self.stopped)
+        return not (self.is_blocked(name) or self.dialing.draining or self.stopped)
 
     def may_dial(self, name: str) -> bool:
         """Return whether a node may be dialed: not for a while after it has drained.
@@ -377,7 +377,7 @@ class Mesh:
         hello = handshake.read_hello(data, self.node.name, self.routing.barred_start)
         if isinstance(hello, handshake.Refusal):
             self._turn_away(rid, hello)
-        elif self.shut(hello.name) or self.dialing.draining:
+        elif self.is_blocked(hello.name) or self.dialing.draining:
             self.wire.answer(rid, self.goodbye())
         else:
             self.dialing.heard(hello.creation)

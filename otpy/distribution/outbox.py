@@ -83,11 +83,11 @@ def _size(item: bytes | Run) -> int:
 class Outbox:
     """The queue of one link. ``lock`` is the mesh's and must be held while the queue is used.
 
-    ``pressed`` is called with the lock held: with "busy" when more than ``BUSY_LIMIT`` bytes wait,
-    with "free" when less than half of that is left, and with "overloaded" when more than
-    ``OVERLOAD`` bytes wait. Large messages do not count. Instead, ``pressed`` is called with the
-    sender of a large message, "busy" when it is queued and "free" when it has been sent, so that a
-    process does not pile them up.
+    ``on_pressure`` is called with the lock held: with "busy" when more than ``BUSY_LIMIT`` bytes
+    wait, with "free" when less than half of that is left, and with "overloaded" when more than
+    ``OVERLOAD`` bytes wait. Large messages do not count. Instead, ``on_pressure`` is called with
+    the sender of a large message, "busy" when it is queued and "free" when it has been sent, so
+    that a process does not pile them up.
     """
 
     def __init__(self, lock: OutboxLock) -> None:
@@ -96,7 +96,7 @@ class Outbox:
         self.run: Run | None = None  # the last item of the queue, if it is an open run
         self.size = 0  # bytes that wait, without the open run and large messages
         self.full = False
-        self.pressed: Callable[[Pressure, Pid | None], None] = lambda pressure, who: None
+        self.on_pressure: Callable[[Pressure, Pid | None], None] = lambda pressure, who: None
         self.traffic = Traffic()
         self._numbers = itertools.count()
         self._large_next = False
@@ -112,13 +112,13 @@ class Outbox:
         ``origin`` is the process that sent a signal without a ``sender``, if that is known. The
         signal then need not wait for large messages of other processes.
         """
-        self.shut()
+        self.close_run()
         data = buffers[0]
         if len(buffers) > 1 or len(data) > FRAGMENT:
             large = Large(next(self._numbers) & 0xFFFFFFFF, sender, buffers)
             self._add(large, sender or origin, dest, True)
             if sender is not None:
-                self.pressed("busy", sender)
+                self.on_pressure("busy", sender)
             return
         size = len(data)  # first: a signal handler may run in a call, and queue something, too
         self.size += size
@@ -134,7 +134,7 @@ class Outbox:
 
     def begin(self, sender: Pid, dest: Pid | At, cast: bool, data: bytes) -> Run:
         """Queue one encoded message or cast, as the first of a run. The lock is held."""
-        self.shut()
+        self.close_run()
         run = Run(sender, dest, cast, data)
         if not self.items.lanes:
             self.items.queue.append(run)
@@ -149,7 +149,7 @@ class Outbox:
             self._press()
         return run
 
-    def shut(self) -> None:
+    def close_run(self) -> None:
         """Close the open run, so that nothing more is appended to it. The lock is held."""
         run, self.run = self.run, None
         if run is not None:
@@ -160,15 +160,15 @@ class Outbox:
     def _press(self) -> None:
         if not self.full:
             self.full = True
-            self.pressed("busy", None)
+            self.on_pressure("busy", None)
         elif self.size > OVERLOAD:
-            self.pressed("overloaded", None)
+            self.on_pressure("overloaded", None)
 
     def _sent(self, size: int) -> None:
         self.size -= size
         if self.full and self.size < BUSY_LIMIT // 2:
             self.full = False
-            self.pressed("free", None)
+            self.on_pressure("free", None)
 
     def frame(self) -> bytes | None:
         """Take the next frame out of the queue, from any thread; None if nothing waits.
@@ -199,7 +199,7 @@ class Outbox:
             if taken and size > BATCH_BYTES:
                 break
             if item is self.run:
-                self.shut()
+                self.close_run()
             items.pop()
             if isinstance(item, Run):
                 item.parts = tuple(item.parts)  # see ``Routing.stream``
@@ -214,7 +214,7 @@ class Outbox:
         if not large.left:
             self.items.done(lane)
             if large.sender is not None:
-                self.pressed("free", large.sender)
+                self.on_pressure("free", large.sender)
         return head, part
 
 

@@ -54,7 +54,7 @@ class Routing:
         self.run = closed_run()  # the latest run of all links
         self.early: deque[Early] = deque()
         self.waiters: dict[Congested, list[Callable[[], None]]] = {}
-        self.shut = False  # true once the mesh has stopped: every signal is unreachable
+        self.closed = False  # true once the mesh has stopped: every signal is unreachable
         self.lock = threading.RLock()
         self._has_handlers = False  # whether the user has had signal handlers at any look
         self._look_again = float("-inf")
@@ -134,11 +134,11 @@ class Routing:
             elif link is not None:
                 origin = origin_of(signal) if sender is None else None
                 link.outbox.add(sender, signal.dest, buffers, origin)
-            elif not self.shut:
+            elif not self.closed:
                 self.early.append((node, signal, buffers))
         if lost:
             self._lost(signal)
-        elif self.shut:
+        elif self.closed:
             self.node.delivery.unreachable(signal)
         elif link is None:
             self.wire.soon(self._route_early)
@@ -280,7 +280,7 @@ class Routing:
                 return
         tell()
 
-    # On the I/O thread, but for ``_pressed``.
+    # On the I/O thread, but for ``_on_pressure``.
 
     def _route_early(self) -> None:
         with self.lock:
@@ -299,7 +299,7 @@ class Routing:
         with self.lock:
             waiting.extend((signal, data) for node, signal, data in self.early if node == name)
             self.early = deque(item for item in self.early if item[0] != name)
-            link.outbox.pressed = partial(self._pressed, name)
+            link.outbox.on_pressure = partial(self._on_pressure, name)
             for signal, buffers in waiting:
                 link.outbox.add(getattr(signal, "sender", None), signal.dest, buffers)
             link.release()
@@ -313,8 +313,8 @@ class Routing:
             if self.up.pop(name, None) is not None:
                 self.node.connections.sessions.end(name)
             if link is not None:
-                link.outbox.shut()
-                link.outbox.pressed = lambda pressure, who: None
+                link.outbox.close_run()
+                link.outbox.on_pressure = lambda pressure, who: None
             held = list(key for key in self.node.connections.busy if key == name or key[0] == name)
         for key in held:
             self.free(key)
@@ -322,7 +322,7 @@ class Routing:
     def close(self) -> None:
         """Send nothing any more, because the mesh has stopped while its node goes on."""
         with self.lock:
-            self.shut = True
+            self.closed = True
             early, self.early = self.early, deque()
         for _, signal, _ in early:
             self.node.delivery.unreachable(signal)
@@ -337,7 +337,7 @@ class Routing:
             del self.node.connections.busy[who]
             self._tell_free(who)
 
-    def _pressed(self, name: str, pressure: Pressure, who: Pid | None) -> None:
+    def _on_pressure(self, name: str, pressure: Pressure, who: Pid | None) -> None:
         """Handle a change in how full the outbox of a link is. The lock is held."""
         held: Congested = name if who is None else (name, who)
         match pressure:

@@ -288,7 +288,7 @@ class Elector:
                 self.tell(self.candidate.tick(self.now()))
                 self.ask()
                 try:
-                    message = process.receive(timeout=self.rest())
+                    message = process.receive(timeout=self.seconds_until_due())
                 except ReceiveTimeout:
                     continue
                 if isinstance(message, Down) and message.ref == leader:
@@ -309,7 +309,7 @@ class Elector:
         candidate = text_of_pid(self.leader)
         self.lookout = process.spawn_link(_watch, self.election, candidate, self.pid)
 
-    def rest(self) -> float | None:
+    def seconds_until_due(self) -> float | None:
         """Return the seconds until something is due."""
         term = self.candidate.term
         wake = self.candidate.wake if self.asked is None else self.asked[2]

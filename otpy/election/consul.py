@@ -38,7 +38,7 @@ from otpy.election.store import (
     Holder,
     Lost,
     Now,
-    Sight,
+    SeenHolder,
     Store,
     StoreElection,
     Taken,
@@ -88,7 +88,7 @@ class Consul(StoreElection):
     key: str | None = None
     namespace: str | None = None
     ttl: float = LEAST_TTL
-    seen: Sight = field(default_factory=Sight, init=False, repr=False, compare=False)
+    seen: SeenHolder = field(default_factory=SeenHolder, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         super().__post_init__()

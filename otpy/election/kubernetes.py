@@ -35,7 +35,7 @@ from otpy.election.store import (
     Holder,
     Lost,
     Now,
-    Sight,
+    SeenHolder,
     Store,
     StoreElection,
     Taken,
@@ -61,7 +61,7 @@ Lease: TypeAlias = dict[str, Any]
 
 
 @dataclass(eq=False, slots=True)
-class Records(Sight):
+class Records(SeenHolder):
     """Also the last record of another holder that was seen, and when that was first.
 
     If two threads put a new pair in place at once, a record counts as younger than it is, which

@@ -107,7 +107,7 @@ class Watch(ABC):
 
 
 @dataclass(eq=False, slots=True)
-class Sight:
+class SeenHolder:
     """The holder that the watches of this program have seen last, which saves requests.
 
     While its time is not up, ``acquire`` of another candidate need not ask the store. Each thread

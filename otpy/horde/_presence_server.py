@@ -175,7 +175,7 @@ class PresenceServer(InternalServer[State]):
             tracker = trackers.table[local_key(name)] = Tracker(name, fetch, me)
         tracker.fetch = fetch
         tracker.serve(me)
-        me.node.delivery.death_listeners["presence"] = trackers.deaths.mask
+        me.node.delivery.death_listeners["presence"] = trackers.deaths.mark_dead
         me.node.end_listeners["presence"] = trackers.ended
         me.node.listings["presence"] = partial(_listing.trackers, me.node, trackers)
         me.node.connections.end_readers[me.pid] = None

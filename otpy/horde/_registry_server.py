@@ -158,7 +158,7 @@ class RegistryServer(InternalServer[State]):
         listeners, resolve = arg["listeners"], arg["resolve"]
         registry = Registry(arg["name"], me, bool(listeners), resolve is not None)
         registries = me.node.own(Registries)
-        me.node.delivery.death_listeners["horde"] = registries.deaths.mask
+        me.node.delivery.death_listeners["horde"] = registries.deaths.mark_dead
         me.node.end_listeners["horde"] = registries.ended
         state = State(registry, listeners, resolve)
         for key, value in arg["meta"]:

@@ -298,10 +298,10 @@ def get_by_key(presence: Name, topic: str, key: Key) -> list[tuple[Pid, Any]]:
 
 def _living(node: Node, trackers: Trackers, metas: dict[Pid, Any]) -> list[tuple[Pid, Any]]:
     """Return the processes that are not known to have ended, with their metadata, sorted."""
-    procs, masked = node.procs, trackers.deaths.masked
+    procs, dead_pids = node.procs, trackers.deaths.pids
     living: list[tuple[Pid, Any]] = []
     for pid, meta in list(metas.items()):
-        if pid in procs or not (pid in masked or node.is_here(pid)):
+        if pid in procs or not (pid in dead_pids or node.is_here(pid)):
             try:
                 living.append((pid, loaded(meta)))
             except DecodeError:

@@ -147,7 +147,7 @@ def lost(answers: Iterable[Answer]) -> dict[str, dict[str, Any]]:
     return found
 
 
-def apart(answers: Iterable[Answer]) -> list[tuple[str, str]]:
+def unconnected_pairs(answers: Iterable[Answer]) -> list[tuple[str, str]]:
     """Return the pairs of nodes that do not see each other, from the answers to "node"."""
     sees = {one["node"]: one["sees"] for one in answers if one.get("sees") is not None}
     return [

@@ -155,16 +155,16 @@ class Candidate:
             self.state = "following"
             self.due = self.not_before = now + self.pause
 
-    def failed(self, now: float, chance: float) -> list[Effect]:
-        """A request had no usable answer. ``chance`` is a random number from 0 to 1."""
+    def failed(self, now: float, draw: float) -> list[Effect]:
+        """A request had no usable answer. ``draw`` is a random number from 0 to 1."""
         self.failures += 1
         if self.state == "leading":
             # Another endpoint may answer at once. After that the store may need a moment.
             wait = 0.0 if self.failures == 1 else min(self.ttl / (4 * RENEWALS), LAST_PAUSE)
-            self.due = now + wait * (0.5 + chance)
+            self.due = now + wait * (0.5 + draw)
             return self.tick(now)
         wait = min(self.ttl, LAST_PAUSE, FIRST_PAUSE * 2.0 ** min(self.failures, 10))
-        self.due = now + wait * (0.5 + chance)
+        self.due = now + wait * (0.5 + draw)
         if self.state == "leaving":  # the key is free when its time is up
             self.state, self.session = "following", None
         elif self.state == "over" and now >= self.last_try:

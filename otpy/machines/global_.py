@@ -31,7 +31,7 @@ the node of the claim that sorts first, and that node tells the other owner. Nod
 function only by its text ``module:qualname``, so a node that has not loaded it can take part.
 
 The caller of a registration may know that a holder is dead before other nodes do. It lists
-such holders in ``Wanted.dead``, and their claims are ignored. A refusal lists the claims that
+such holders in ``Registration.dead``, and their claims are ignored. A refusal lists the claims that
 caused it, so the caller can check whether those processes are dead and ask again. For a
 registration with a watcher, this machine does so itself.
 """
@@ -66,7 +66,7 @@ class Unwatch(msgspec.Struct):
 Pids = tuple[Pid, ...]
 
 
-class Wanted(NamedTuple):
+class Registration(NamedTuple):
     """The arguments of a registration; ``dead`` are holders known to have ended."""
 
     name: Any
@@ -84,15 +84,15 @@ class SyncedClaim(NamedTuple):
     resolver: str
 
 
-class Registration(NodeMessage, frozen=True):
+class RegistrationMessage(NodeMessage, frozen=True):
     """The base class of the messages that carry a registration."""
 
     request: Any
-    wanted: Wanted
+    registration: Registration
 
     def to_tuple(self) -> tuple[Any, ...]:
         """Return the tuple by which the message travels."""
-        return (self.__struct_config__.tag, self.request, tuple(self.wanted))
+        return (self.__struct_config__.tag, self.request, tuple(self.registration))
 
 
 class Verdict(NodeMessage, frozen=True):
@@ -103,15 +103,15 @@ class Verdict(NodeMessage, frozen=True):
     others: Pids
 
 
-class Own(Registration, frozen=True, tag="own"):
+class RegisterHere(RegistrationMessage, frozen=True, tag="own"):
     """Ask the node of a process to register that process."""
 
 
-class Owned(Verdict, frozen=True, tag="owned"):
-    """Answer ``Own``."""
+class RegisterResult(Verdict, frozen=True, tag="owned"):
+    """Answer ``RegisterHere``."""
 
 
-class Ask(Registration, frozen=True, tag="ask"):
+class Ask(RegistrationMessage, frozen=True, tag="ask"):
     """Ask the coordinator whether the sender may claim a name."""
 
 
@@ -119,11 +119,11 @@ class Grant(Verdict, frozen=True, tag="grant"):
     """Answer ``Ask``; if ``ok``, no other node may claim the name until ``Done``."""
 
 
-class Claim(Registration, frozen=True, tag="claim"):
+class Claim(RegistrationMessage, frozen=True, tag="claim"):
     """Claim a name for a process of the sender; every node gets this message."""
 
 
-class Said(Verdict, frozen=True, tag="said"):
+class ClaimResult(Verdict, frozen=True, tag="said"):
     """Answer ``Claim``; the sender refuses it if it knows another claim."""
 
 
@@ -170,7 +170,19 @@ class Again(NodeMessage, frozen=True, tag="again"):
     """Ask another name server to treat the sender as a node that has just connected."""
 
 
-Message = Own | Owned | Ask | Grant | Claim | Said | Done | Free | Gone | Sync | Resolved
+Message = (
+    RegisterHere
+    | RegisterResult
+    | Ask
+    | Grant
+    | Claim
+    | ClaimResult
+    | Done
+    | Free
+    | Gone
+    | Sync
+    | Resolved
+)
 KINDS = by_tag(get_args(Message | Again))
 
 
@@ -186,13 +198,13 @@ def read(message: Any) -> Message | Again | None:
             return typed if is_hashable(typed) else None
 
 
-def wanted_of(parts: Any) -> Wanted | None:
+def registration_of(parts: Any) -> Registration | None:
     """Return the arguments of a registration, checked, or None if they are not valid."""
     try:
-        wanted = msgspec.convert(parts, Wanted)
+        registration = msgspec.convert(parts, Registration)
     except msgspec.ValidationError:
         return None
-    return wanted if wanted == parts and is_hashable(wanted.name) else None
+    return registration if registration == parts and is_hashable(registration.name) else None
 
 
 # The other effects of the machine of names.
@@ -269,14 +281,14 @@ DEFAULT, RANDOM_EXIT, RANDOM_NOTIFY, NOTIFY_ALL = (
 BUILT_IN = (DEFAULT, RANDOM_EXIT, RANDOM_NOTIFY, NOTIFY_ALL)
 
 
-Asking = tuple[str, Any, Wanted]
+Asking = tuple[str, Any, Registration]
 MOST_ENDED = 1024  # free names for which the last holder and its exit reason are remembered
 
 
 class Request(msgspec.Struct):
     """A registration that this node has not answered yet."""
 
-    wanted: Wanted
+    registration: Registration
     asked: str  # the coordinator, or the node of a remote process
     missing: dict[str, None] | None = None  # nodes still to answer; None before the grant
     refused: bool = False
@@ -291,7 +303,7 @@ class Names(msgspec.Struct):
     table: dict[Any, dict[Pid, str]] = msgspec.field(default_factory=dict[Any, dict[Pid, str]])
     # Claims that a newer claim has replaced, until their node withdraws them. That node may never
     # hear of the newer claim. The old claims are then valid again when the newer one is gone.
-    behind: dict[Any, dict[Pid, str]] = msgspec.field(default_factory=dict[Any, dict[Pid, str]])
+    superseded: dict[Any, dict[Pid, str]] = msgspec.field(default_factory=dict[Any, dict[Pid, str]])
     named: dict[Pid, dict[Any, None]] = msgspec.field(default_factory=dict[Pid, dict[Any, None]])
     peers: dict[str, None] = msgspec.field(default_factory=dict[str, None])
     requests: dict[Any, Request] = msgspec.field(default_factory=dict[Any, Request])
@@ -328,34 +340,36 @@ class Names(msgspec.Struct):
         claims = self.table.get(name)
         return min(claims) if claims else None
 
-    def register(self, request: Any, wanted: Wanted, watch: Watcher | None = None) -> Effects:
+    def register(
+        self, request: Any, registration: Registration, watch: Watcher | None = None
+    ) -> Effects:
         """Register a name; ``Answer(request, ok)`` follows.
 
         If the answer is no, ``watch`` starts to watch the name. Both are one step, so the end of
         the present holder is not missed.
         """
-        pid = wanted.pid
+        pid = registration.pid
         asked = self.coordinator if self.owns(pid) else pid.node
-        self.requests[request] = Request(wanted, asked, watch=watch)
+        self.requests[request] = Request(registration, asked, watch=watch)
         if not self.owns(pid):
             if pid.node not in self.peers:
                 return self._done(request, False)
-            return [Send(pid.node, Own(request, wanted))]
-        if not wanted.force and not self.many_names and pid in self.named:
+            return [Send(pid.node, RegisterHere(request, registration))]
+        if not registration.force and not self.many_names and pid in self.named:
             return self._done(request, False)
-        return self._ask_boss(request)
+        return self._ask_coordinator(request)
 
-    def _ask_boss(self, request: Any) -> Effects:
+    def _ask_coordinator(self, request: Any) -> Effects:
         asked = self.requests[request]
         asked.asked = self.coordinator
         if asked.asked == self.node:
-            return self._ask(self.node, request, asked.wanted)
-        return [Send(asked.asked, Ask(request, asked.wanted))]
+            return self._ask(self.node, request, asked.registration)
+        return [Send(asked.asked, Ask(request, asked.registration))]
 
     def unregister(self, name: Any) -> Effects:
         """Free a name everywhere."""
         effects: Effects = []
-        for pid in [*self.behind.pop(name, {}), *self.table.get(name, {})]:
+        for pid in [*self.superseded.pop(name, {}), *self.table.get(name, {})]:
             if self.owns(pid):
                 effects += self._withdraw(name, pid, "unregistered")
             else:
@@ -409,7 +423,7 @@ class Names(msgspec.Struct):
                 continue
             if pid in self.table.get(name, {}):
                 asked.missing[peer] = None
-                effects.append(Send(peer, Claim(request, asked.wanted)))
+                effects.append(Send(peer, Claim(request, asked.registration)))
         return effects
 
     def node_down(self, peer: str) -> Effects:
@@ -417,24 +431,24 @@ class Names(msgspec.Struct):
         self.peers.pop(peer, None)
         effects = self._forget_peer(peer, ())
         for request in list(self.requests):
-            wanted = self.requests.get(request)
-            if wanted is None:
+            registration = self.requests.get(request)
+            if registration is None:
                 continue
-            if wanted.missing is not None:
+            if registration.missing is not None:
                 effects += self._answered(request, peer, True)
-            elif wanted.asked == peer and wanted.wanted.pid.node == peer:
+            elif registration.asked == peer and registration.registration.pid.node == peer:
                 effects += self._done(request, False)
-            elif wanted.asked == peer:
-                effects += self._ask_boss(request)
+            elif registration.asked == peer:
+                effects += self._ask_coordinator(request)
         return effects
 
     def _forget_peer(self, peer: str, claims: Iterable[SyncedClaim]) -> Effects:
         """Forget all that a node has claimed or asked for, except ``claims``."""
         kept = {(claim.name, claim.pid) for claim in claims}
         effects: Effects = []
-        gone = [(n, pid) for n, pids in self.behind.items() for pid in pids if pid.node == peer]
+        gone = [(n, pid) for n, pids in self.superseded.items() for pid in pids if pid.node == peer]
         for name, pid in gone:
-            self._forget_behind(name, pid)
+            self._forget_superseded(name, pid)
         lost = [(n, pid) for pid, names in self.named.items() if pid.node == peer for n in names]
         for name, pid in lost:
             if (name, pid) not in kept:
@@ -448,15 +462,15 @@ class Names(msgspec.Struct):
     def message(self, sender: str, message: Message) -> Effects:
         """Handle a message of another node's machine, as returned by ``read``."""
         match message:
-            case Claim(request, wanted):
-                return self._claimed(sender, request, wanted)
-            case Said(request, ok, others):
+            case Claim(request, registration):
+                return self._claimed(sender, request, registration)
+            case ClaimResult(request, ok, others):
                 return self._answered(request, sender, ok, others)
             case Gone(name, pid, reason):
-                self._forget_behind(name, pid)
+                self._forget_superseded(name, pid)
                 return self._drop(name, pid, reason)
-            case Ask(request, wanted):
-                return self._ask(sender, request, wanted)
+            case Ask(request, registration):
+                return self._ask(sender, request, registration)
             case Grant(request, ok, others):
                 asked = self.requests.get(request)
                 if asked is None or asked.asked != sender:
@@ -464,11 +478,11 @@ class Names(msgspec.Struct):
                 return self._granted(request, ok, others)
             case Done(name, request):
                 return self._next(name) if self.granted.get(name) == (sender, request) else []
-            case Own(request, wanted):
+            case RegisterHere(request, registration):
                 key = (sender, request)
                 self.origins[key] = sender
-                return self.register(key, wanted)
-            case Owned(request, ok, others):
+                return self.register(key, registration)
+            case RegisterResult(request, ok, others):
                 return self._done(request, ok, others)
             case Free(name, pid):
                 return self._withdraw(name, pid, "unregistered") if self.owns(pid) else []
@@ -492,27 +506,29 @@ class Names(msgspec.Struct):
 
     # The coordinator.
 
-    def _ask(self, owner: str, request: Any, wanted: Wanted) -> Effects:
-        if wanted.name in self.granted:
-            self.queued.setdefault(wanted.name, []).append((owner, request, wanted))
+    def _ask(self, owner: str, request: Any, registration: Registration) -> Effects:
+        if registration.name in self.granted:
+            self.queued.setdefault(registration.name, []).append((owner, request, registration))
             return []
-        if others := self._others(wanted):
+        if others := self._others(registration):
             return self._send(owner, Grant(request, False, others))
-        self.granted[wanted.name] = (owner, request)
+        self.granted[registration.name] = (owner, request)
         return self._send(owner, Grant(request, True, ()))
 
-    def _others(self, wanted: Wanted) -> Pids:
+    def _others(self, registration: Registration) -> Pids:
         """Return the claims that prevent this one."""
-        if wanted.force:
+        if registration.force:
             return ()
-        claims = self.table.get(wanted.name, {})
-        return tuple(pid for pid in claims if pid != wanted.pid and pid not in wanted.dead)
+        claims = self.table.get(registration.name, {})
+        return tuple(
+            pid for pid in claims if pid != registration.pid and pid not in registration.dead
+        )
 
     def _next(self, name: Any) -> Effects:
         self.granted.pop(name, None)
         effects: Effects = []
-        for owner, request, wanted in self.queued.pop(name, []):
-            effects += self._ask(owner, request, wanted)
+        for owner, request, registration in self.queued.pop(name, []):
+            effects += self._ask(owner, request, registration)
         return effects
 
     # The owner.
@@ -523,30 +539,30 @@ class Names(msgspec.Struct):
             return []
         if not ok:
             return self._done(request, False, others)
-        wanted = asked.wanted
-        if others := self._others(wanted):
-            effects = self._send(asked.asked, Done(wanted.name, request))
+        registration = asked.registration
+        if others := self._others(registration):
+            effects = self._send(asked.asked, Done(registration.name, request))
             return effects + self._done(request, False, others)
         asked.missing = dict.fromkeys((self.node, *self.peers))
-        if not wanted.force:
-            self.pending[wanted.name, wanted.pid] = request
-        effects = self._take(wanted)
-        claim = Claim(request, wanted)
+        if not registration.force:
+            self.pending[registration.name, registration.pid] = request
+        effects = self._take(registration)
+        claim = Claim(request, registration)
         effects += [Send(peer, claim) for peer in self.peers]
-        effects.append(Watch(wanted.pid))  # after the messages that other nodes wait for
+        effects.append(Watch(registration.pid))  # after the messages that other nodes wait for
         return effects + self._answered(request, self.node, True)
 
-    def _take(self, wanted: Wanted) -> Effects:
+    def _take(self, registration: Registration) -> Effects:
         """Add the new claim, then remove those that it replaces, so the name is never free."""
-        name = wanted.name
-        replaced = [pid for pid in self.table.get(name, {}) if pid != wanted.pid]
-        self._put(name, wanted.pid, wanted.resolver)
+        name = registration.name
+        replaced = [pid for pid in self.table.get(name, {}) if pid != registration.pid]
+        self._put(name, registration.pid, registration.resolver)
         effects: Effects = []
         for pid in replaced:
             if self.owns(pid):
                 effects += self._withdraw(name, pid, "unregistered")
             else:
-                self.behind.setdefault(name, {})[pid] = self.table[name][pid]
+                self.superseded.setdefault(name, {})[pid] = self.table[name][pid]
                 effects += self._drop(name, pid, "unregistered")
         return effects
 
@@ -559,7 +575,7 @@ class Names(msgspec.Struct):
         asked.others += others
         if asked.missing:
             return []
-        name, pid = asked.wanted.name, asked.wanted.pid
+        name, pid = asked.registration.name, asked.registration.pid
         self.pending.pop((name, pid), None)
         effects: Effects = []
         if asked.refused:
@@ -575,16 +591,16 @@ class Names(msgspec.Struct):
         if asked.watch is not None and others and not ok and all(map(self.is_dead, others)):
             # The holders are dead, but other nodes do not know that yet. Ask again: there may be
             # no holder left whose end would notify the watcher.
-            wanted = asked.wanted._replace(dead=asked.wanted.dead + others)
-            return self.register(request, wanted, asked.watch)
+            registration = asked.registration._replace(dead=asked.registration.dead + others)
+            return self.register(request, registration, asked.watch)
         if request in self.origins:  # it came from another node
             origin = self.origins.pop(request)
-            told = Owned(request[1], ok, others)
+            told = RegisterResult(request[1], ok, others)
             return [Send(origin, told)] if origin in self.peers else []  # else no node waits for it
-        answer: Effects = [Answer(request, ok, others, asked.wanted.name)]
+        answer: Effects = [Answer(request, ok, others, asked.registration.name)]
         if ok or asked.watch is None:
             return answer
-        return answer + self.monitor(asked.wanted.name, *asked.watch, others)
+        return answer + self.monitor(asked.registration.name, *asked.watch, others)
 
     def _withdraw(self, name: Any, pid: Pid, reason: Any) -> Effects:
         if pid not in self.table.get(name, {}):
@@ -595,25 +611,25 @@ class Names(msgspec.Struct):
 
     # Every node.
 
-    def _claimed(self, owner: str, request: Any, wanted: Wanted) -> Effects:
-        name, pid = wanted.name, wanted.pid
+    def _claimed(self, owner: str, request: Any, registration: Registration) -> Effects:
+        name, pid = registration.name, registration.pid
         effects: Effects = []
-        for mine in [own for own in self._others(wanted) if (name, own) in self.pending]:
+        for mine in [own for own in self._others(registration) if (name, own) in self.pending]:
             if pid < mine:  # neither is confirmed yet: the claim that sorts first continues
                 effects += self._withdraw_pending(name, mine, pid)
-        if others := self._others(wanted):
-            return [*effects, Send(owner, Said(request, False, others))]
-        return [*effects, *self._take(wanted), Send(owner, Said(request, True, ()))]
+        if others := self._others(registration):
+            return [*effects, Send(owner, ClaimResult(request, False, others))]
+        return [*effects, *self._take(registration), Send(owner, ClaimResult(request, True, ()))]
 
     def _put(self, name: Any, pid: Pid, resolver: str) -> None:
-        self._forget_behind(name, pid)
+        self._forget_superseded(name, pid)
         self.table[name] = {**self.table.get(name, {}), pid: resolver}
         self.named.setdefault(pid, {})[name] = None
 
-    def _forget_behind(self, name: Any, pid: Pid) -> None:
-        left = self.behind.get(name, {})
+    def _forget_superseded(self, name: Any, pid: Pid) -> None:
+        left = self.superseded.get(name, {})
         if left.pop(pid, None) is not None and not left:
-            del self.behind[name]
+            del self.superseded[name]
 
     def _drop(self, name: Any, pid: Pid, reason: Any) -> Effects:
         claims = self.table.get(name, {})
@@ -627,8 +643,8 @@ class Names(msgspec.Struct):
             del self.named[pid]
         if left:
             self.table[name] = left
-        elif name in self.behind:
-            self.table[name] = self.behind.pop(name)
+        elif name in self.superseded:
+            self.table[name] = self.superseded.pop(name)
             for other in self.table[name]:
                 self.named.setdefault(other, {})[name] = None
         else:

@@ -216,8 +216,8 @@ class Asker(msgspec.Struct):
     taken: list[str] = msgspec.field(default_factory=list[str])  # by this attempt
     wait: float = FIRST_WAIT
 
-    def handle(self, event: AskerEvent, now: float, chance: float) -> AskerEffect:
-        """Return the next step; ``now`` is in seconds, ``chance`` a random number from 0 to 1."""
+    def handle(self, event: AskerEvent, now: float, draw: float) -> AskerEffect:
+        """Return the next step; ``now`` is in seconds, ``draw`` a random number from 0 to 1."""
         match event:
             case Begin(places) | Due(places):
                 self.places = sorted(dict.fromkeys(places), reverse=True)
@@ -225,22 +225,22 @@ class Asker(msgspec.Struct):
                 return self._next()
             case Said(node, answer):
                 if answer == REFUSED:
-                    return self._back(now, chance)
+                    return self._back(now, draw)
                 if answer == TAKEN:
                     self.taken.append(node)
                 return self._next()
             case Returned():
-                return self._back(now, chance)
+                return self._back(now, draw)
 
     def _next(self) -> AskerEffect:
         return Ask(self.places.pop()) if self.places else Done(True)
 
-    def _back(self, now: float, chance: float) -> AskerEffect:
+    def _back(self, now: float, draw: float) -> AskerEffect:
         if self.taken:
             return Return(self.taken.pop())
         if self.retries <= 0:
             return Done(False)
         self.retries -= 1
-        until = now + self.wait * chance
+        until = now + self.wait * draw
         self.wait = min(LAST_WAIT, self.wait * 2)
         return Wait(until)

@@ -112,7 +112,7 @@ Effects = list[Send | Won | Lost | Refusals | Mistake | Changed]
 class Candidate:
     """A process that wants or holds a name. ``until`` is when its lease ends.
 
-    ``now`` is the node's clock, which its granter uses too; ``chance`` is a random number from 0
+    ``now`` is the node's clock, which its granter uses too; ``draw`` is a random number from 0
     to 1. Call ``tick`` at ``wake``, and at any other time if in doubt. ``highest`` is the greatest
     token that an earlier candidate of the node asked for. This candidate uses greater ones, so it
     cannot mistake an answer to the earlier candidate for its own.
@@ -153,16 +153,16 @@ class Candidate:
 
     # Events.
 
-    def node_up(self, peer: str, now: float, chance: float) -> None:
+    def node_up(self, peer: str, now: float, draw: float) -> None:
         """Add a node that came up, and try again soon, because there may be a majority now."""
         self.peers[peer] = None
-        self._soon(now, chance)
+        self._soon(now, draw)
 
     def node_down(self, peer: str) -> None:
         """Remove a node that went down. Its promises remain valid."""
         self.peers.pop(peer, None)
 
-    def tick(self, now: float, chance: float) -> Effects:
+    def tick(self, now: float, draw: float) -> Effects:
         """Do what is due at ``now``."""
         if now < self.wake:
             return []
@@ -170,13 +170,13 @@ class Candidate:
             case "waiting":
                 return self._attempt(now)
             case "asking":
-                return self._give_up(now, chance)
+                return self._give_up(now, draw)
             case "holding":
                 return self._lose() if self._over(now) else self._renew(now)
             case _:
                 return []
 
-    def message(self, sender: str, message: ToCandidate, now: float, chance: float) -> Effects:
+    def message(self, sender: str, message: ToCandidate, now: float, draw: float) -> Effects:
         """Handle the answer of a granter."""
         if self.state == ENDED:
             return []
@@ -184,13 +184,13 @@ class Candidate:
             return self._lose()  # even if this would renew it: others may have seen it expire
         match message:
             case Granted():
-                return self._granted(sender, message, now, chance)
+                return self._granted(sender, message, now, draw)
             case Refused():
-                return self._refused(sender, message, now, chance)
+                return self._refused(sender, message, now, draw)
             case Accepted():
                 return self._accepted(sender, message, now)
             case Free():
-                self._soon(now, chance)
+                self._soon(now, draw)
                 return self._once_more(sender, now)
 
     def end(self) -> Effects:
@@ -227,9 +227,9 @@ class Candidate:
         places = self._granters()
         return [place for place in places if place == self.node or place in self.peers]
 
-    def _soon(self, now: float, chance: float) -> None:
+    def _soon(self, now: float, draw: float) -> None:
         if self.state == WAITING:
-            self.wake = min(self.wake, now + self.backoff * self.lease * chance)
+            self.wake = min(self.wake, now + self.backoff * self.lease * draw)
 
     def _attempt(self, now: float) -> Effects:
         if len(self.reachable()) < self.quorum.majority:
@@ -248,7 +248,7 @@ class Candidate:
         self.places = self.reachable()
         return [Send(place, ask) for place in self.places]
 
-    def _give_up(self, now: float, chance: float) -> Effects:
+    def _give_up(self, now: float, draw: float) -> Effects:
         """End a failed attempt, and release its promises, because another process may need them."""
         silent = len(self.places) - len(self.granted) - len(self.refused)
         missing = self.quorum.majority - len(self.granted) - silent  # promises needed from refusers
@@ -260,7 +260,7 @@ class Candidate:
             self.backoff = LAST_WAIT  # after a timeout: all rivals for the majority give up at once
         else:
             self.backoff = min(LAST_WAIT, self.backoff * 2)
-        self.wake = now + min(wait, 2 * self.lease) + self.backoff * self.lease * chance
+        self.wake = now + min(wait, 2 * self.lease) + self.backoff * self.lease * draw
         self.state = WAITING
         why = Refusals({place: refused.why for place, refused in self.refused.items()})
         return [why, *self._release()]
@@ -285,7 +285,7 @@ class Candidate:
 
     # Answers.
 
-    def _granted(self, sender: str, granted: Granted, now: float, chance: float) -> Effects:
+    def _granted(self, sender: str, granted: Granted, now: float, draw: float) -> Effects:
         before = self.granted.get(sender)
         if (
             self.state == WAITING
@@ -303,22 +303,22 @@ class Candidate:
         sent = sorted((one.sent for one in self.granted.values()), reverse=True)
         self.until = max(self.until, sent[self.quorum.majority - 1] + self.lease)
         if self.state == ASKING:
-            return self._win(now, chance)
-        self._rest()
+            return self._win(now, draw)
+        self._set_wake()
         return self._decide()
 
-    def _win(self, now: float, chance: float) -> Effects:
+    def _win(self, now: float, draw: float) -> Effects:
         if self._over(now):
             self.until = OVER
-            return self._give_up(now, chance)
+            return self._give_up(now, draw)
         self.state = HOLDING
         self.refused = {}
-        self._rest()
+        self._set_wake()
         self.backoff = FIRST_WAIT
         self.fenced = self._stands()
         return [Won(self.token if self.fenced else None), *self._decide()]
 
-    def _refused(self, sender: str, refused: Refused, now: float, chance: float) -> Effects:
+    def _refused(self, sender: str, refused: Refused, now: float, draw: float) -> Effects:
         self.highest = max(self.highest, refused.highest)
         if refused.pid != self.pid or refused.token != self.token or self.state == WAITING:
             return []
@@ -328,7 +328,7 @@ class Candidate:
         if self.state == ASKING and sender not in self.granted:
             self.refused[sender] = refused
             if len(self.places) - len(self.refused) < self.quorum.majority:
-                effects += self._give_up(now, chance)
+                effects += self._give_up(now, draw)
         elif self.state == HOLDING and refused.why == BEHIND:
             self.token = self.highest = self.highest + 1  # with the next renewal
             self.proposal, self.accepted = None, {}
@@ -346,12 +346,12 @@ class Candidate:
     def _over(self, now: float) -> bool:
         return now >= self.until - self.lease * MARGIN
 
-    def _rest(self) -> None:
+    def _set_wake(self) -> None:
         self.wake = min(self.asked + self.lease * RENEW, self.until - self.lease * MARGIN)
 
     def _renew(self, now: float) -> Effects:
         effects = self._ask(now)
-        self._rest()
+        self._set_wake()
         return [*effects, *self._propose()]
 
     def _lose(self) -> Effects:

@@ -49,10 +49,10 @@ class Reconnect(msgspec.Struct):
 
 
 class Peer(msgspec.Struct):
-    """A connected node; ``accounts`` is None until the node reports, and when it is leaving."""
+    """A connected node; ``reachable`` is None until the node reports, and when it is leaving."""
 
     incarnation: Creation
-    accounts: dict[str, None] | None = None
+    reachable: dict[str, None] | None = None
 
 
 class OverlappingPartitions(msgspec.Struct):
@@ -61,20 +61,20 @@ class OverlappingPartitions(msgspec.Struct):
     settle: float
     peers: dict[str, Peer] = msgspec.field(default_factory=dict[str, Peer])
     broken: dict[Pair, float] = msgspec.field(default_factory=dict[Pair, float])  # and since when
-    apart: dict[str, Creation] = msgspec.field(
+    excluded: dict[str, Creation] = msgspec.field(
         default_factory=dict[str, Creation]
     )  # disconnected by us
 
-    def accounts(self) -> list[str]:
+    def reachable(self) -> list[str]:
         """Return the nodes that this node accounts for, to be reported to the peers."""
-        return sorted({*self.peers, *self.apart})
+        return sorted({*self.peers, *self.excluded})
 
     # Events.
 
     def up(self, incarnation: Creation) -> list[Reconnect]:
         """Handle a new session."""
         self.peers[incarnation.node] = Peer(incarnation)
-        self.apart.pop(incarnation.node, None)
+        self.excluded.pop(incarnation.node, None)
         return self._rejoin()
 
     def down(self, peer: str) -> list[Reconnect]:
@@ -82,26 +82,26 @@ class OverlappingPartitions(msgspec.Struct):
         self.peers.pop(peer, None)
         return self._rejoin()
 
-    def told(self, peer: str, accounts: Iterable[str] | None) -> list[Reconnect]:
+    def told(self, peer: str, reachable: Iterable[str] | None) -> list[Reconnect]:
         """Handle a peer's report of the nodes it accounts for; None if it does not take part."""
         if peer in self.peers:
-            self.peers[peer].accounts = None if accounts is None else dict.fromkeys(accounts)
+            self.peers[peer].reachable = None if reachable is None else dict.fromkeys(reachable)
         return self._rejoin()
 
     def _rejoin(self) -> list[Reconnect]:
         """Reconnect to each node that all peers which started before it account for."""
         rejoined = [
             name
-            for name, incarnation in self.apart.items()
+            for name, incarnation in self.excluded.items()
             if not any(
                 peer.incarnation < incarnation
-                and peer.accounts is not None
-                and name not in peer.accounts
+                and peer.reachable is not None
+                and name not in peer.reachable
                 for peer in self.peers.values()
             )
         ]
         for name in rejoined:
-            del self.apart[name]
+            del self.excluded[name]
         return [Reconnect(name) for name in rejoined]
 
     # The periodic check.
@@ -118,17 +118,17 @@ class OverlappingPartitions(msgspec.Struct):
                 continue  # disconnected in this check
             seen_until = min(heard.get(first, since), heard.get(second, since))
             if min(now, seen_until) >= since + self.settle:
-                self.apart[second] = self.peers.pop(second).incarnation
+                self.excluded[second] = self.peers.pop(second).incarnation
                 parted.append(Disconnect(second, first))
         return parted
 
     def _pairs(self) -> list[Pair]:
         """Return the broken pairs of peers, each with the peer that started first in front."""
-        told = [(name, peer) for name, peer in self.peers.items() if peer.accounts is not None]
+        told = [(name, peer) for name, peer in self.peers.items() if peer.reachable is not None]
         told.sort(key=lambda item: item[1].incarnation)
         return [
             (first, second)
             for place, (first, one) in enumerate(told)
             for second, other in told[place + 1 :]
-            if second not in (one.accounts or ()) and first not in (other.accounts or ())
+            if second not in (one.reachable or ()) and first not in (other.reachable or ())
         ]

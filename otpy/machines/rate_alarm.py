@@ -32,7 +32,7 @@ class RateAlarm(msgspec.Struct):
     recent: deque[float] = msgspec.field(default_factory=deque[float])
     silent_until: float = float("-inf")
 
-    def happened(self, now: float) -> TooOften | None:
+    def record(self, now: float) -> TooOften | None:
         """Record an event at ``now``, in seconds; return the alarm if it is due."""
         recent = self.recent
         recent.append(now)

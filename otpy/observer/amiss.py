@@ -7,7 +7,7 @@ what is in order but worth knowing; and ``link``: the page, its query and the li
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from otpy.inspection.merging import apart, disputed, hangs, lost
+from otpy.inspection.merging import disputed, hangs, lost, unconnected_pairs
 from otpy.inspection.overview import ORDERLY
 from otpy.observer.texts import duration, listed, number, short_node, short_pid
 
@@ -23,7 +23,7 @@ def amiss(
     found = [
         *_silent(rows, _stopped(events), now),
         *_lost(rows, now),
-        *_apart(rows),
+        *_unconnected(rows),
         *_disputed(names, hangs(rows, silent)),
         *_warnings(rows),
     ]
@@ -67,8 +67,8 @@ def _lost(rows: list[Item], now: float) -> Iterator[Item]:
         yield _item(about, text, link=_link("events", "Events", match=about))
 
 
-def _apart(rows: list[Item]) -> Iterator[Item]:
-    for one, other in apart(row for row in rows if row["silent_since"] is None):
+def _unconnected(rows: list[Item]) -> Iterator[Item]:
+    for one, other in unconnected_pairs(row for row in rows if row["silent_since"] is None):
         about = f"{short_node(one)} and {short_node(other)}"
         yield _item(about, "do not see each other, so each side may have leaders of its own.")
 

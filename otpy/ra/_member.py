@@ -207,7 +207,7 @@ class Start:
     disk: Disk
     timings: Timings
     table: dict[str, "MemberState"]
-    dice: Random  # of all members, because one takes 2.5 kB
+    rng: Random  # of all members, because one takes 2.5 kB
     system: Pid  # the member ends with it, and is no child of it, so that it ends quietly
     checkpoint: Snapshot | None = None
 
@@ -318,7 +318,6 @@ class MemberState:
         "behind",
         "callers",
         "cluster",
-        "dice",
         "digests",
         "disk",
         "held",
@@ -330,6 +329,7 @@ class MemberState:
         "noted",
         "on_disk",
         "raft",
+        "rng",
         "sources",
         "table",
         "timer",
@@ -358,8 +358,8 @@ class MemberState:
         self.knocked: dict[str, float] = {}
         self.addresses: dict[str, At] = {}  # of the other members
         self.sources: dict[Pid, bytes] = {}
-        self.dice = start.dice
-        now, draw = self.node.clock.now(), self.dice.random()
+        self.rng = start.rng
+        now, draw = self.node.clock.now(), self.rng.random()
         self.raft = Raft(self.node.name, start.stored, now, draw, start.timings)
         self.transfers = Transfers(self.cluster, self.uid, self.raft, self.disk)
         copy = start.checkpoint
@@ -398,7 +398,7 @@ class MemberState:
         """Give the core an event, and carry out its effects."""
         raft = self.raft
         handler: Callable[..., list[Effect]] = getattr(raft, event)
-        now, draw = self.node.clock.now(), self.dice.random()
+        now, draw = self.node.clock.now(), self.rng.random()
         if self.on_disk != self.noted:
             self.noted = self.on_disk
             raft.note_written(self.noted, now, draw)

@@ -164,7 +164,7 @@ class SystemState:
         self.node, self.timings = node, options.timings
         self.members = node.own(Members)
         # Every event of a member needs a random number, and those of the system take a call to it.
-        self.dice = Random(node.entropy.getrandbits(64))
+        self.rng = Random(node.entropy.getrandbits(64))
         self.members.end()
         found = options.store.open(node.name)
         self.disk = Disk(options.store, node.delivery.put_message)
@@ -197,7 +197,7 @@ class SystemState:
             self.disk,
             self.timings,
             self.members.table,
-            self.dice,
+            self.rng,
             current().pid,
             self.disk.store.checkpoints.latest(cluster, found.birth.uid) if resume else None,
         )

@@ -109,14 +109,14 @@ class View(DataClass, frozen=True):
 
 def put_together(node: str, answers: Answers) -> View:
     """Return the view that the nodes' answers add up to."""
-    said = {name: sight for name, sight in sorted(answers.items()) if sight is not None}
-    hidden = {name for name, sight in said.items() if sight.hidden}
+    said = {name: view for name, view in sorted(answers.items()) if view is not None}
+    hidden = {name for name, view in said.items() if view.hidden}
     # A hidden connection of a visible node leads to a hidden node.
-    hidden.update(*(sight.concealed for sight in said.values() if not sight.hidden))
+    hidden.update(*(view.concealed for view in said.values() if not view.hidden))
     return View(
         node,
-        {name: frozenset([*sight.visible, *sight.concealed]) for name, sight in said.items()},
-        tuple(sorted(name for name, sight in answers.items() if sight is None)),
+        {name: frozenset([*view.visible, *view.concealed]) for name, view in said.items()},
+        tuple(sorted(name for name, view in answers.items() if view is None)),
         frozenset(hidden),
     )
 

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from otpy import CallExit, GenServer, Ok, Pid, Stop, gen_server, global_, process
-from otpy.cluster._dead_pids import MASKS, DeadPids
+from otpy.cluster._dead_pids import MAX_UNHELD_PIDS, DeadPids
 from otpy.cluster.global_ import GlobalNames
 from otpy.machines.global_ import Gone, Sync, SyncedClaim
 from otpy.simulation.cluster import ClusterSimulation
@@ -100,7 +100,7 @@ def test_without_the_mask_the_dead_pid_is_found(monkeypatch: pytest.MonkeyPatch)
     def no_mask(self: DeadPids, pid: Pid) -> None:
         """Forget it."""
 
-    monkeypatch.setattr(DeadPids, "mask", no_mask)
+    monkeypatch.setattr(DeadPids, "mark_dead", no_mask)
     with pytest.raises(AssertionError, match="is None"):
         test_whereis_after_a_down_never_gives_the_dead_pid_in_the_simulator(hears_by_monitor)
 
@@ -130,16 +130,16 @@ def test_a_mask_goes_when_newer_deaths_come_and_not_before_the_table_drops_the_p
     assert isinstance(service, GlobalNames)
     held = Pid(1, B, 1, 1)
     service.names.message(B, Sync((SyncedClaim("x", held, "default"),)))
-    for number in range(1, MASKS + 500):
-        service.deaths.mask(Pid(1, B, 1, number))
-    assert len(service.deaths.masked) == MASKS
-    assert held in service.deaths.masked
-    assert Pid(1, B, 1, 2) not in service.deaths.masked
+    for number in range(1, MAX_UNHELD_PIDS + 500):
+        service.deaths.mark_dead(Pid(1, B, 1, number))
+    assert len(service.deaths.pids) == MAX_UNHELD_PIDS
+    assert held in service.deaths.pids
+    assert Pid(1, B, 1, 2) not in service.deaths.pids
     service.names.message(B, Gone("x", held, "killed"))
-    for number in range(MASKS + 500, 2 * MASKS + 1000):
-        service.deaths.mask(Pid(1, B, 1, number))
-    assert held not in service.deaths.masked
-    assert len(service.deaths.masked) == MASKS
+    for number in range(MAX_UNHELD_PIDS + 500, 2 * MAX_UNHELD_PIDS + 1000):
+        service.deaths.mark_dead(Pid(1, B, 1, number))
+    assert held not in service.deaths.pids
+    assert len(service.deaths.pids) == MAX_UNHELD_PIDS
 
 
 def test_a_restarted_node_does_not_bring_its_old_pids_back() -> None:

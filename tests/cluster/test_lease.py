@@ -282,7 +282,7 @@ class Split:
         found = [
             name
             for name, node in self.sim.nodes.items()
-            for contest in leases(node).contests.values()
+            for contest in leases(node).candidacies.values()
             if node.clock.boottime() < contest.candidate.until
         ]
         assert len(found) <= 1, f"seed {self.sim.seed}: {found}"
@@ -331,7 +331,7 @@ def test_in_any_order_of_events_killed_lease_servers_leave_one_holder_at_most(se
     for _ in range(3):
         leader = it.valid()[0]
         (contest,) = (
-            one for one in leases(it.sim.nodes[leader]).contests.values() if one.announced
+            one for one in leases(it.sim.nodes[leader]).candidacies.values() if one.announced
         )
         for name in (leader, SIMULATED[(SIMULATED.index(leader) + 1) % 3]):
             it.sim.call(name, kill_the_server)

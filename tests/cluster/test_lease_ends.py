@@ -237,7 +237,7 @@ def test_a_lease_that_ran_out_in_a_suspend_is_not_taken_by_the_standby_it_was_fo
             return bool(gen_server.call(SERVER, ("register", "x", pid, ONE, ref)))
 
         assert register() is False
-        (contest,) = leases(one).contests.values()
+        (contest,) = leases(one).candidacies.values()
         first = contest.candidate
         eventually(lambda: first.until > 0)
         clock.slept = 100.0
@@ -286,7 +286,7 @@ def test_a_standby_of_a_leased_name_waits_for_who_holds_it_without_a_quorum(
     eventually(lambda: whereis(nodes["b"]) == holder)
     supervised(nodes["b"])
     eventually(lambda: row(nodes["b"]).standby == holder)
-    assert leases(nodes["b"]).contests == {}
+    assert leases(nodes["b"]).candidacies == {}
     kill(nodes["a"], holder)
     eventually(lambda: led([*nodes.values()]) == row(nodes["b"]).pid)
 
@@ -317,7 +317,7 @@ def test_a_standby_whose_lease_comes_when_the_name_is_registered_without_a_quoru
     holder = plain(nodes["a"])
     cluster.start("b", lease_time=0.3)
     standby = row(nodes["a"]).pid
-    (contest,) = leases(nodes["a"]).contests.values()
+    (contest,) = leases(nodes["a"]).candidacies.values()
     candidate = contest.candidate
     eventually(lambda: candidate.state == "ended", timeout=10)
     assert row(nodes["a"]).standby == holder

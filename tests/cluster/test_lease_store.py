@@ -73,7 +73,7 @@ def test_a_record_is_on_the_disk_before_its_name_is_and_that_before_the_write_re
 ) -> None:
     store = LeaseStore(Directory(tmp_path), NAME)
     kept = store.load()
-    store.write(kept.life, record("x"))
+    store.write(kept.incarnation, record("x"))
     (file,) = tmp_path.glob("*.lease")
     draft = file.with_suffix(".new")
     assert trace == [("fsync", draft), ("rename", draft), ("fsync", tmp_path)]
@@ -84,9 +84,9 @@ def test_the_floor_is_on_the_disk_before_any_name_is_dropped(tmp_path: Path, tra
     store = LeaseStore(Directory(tmp_path), NAME)
     kept = store.load()
     for name in "xyz":
-        store.write(kept.life, record(name, 7))
+        store.write(kept.incarnation, record(name, 7))
     trace.clear()
-    store.drop(kept.life, ["x", "y", "never written"], 7)
+    store.drop(kept.incarnation, ["x", "y", "never written"], 7)
     floor = tmp_path / FLOOR
     new = floor.with_suffix(".new")
     assert trace[:3] == [("fsync", new), ("rename", new), ("fsync", tmp_path)]
@@ -99,13 +99,13 @@ def test_what_an_earlier_lease_server_has_still_to_write_is_refused(tmp_path: Pa
     store = LeaseStore(Directory(tmp_path), NAME)
     first, second = store.load(), store.load()
     with pytest.raises(OSError, match="a later lease server"):
-        store.write(first.life, record("x"))
+        store.write(first.incarnation, record("x"))
     with pytest.raises(OSError, match="a later lease server"):
-        store.drop(first.life, ["x"], 1)
-    store.write(second.life, record("x", 2))
+        store.drop(first.incarnation, ["x"], 1)
+    store.write(second.incarnation, record("x", 2))
     store.close()
     with pytest.raises(OSError, match="a later lease server"):
-        store.write(second.life, record("x", 3))
+        store.write(second.incarnation, record("x", 3))
     assert left(store, tmp_path).records == (record("x", 2),)
 
 
@@ -176,8 +176,8 @@ class Hanging(Directory):
 def test_what_is_still_being_written_at_the_end_gives_the_directory_back(tmp_path: Path) -> None:
     folder = Hanging(tmp_path)
     store = LeaseStore(folder, NAME, close_timeout=0.01)
-    life = store.load().life
-    writer = threading.Thread(target=store.write, args=(life, record("x")))
+    incarnation = store.load().incarnation
+    writer = threading.Thread(target=store.write, args=(incarnation, record("x")))
     writer.start()
     assert folder.asked.wait(30)
     store.close()

@@ -248,8 +248,8 @@ def test_glob_20_a_node_that_takes_no_part_breaks_no_pair(
     """It tells nobody whom it sees: one that has it off, or does not connect by itself."""
     cluster.start("ab").start("c", **options)
     peers = cluster.meshes["b"].membership.overlaps.peers
-    eventually(lambda: peers[A].accounts == {B: None, C: None})
+    eventually(lambda: peers[A].reachable == {B: None, C: None})
     eventually(lambda: not cluster.meshes["c"].membership.telling)
     with cluster.nodes["c"].attached():
         assert node.ping(B) == "pong"  # behind whatever it told
-    assert peers[C].accounts is None
+    assert peers[C].reachable is None

@@ -18,7 +18,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.cluster._dead_pids import MASKS, DeadPids
+from otpy.cluster._dead_pids import MAX_UNHELD_PIDS, DeadPids
 from otpy.cluster._pg_server import Scopes
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import eventually
@@ -341,7 +341,7 @@ def test_pg_05_without_the_mask_the_dead_pid_is_found(monkeypatch: pytest.Monkey
     def no_mask(self: DeadPids, pid: Pid) -> None:
         """Forget it."""
 
-    monkeypatch.setattr(DeadPids, "mask", no_mask)
+    monkeypatch.setattr(DeadPids, "mark_dead", no_mask)
     found = 0
     for seed in range(40):
         try:
@@ -357,16 +357,16 @@ def test_pg_05_a_mask_stays_as_long_as_the_scope_has_the_pid() -> None:
     pid = sim.call(B, member, "g")
     agree(sim, (A,), [pid])
     deaths = sim.nodes[A].own(Scopes).deaths
-    deaths.mask(pid)
-    for number in range(2 * MASKS):
-        deaths.mask(Pid(pid.started, B, pid.bits, 1000 + number))
+    deaths.mark_dead(pid)
+    for number in range(2 * MAX_UNHELD_PIDS):
+        deaths.mark_dead(Pid(pid.started, B, pid.bits, 1000 + number))
     assert seen(sim, A) == []
-    assert len(deaths.masked) == MASKS
+    assert len(deaths.pids) == MAX_UNHELD_PIDS
     sim.call(B, pg.leave, "g", pid)
     sim.wait(lambda: not sim.nodes[A].own(Scopes).table["pg"].groups.table)
-    for number in range(2 * MASKS):
-        deaths.mask(Pid(pid.started, B, pid.bits, 1000 + number))
-    assert pid not in deaths.masked
+    for number in range(2 * MAX_UNHELD_PIDS):
+        deaths.mark_dead(Pid(pid.started, B, pid.bits, 1000 + number))
+    assert pid not in deaths.pids
 
 
 def story(seed: int) -> str:

@@ -8,7 +8,7 @@ import time
 from otpy import Global, gen_server, node, start_node
 from otpy.distribution.discovery import Static
 from otpy.inspection.cluster import Cluster, looking
-from otpy.inspection.merging import apart, disputed, merged_names, unled
+from otpy.inspection.merging import disputed, merged_names, unconnected_pairs, unled
 from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.inspection.conftest import A, B, C
@@ -142,7 +142,7 @@ def test_cli_14_both_sides_of_a_split_are_seen_with_the_leader_of_each(start):
     names = merged_names(looked.cluster.ask("names", kind="global"))
     assert all(one["conflict"] for one in names)
     assert sorted(one["seen_by"] for one in names) == [[A], [B, C]]
-    assert apart(looked.cluster.ask("node")) == [(A, B), (A, C)]
+    assert unconnected_pairs(looked.cluster.ask("node")) == [(A, B), (A, C)]
 
 
 def candidate(node, holder):

@@ -5,7 +5,7 @@ from typing import Any
 
 from otpy import Pid
 from otpy.machines import global_ as g
-from otpy.machines.global_ import SyncedClaim, Wanted
+from otpy.machines.global_ import Registration, SyncedClaim
 
 
 class ForgetsNodeDown(g.Names):
@@ -15,10 +15,10 @@ class ForgetsNodeDown(g.Names):
 
 
 class NeverRefuses(g.Names):
-    def _others(self, wanted: Wanted) -> g.Pids:
+    def _others(self, wanted: Registration) -> g.Pids:
         return ()
 
-    def _take(self, wanted: Wanted) -> g.Effects:
+    def _take(self, wanted: Registration) -> g.Effects:
         self._put(wanted.name, wanted.pid, wanted.resolver)
         return []
 

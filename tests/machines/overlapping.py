@@ -52,7 +52,7 @@ class Network:
         if ends in self.sessions or not all(end in self.machines for end in ends):
             return
         ways = (ends, ends[::-1])
-        refused = any(str(there) in self.machines[here].apart for here, there in ways)
+        refused = any(str(there) in self.machines[here].excluded for here, there in ways)
         if refused or ends not in self.links:
             return
         self.sessions[ends] = Session(ends)
@@ -64,7 +64,7 @@ class Network:
 
     def tell(self, node: int) -> None:
         """A node tells its peers whom it accounts for."""
-        said = self.machines[node].accounts()
+        said = self.machines[node].reachable()
         for ends, session in self.sessions.items():
             if node in ends:
                 session.way[ends[1] if node == ends[0] else ends[0]].append(said)
@@ -191,7 +191,7 @@ class Network:
             self.look(node)
 
     def state(self) -> tuple[Any, ...]:
-        kept = [(node, sorted(machine.apart)) for node, machine in self.machines.items()]
+        kept = [(node, sorted(machine.excluded)) for node, machine in self.machines.items()]
         return sorted(self.sessions), kept
 
     def groups(self) -> list[list[int]]:

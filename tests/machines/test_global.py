@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from otpy.machines import global_ as g
-from otpy.machines.global_ import Gone, Said, Sync, SyncedClaim, Wanted
+from otpy.machines.global_ import ClaimResult, Gone, Registration, Sync, SyncedClaim
 from otpy.terms.pid import Pid, Ref
 from tests.machines.global_mistakes import (
     ForgetsNodeDown,
@@ -121,7 +121,7 @@ class Network:
         self.asked.append(self.number)
         machine = self.machines[node]
         dead = tuple(held for held in machine.table.get(name, ()) if held not in self.alive)
-        wanted = Wanted(name, pid, g.DEFAULT, dead=dead)
+        wanted = Registration(name, pid, g.DEFAULT, dead=dead)
         self.do(node, machine.register(self.number, wanted))
 
     def monitor(self, node: str, name: str) -> None:
@@ -235,7 +235,7 @@ def test_the_claims_go_out_before_anything_else_is_done_about_a_registration() -
     names.node_up("b")
     names.node_up("c")
     pid = Pid(1, "a", 2, 3)
-    effects = names.register(7, Wanted("x", pid, g.DEFAULT))
+    effects = names.register(7, Registration("x", pid, g.DEFAULT))
     assert [type(effect) for effect in effects] == [g.Send, g.Send, g.Watch]
 
 
@@ -303,7 +303,7 @@ MESSAGES = JUNK | st.tuples(KINDS, st.lists(JUNK, max_size=4)).map(lambda m: (m[
 def test_glob_22_no_message_makes_the_machine_raise(messages: list[Any]) -> None:
     machine = g.Names("a")
     machine.node_up("b")
-    machine.register(1, Wanted("x", Pid(0, "a", 0, 1), g.DEFAULT))
+    machine.register(1, Registration("x", Pid(0, "a", 0, 1), g.DEFAULT))
     for junk in messages:
         message = g.read(junk)
         if message is not None and not isinstance(message, g.Again):
@@ -311,15 +311,15 @@ def test_glob_22_no_message_makes_the_machine_raise(messages: list[Any]) -> None
 
 
 PID = Pid(0, "a", 0, 1)
-WANTED = Wanted("x", PID, "default", True, (PID,))
+WANTED = Registration("x", PID, "default", True, (PID,))
 PARTS_OF_WANTED = ("x", PID, "default", True, (PID,))
 TRAVELS: list[tuple[g.Message | g.Again, tuple[Any, ...]]] = [
-    (g.Own(1, WANTED), ("own", 1, PARTS_OF_WANTED)),
-    (g.Owned(1, False, (PID,)), ("owned", 1, False, (PID,))),
+    (g.RegisterHere(1, WANTED), ("own", 1, PARTS_OF_WANTED)),
+    (g.RegisterResult(1, False, (PID,)), ("owned", 1, False, (PID,))),
     (g.Ask(1, WANTED), ("ask", 1, PARTS_OF_WANTED)),
     (g.Grant(1, True, ()), ("grant", 1, True, ())),
     (g.Claim(1, WANTED), ("claim", 1, PARTS_OF_WANTED)),
-    (Said(1, True, ()), ("said", 1, True, ())),
+    (ClaimResult(1, True, ()), ("said", 1, True, ())),
     (g.Done("x", 1), ("done", "x", 1)),
     (g.Free("x", PID), ("free", "x", PID)),
     (Gone("x", PID, "killed"), ("gone", "x", PID, "killed")),
@@ -380,8 +380,8 @@ def test_a_resolver_that_decides_too_late_changes_nothing() -> None:
     first, second = Pid(0, "a", 0, 1), Pid(1, "b", 0, 1)
     machine = g.Names("a")
     machine.node_up("b")
-    machine.register(1, Wanted("x", first, "m:f"))
-    machine.message("b", Said(1, True, ()))
+    machine.register(1, Registration("x", first, "m:f"))
+    machine.message("b", ClaimResult(1, True, ()))
     (resolve,) = machine.message("b", Sync((SyncedClaim("x", second, "default"),)))
     assert resolve == g.Resolve("x", first, second, "m:f")
     machine.message("b", Gone("x", second, "killed"))
@@ -394,13 +394,13 @@ def test_a_claim_that_loses_before_its_registration_is_answered_is_refused() -> 
     first, second = Pid(0, "b", 0, 1), Pid(1, "a", 0, 1)
     machine = g.Names("a")
     machine.node_up("c")
-    machine.register(1, Wanted("x", second, g.DEFAULT), (second, WAITS))
+    machine.register(1, Registration("x", second, g.DEFAULT), (second, WAITS))
     machine.node_up("b")
     lost = machine.message("b", Sync((SyncedClaim("x", first, g.DEFAULT),)))
     assert [effect for effect in lost if isinstance(effect, g.ExitPid | g.Notify)] == []
     assert machine.holder("x") == first
-    assert machine.message("c", Said(1, True, ())) == [], "b was asked as well"
-    answered = machine.message("b", Said(1, False, ()))
+    assert machine.message("c", ClaimResult(1, True, ())) == [], "b was asked as well"
+    answered = machine.message("b", ClaimResult(1, False, ()))
     assert g.Answer(1, False, (first,), "x") in answered
     assert machine.pending == {}
     assert machine.message("b", Gone("x", first, "normal"))[-1:] == [g.Unwatch(second)]
@@ -410,15 +410,15 @@ def test_a_claim_that_may_be_refused_is_put_before_a_new_node_and_does_not_win()
     first, second = Pid(0, "a", 0, 1), Pid(1, "b", 0, 1)
     a, b = g.Names("a"), g.Names("b")
     a.node_up("c")
-    a.register(1, Wanted("x", first, g.DEFAULT))
-    b.register(1, Wanted("x", second, g.DEFAULT))
+    a.register(1, Registration("x", first, g.DEFAULT))
+    b.register(1, Registration("x", second, g.DEFAULT))
     sync, claim = [e.message for e in a.node_up("b") if isinstance(e, g.Send)]
     assert sync == Sync(())
     b.message("a", sync)
-    assert b.message("a", claim) == [g.Send("a", Said(1, False, (second,)))]
+    assert b.message("a", claim) == [g.Send("a", ClaimResult(1, False, (second,)))]
     assert b.holder("x") == second
-    a.message("b", Said(1, False, (second,)))
-    answered = a.message("c", Said(1, True, ()))
+    a.message("b", ClaimResult(1, False, (second,)))
+    answered = a.message("c", ClaimResult(1, True, ()))
     assert g.Answer(1, False, (second,), "x") in answered
     assert a.holder("x") is None
 
@@ -428,13 +428,13 @@ def test_a_new_nodes_holder_wins_over_a_claim_that_may_be_refused() -> None:
     first, second = Pid(0, "a", 0, 1), Pid(1, "b", 0, 1)
     machine = g.Names("a")
     machine.node_up("c")
-    machine.register(1, Wanted("x", first, "m:f"))
+    machine.register(1, Registration("x", first, "m:f"))
     machine.node_up("b")
     decided = machine.message("b", Sync((SyncedClaim("x", second, g.DEFAULT),)))
     assert [e for e in decided if isinstance(e, g.Resolve | g.ExitPid | g.Notify)] == []
     assert machine.holder("x") == second
-    machine.message("c", Said(1, True, ()))
-    assert g.Answer(1, False, (second,), "x") in machine.message("b", Said(1, True, ()))
+    machine.message("c", ClaimResult(1, True, ()))
+    assert g.Answer(1, False, (second,), "x") in machine.message("b", ClaimResult(1, True, ()))
 
 
 FIRST, SECOND = Pid(0, "b", 0, 1), Pid(1, "a", 0, 1)  # of the node b, and of a
@@ -451,7 +451,7 @@ FIRST, SECOND = Pid(0, "b", 0, 1), Pid(1, "a", 0, 1)  # of the node b, and of a
 )
 def test_how_a_name_was_registered_says_what_becomes_of_who_sorts_last(how: str, fate: Any) -> None:
     machine = g.Names("a")
-    machine.register(1, Wanted("x", SECOND, how))
+    machine.register(1, Registration("x", SECOND, how))
     machine.node_up("b")
     lost = machine.message("b", Sync((SyncedClaim("x", FIRST, how),)))
     assert g.Send("b", Gone("x", SECOND, "name_conflict")) in lost
@@ -472,7 +472,7 @@ def test_how_a_name_was_registered_says_what_becomes_of_who_sorts_first(
     how: str, fates: list[Any]
 ) -> None:
     machine = g.Names("b")
-    machine.register(1, Wanted("x", FIRST, how))
+    machine.register(1, Registration("x", FIRST, how))
     machine.node_up("a")
     decided = machine.message("a", Sync((SyncedClaim("x", SECOND, how),)))
     assert [one for one in decided if isinstance(one, g.ExitPid | g.Notify)] == fates

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from otpy.machines import global_ as g
-from otpy.machines.global_ import Ask, Grant, Said, Wanted
+from otpy.machines.global_ import Ask, ClaimResult, Grant, Registration
 from otpy.terms.pid import Pid, Ref
 from tests.machines.global_mistakes import KeepsWhatASyncLacks
 from tests.machines.test_global import NODES, Network, received
@@ -147,9 +147,9 @@ def test_a_standby_asks_again_if_only_the_dead_stand_in_its_way() -> None:
     holder, standby, ref = Pid(0, "b", 0, 1), Pid(1, "c", 0, 1), Ref(1, "c", 0, 2, 1)
     machine = g.Names("c", is_dead=lambda pid: pid == holder)
     machine.node_up("a")
-    machine.register(7, Wanted("x", standby, g.DEFAULT), (standby, ref))
+    machine.register(7, Registration("x", standby, g.DEFAULT), (standby, ref))
     again = machine.message("a", Grant(7, False, (holder,)))
-    told = Wanted("x", standby, g.DEFAULT, dead=(holder,))
+    told = Registration("x", standby, g.DEFAULT, dead=(holder,))
     assert again == [g.Send("a", Ask(7, told))]
     machine.message("a", Grant(7, True, ()))
-    assert g.Answer(7, True, name="x") in machine.message("a", Said(7, True, ()))
+    assert g.Answer(7, True, name="x") in machine.message("a", ClaimResult(7, True, ()))

@@ -7,13 +7,13 @@ from otpy.machines.rate_alarm import RateAlarm, TooOften
 
 
 def warned(often: RateAlarm, instants: list[float]) -> list[float]:
-    return [now for now in instants if often.happened(now) is not None]
+    return [now for now in instants if often.record(now) is not None]
 
 
 def test_as_many_as_the_limit_are_not_too_many() -> None:
     often = RateAlarm(3, 10.0)
-    assert [often.happened(now) for now in (0.0, 1.0, 2.0)] == [None] * 3
-    assert often.happened(3.0) == TooOften(4, 3.0)
+    assert [often.record(now) for now in (0.0, 1.0, 2.0)] == [None] * 3
+    assert often.record(3.0) == TooOften(4, 3.0)
 
 
 def test_what_is_as_old_as_the_window_does_not_count() -> None:
@@ -28,10 +28,10 @@ def test_it_is_told_once_for_as_long_as_the_window_is() -> None:
 
 def test_the_rate_is_that_of_the_window() -> None:
     often = RateAlarm(10, 60.0)
-    told = [often.happened(now / 4) for now in range(11)][-1]
+    told = [often.record(now / 4) for now in range(11)][-1]
     assert told is not None
     assert told.rate == 11 / 2.5
-    at_once = [RateAlarm(0, 60.0).happened(5.0)][0]
+    at_once = [RateAlarm(0, 60.0).record(5.0)][0]
     assert at_once is not None
     assert at_once.rate == float("inf")
 
@@ -48,7 +48,7 @@ def test_it_says_what_a_count_of_all_instants_says(limit: int, waits: list[float
         now += wait
         instants.append(now)
         within = sum(then > now - seconds for then in instants)
-        said = often.happened(now)
+        said = often.record(now)
         assert (said is not None) == (within > limit and now >= told + seconds)
         assert len(often.recent) <= limit + 1
         if said is not None:

@@ -40,7 +40,7 @@ def test_a_pair_that_stays_broken_costs_the_later_one_its_session() -> None:
     assert machine.check(0.0, {}) == []
     assert machine.check(0.9, {"2": 0.9, "3": 0.9}) == []
     assert machine.check(1.0, {"2": 1.0, "3": 1.0}) == [Disconnect("3", "2")]
-    assert machine.accounts() == ["1", "2", "3"]
+    assert machine.reachable() == ["1", "2", "3"]
 
 
 @pytest.mark.parametrize(("deaf", "late"), [("2", "3"), ("3", "2")])
@@ -158,9 +158,9 @@ class PartsWithTheEarlier(OverlappingPartitions):
         parted = super().check(now, heard)
         for part in parted:
             part.peer, part.unseen = part.unseen, part.peer
-            self.peers[part.unseen] = Peer(self.apart.pop(part.unseen))
+            self.peers[part.unseen] = Peer(self.excluded.pop(part.unseen))
             self.peers.pop(part.peer, None)
-            self.apart[part.peer] = incarnations[part.peer]
+            self.excluded[part.peer] = incarnations[part.peer]
         return parted
 
 
@@ -170,14 +170,14 @@ class WaitsForNoSign(OverlappingPartitions):
 
 
 class ForgetsWhomItKeepsOut(OverlappingPartitions):
-    def accounts(self) -> list[str]:
+    def reachable(self) -> list[str]:
         return sorted(self.peers)
 
 
 class LetsNobodyInAgain(OverlappingPartitions):
-    def told(self, peer: str, accounts: Iterable[str] | None) -> list[Reconnect]:
-        if peer in self.peers and accounts is not None:
-            self.peers[peer].accounts = dict.fromkeys(accounts)
+    def told(self, peer: str, reachable: Iterable[str] | None) -> list[Reconnect]:
+        if peer in self.peers and reachable is not None:
+            self.peers[peer].reachable = dict.fromkeys(reachable)
         return []
 
 
@@ -188,8 +188,8 @@ class KeepsOutForOneThatHasGone(OverlappingPartitions):
 
 
 class LooksAtOneSide(OverlappingPartitions):
-    def told(self, peer: str, accounts: Iterable[str] | None) -> list[Reconnect]:
-        every = accounts if peer == min(self.peers, default=peer) else None
+    def told(self, peer: str, reachable: Iterable[str] | None) -> list[Reconnect]:
+        every = reachable if peer == min(self.peers, default=peer) else None
         return super().told(peer, every)
 
 

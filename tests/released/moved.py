@@ -6,6 +6,8 @@ runs in the programs that they start.
 
 import sys
 from importlib import import_module
+from operator import attrgetter
+from pkgutil import resolve_name
 
 # The released module and the present one.
 MODULES = {
@@ -17,7 +19,12 @@ MODULES = {
 # The present module, the released name and the present one.
 NAMES = [
     ("otpy.cluster._dead_pids", "Deaths", "DeadPids"),
+    ("otpy.cluster._dead_pids", "MASKS", "MAX_UNHELD_PIDS"),
     ("otpy.runtime._current", "HERE", "THREAD"),
+]
+# The class, the released name of an attribute that the tests read, and the present one.
+ATTRIBUTES = [
+    ("otpy.machines.overlapping_partitions:Peer", "accounts", "reachable"),
 ]
 
 for released, present in MODULES.items():
@@ -28,3 +35,10 @@ for released, present in MODULES.items():
 for present, old, new in NAMES:
     module = import_module(present)
     setattr(module, old, getattr(module, new))
+for owner, old, new in ATTRIBUTES:
+    setattr(resolve_name(owner), old, property(attrgetter(new)))
+
+# A test replaces ``mask``, so otpy must call the method by that name.
+DeadPids = resolve_name("otpy.cluster._dead_pids:DeadPids")
+DeadPids.mask = DeadPids.mark_dead
+DeadPids.mark_dead = lambda self, pid: self.mask(pid)

@@ -11,7 +11,7 @@ import pytest
 from otpy import Pid
 from otpy.cluster import global_ as driver
 from otpy.machines import global_ as g
-from otpy.machines.global_ import Wanted
+from otpy.machines.global_ import Registration
 from otpy.simulation.faults import OneWay
 from otpy.testing import simulate
 from tests.machines.global_mistakes import (
@@ -118,9 +118,9 @@ class AnswersOthersHere(g.Names):
 class ForgetsWhatItReplaced(g.Names):
     """A claim that another was put before is gone, though its owner may never hear of that one."""
 
-    def _take(self, wanted: Wanted) -> g.Effects:
+    def _take(self, wanted: Registration) -> g.Effects:
         effects = super()._take(wanted)
-        self.behind.clear()
+        self.superseded.clear()
         return effects
 
 

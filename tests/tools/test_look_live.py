@@ -110,7 +110,7 @@ def test_cli_12_top_is_live_and_obeys_its_keys(shop, terminal):
     top.press("q")
     top.until(f"1 of 1 with '{pid}'")
     top.press("\x1b")
-    top.until("LeaseKeeper")
+    top.until("LeaseRestarter")
     top.press("q")
     assert top.end() == 0
     assert "\x1b[?1049l" in top.seen

@@ -3,7 +3,7 @@
 import argparse
 from typing import TYPE_CHECKING, Any
 
-from otpy.inspection.merging import apart, lost, unled
+from otpy.inspection.merging import lost, unconnected_pairs, unled
 from otpy.tools.look.finding import Short
 from otpy.tools.look.mistakes import AMISS, WELL, unanswered
 from otpy.tools.look.output import RED, Output
@@ -46,7 +46,7 @@ def warnings_of(answers: list[dict[str, Any]]) -> list[dict[str, Any]]:
     for node, one in lost(answers).items():
         text = f"was lost {ago(one['at'])}: {one['reason']}"
         found.append(_warning(node, "node_lost", text))
-    for node, other in apart(answers):
+    for node, other in unconnected_pairs(answers):
         found.append(_warning(node, "not_connected", f"does not see {other}"))
     for name in unled(answers):
         found.append(_warning(None, "no_leader", f"nobody leads {name}"))

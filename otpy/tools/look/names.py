@@ -4,7 +4,7 @@ import argparse
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from otpy.inspection.merging import apart, disputed, is_amiss, is_led, merged_names
+from otpy.inspection.merging import disputed, is_amiss, is_led, merged_names, unconnected_pairs
 from otpy.tools.look.finding import Short
 from otpy.tools.look.mistakes import AMISS, WELL
 from otpy.tools.look.output import RED, Output
@@ -81,7 +81,7 @@ def _between(cluster: "Cluster", answers: list[dict[str, Any]], short: Short) ->
     """Return which nodes do not answer, and which do not see each other."""
     silent = [short.node(one["node"]) for one in answers if one["error"]]
     well = [one["node"] for one in answers if not one["error"]]
-    pairs = apart(cluster.ask("node", of=well))
+    pairs = unconnected_pairs(cluster.ask("node", of=well))
     return [
         *([f"No answer from {joined(silent)}."] if silent else []),
         *(
