@@ -113,7 +113,7 @@ def checked(reqids: object) -> RequestIds:
     return reqids
 
 
-class Asked:
+class PendingResponse:
     """A wait for the answer to a request, or for the first answer to those of a collection.
 
     ``kinds`` are the types of messages that are answers; each has a ``ref``. Raises
@@ -311,7 +311,7 @@ def receive_response(source: Any, timeout: Within = None, delete: bool = True) -
     more, and in a coroutine ``WouldBlockLoop``.
     """
     me = current_for_blocking("gen_server.receive_response")
-    asked = Asked("receive_response", source, KINDS, delete)
+    asked = PendingResponse("receive_response", source, KINDS, delete)
     if asked.empty:
         return "no_request"
     return result_of(asked, await_answer(me, asked.find, deadline_of(me, timeout)), me)
@@ -331,7 +331,7 @@ def wait_response(source: Any, timeout: Within = None, delete: bool = True) -> A
     ``gen_server:wait_response/1,2,3``.
     """
     me = current_for_blocking("gen_server.wait_response")
-    asked = Asked("wait_response", source, KINDS, delete)
+    asked = PendingResponse("wait_response", source, KINDS, delete)
     if asked.empty:
         return "no_request"
     return result_of(asked, await_answer(me, asked.find, deadline_of(me, timeout)))
@@ -348,7 +348,7 @@ def check_response(message: Any, source: Any, delete: bool = True) -> Any:
 
     The result is as for ``receive_response``, or "no_reply" if the message answers no request.
     """
-    asked = Asked("check_response", source, KINDS, delete)
+    asked = PendingResponse("check_response", source, KINDS, delete)
     if asked.empty:
         return "no_request"
     return result_of(asked, message) if asked.is_answer(message) else "no_reply"
@@ -369,7 +369,9 @@ def waits_as(module: str, function: F) -> F:
     return cast("F", named)
 
 
-def result_of(asked: Asked, response: Response | None, giving_up: Process | None = None) -> Any:
+def result_of(
+    asked: PendingResponse, response: Response | None, giving_up: Process | None = None
+) -> Any:
     """Return what the functions above return for a response, or for none in time.
 
     Without a response, the process ``giving_up`` gives up the requests.

@@ -12,7 +12,7 @@ from otpy.behaviours._callback_module import CallbackModule, CodeChangeRefused, 
 from otpy.behaviours._loop import Loop
 from otpy.behaviours._requests import (
     KINDS,
-    Asked,
+    PendingResponse,
     Request,
     RequestId,
     RequestIds,
@@ -538,7 +538,7 @@ def multi_call(
     deadline = deadline_of(me, timeout)
     servers = [At(name, place) for place in places]
     requests = RequestIds()
-    asked = Asked("multi_call", requests, KINDS, delete=True)
+    asked = PendingResponse("multi_call", requests, KINDS, delete=True)
     asked.seen = len(me.mailbox)  # answers can only come after the present messages
     replies: dict[int, Any] = {}
     try:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from otpy.behaviours import gen_server
 from otpy.behaviours.results import Ok, Reply
-from otpy.cluster._pg_server import Join, Leave, Look, Scope, Scopes, Server, State
+from otpy.cluster._pg_server import Join, Leave, Look, Scope, Scopes, ScopeServer, State
 from otpy.distribution.beam import MeshWithBeams
 from otpy.machines.beam_link import FRAGILE
 from otpy.machines.beam_pg import BeamGroups, GroupName, read, term_of
@@ -49,7 +49,7 @@ def beams_of(node: Node) -> MeshWithBeams:
     return router
 
 
-class BeamServer(Server, kernel=True):
+class BeamServer(ScopeServer, kernel=True):
     """The server of a scope. It ignores what it does not know, because BEAM nodes can reach it."""
 
     def init(self, arg: str) -> Ok[State]:

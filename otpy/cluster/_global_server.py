@@ -70,7 +70,7 @@ def server_of(node: Node) -> Pid:
     return pid
 
 
-class Server(GenServer["State"]):
+class NameServer(GenServer["State"]):
     """The name server process."""
 
     kind = "cluster"

@@ -174,7 +174,7 @@ def starting(node: Node, name: str) -> Scope | None:
     """Return an empty scope if the server of that name has not run its ``init`` yet, else None."""
     pid = node.names.whereis(name)
     proc = None if pid is None else node.procs.get(pid)
-    if proc is None or not isinstance(getattr(proc.server, "module", None), Server):
+    if proc is None or not isinstance(getattr(proc.server, "module", None), ScopeServer):
         return None
     return Scope(name, proc.pid)
 
@@ -202,7 +202,7 @@ class Look:
     pid: Pid
 
 
-class Server(GenServer["State"], kernel=True):
+class ScopeServer(GenServer["State"], kernel=True):
     """The server of a scope. An unknown request or message ends it, as in OTP."""
 
     def init(self, arg: str) -> Ok["State"]:

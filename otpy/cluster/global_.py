@@ -14,7 +14,7 @@ from typing import Any, Literal
 from otpy.behaviours import gen_server
 from otpy.cluster import _listing
 from otpy.cluster._dead_pids import DeadPids
-from otpy.cluster._global_server import SERVER, Server, server_of
+from otpy.cluster._global_server import SERVER, NameServer, server_of
 from otpy.cluster._lease_candidates import SERVER as LEASE_SERVER
 from otpy.cluster._lease_store import Folder, checked_folder
 from otpy.cluster.global_locks import LockId, del_lock, set_lock, trans
@@ -288,7 +288,7 @@ def start(
     service = GlobalNames(node, multi_name_action == "allow", float(lease_time), folder, rate_alarm)
     with _process_of(node):
         service.leases.start()
-        gen_server.start(Server, service, name=SERVER)
+        gen_server.start(NameServer, service, name=SERVER)
     node.delivery.death_listeners["global"] = service.deaths.mark_dead
     node.names_of.append(service.names_of)
     node.before_stop(service.end_holders)
@@ -310,7 +310,7 @@ def _start_again(service: GlobalNames) -> None:
         many_names = service.names.many_names
         service.names = Names(service.node.name, many_names=many_names, is_dead=service.dead)
         with _process_of(service.node):
-            gen_server.start(Server, service, name=SERVER)
+            gen_server.start(NameServer, service, name=SERVER)
 
 
 def check_names_options(lease_time: Any, names_per_minute: Any) -> RateAlarm | None:

@@ -12,14 +12,14 @@ from otpy.distribution.codec import encode
 from otpy.machines.global_locks import (
     GONE,
     Ask,
-    Asker,
-    AskerEvent,
     Begin,
+    ClientEvent,
     Done,
     Due,
+    LockAnswer,
+    LockClient,
     Return,
     Returned,
-    Said,
     Wait,
 )
 from otpy.runtime import process
@@ -68,12 +68,12 @@ def take_lock(
     of ``machines/global_locks.py``. ``unlock`` releases the lock there.
     """
     node = current().node
-    asker = Asker(retries)
-    event: AskerEvent = Begin(places())
+    asker = LockClient(retries)
+    event: ClientEvent = Begin(places())
     while True:
         match asker.handle(event, node.clock.now(), node.entropy.random()):
             case Ask(place):
-                event = Said(place, lock(place))
+                event = LockAnswer(place, lock(place))
             case Return(place):
                 unlock(place)
                 event = Returned(place)

@@ -21,7 +21,7 @@ from otpy.cluster._pg_server import (
     Look,
     Scope,
     Scopes,
-    Server,
+    ScopeServer,
     begin_monitor,
     checked_key,
     key_of,
@@ -57,14 +57,14 @@ def start_link(scope: ScopeName = DEFAULT) -> Pid:
     """
     check_may_wait("pg.start_link")
     name = _name(scope)
-    return gen_server.start_link(Server, name, name=name)
+    return gen_server.start_link(ScopeServer, name, name=name)
 
 
 def start(scope: ScopeName = DEFAULT) -> Pid:
     """Start a scope as ``start_link`` does, but without a link: ``pg:start/1``."""
     check_may_wait("pg.start")
     name = _name(scope)
-    return gen_server.start(Server, name, name=name)
+    return gen_server.start(ScopeServer, name, name=name)
 
 
 def child_spec(scope: ScopeName = DEFAULT) -> ChildSpec:

@@ -80,7 +80,7 @@ def user_directories() -> "list[Directory]":
     return usable
 
 
-class _Held(msgspec.Struct, frozen=True):
+class _EntryFile(msgspec.Struct, frozen=True):
     """The content of one file."""
 
     file: Path
@@ -108,7 +108,7 @@ class Directory:
         self.path = given.absolute()  # the program may change its current directory
         self._make()
         self._read_at: int | None = None  # the directory's modification time at the last read
-        self._files: list[_Held] = []
+        self._files: list[_EntryFile] = []
         self._own: dict[Entry, FileLock] = {}  # added here, with the locks of their files
         self._changing = threading.Lock()  # held while an entry of ``_own`` is removed or restored
 
@@ -203,11 +203,11 @@ class Directory:
         ]
         return [entry for entry in found if entry is not None]
 
-    def _read(self, file: Path) -> _Held | None:
+    def _read(self, file: Path) -> _EntryFile | None:
         with contextlib.suppress(OSError, ValueError, TypeError):
             text = file.read_text()
             entry = Entry(**json.loads(text))
-            return _Held(file, text, entry) if entry.pid > 0 else None
+            return _EntryFile(file, text, entry) if entry.pid > 0 else None
         return None
 
     def _alive(self, file: Path) -> Entry | None:
@@ -234,7 +234,7 @@ def _lock(lock: FileLock) -> bool:
         return False
 
 
-def _clear(dead: _Held) -> None:
+def _clear(dead: _EntryFile) -> None:
     """Remove the file of a node that has ended, unless a new node has just replaced it."""
     aside = _aside(dead.file)
     with contextlib.suppress(OSError):  # another node has removed it, or it cannot be removed

@@ -17,7 +17,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Literal, NoReturn, TypeVar, overload
 
 from otpy.behaviours._requests import (
-    Asked,
+    PendingResponse,
     RequestId,
     RequestIds,
     Within,
@@ -186,7 +186,7 @@ def wait_call(
     me = current_for_blocking(what)
     deadline = deadline_of(me, timeout)
     seen = len(me.mailbox)  # the answer can only arrive after the messages that are there
-    asked = Asked(what, ask(what, me, node, fn, args, green), KINDS, delete=True)
+    asked = PendingResponse(what, ask(what, me, node, fn, args, green), KINDS, delete=True)
     asked.seen = seen
     try:
         message = await_answer(me, asked.find, deadline)
@@ -214,7 +214,7 @@ def wait_multicall(
     requests: list[RequestId[Any]] = []
     outcomes: dict[Ref, Outcome] = {}
     pending = RequestIds()
-    asked = Asked(what, pending, KINDS, delete=True)
+    asked = PendingResponse(what, pending, KINDS, delete=True)
     asked.seen = len(me.mailbox)
     try:
         for name in names:
@@ -233,7 +233,7 @@ def wait_multicall(
     return [outcomes.get(request.ref, ("error", TIMEOUT)) for request in requests]
 
 
-def value_in(asked: Asked, message: Any) -> Any:
+def value_in(asked: PendingResponse, message: Any) -> Any:
     """The value in a message, with label and collection if ``asked`` has one.
 
     Raises as ``value_of``.
@@ -354,7 +354,7 @@ def receive_response(source: Any, timeout: Within = None, delete: bool = True) -
     ``BadArgument`` if no value can arrive any more; in a coroutine ``WouldBlockLoop``.
     """
     me = current_for_blocking("erpc.receive_response")
-    asked = Asked("receive_response", source, KINDS, delete)
+    asked = PendingResponse("receive_response", source, KINDS, delete)
     if asked.empty:
         return "no_request"
     message = await_answer(me, asked.find, deadline_of(me, timeout))
@@ -379,7 +379,7 @@ def wait_response(source: Any, timeout: Within = 0.0, delete: bool = True) -> An
     ``receive_response``.
     """
     me = current_for_blocking("erpc.wait_response")
-    asked = Asked("wait_response", source, KINDS, delete)
+    asked = PendingResponse("wait_response", source, KINDS, delete)
     if asked.empty:
         return "no_request"
     message = await_answer(me, asked.find, deadline_of(me, timeout))
@@ -399,7 +399,7 @@ def check_response(message: Any, source: Any, delete: bool = True) -> Any:
 
     Returns and raises as ``wait_response``; "no_response" if it answers none of the requests.
     """
-    asked = Asked("check_response", source, KINDS, delete)
+    asked = PendingResponse("check_response", source, KINDS, delete)
     if asked.empty:
         return "no_request"
     if not asked.is_answer(message):

@@ -177,7 +177,7 @@ class Membership:
 Done = Callable[[Answers], None]
 
 
-class Asked(msgspec.Struct):
+class PendingView(msgspec.Struct):
     """A question: the nodes that have not answered, the callback, and the answers so far."""
 
     missing: dict[str, None]
@@ -192,7 +192,7 @@ class Views:
         self.wire = wire
         self.connected = connected
         self.hidden = hidden
-        self.asked: dict[int, Asked] = {}
+        self.asked: dict[int, PendingView] = {}
         self.numbers = itertools.count(1)
 
     def here(self) -> NodeView:
@@ -213,7 +213,7 @@ class Views:
 
         def begin() -> None:
             number = next(self.numbers)
-            asked = self.asked[number] = Asked(dict.fromkeys(self.connected), done)
+            asked = self.asked[number] = PendingView(dict.fromkeys(self.connected), done)
             asked.answers[name] = self.here()
             for connection in self.connected.values():
                 connection.control(handshake.question(number))

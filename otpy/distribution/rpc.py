@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 from otpy.behaviours import gen_server
 from otpy.behaviours._internal_server import InternalServer
-from otpy.behaviours._requests import Asked, RequestId, Within, await_answer, deadline_of
+from otpy.behaviours._requests import PendingResponse, RequestId, Within, await_answer, deadline_of
 from otpy.behaviours.results import Ok, Reply
 from otpy.distribution import erpc
 from otpy.distribution.erpc import (
@@ -166,7 +166,7 @@ def yield_(key: RequestId[Any]) -> Any:
     Raises ``BadArgument`` on a second call, and in a process that did not make the ``async_call``.
     """
     me = current_for_blocking("rpc.yield_")
-    asked = Asked("yield_", key, KINDS, delete=True)
+    asked = PendingResponse("yield_", key, KINDS, delete=True)
     return as_rpc(outcome(key, await_answer(me, asked.find, None)))
 
 
@@ -179,7 +179,7 @@ def nb_yield(
     returns "timeout", and the caller can ask again.
     """
     me = current_for_blocking("rpc.nb_yield")
-    asked = Asked("nb_yield", key, KINDS, delete=True)
+    asked = PendingResponse("nb_yield", key, KINDS, delete=True)
     message = await_answer(me, asked.find, deadline_of(me, timeout))
     return "timeout" if message is None else ("value", as_rpc(outcome(key, message)))
 

@@ -6,7 +6,7 @@ from otpy.behaviours import gen_server
 from otpy.cluster import beam_global
 from otpy.cluster._beam_names_server import HeldNames, Register, Release, server_of
 from otpy.election._elector import Elections
-from otpy.election.store import Held, Holder, Lost, Now, Store, Taken, Watch, pid_of
+from otpy.election.store import Acquired, Holder, Lost, Now, Store, Taken, Watch, pid_of
 from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.terms.errors import BadArgument, NodeError, NotSendable, ReceiveTimeout, StoreError
@@ -31,7 +31,7 @@ class BeamStore(Store[Pid]):
         self.pid = pid_of(candidate)
         self.now = now
 
-    def acquire(self, session: Pid | None, timeout: float) -> Held[Pid] | Taken[Pid]:
+    def acquire(self, session: Pid | None, timeout: float) -> Acquired[Pid] | Taken[Pid]:
         sent = self.now()
         if located(self.name.value) not in (None, self.pid):
             return Taken(RETRY_PAUSE)
@@ -40,7 +40,7 @@ class BeamStore(Store[Pid]):
         result: Any = gen_server.call(self.server, request, timeout=None)
         if isinstance(result, str):
             raise StoreError(result)
-        return Held(sent, None, result) if isinstance(result, Pid) else Taken(RETRY_PAUSE)
+        return Acquired(sent, None, result) if isinstance(result, Pid) else Taken(RETRY_PAUSE)
 
     def renew(self, session: Pid, timeout: float) -> float | Lost:
         sent = self.now()

@@ -26,7 +26,7 @@ from otpy.behaviours._children import stop_trees
 from otpy.cluster.global_ import end_holders
 from otpy.cluster.lease import NO_TOKEN, NoToken
 from otpy.election import _listing
-from otpy.election.store import Held, Holder, Lost, Now, Store, StoreElection, Taken
+from otpy.election.store import Acquired, Holder, Lost, Now, Store, StoreElection, Taken
 from otpy.machines.election import Candidate, Effect, Elected, Ended, Request, Term, Why
 from otpy.runtime import process
 from otpy.runtime._current import current
@@ -395,8 +395,8 @@ class Elector:
             LOG.info("%s: the store of %r answers again", self.node.name, self.name)
         self.first(Follows(self.pid))  # the start is over before ``elected`` runs
         match what, result:
-            case "acquire", Held():
-                held: Held[Any] = cast("Any", result)
+            case "acquire", Acquired():
+                held: Acquired[Any] = cast("Any", result)
                 self.tell(candidate.acquired(held.sent, held.token, held.session, now), held.lease)
             case "acquire", Taken():
                 if not self.follows:

@@ -34,7 +34,7 @@ from otpy.election._http import (
     tls_context,
 )
 from otpy.election.store import (
-    Held,
+    Acquired,
     Holder,
     Lost,
     Now,
@@ -229,7 +229,7 @@ class ConsulStore(Store[str]):
         self.now = now
         self._has_asked = False  # the first ``acquire`` shows whether the agent is willing
 
-    def acquire(self, session: str | None, timeout: float) -> Held[str] | Taken[str]:
+    def acquire(self, session: str | None, timeout: float) -> Acquired[str] | Taken[str]:
         until = self.now() + timeout
         left = self.seen.left(self.candidate, self.now())
         if self._has_asked and left > 0:
@@ -247,7 +247,7 @@ class ConsulStore(Store[str]):
         if taken is None:
             self.api.end_session(session, until)
             return Taken(self.ttl * DELAYED_RETRY)
-        return Held(sent, taken.token, session)
+        return Acquired(sent, taken.token, session)
 
     def renew(self, session: str, timeout: float) -> float | Lost:
         until, sent = self.now() + timeout, self.now()

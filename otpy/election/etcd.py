@@ -36,7 +36,7 @@ from otpy.election._http import (
 )
 from otpy.election.store import (
     TTL,
-    Held,
+    Acquired,
     Holder,
     Lost,
     Now,
@@ -326,7 +326,7 @@ class EtcdStore(Store[Place]):
         self.gateway = Gateway(election)
         self.seen: Queue | None = None  # what the last ``acquire`` read, if others come first
 
-    def acquire(self, session: Place | None, timeout: float) -> Held[Place] | Taken[Place]:
+    def acquire(self, session: Place | None, timeout: float) -> Acquired[Place] | Taken[Place]:
         until = time.monotonic() + timeout
         sent: float | None = None
         queue: Queue | None = None
@@ -349,7 +349,7 @@ class EtcdStore(Store[Place]):
             raise StoreError("the key was deleted as soon as it was written")
         place = Place(lease, own.revision)
         self.seen = None if queue.leads else queue
-        return Held(sent, own.revision, place) if queue.leads else Taken(self.waits, place)
+        return Acquired(sent, own.revision, place) if queue.leads else Taken(self.waits, place)
 
     def renew(self, session: Place, timeout: float) -> float | Lost:
         sent, queue = self._keep(session.lease, time.monotonic() + timeout)

@@ -31,7 +31,7 @@ from otpy.election._http import (
     tls_context,
 )
 from otpy.election.store import (
-    Held,
+    Acquired,
     Holder,
     Lost,
     Now,
@@ -80,7 +80,7 @@ class Records(SeenHolder):
 
 
 @dataclass(frozen=True, slots=True)
-class Own:
+class OwnTerm:
     """A term of this candidate: the Lease's ``uid`` and ``leaseTransitions``, and the token."""
 
     uid: str
@@ -241,7 +241,7 @@ class Api:
         return answer
 
 
-class KubernetesStore(Store[Own]):
+class KubernetesStore(Store[OwnTerm]):
     """The requests of one candidate."""
 
     def __init__(self, election: KubernetesLease, candidate: str, now: Now) -> None:
@@ -253,7 +253,9 @@ class KubernetesStore(Store[Own]):
         self._has_asked = False  # the first ``acquire`` shows whether the server is willing
         self._written: Lease | None = None  # by the last write, which may be the newest
 
-    def acquire(self, session: Own | None, timeout: float) -> Held[Own] | Taken[Own]:
+    def acquire(
+        self, session: OwnTerm | None, timeout: float
+    ) -> Acquired[OwnTerm] | Taken[OwnTerm]:
         until = self.now() + timeout
         left = self.seen.left(self.candidate, self.now())
         if self._has_asked and left > 0:
@@ -270,10 +272,10 @@ class KubernetesStore(Store[Own]):
             sent = self.now()
             self._written = written = self.api.write(self._taking(lease), until)
             if written is not None:
-                own = Own(written["metadata"]["uid"], _transitions(written), _version(written))
-                return Held(sent, own.token, own)
+                own = OwnTerm(written["metadata"]["uid"], _transitions(written), _version(written))
+                return Acquired(sent, own.token, own)
 
-    def renew(self, session: Own, timeout: float) -> float | Lost:
+    def renew(self, session: OwnTerm, timeout: float) -> float | Lost:
         until = self.now() + timeout
         lease = self._newest(session)
         while True:
@@ -289,7 +291,7 @@ class KubernetesStore(Store[Own]):
                 self._written = lease
                 return sent
 
-    def release(self, session: Own, timeout: float) -> None:
+    def release(self, session: OwnTerm, timeout: float) -> None:
         until = self.now() + timeout
         lease = self._newest(session)
         while True:
@@ -326,12 +328,12 @@ class KubernetesStore(Store[Own]):
             "spec": spec,
         }
 
-    def _newest(self, session: Own) -> Lease | None:
+    def _newest(self, session: OwnTerm) -> Lease | None:
         """Return the Lease as last written in this term: it saves a read if nobody wrote since."""
         lease, self._written = self._written, None
         return lease if lease is not None and self._is_of(lease, session) else None
 
-    def _is_of(self, lease: Lease, session: Own) -> bool:
+    def _is_of(self, lease: Lease, session: OwnTerm) -> bool:
         if _holder(lease) != self.candidate:
             return False
         term = (lease["metadata"]["uid"], _transitions(lease))
@@ -417,7 +419,7 @@ class KubernetesWatch(Watch):
         return self._term != before and self._term[:1] != (self.candidate,)
 
 
-def _renewed(lease: Lease, session: Own) -> Lease:
+def _renewed(lease: Lease, session: OwnTerm) -> Lease:
     lease = _with(lease, {"renewTime": _wall_time()})
     note = {TOKEN: f"{session.token} {session.transitions}"}
     lease["metadata"]["annotations"] = _annotations(lease) | note

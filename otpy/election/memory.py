@@ -11,7 +11,7 @@ from typing import Any
 
 from otpy.election.store import (
     TTL,
-    Held,
+    Acquired,
     Holder,
     Lost,
     Now,
@@ -124,12 +124,12 @@ class MemoryStore(Store[int]):
         self.candidate = candidate
         self.now = now
 
-    def acquire(self, session: int | None, timeout: float) -> Held[int] | Taken[int]:
+    def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
         sent = self.now()
         key = self.server.take(self.name, self.candidate, self.ttl)
         if key.candidate != self.candidate:
             return Taken(max(0.0, key.until - self.server.now()))
-        return Held(sent, key.token, key.token)
+        return Acquired(sent, key.token, key.token)
 
     def renew(self, session: int, timeout: float) -> float | Lost:
         sent = self.now()

@@ -15,7 +15,7 @@ from otpy.cluster._pg_server import key_of
 from otpy.cluster.global_ import GlobalNames
 from otpy.election._elector import Elections
 from otpy.election.store import (
-    Held,
+    Acquired,
     Holder,
     Lost,
     Now,
@@ -85,15 +85,17 @@ class GlobalStore(Store[Any]):
             )
         self.service = service
 
-    def acquire(self, session: Any, timeout: float) -> Held[Any] | Taken[Any]:
+    def acquire(self, session: Any, timeout: float) -> Acquired[Any] | Taken[Any]:
         sent = self.now()
         holder = self.service.whereis_name(self.name)
         if holder not in (None, self.pid) or not self._registered():
             return Taken(RETRY_PAUSE)
         if self.quorum is None:
-            return Held(sent, None, self.pid)
+            return Acquired(sent, None, self.pid)
         lease = global_.lease(self.name)
-        return Held(sent, None if lease.token is global_.NO_TOKEN else lease.token, lease, lease)
+        return Acquired(
+            sent, None if lease.token is global_.NO_TOKEN else lease.token, lease, lease
+        )
 
     def _registered(self) -> bool:
         if self.service.whereis_name(self.name) == self.pid:
@@ -190,7 +192,7 @@ class PgStore(Store[bool]):
         self.now = now
         self.resigned = False
 
-    def acquire(self, session: bool | None, timeout: float) -> Held[bool] | Taken[bool]:
+    def acquire(self, session: bool | None, timeout: float) -> Acquired[bool] | Taken[bool]:
         sent = self.now()
         if (left := self._settling()) > 0:
             return Taken(left)
@@ -203,7 +205,7 @@ class PgStore(Store[bool]):
             except CallExit:
                 raise StoreError(f"the scope {self.scope!r} of pg has just ended") from None
         leads = min(pg.get_members(self.group, scope=self.scope), default=None) == self.pid
-        return Held(sent, None, True) if leads else Taken(RETRY_PAUSE, True)
+        return Acquired(sent, None, True) if leads else Taken(RETRY_PAUSE, True)
 
     def _settling(self) -> float:
         """Start the scope if it does not run.

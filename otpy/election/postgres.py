@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, LiteralString
 
 from otpy.election.store import (
     TTL,
-    Held,
+    Acquired,
     Holder,
     Lost,
     Now,
@@ -148,7 +148,7 @@ class PostgresStore(Store[int]):
         self.now = now
         self.take: LiteralString = TAKE
 
-    def acquire(self, session: int | None, timeout: float) -> Held[int] | Taken[int]:
+    def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
         sent, until = self.now(), time.monotonic() + timeout
         while True:
             try:
@@ -159,7 +159,7 @@ class PostgresStore(Store[int]):
                 continue
             if taken:
                 ((token,),) = taken
-                return Held(sent, token, token)
+                return Acquired(sent, token, token)
             return Taken(max(0.0, holder[0][2]) if holder else 0.0)
 
     def renew(self, session: int, timeout: float) -> float | Lost:

@@ -35,7 +35,7 @@ LOOK_INTERVAL = 0.1  # seconds between two looks at the holder that this node kn
 
 
 @dataclass(frozen=True, slots=True)
-class Held(Generic[S]):
+class Acquired(Generic[S]):
     """The candidate is the holder: the store has shown it as such after the key was taken.
 
     ``sent`` is the time just before the request from which the store counts the ttl. ``token`` is
@@ -78,7 +78,7 @@ class Store(ABC, Generic[S]):
     """The requests of one candidate."""
 
     @abstractmethod
-    def acquire(self, session: S | None, timeout: float) -> Held[S] | Taken[S]:
+    def acquire(self, session: S | None, timeout: float) -> Acquired[S] | Taken[S]:
         """Try to become the holder, with what the last ``acquire`` left in the store."""
 
     @abstractmethod

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from otpy.election.store import (
-    Held,
+    Acquired,
     Holder,
     LocalWatch,
     Lost,
@@ -64,12 +64,14 @@ class HordeStore(Store[bool]):
         self.pid = pid
         self.now = now
 
-    def acquire(self, session: bool | None, timeout: float) -> Held[bool] | Taken[bool]:
+    def acquire(self, session: bool | None, timeout: float) -> Acquired[bool] | Taken[bool]:
         sent = self.now()
         if self.election.leads() is None:
             key = (self.election.registry, (ELECTION, self.election.name))
             registry.register_name(key, self.pid)
-        return Held(sent, None, True) if self.election.leads() == self.pid else Taken(RETRY_PAUSE)
+        return (
+            Acquired(sent, None, True) if self.election.leads() == self.pid else Taken(RETRY_PAUSE)
+        )
 
     def renew(self, session: bool, timeout: float) -> float | Lost:
         sent = self.now()

@@ -103,7 +103,7 @@ class Answer(msgspec.Struct):
     value: Any
 
 
-class Asked:
+class PendingCall:
     """A call of this node to a BEAM."""
 
     __slots__ = ("caller", "dest", "kind")
@@ -114,7 +114,7 @@ class Asked:
         self.kind = kind
 
 
-class Running(Asked):
+class Running(PendingCall):
     """A function of a BEAM that this node calls. Its outcome carries ``token``."""
 
     __slots__ = ("token",)
@@ -154,7 +154,7 @@ class BeamLink:
         self.published = published
         self.fragile = fragile
         self.spawned: dict[Ref, int] = {}  # the flags of processes that the BEAM has requested
-        self.calls: dict[Ref, Asked] = {}  # of this node, until they are answered
+        self.calls: dict[Ref, PendingCall] = {}  # of this node, until they are answered
         self.held: MonitorSignal | None = None  # the latest monitor of the BEAM: see rule 3
         self.watched: dict[Ref, Pid | At] = {}  # what the BEAM monitors here, without the next ones
         self.asked: dict[Ref, Pid | At] = {}  # the servers that the BEAM calls, by the monitor
@@ -215,7 +215,7 @@ class BeamLink:
             request = request.term
         elif kind == "call":
             self._check_name(dest)
-        self.calls[ref] = Asked(sender, dest, kind)
+        self.calls[ref] = PendingCall(sender, dest, kind)
         from_ = (sender, ImproperList((ALIAS,), ref))
         if kind == "call":
             body: Any = (CALL, from_, request)
@@ -460,7 +460,7 @@ class BeamLink:
             self.tags[number] = tag
         return CallSignal(caller, dest, caller.request(number), kind, request)
 
-    def _answered(self, ref: Ref, asked: Asked, value: Any) -> Inward:
+    def _answered(self, ref: Ref, asked: PendingCall, value: Any) -> Inward:
         caller = asked.caller
         if asked.kind == "terminate":
             return [], []  # the server ends now, and the monitor tells why

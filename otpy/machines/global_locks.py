@@ -16,7 +16,7 @@ requester:
 | PidDown  | release all locks of the process                                       |
 | NodeDown | release all locks of the node's processes                              |
 
-The asker (``Asker``). Each ``set_lock`` has its own, and each event has one effect:
+The asker (``LockClient``). Each ``set_lock`` has its own, and each event has one effect:
 
 | event                         | effect                                                  |
 |-------------------------------|---------------------------------------------------------|
@@ -85,7 +85,7 @@ TableEffect = Reply | Watch | Unwatch
 TableEffects = list[TableEffect]
 
 
-class Held(msgspec.Struct):
+class HeldLock(msgspec.Struct):
     """A lock: the requester that owns it, and the processes that hold it for the requester."""
 
     requester: Any
@@ -95,7 +95,7 @@ class Held(msgspec.Struct):
 class Locks(msgspec.Struct):
     """The locks of one node."""
 
-    table: dict[Any, Held] = msgspec.field(default_factory=dict[Any, Held])
+    table: dict[Any, HeldLock] = msgspec.field(default_factory=dict[Any, HeldLock])
     held_by: dict[Pid, dict[Any, None]] = msgspec.field(default_factory=dict[Pid, dict[Any, None]])
 
     def handle(self, event: TableEvent) -> TableEffects:
@@ -121,7 +121,7 @@ class Locks(msgspec.Struct):
         kept = guarded(event.resource)
         held = self.table.get(kept)
         if held is None:
-            held = self.table[kept] = Held(event.requester, {})
+            held = self.table[kept] = HeldLock(event.requester, {})
         elif not same(held.requester, event.requester):
             return [Reply(event.request, REFUSED)]
         elif pid in held.pids:
@@ -159,7 +159,7 @@ class Begin(msgspec.Struct):
     places: list[str]
 
 
-class Said(msgspec.Struct):
+class LockAnswer(msgspec.Struct):
     """A node's answer: "taken", "held", "refused", or "gone" when it cannot be reached."""
 
     node: str
@@ -179,7 +179,7 @@ class Due(msgspec.Struct):
 
 
 class Ask(msgspec.Struct):
-    """Ask this node for the lock; ``Said`` is the answer."""
+    """Ask this node for the lock; ``LockAnswer`` is the answer."""
 
     node: str
 
@@ -202,11 +202,11 @@ class Done(msgspec.Struct):
     ok: bool
 
 
-AskerEvent = Begin | Said | Returned | Due
-AskerEffect = Ask | Return | Wait | Done
+ClientEvent = Begin | LockAnswer | Returned | Due
+ClientEffect = Ask | Return | Wait | Done
 
 
-class Asker(msgspec.Struct):
+class LockClient(msgspec.Struct):
     """A ``set_lock``; ``retries`` is the number of attempts that may follow the first."""
 
     retries: float = float("inf")
@@ -216,14 +216,14 @@ class Asker(msgspec.Struct):
     taken: list[str] = msgspec.field(default_factory=list[str])  # by this attempt
     wait: float = FIRST_WAIT
 
-    def handle(self, event: AskerEvent, now: float, draw: float) -> AskerEffect:
+    def handle(self, event: ClientEvent, now: float, draw: float) -> ClientEffect:
         """Return the next step; ``now`` is in seconds, ``draw`` a random number from 0 to 1."""
         match event:
             case Begin(places) | Due(places):
                 self.places = sorted(dict.fromkeys(places), reverse=True)
                 self.taken = []
                 return self._next()
-            case Said(node, answer):
+            case LockAnswer(node, answer):
                 if answer == REFUSED:
                     return self._back(now, draw)
                 if answer == TAKEN:
@@ -232,10 +232,10 @@ class Asker(msgspec.Struct):
             case Returned():
                 return self._back(now, draw)
 
-    def _next(self) -> AskerEffect:
+    def _next(self) -> ClientEffect:
         return Ask(self.places.pop()) if self.places else Done(True)
 
-    def _back(self, now: float, draw: float) -> AskerEffect:
+    def _back(self, now: float, draw: float) -> ClientEffect:
         if self.taken:
             return Return(self.taken.pop())
         if self.retries <= 0:

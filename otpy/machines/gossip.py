@@ -40,7 +40,7 @@ class Packet(msgspec.Struct, frozen=True, array_like=True):
     hidden: bool = False
 
 
-class Heard(msgspec.Struct):
+class LastPacket(msgspec.Struct):
     """The latest packet of a node, and when it arrived."""
 
     packet: Packet
@@ -62,7 +62,7 @@ class Gossip(msgspec.Struct):
     hidden: bool = False
     number: int = 0
     others: tuple[bytes, ...] = ()
-    heard: dict[str, Heard] = msgspec.field(default_factory=dict[str, Heard])
+    heard: dict[str, LastPacket] = msgspec.field(default_factory=dict[str, LastPacket])
 
     def say(self, leaving: bool = False) -> bytes:
         """Return the next packet of this node."""
@@ -94,7 +94,7 @@ class Gossip(msgspec.Struct):
             return False
         if before is None and len(self.heard) >= MOST_NODES:
             self._forget_one()
-        self.heard[packet.name] = Heard(packet, now)
+        self.heard[packet.name] = LastPacket(packet, now)
         new = before is None or before.packet.bits != packet.bits or self._over(before, now)
         return new and not packet.leaving
 
@@ -115,7 +115,7 @@ class Gossip(msgspec.Struct):
         oldest = min(self.heard, key=lambda name: self.heard[name].when)
         del self.heard[oldest]
 
-    def _over(self, heard: Heard, now: float) -> bool:
+    def _over(self, heard: LastPacket, now: float) -> bool:
         return heard.packet.leaving or now - heard.when >= self.expire_after
 
     def entries(self, now: float) -> list[Entry]:

@@ -177,7 +177,7 @@ class Progress:
     pause: float = 0.0
 
 
-class Pending(msgspec.Struct):
+class PendingWrite(msgspec.Struct):
     """A write that the disk has not confirmed. ``last`` is the last entry that it leaves there.
 
     ``promises`` are those that the member made to itself, or later.
@@ -251,7 +251,7 @@ class State:
         self.commit = max(min(stored.commit, self.log.last), stored.snapshot.index)
         # Writes.
         self.stored = self.log.last  # the last entry that the disk has
-        self.writes: list[Pending] = []
+        self.writes: list[PendingWrite] = []
         self.number = 0
         self.commit_written = self.commit  # by the latest write
         self.changed_from: int | None = None  # the first entry that the next write must contain
@@ -390,7 +390,7 @@ class State:
             )
             drop = snapshot[0].index - self.timings.kept_entries if snapshot is not None else 0
             self.commit_written = self.commit
-            self.writes.append(Pending(self.number, log.last, self.now, drop))
+            self.writes.append(PendingWrite(self.number, log.last, self.now, drop))
             self.changed, self.changed_from, self.snapshot = False, None, None
         if self.promises:
             if self.writes:

@@ -78,7 +78,7 @@ _decode = msgspec.msgpack.Decoder(Rows).decode
 
 
 @dataclass(slots=True)
-class Heard:
+class Received:
     """A message that was read: what its sender has seen, and perhaps changes."""
 
     pid: Pid
@@ -102,19 +102,19 @@ def in_steps(steps: Generator[None, None, T], between: Callable[[], object] = no
         between()
 
 
-def read(message: Any) -> Heard | None:
+def read(message: Any) -> Received | None:
     """Read the message that travelled as this tuple; return None if the tuple is not valid."""
     return in_steps(reading(message))
 
 
-def reading(message: Any) -> Generator[None, None, Heard | None]:
+def reading(message: Any) -> Generator[None, None, Received | None]:
     """Read a message in steps of a few milliseconds; return what ``read`` returns."""
     typed: Message | None = from_tuple(message, KINDS)
     if typed is None or len(typed.replicas) != len(typed.numbers):
         return None
     vector = dict(zip(typed.replicas, typed.numbers, strict=True))
     if isinstance(typed, Seen):
-        return Heard(typed.pid, vector)
+        return Received(typed.pid, vector)
     count = len(typed.replicas)
     if len(typed.after) != count or (typed.floor is not None and len(typed.floor) != count):
         return None
@@ -139,7 +139,7 @@ def reading(message: Any) -> Generator[None, None, Heard | None]:
     whole = typed.floor is not None
     floor = dict(zip(typed.replicas, typed.floor or (), strict=whole))
     changes = Changes(dict(vector), after, entries, whole, floor, dict(typed.dropped))
-    return Heard(typed.pid, vector, changes, typed.answer)
+    return Received(typed.pid, vector, changes, typed.answer)
 
 
 def _is_key(key: Any) -> bool:

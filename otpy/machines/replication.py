@@ -22,7 +22,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from otpy.machines.global_ import Unwatch, Watch
-from otpy.machines.replica_messages import Heard, Message, Seen, packed
+from otpy.machines.replica_messages import Message, Received, Seen, packed
 from otpy.machines.replicated_map import Changes, Key, ReplicatedMap, Vector
 from otpy.terms.pid import Pid
 
@@ -126,7 +126,7 @@ class Exchange:
         return [Send(peer.pid, message) for peer in self.peers.values()]
 
     def message(
-        self, heard: Heard, now: float, connected: bool = True
+        self, heard: Received, now: float, connected: bool = True
     ) -> tuple[list[Key], Effects]:
         """Handle a message, as returned by ``read``; also return the keys that may have changed.
 

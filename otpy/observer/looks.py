@@ -55,7 +55,7 @@ def _hold(
 
 
 @dataclass(slots=True)
-class Asked:
+class CachedAnswers:
     """A question that was asked, and its answers when they have come."""
 
     at: float
@@ -91,7 +91,7 @@ class Looks:
         self._opening = threading.Lock()
         self._lock = threading.Lock()
         self._pages = 0
-        self._asked: dict[Any, Asked] = {}
+        self._asked: dict[Any, CachedAnswers] = {}
         self._rows: dict[str, Answer] = {}  # the last complete row of each node
         self._silent: dict[str, float] = {}  # since when a node has not answered
         self._probes: dict[str, Future[list[Answer]]] = {}
@@ -168,7 +168,7 @@ class Looks:
                 self._asked = dict(
                     (k, one) for k, one in self._asked.items() if now - one.at < self._kept_time
                 )
-                asked = self._asked[key] = Asked(now, Future())
+                asked = self._asked[key] = CachedAnswers(now, Future())
                 mine = True
         if mine:
             try:

@@ -42,7 +42,7 @@ class StoreFailed:
     why: str
 
 
-class Order(msgspec.Struct):
+class WriteRequest(msgspec.Struct):
     """A write of a member.
 
     The thread of the disk calls ``send`` with each message that the write promises, and then
@@ -71,15 +71,15 @@ class Disk:
         self.store, self.notify = store, notify
         self.full = False
         self.failed = ""
-        self._queue: queue.SimpleQueue[Order | Work | None] = queue.SimpleQueue()
-        self._waiting: list[Order] = []
+        self._queue: queue.SimpleQueue[WriteRequest | Work | None] = queue.SimpleQueue()
+        self._waiting: list[WriteRequest] = []
         self._thread = threading.Thread(target=self._run, name="otpy-ra-disk", daemon=True)
 
     def start(self) -> None:
         """Start the thread."""
         start_thread(self._thread)
 
-    def write(self, order: Order) -> None:
+    def write(self, order: WriteRequest) -> None:
         """Carry out a write; a member whose write fails gets ``StoreFailed``."""
         self._queue.put(order)
 
@@ -147,7 +147,7 @@ class Disk:
         while True:
             if item is None:
                 return False
-            if not isinstance(item, Order):
+            if not isinstance(item, WriteRequest):
                 self._write()
                 item()
                 return True

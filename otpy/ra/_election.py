@@ -9,7 +9,7 @@ from typing import Any
 
 from otpy.election.store import (
     TTL,
-    Held,
+    Acquired,
     Holder,
     LocalWatch,
     Lost,
@@ -116,13 +116,15 @@ class RaftStore(Store[Session]):
     def __init__(self, election: Raft, candidate: str, now: Now) -> None:
         self.election, self.candidate, self.now = election, candidate, now
 
-    def acquire(self, session: Session | None, timeout: float) -> Held[Session] | Taken[Session]:
+    def acquire(
+        self, session: Session | None, timeout: float
+    ) -> Acquired[Session] | Taken[Session]:
         sent, patience = self.now(), self.election.ttl * (1 + DRIFT)
         seen = session or Session()
         expired = seen.key if sent - seen.since >= patience else None
         key: Key = self._command(("take", self.election.name, self.candidate, expired), timeout)
         if key[0] == self.candidate:
-            return Held(sent, key[1], Session(key[1]))
+            return Acquired(sent, key[1], Session(key[1]))
         if key != seen.key:
             seen = Session(0, key, self.now())
         return Taken(max(0.0, seen.since + patience - self.now()), seen)

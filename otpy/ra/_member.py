@@ -68,7 +68,7 @@ from otpy.ra._applier import (
     send_if_connected,
     why_unreadable,
 )
-from otpy.ra._disk import Disk, Order, StoreFailed
+from otpy.ra._disk import Disk, StoreFailed, WriteRequest
 from otpy.ra._store import Birth
 from otpy.ra._transfers import Transfers
 from otpy.runtime import process
@@ -468,7 +468,9 @@ class MemberState:
             case Send(to, message):
                 self.send(to, message)
             case Write():
-                self.disk.write(Order(self.me.pid, self.cluster, effect, self.send, self.written))
+                self.disk.write(
+                    WriteRequest(self.me.pid, self.cluster, effect, self.send, self.written)
+                )
             case Apply(first, entries):
                 self.apply(first, entries)
             case Load(snapshot):

@@ -87,7 +87,7 @@ class Store(ABC):
 
 
 @dataclass(slots=True)
-class Kept:
+class MemberData:
     """The data of one member in a ``MemoryStore``."""
 
     birth: Birth
@@ -113,12 +113,12 @@ class MemoryStore(Store):
 
     def __init__(self) -> None:
         self.checkpoints = CheckpointsInMemory()
-        self.members: dict[str, Kept] = {}
+        self.members: dict[str, MemberData] = {}
         self.gone: set[str] = set()
         self.full = False  # refuse writes, as a full disk does
         self.broken = False  # fail, as a disk does that loses data
         self.lose_last = False  # the last write was not on the disk when the power failed
-        self._before: list[tuple[Kept, Kept]] = []
+        self._before: list[tuple[MemberData, MemberData]] = []
 
     def open(self, node: str) -> list[Found]:
         if self.lose_last:
@@ -137,7 +137,7 @@ class MemoryStore(Store):
 
     def create(self, birth: Birth) -> None:
         self._check()
-        self.members[birth.cluster] = Kept(birth, Snapshot(0, 0, birth.members))
+        self.members[birth.cluster] = MemberData(birth, Snapshot(0, 0, birth.members))
 
     def delete(self, cluster: str, whole: bool = False) -> None:
         self.checkpoints.forget(cluster)
@@ -154,7 +154,12 @@ class MemoryStore(Store):
             cluster: self.members[cluster] for cluster, _ in batch if cluster in self.members
         }
         self._before = [
-            (one, Kept(one.birth, one.snapshot, list(one.entries), one.term, one.vote, one.commit))
+            (
+                one,
+                MemberData(
+                    one.birth, one.snapshot, list(one.entries), one.term, one.vote, one.commit
+                ),
+            )
             for one in changed.values()
         ]
         for cluster, write in batch:

@@ -29,11 +29,11 @@ class _Guard:
             self.proc.end("normal")
 
 
-class _Kept(threading.local):
+class _ThreadGuard(threading.local):
     guard: _Guard | None = None
 
 
-_kept = _Kept()
+_kept = _ThreadGuard()
 
 
 def keep(guard: _Guard | None) -> _Guard | None:

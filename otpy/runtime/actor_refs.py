@@ -98,7 +98,7 @@ def _signal(node: "Node", signal: Signal) -> None:
         node.delivery.send_signal(me, signal)
 
 
-class Asker(LockedProcess):
+class ReplyReceiver(LockedProcess):
     """A process without a body that waits for one answer, or for one ``Down``."""
 
     __slots__ = ("settle",)
@@ -142,7 +142,7 @@ class Asker(LockedProcess):
 
 def watch(node: "Node", pid: Pid, then: Callable[[], None]) -> None:
     """Call ``then`` when ``pid`` has ended, on the thread that delivers the ``Down``."""
-    Asker(node, lambda _ok, _reason: then()).watch(pid)
+    ReplyReceiver(node, lambda _ok, _reason: then()).watch(pid)
 
 
 class Answer(pykka.ThreadingFuture[Any]):
@@ -243,7 +243,9 @@ class Inbox:
         if isinstance(message, messages._ActorStop):  # pyright: ignore[reportPrivateUsage]  # Pykka's
             self._stop(future)
         elif future is not None:
-            asker = Asker(self.node, lambda ok, value: self._answered(future, message, ok, value))
+            asker = ReplyReceiver(
+                self.node, lambda ok, value: self._answered(future, message, ok, value)
+            )
             asker.call(self.pid, "call", message)
         else:
             self._send(message)
@@ -269,7 +271,7 @@ class Inbox:
             else:
                 future.set(None)
 
-        asker = Asker(self.node, stopped)
+        asker = ReplyReceiver(self.node, stopped)
         if proc is not None and proc.server is not None:
             asker.call(self.pid, "terminate", NORMAL)
         else:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
 # Signals that wait until the current one is delivered. A function waits among them for its turn.
-Pending = deque[tuple["Delivery", Signal | Callable[[], None]]]
+PendingSignals = deque[tuple["Delivery", Signal | Callable[[], None]]]
 
 
 class Together:
@@ -134,14 +134,14 @@ class Delivery:
         # thread must not wait for that.
         self.node.pool.submit(later)
 
-    def _drain(self, pending: Pending) -> None:
+    def _drain(self, pending: PendingSignals) -> None:
         THREAD.pending_signals = pending
         try:
             self.send_pending(pending)
         finally:
             THREAD.pending_signals = None
 
-    def send_pending(self, pending: Pending) -> None:
+    def send_pending(self, pending: PendingSignals) -> None:
         """Send the queued signals, and those that follow from them, until the queue is empty."""
         while pending:
             delivery, what = pending.popleft()
@@ -164,7 +164,7 @@ class Delivery:
         if not isinstance(me, LockedProcess) or THREAD.pending_signals is not None:
             self.signal(signal)
             return
-        pending: Pending = deque()
+        pending: PendingSignals = deque()
         THREAD.pending_signals = pending
         try:
             with me.send_lock:

@@ -60,7 +60,7 @@ class LateEvent(NamedTuple):
         return KeptEvent(self.at, self.number, self.event, plain, size)
 
 
-class Kept:
+class EventHistory:
     """The latest events of one node, in their plain form.
 
     When there are too many, the oldest one of the most frequent name goes. So an event that is
@@ -149,7 +149,7 @@ class Events:
         self.handlers: Table = {}
         self.of_kept: Table = {}  # handlers of kept events only
         self.aside = Aside(f"otpy-telemetry-{node}")
-        self.kept = Kept(wall)
+        self.kept = EventHistory(wall)
 
     def attach(self, handler_id: str, event: str, handler: Handler, *, often: bool = True) -> None:
         """Call ``handler(event, data)`` on each ``event`` until ``detach(handler_id)``.
@@ -227,4 +227,4 @@ class Events:
         self._emit("handler_detached", data)
 
 
-__all__ = ["Events", "Handler", "Kept", "KeptEvent"]
+__all__ = ["EventHistory", "Events", "Handler", "KeptEvent"]

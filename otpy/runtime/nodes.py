@@ -248,14 +248,14 @@ def _spawn(
     how: str, name: str, fn: Callable[..., Any], args: tuple[Any, ...], green: bool
 ) -> tuple[Pid, Ref | None]:
     me = current_for_blocking(f"node.{how}")
-    order = Order(how, name, fn, args, green)
+    order = NodeSpawn(how, name, fn, args, green)
     if order.node == me.node.name:
         return order.carry_out(me)
     ref = order.send()
     return order.settle(me, receive(SpawnReply, where=lambda reply: reply.ref == ref))
 
 
-class Order:
+class NodeSpawn:
     """A request to start a process; ``how``: "spawn", "spawn_link" or "spawn_monitor".
 
     Raises ``BadArgument`` for a bad node name or function.

@@ -176,7 +176,7 @@ def later(proc: "TaskProcess", work: Callable[[], Any], keep: set[Any]) -> bool:
     return True
 
 
-class _Held(dict[int, OwnedResource]):
+class _ProcessResources(dict[int, OwnedResource]):
     """The resources of one process by ``id``, in the order in which it came to own them."""
 
     look_at = FEW_RESOURCES
@@ -193,7 +193,7 @@ class ResourceTable:
         self._node = node
         self._lock = threading.RLock()  # a signal handler may run while it is held
         self._idle = threading.Condition(self._lock)
-        self.table: dict[Pid, _Held] = {}
+        self.table: dict[Pid, _ProcessResources] = {}
         self._owners: dict[int, Pid] = {}
         self._offloads: dict[Pid, int] = {}  # jobs under way elsewhere, by the process that waits
         self._ended: dict[Pid, Process] = {}  # dead owners whose resources wait for those jobs
@@ -221,7 +221,7 @@ class ResourceTable:
     def _put(self, pid: Pid, owned: OwnedResource) -> None:
         held = self.table.get(pid)
         if held is None:
-            held = self.table[pid] = _Held()
+            held = self.table[pid] = _ProcessResources()
         elif len(held) >= held.look_at:
             # A server that opens and closes sockets all its life must not keep them all.
             for one in [one for one in held.values() if one.over]:
@@ -268,7 +268,7 @@ class ResourceTable:
     def _latest(self, pid: Pid, but_sockets: bool = False) -> OwnedResource | None:
         """Remove and return the latest resource, leaving plain sockets if ``but_sockets``."""
         with self._lock:
-            held = self.table.get(pid) or _Held()
+            held = self.table.get(pid) or _ProcessResources()
             for owned in reversed(held.values()):
                 if not (but_sockets and owned.plain):
                     return self._remove(pid, owned.resource)
@@ -330,7 +330,7 @@ class ResourceTable:
     def shut_down_sockets(self, pid: Pid) -> list[OwnedResource]:
         """Shut down the sockets of a process; return all its resources, the latest first."""
         with self._lock:
-            held = list((self.table.get(pid) or _Held()).values())[::-1]
+            held = list((self.table.get(pid) or _ProcessResources()).values())[::-1]
         for owned in held:
             owned.shut_down()
         return held

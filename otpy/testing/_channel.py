@@ -70,7 +70,7 @@ class Channel:
         self.sock.close()
 
 
-class Asker:
+class RequestClient:
     """The end of a channel that asks. Frames: ``(number, *question)``, ``(number, *answer)``."""
 
     def __init__(self, channel: Channel) -> None:

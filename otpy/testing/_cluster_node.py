@@ -17,7 +17,7 @@ from types import ModuleType
 from typing import Any
 
 from otpy.behaviours import gen_server, supervisor
-from otpy.behaviours._requests import Asked, RequestIds
+from otpy.behaviours._requests import PendingResponse, RequestIds
 from otpy.cluster._global_server import SERVER
 from otpy.cluster.start import start_node
 from otpy.distribution import erpc
@@ -140,7 +140,7 @@ def answer(channel: Channel) -> None:
     This is the body of a process.
     """
     me = current()
-    asked = Asked("answer", RequestIds(), erpc.KINDS, delete=True)
+    asked = PendingResponse("answer", RequestIds(), erpc.KINDS, delete=True)
     while True:
         message: Any = process.receive()
         if asked.is_answer(message):

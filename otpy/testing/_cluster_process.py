@@ -18,7 +18,7 @@ from otpy.runtime.arguments import check_function
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.testing import _cluster_node as there
-from otpy.testing._channel import Asker, Channel
+from otpy.testing._channel import Channel, RequestClient
 from otpy.testing._fork_server import ForkServer
 from otpy.testing._pidfd import pidfd_open, pidfd_send_signal
 
@@ -51,7 +51,7 @@ class Program:
         except ProcessLookupError:
             self._handle = None  # the process has ended already
         self.channel = Channel(ours)
-        self.asker = Asker(self.channel)
+        self.asker = RequestClient(self.channel)
         self._owed: list[int] = []  # questions sent while the process was paused
 
     @property

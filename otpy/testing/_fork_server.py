@@ -136,10 +136,10 @@ def main(preload: list[str], control: int, parent: int) -> None:
         watch = pidfd_open(parent)
     except ProcessLookupError:
         return  # the parent has ended already
-    Server(socket.socket(fileno=control), watch).serve()
+    ServerProcess(socket.socket(fileno=control), watch).serve()
 
 
-class Server:
+class ServerProcess:
     """The server with its children."""
 
     def __init__(self, control: socket.socket, parent: int) -> None:

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from otpy import Leader, Ok, gen_server, start_node
-from otpy.election.store import Held, StoreElection
+from otpy.election.store import Acquired, StoreElection
 from otpy.runtime.ports import SystemClock
 
 TIMEOUT = 60.0  # seconds in which somebody must lead
@@ -89,7 +89,7 @@ class Requests:
         store: Any = election.store(me, SystemClock.boottime)
         watch: Any = election.watch(me, SystemClock.boottime)
         answer = store.acquire(None, TIMEOUT)
-        while not isinstance(answer, Held):
+        while not isinstance(answer, Acquired):
             watch.wait(TIMEOUT)
             answer = store.acquire(answer.session, TIMEOUT)
         self.taken.put(time.monotonic())

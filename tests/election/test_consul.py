@@ -9,7 +9,7 @@ from base64 import b64encode
 import pytest
 
 from otpy.election.consul import VARIABLES, Consul
-from otpy.election.store import Held, Lost, Taken
+from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.election.servers import consul as servers
@@ -121,7 +121,7 @@ def test_cons_02_a_silent_holder_is_replaced_after_its_term_and_within_two_ttls(
     watch = server.election(name, 1).watch("two", now)
     until(lambda: watch.wait(5.0))
     taken = two.acquire(None, 5.0)
-    assert isinstance(taken, Held)
+    assert isinstance(taken, Acquired)
     assert 1 <= taken.sent - held.sent < 3
 
 
@@ -256,7 +256,7 @@ def test_cons_08_a_clean_hand_over_takes_milliseconds(server, name):
     held = one.acquire(None, 5.0)
     one.release(held.session, 5.0)
     before = now()
-    assert isinstance(two.acquire(None, 5.0), Held)
+    assert isinstance(two.acquire(None, 5.0), Acquired)
     assert now() - before < 0.5
 
 
@@ -270,7 +270,7 @@ def test_cons_08_the_lock_delay_of_another_maker_is_waited_for(server, name):
     assert 0 < answer.again < 1
     sessions = [one["Name"] for one in server.ask("GET", "session/list")[1]]
     assert f"otpy election {name}" not in sessions, "nothing is left of a vain attempt"
-    until(lambda: isinstance(store.acquire(None, 5.0), Held))
+    until(lambda: isinstance(store.acquire(None, 5.0), Acquired))
 
 
 def test_cons_08_consul_lock_and_ours_exclude_each_other(server, name, tmp_path):
@@ -289,7 +289,7 @@ def test_cons_08_consul_lock_and_ours_exclude_each_other(server, name, tmp_path)
         finally:
             stop.touch()
             theirs.wait(20)
-    until(lambda: isinstance(store.acquire(None, 5.0), Held))
+    until(lambda: isinstance(store.acquire(None, 5.0), Acquired))
 
 
 def test_cons_09_the_session_has_no_health_checks(server, name):
@@ -307,7 +307,7 @@ def test_cons_10_a_restart_starts_the_time_of_each_session_anew(server, name):
     back = now()
     assert isinstance(one.renew(held.session, 5.0), float)
     assert isinstance(two.acquire(None, 5.0), Taken)
-    until(lambda: isinstance(two.acquire(None, 5.0), Held))
+    until(lambda: isinstance(two.acquire(None, 5.0), Acquired))
     assert 1.9 < now() - back < 6
 
 
@@ -350,7 +350,7 @@ def test_the_next_agent_is_asked_when_one_does_not_answer(server, name):
     store = Consul(name, [f"127.0.0.1:{nobody}", server.url], ttl=1).store("me", now)
     with pytest.raises(StoreError):
         store.acquire(None, 5.0)
-    assert isinstance(store.acquire(None, 5.0), Held)
+    assert isinstance(store.acquire(None, 5.0), Acquired)
 
 
 def test_consuls_own_variables_are_enough(strict, name, monkeypatch):
@@ -363,7 +363,7 @@ def test_consuls_own_variables_are_enough(strict, name, monkeypatch):
     monkeypatch.setenv("CONSUL_CLIENT_CERT", strict.signed)
     election = Consul(name)
     assert strict.token not in repr(election)
-    assert isinstance(election.store("me", now).acquire(None, 5.0), Held)
+    assert isinstance(election.store("me", now).acquire(None, 5.0), Acquired)
 
 
 def test_a_namespace_is_named_in_every_request(server, name, monkeypatch):

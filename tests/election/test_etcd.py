@@ -11,7 +11,7 @@ import pytest
 
 from otpy.election._http import tls_context
 from otpy.election.etcd import Etcd
-from otpy.election.store import Held, Lost, Taken
+from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.election.servers.etcd import MISSING, Cluster, Server, text
@@ -70,7 +70,7 @@ def elected(store, seconds=10.0, session=None):
             raise
         except StoreError:
             answer = Taken(0.1, session)
-        if isinstance(answer, Held):
+        if isinstance(answer, Acquired):
             return answer
         assert now() < until, f"not elected within {seconds} s"
         session = answer.session
@@ -124,7 +124,9 @@ def test_etcd_02_a_ttl_that_etcd_does_not_keep_is_refused_with_its_limit(start, 
     store = Etcd(name, server.url, ttl=1.0).store("one", now)
     with pytest.raises(StoreRefused, match="expected at least 2 seconds"):
         store.acquire(None, 5.0)
-    assert isinstance(Etcd(name, server.url, ttl=1.5).store("one", now).acquire(None, 5.0), Held)
+    assert isinstance(
+        Etcd(name, server.url, ttl=1.5).store("one", now).acquire(None, 5.0), Acquired
+    )
 
 
 def test_etcd_03_a_lease_that_etcd_does_not_know_is_lost(server, name):
@@ -133,7 +135,7 @@ def test_etcd_03_a_lease_that_etcd_does_not_know_is_lost(server, name):
     server.post("/v3/lease/revoke", {"ID": held.session.lease})
     assert store.renew(held.session, 5.0) == Lost("key_gone")
     other = Etcd(name, server.url).store("two", now).acquire(None, 5.0)
-    assert isinstance(other, Held)
+    assert isinstance(other, Acquired)
     assert store.renew(held.session, 5.0) == Lost("other_holder")
 
 
@@ -146,7 +148,7 @@ def test_etcd_04_a_false_victory_is_noticed(server, name):
     assert server.keys(name) == []
     held = two.acquire(waits.session, 5.0)
     (key,) = server.keys(name)
-    assert isinstance(held, Held)
+    assert isinstance(held, Acquired)
     assert (key["value"], int(key["create_revision"])) == (text("two"), held.token)
 
 
@@ -197,7 +199,7 @@ def test_etcd_08_a_write_to_etcd_is_guarded_by_the_token(server, name):
     write = {"compare": [leads], "success": [put]}
     assert server.post("/v3/kv/txn", write)[1]["succeeded"]
     store.release(held.session, 5.0)
-    assert isinstance(Etcd(name, server.url).store("two", now).acquire(None, 5.0), Held)
+    assert isinstance(Etcd(name, server.url).store("two", now).acquire(None, 5.0), Acquired)
     assert "succeeded" not in server.post("/v3/kv/txn", write)[1]
 
 
@@ -221,7 +223,7 @@ def test_etcd_10_a_lease_has_its_whole_ttl_again_after_a_restart(start, name):
     killed = now()
     server.start()
     two, answer = Etcd(dead, server.url, ttl=2.0).store("two", now), Taken(0.1)
-    while not isinstance(answer, Held):
+    while not isinstance(answer, Acquired):
         assert renewed(one, held.session) > killed, "a living holder stays the leader"
         time.sleep(0.05)
         answer = two.acquire(answer.session, 5.0)
@@ -390,7 +392,7 @@ def test_etcd_16_a_user_with_a_password(start, name, monkeypatch):
     assert again.result() is True
 
     monkeypatch.setenv("ETCDCTL_USER", "worker:pass:word")
-    assert isinstance(Etcd(name, server.url).store("two", now).acquire(None, 5.0), Held)
+    assert isinstance(Etcd(name, server.url).store("two", now).acquire(None, 5.0), Acquired)
     monkeypatch.delenv("ETCDCTL_USER")
     for options, text_of_error in (
         ({}, "wants a user"),
@@ -477,7 +479,7 @@ def test_etcd_17_client_certificates(start, authority, name, monkeypatch):
     server.tls = tls_context(authority.ca, *nameless)
     with_authentication(server, name)
     worker = {"user": "worker", "password": "pass:word"}
-    assert isinstance(election(nameless, **worker).store("one", now).acquire(None, 5.0), Held)
+    assert isinstance(election(nameless, **worker).store("one", now).acquire(None, 5.0), Acquired)
     with pytest.raises(StoreRefused, match="no client certificate that has a CommonName"):
         election(named, **worker).store("two", now).acquire(None, 5.0)
 
@@ -500,7 +502,7 @@ def test_a_waiting_candidate_makes_one_request_while_nothing_changes(start, name
     assert two.acquire(waits.session, 5.0) == waits
     assert asked == ["/v3/lease/keepalive"]
     one.release(held.session, 5.0)
-    assert isinstance(two.acquire(waits.session, 5.0), Held)
+    assert isinstance(two.acquire(waits.session, 5.0), Acquired)
 
 
 def test_a_server_that_is_not_etcd_gives_no_answer(name):
@@ -552,7 +554,7 @@ def test_an_election_below_another_one_does_not_disturb_it(server, name):
     store = Etcd(name, server.url).store("above", now)
     assert store.holder(5.0) is None
     held = store.acquire(None, 5.0)
-    assert isinstance(held, Held)
+    assert isinstance(held, Acquired)
     assert held.token > below.token
     assert isinstance(store.renew(held.session, 5.0), float)
 

@@ -12,7 +12,7 @@ import pytest
 
 from otpy import gen_server
 from otpy.election.kubernetes import TOKEN, KubernetesLease
-from otpy.election.store import Held, Lost, Taken
+from otpy.election.store import Acquired, Lost, Taken
 from otpy.machines.election import Candidate
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
@@ -156,7 +156,7 @@ def test_klease_04_only_an_unchanged_record_expires(server, name, wall_time):
     assert isinstance(third, Taken)
     assert third.again == 3
     clock.time += 3
-    assert isinstance(store.acquire(third.session, 5.0), Held)
+    assert isinstance(store.acquire(third.session, 5.0), Acquired)
 
 
 def test_klease_05_a_newcomer_waits_once_and_never_for_a_free_lease(server, name):
@@ -166,7 +166,7 @@ def test_klease_05_a_newcomer_waits_once_and_never_for_a_free_lease(server, name
     assert store.acquire(None, 5.0).again == 15
     written["spec"]["holderIdentity"] = ""
     server.ask("PUT", f"/{name}", written)
-    assert isinstance(store.acquire(None, 5.0), Held)
+    assert isinstance(store.acquire(None, 5.0), Acquired)
 
 
 def test_klease_06_the_record_has_the_ttl_and_a_term_ends_before_it(fake, name):
@@ -330,7 +330,7 @@ def test_klease_11_a_pod_needs_no_options(name, tmp_path, monkeypatch):
         (account / "namespace").write_text("blue\n")
         election = InPod(name)
         assert "secret" not in repr(election)
-        assert isinstance(election.store("me", now).acquire(None, 5.0), Held)
+        assert isinstance(election.store("me", now).acquire(None, 5.0), Acquired)
         assert server.ask("GET", f"/{name}", token="secret", space="blue")[0] == 200
     finally:
         server.close()
@@ -541,7 +541,7 @@ def test_klease_12_one_leader_beside_an_elector_of_another_make(server, name):
     def take():
         nonlocal answer
         answer = ours.acquire(answer.session, 5.0)
-        return isinstance(answer, Held)
+        return isinstance(answer, Acquired)
 
     until(take)  # they are silent
     assert answer.token > held.token
@@ -586,7 +586,7 @@ def test_klease_12_kubernetes_own_controller_manager_takes_turns_with_us(server,
             time.sleep(0.1)
             answer = ours.acquire(answer.session, 5.0)
         theirs.kill()
-        held = until(lambda: isinstance(got := ours.acquire(answer.session, 5.0), Held) and got)
+        held = until(lambda: isinstance(got := ours.acquire(answer.session, 5.0), Acquired) and got)
         assert held.token > theirs_token
         theirs.answers = lambda: "leaderelection" in (tmp_path / "log").read_text()
         theirs.start()

@@ -11,7 +11,7 @@ import pytest
 
 from otpy import process
 from otpy.election.postgres import RIGHTS, SCHEMA, Postgres
-from otpy.election.store import Held, Lost, Taken
+from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.election.servers import postgres as servers
@@ -99,7 +99,7 @@ def test_pgsql_01_every_race_has_one_winner(server, name):
     tokens = [0]
     for _ in range(60):
         answers = together([lambda store=store: store.acquire(None, 5.0) for store in racing])
-        (won,) = (answer for answer in answers if isinstance(answer, Held))
+        (won,) = (answer for answer in answers if isinstance(answer, Acquired))
         assert won.token > tokens[-1]
         tokens.append(won.token)
         racing[0].release(won.session, 5.0)
@@ -109,7 +109,7 @@ def test_pgsql_02_a_pooler_may_be_in_between(pooler, server, name):
     racing = stores(Postgres(name, pooler.url()), *"abcdefgh")  # more than the pool's connections
     for _ in range(10):
         answers = together([lambda store=store: store.acquire(None, 5.0) for store in racing])
-        (won,) = (answer for answer in answers if isinstance(answer, Held))
+        (won,) = (answer for answer in answers if isinstance(answer, Acquired))
         for store in racing:
             assert isinstance(store.renew(won.session, 5.0), float)
             assert store.holder(5.0).token == won.token
@@ -136,7 +136,7 @@ def test_pgsql_04_who_is_refused_learns_when_the_row_expires(server, name):
     assert 0.0 < taken.again <= 1.0
     time.sleep(taken.again)
     successor = two.acquire(None, 5.0)
-    assert isinstance(successor, Held)
+    assert isinstance(successor, Acquired)
     assert successor.sent >= held.sent + 1.0
 
 
@@ -338,13 +338,13 @@ def test_pgsql_11_a_server_that_stops_taking_writes_is_left(server, standby, nam
     standby.sql("SELECT pg_promote()")
     both = f"host=127.0.0.1,127.0.0.1 port={server.port},{standby.port} user=postgres"
     one, two = stores(Postgres(name, both), "one", "two")
-    assert isinstance(one.acquire(None, 5.0), Held)
+    assert isinstance(one.acquire(None, 5.0), Acquired)
     read_only = "ALTER SYSTEM SET default_transaction_read_only = {}"
     server.sql(read_only.format("on"))
     server.sql("SELECT pg_reload_conf()")
     try:
         eventually(lambda: server.sql("SHOW default_transaction_read_only") == [("on",)])
-        assert isinstance(one.acquire(None, 5.0), Held)
+        assert isinstance(one.acquire(None, 5.0), Acquired)
         assert isinstance(two.acquire(None, 5.0), Taken)
         assert standby.sql("SELECT candidate FROM otpy_elections WHERE name = %s", name)
     finally:
@@ -381,7 +381,7 @@ def test_pgsql_13_nodes_that_start_together_create_the_table(server, name):
         starting = stores(Postgres(name, server.url(database=f"fresh{turn}")), *"abcdef")
         assert starting[0].holder(5.0) is None
         answers = together([lambda store=store: store.acquire(None, 10.0) for store in starting])
-        assert [type(answer) for answer in answers].count(Held) == 1
+        assert [type(answer) for answer in answers].count(Acquired) == 1
 
 
 def test_pgsql_13_who_may_not_create_the_table_is_told_what_to_run(server, name):
@@ -396,7 +396,7 @@ def test_pgsql_13_who_may_not_create_the_table_is_told_what_to_run(server, name)
         one.acquire(None, 5.0)
     assert RIGHTS in str(refused.value)
     server.sql(RIGHTS.replace("...", "visitor"), database="closed")
-    assert isinstance(one.acquire(None, 5.0), Held)
+    assert isinstance(one.acquire(None, 5.0), Acquired)
 
 
 def test_pgsql_14_no_advisory_lock_is_used_and_each_way_to_the_server_sees_one_leader(
@@ -407,7 +407,7 @@ def test_pgsql_14_no_advisory_lock_is_used_and_each_way_to_the_server_sees_one_l
     assert isinstance(two.acquire(None, 5.0), Taken)
     assert server.sql("SELECT * FROM pg_locks WHERE locktype = 'advisory'") == []
     one.release(held.session, 5.0)
-    assert isinstance(two.acquire(None, 5.0), Held)
+    assert isinstance(two.acquire(None, 5.0), Acquired)
     assert isinstance(one.acquire(None, 5.0), Taken)
 
 
@@ -441,7 +441,7 @@ def test_a_wrong_password_is_refused(server, name):
                 one.acquire(None, 5.0)
             assert "wrong" not in str(refused.value)
         election = Postgres(name, server.url("guarded:right"))
-        assert isinstance(election.store("one", now).acquire(None, 5.0), Held)
+        assert isinstance(election.store("one", now).acquire(None, 5.0), Acquired)
         assert "right" not in repr(election)
     finally:
         rules.write_text(before)
@@ -456,7 +456,7 @@ def test_tls_with_the_files_that_libpq_knows(server, name, tmp_path):
     server.sql("SELECT pg_reload_conf()")
     eventually(lambda: server.sql("SHOW ssl") == [("on",)])
     election = Postgres(name, server.url(sslmode="verify-full", sslrootcert=authority))
-    assert isinstance(election.store("one", now).acquire(None, 5.0), Held)
+    assert isinstance(election.store("one", now).acquire(None, 5.0), Acquired)
     encrypted = "SELECT ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE query LIKE %s"
     assert (True,) in server.sql(encrypted, f"%{name}%")
     stranger = Postgres(name, server.url(sslmode="verify-full", sslrootcert="system"))
@@ -468,7 +468,7 @@ def test_the_variables_of_libpq_are_used(server, name, monkeypatch):
     monkeypatch.setenv("PGHOST", "127.0.0.1")
     monkeypatch.setenv("PGPORT", str(server.port))
     monkeypatch.setenv("PGUSER", "postgres")
-    assert isinstance(Postgres(name).store("one", now).acquire(None, 5.0), Held)
+    assert isinstance(Postgres(name).store("one", now).acquire(None, 5.0), Acquired)
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from otpy.election.store import Held, Lost, Taken
+from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import StoreError
 
@@ -37,7 +37,7 @@ def wait_until_held(store, seconds, session=None):
             answer = store.acquire(session, 1.0)
         except StoreError:
             answer = Taken(0.1, session)
-        if isinstance(answer, Held):
+        if isinstance(answer, Acquired):
             return answer
         assert now() < until, f"nobody was elected within {seconds} s"
         session = answer.session
@@ -48,7 +48,7 @@ def test_elec_02_the_store_shows_who_holds_the_key(election):
     one, two = (election.store(candidate, now) for candidate in ("one", "two"))
     before = now()
     held = one.acquire(None, 5.0)
-    assert isinstance(held, Held)
+    assert isinstance(held, Acquired)
     assert before <= held.sent <= now()
     assert type(held.token) is int
     taken = two.acquire(None, 5.0)
@@ -121,7 +121,7 @@ def test_one_winner_in_every_race(election, server):
         store = election.store(candidate, now)
         start.wait()
         answer = store.acquire(None, 5.0)
-        if isinstance(answer, Held):
+        if isinstance(answer, Acquired):
             winners.append(answer)
             return
         if answer.session is not None:

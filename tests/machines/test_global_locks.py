@@ -78,10 +78,10 @@ def test_a_table_answers_as_a_set_of_holders_would(events: list[g.TableEvent]) -
 def test_an_asker_gives_back_what_it_took_and_nothing_else(
     places: list[str], data: st.DataObject
 ) -> None:
-    asker = g.Asker(retries=data.draw(st.integers(0, 2)))
+    asker = g.LockClient(retries=data.draw(st.integers(0, 2)))
     taken: list[str] = []
     asked: list[str] = []
-    event: g.AskerEvent = g.Begin(places)
+    event: g.ClientEvent = g.Begin(places)
     while True:
         effect = asker.handle(event, 5.0, 0.5)
         match effect:
@@ -91,7 +91,7 @@ def test_an_asker_gives_back_what_it_took_and_nothing_else(
                 answer = data.draw(st.sampled_from((g.TAKEN, g.HELD, g.REFUSED, g.GONE)))
                 if answer == g.TAKEN:
                     taken.append(node)
-                event = g.Said(node, answer)
+                event = g.LockAnswer(node, answer)
             case g.Return(node):
                 assert taken.pop() == node
                 event = g.Returned(node)
@@ -106,13 +106,13 @@ def test_an_asker_gives_back_what_it_took_and_nothing_else(
 
 
 def test_the_waits_grow_up_to_a_limit() -> None:
-    asker = g.Asker()
-    event: g.AskerEvent = g.Begin(["a"])
+    asker = g.LockClient()
+    event: g.ClientEvent = g.Begin(["a"])
     waits: list[float] = []
     while len(waits) < 14:
         match asker.handle(event, 0.0, 1.0):
             case g.Ask(node):
-                event = g.Said(node, g.REFUSED)
+                event = g.LockAnswer(node, g.REFUSED)
             case g.Wait(until):
                 waits.append(until)
                 event = g.Due(["a"])
@@ -131,7 +131,7 @@ class Process:
 
     pid: Pid
     requester: str
-    asker: g.Asker | None = None
+    asker: g.LockClient | None = None
     awaited: tuple[int, str, bool] | None = None  # number, node, whether a lock was asked for
     due: bool = False
     owner: bool = False  # a set_lock said yes, and no del_lock followed
@@ -146,7 +146,7 @@ class Network:
     """Tables, processes, and a queue from each node to each other, for either direction."""
 
     def __init__(
-        self, seed: int, table: type[g.Locks] = g.Locks, asker: type[g.Asker] = g.Asker
+        self, seed: int, table: type[g.Locks] = g.Locks, asker: type[g.LockClient] = g.LockClient
     ) -> None:
         self.draw = random.Random(seed)
         self.asker = asker
@@ -171,7 +171,7 @@ class Network:
         process.got = {}
         self.step(process, g.Begin(self.places()))
 
-    def step(self, process: Process, event: g.AskerEvent) -> None:
+    def step(self, process: Process, event: g.ClientEvent) -> None:
         assert process.asker is not None
         effect = process.asker.handle(event, 0.0, self.draw.random())
         match effect:
@@ -218,7 +218,7 @@ class Network:
         elif asked:
             if value != g.GONE:
                 process.got[node] = None
-            self.step(process, g.Said(node, value))
+            self.step(process, g.LockAnswer(node, value))
         else:
             self.step(process, g.Returned(node))
 
@@ -323,7 +323,10 @@ class Network:
 
 
 def play(
-    seed: int, table: type[g.Locks] = g.Locks, asker: type[g.Asker] = g.Asker, steps: int = 150
+    seed: int,
+    table: type[g.Locks] = g.Locks,
+    asker: type[g.LockClient] = g.LockClient,
+    steps: int = 150,
 ) -> None:
     network = Network(seed, table, asker)
     for _ in range(steps):
@@ -360,23 +363,23 @@ def test_everybody_gets_its_turn() -> None:
         assert not waiting, f"seed {seed}: {waiting} never got the lock"
 
 
-class GivesNothingBack(g.Asker):
-    def _back(self, now: float, chance: float) -> g.AskerEffect:
+class GivesNothingBack(g.LockClient):
+    def _back(self, now: float, chance: float) -> g.ClientEffect:
         self.taken = []
         return super()._back(now, chance)
 
 
-class GivesBackWhatItHeldBefore(g.Asker):
-    def handle(self, event: g.AskerEvent, now: float, chance: float) -> g.AskerEffect:
-        if isinstance(event, g.Said) and event.answer == g.HELD:
-            event = g.Said(event.node, g.TAKEN)
+class GivesBackWhatItHeldBefore(g.LockClient):
+    def handle(self, event: g.ClientEvent, now: float, chance: float) -> g.ClientEffect:
+        if isinstance(event, g.LockAnswer) and event.answer == g.HELD:
+            event = g.LockAnswer(event.node, g.TAKEN)
         return super().handle(event, now, chance)
 
 
-class TakesARefusalForGone(g.Asker):
-    def handle(self, event: g.AskerEvent, now: float, chance: float) -> g.AskerEffect:
-        if isinstance(event, g.Said) and event.answer == g.REFUSED and self.taken:
-            event = g.Said(event.node, g.TAKEN)
+class TakesARefusalForGone(g.LockClient):
+    def handle(self, event: g.ClientEvent, now: float, chance: float) -> g.ClientEffect:
+        if isinstance(event, g.LockAnswer) and event.answer == g.REFUSED and self.taken:
+            event = g.LockAnswer(event.node, g.TAKEN)
         return super().handle(event, now, chance)
 
 
@@ -393,7 +396,7 @@ class ForgetsNodes(g.Locks):
 class FreesForAnybody(g.Locks):
     def handle(self, event: g.TableEvent) -> g.TableEffects:
         if isinstance(event, g.GiveBack):
-            for pid in list(self.table.get(event.resource, g.Held("", {})).pids):
+            for pid in list(self.table.get(event.resource, g.HeldLock("", {})).pids):
                 self._leave(event.resource, pid)
             return [g.Reply(event.request, None)]
         return super().handle(event)
@@ -405,12 +408,12 @@ class FreesForAnybody(g.Locks):
         (g.Locks, GivesNothingBack),
         (g.Locks, GivesBackWhatItHeldBefore),
         (g.Locks, TakesARefusalForGone),
-        (ForgetsTheDead, g.Asker),
-        (ForgetsNodes, g.Asker),
-        (FreesForAnybody, g.Asker),
+        (ForgetsTheDead, g.LockClient),
+        (ForgetsNodes, g.LockClient),
+        (FreesForAnybody, g.LockClient),
     ],
 )
-def test_a_seeded_mistake_is_found(table: type[g.Locks], asker: type[g.Asker]) -> None:
+def test_a_seeded_mistake_is_found(table: type[g.Locks], asker: type[g.LockClient]) -> None:
     for seed in range(300):
         try:
             play(seed, table, asker)

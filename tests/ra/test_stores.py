@@ -13,7 +13,7 @@ from otpy.machines.raft_log import Snapshot
 from otpy.machines.raft_messages import COMMAND, Membership
 from otpy.machines.raft_state import Write
 from otpy.ra import _sqlite
-from otpy.ra._disk import Disk, Order
+from otpy.ra._disk import Disk, WriteRequest
 from otpy.ra._errors import DamagedData, DiskFull, RaftStoreError
 from otpy.ra._sqlite import FILE, ROUND, TRIM, SqliteStore
 from otpy.ra._store import Birth, MemoryStore
@@ -129,11 +129,11 @@ def test_ra_09_a_write_that_waits_for_space_reaches_no_new_member_of_its_name():
     disk.start()
     disk.ask(lambda: store.create(BIRTH))
     store.tight = True
-    disk.write(Order("old", "bank", write(1, entries(3)), None, written.append))
+    disk.write(WriteRequest("old", "bank", write(1, entries(3)), None, written.append))
     disk.delete("bank", whole=False)
     disk.ask(lambda: store.create(BIRTH))
     store.tight = False
-    disk.write(Order("new", "bank", write(1, entries(1)), None, written.append))
+    disk.write(WriteRequest("new", "bank", write(1, entries(1)), None, written.append))
     disk.stop()
     assert len(store.read("bank").stored.entries) == 1
     assert written == [0]  # the number of the second write
@@ -153,10 +153,10 @@ def test_rlog_02_what_waits_while_the_disk_syncs_is_one_step():
 
     disk = Disk(SlowStore(), None)
     disk.start()
-    disk.write(Order("first", "bank", write(1, entries(1)), None, print))
+    disk.write(WriteRequest("first", "bank", write(1, entries(1)), None, print))
     assert syncs.wait(60)
     for cluster in ("shop", "bank", "club"):
-        disk.write(Order(cluster, cluster, write(2, entries(1)), None, print))
+        disk.write(WriteRequest(cluster, cluster, write(2, entries(1)), None, print))
     go.set()
     disk.stop(60.0)
     assert steps == [["bank"], ["shop", "bank", "club"]]

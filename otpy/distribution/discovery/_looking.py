@@ -28,7 +28,7 @@ TICK = 0.25  # seconds between rounds of calls
 LOOKUP_TIMEOUT = 1.0  # seconds that a stopping node waits for a call that is running
 
 
-class Asked:
+class PolledStrategy:
     """A strategy, its last result, and whether its failure has been logged."""
 
     def __init__(self, strategy: str, finder: Strategy) -> None:
@@ -93,7 +93,7 @@ class Looking:
         self._strategies = strategies
         self._cookie = cookie
         self._clock = clock
-        self._asked: list[Asked] = []
+        self._asked: list[PolledStrategy] = []
         self._opened: list[Opened] = []
         self._leaving = False
         self._ending = threading.Event()
@@ -109,7 +109,7 @@ class Looking:
                 if isinstance(strategy, Opens):
                     finder = strategy.open(place)
                     self._opened.append(finder)
-                self._asked.append(Asked(repr(strategy), finder))
+                self._asked.append(PolledStrategy(repr(strategy), finder))
             work = partial(self._main, here.name, wire, tell)
             name = f"otpy-discovery-{here.name}"
             thread = threading.Thread(target=work, name=name, daemon=True)

@@ -19,7 +19,7 @@ LOOK_INTERVAL = 0.02  # seconds between two looks at whether a node is connected
 OTHERS = re.compile(r"look-\d+-[0-9a-f]{6}@")  # the hidden nodes of other commands
 
 
-class Heard(logging.Handler):
+class RefusalHandler(logging.Handler):
     """Takes what the hidden node logs, which would stand between the lines of the command."""
 
     def __init__(self) -> None:
@@ -41,25 +41,25 @@ def reaching(
 
     ``node`` is one of its nodes, as in ``app@10.0.0.2:9100``, or several with commas between them.
     """
-    heard = Heard()
+    refusals = RefusalHandler()
     log = logging.getLogger("otpy")
     propagates, log.propagate = log.propagate, False
-    log.addHandler(heard)
+    log.addHandler(refusals)
     try:
         given = places_of(node or environment.get(NODE_VARIABLE))
         cookie = cookie_of(environment) or users_cookie()
         with looking(**given, cookie=cookie, timeout=timeout) as cluster:
             found = members(cluster)
             tried = given.get("names", found)
-            if not _connects(cluster, tried, heard, time.monotonic() + timeout):
-                raise Unreached(_why(heard.refused, found))
+            if not _connects(cluster, tried, refusals, time.monotonic() + timeout):
+                raise Unreached(_why(refusals.refused, found))
             cluster.known.update(dict.fromkeys(found))  # one that hangs is a row that says so
-            cluster.refusing = heard.refused
+            cluster.refusing = refusals.refused
             yield cluster
     except (BadArgument, NodeError) as error:
         raise Mistake(str(error)) from None
     finally:
-        log.removeHandler(heard)
+        log.removeHandler(refusals)
         log.propagate = propagates
 
 
@@ -72,7 +72,9 @@ def members(cluster: Cluster) -> list[str]:
     return [name for name in dict.fromkeys(found) if name != own and not OTHERS.match(name)]
 
 
-def _connects(cluster: Cluster, tried: list[str], heard: Heard, deadline: float) -> bool:
+def _connects(
+    cluster: Cluster, tried: list[str], refusals: RefusalHandler, deadline: float
+) -> bool:
     """Return whether one of these members is connected; it has time until the deadline.
 
     One that refuses the cookie says nothing about the others.
@@ -81,7 +83,7 @@ def _connects(cluster: Cluster, tried: list[str], heard: Heard, deadline: float)
         router = cluster.node.router
         if router is not None and any(not OTHERS.match(name) for name in router.nodes("all")):
             return True
-        if heard.refused.issuperset(tried) or time.monotonic() > deadline:
+        if refusals.refused.issuperset(tried) or time.monotonic() > deadline:
             return False
         time.sleep(LOOK_INTERVAL)
 

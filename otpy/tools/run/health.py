@@ -134,7 +134,7 @@ def serve(address: tuple[str, int], health: Health) -> ThreadingHTTPServer:
         def log_message(self, format: str, *args: Any) -> None:
             """Log nothing: probes come every few seconds."""
 
-    class Server(ThreadingHTTPServer):
+    class ProbeServer(ThreadingHTTPServer):
         """Serves IPv4 or IPv6."""
 
         address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
@@ -143,7 +143,7 @@ def serve(address: tuple[str, int], health: Health) -> ThreadingHTTPServer:
             """Bind, but do not look up the host's name, which takes long where no DNS answers."""
             TCPServer.server_bind(self)
 
-    server = Server(address, Probe)
+    server = ProbeServer(address, Probe)
     threading.Thread(target=server.serve_forever, name="otpy-probes", daemon=True).start()
     return server
 
