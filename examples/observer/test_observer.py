@@ -83,9 +83,9 @@ def test_it_sees_both_sides_of_a_split_and_the_leader_of_each(
     with observing(["a@127.0.0.1", "b@127.0.0.1"], **of(three)) as members:
         assert members == three.nodes
         assert not report(members)
-    told = capsys.readouterr().out
-    assert "a@127.0.0.1 and b@127.0.0.1 do not see each other" in told
-    assert f"{LEADER!r} is on {', '.join(sorted(leaders(three)))}" in told
+    output = capsys.readouterr().out
+    assert "a@127.0.0.1 and b@127.0.0.1 do not see each other" in output
+    assert f"{LEADER!r} is on {', '.join(sorted(leaders(three)))}" in output
 
 
 def command(c: Cluster, *arguments: str) -> "subprocess.CompletedProcess[str]":
@@ -117,9 +117,9 @@ def test_a_node_that_is_paused_holds_it_up_no_longer_than_it_has_patience(
     three.pause("b")
     with observing(["a@127.0.0.1"], **of(three)) as members:
         assert not report(members)
-    told = capsys.readouterr().out
-    assert "b@127.0.0.1: no answer" in told
-    assert "not connected to observer" in told
+    output = capsys.readouterr().out
+    assert "b@127.0.0.1: no answer" in output
+    assert "not connected to observer" in output
 
 
 def test_a_node_that_is_not_there_is_named_and_the_command_fails(three: Cluster) -> None:

@@ -94,7 +94,7 @@ def ended(reason: Any) -> tuple[str, tuple[str, Any]]:
     return (SHUTDOWN, ("application", reason))
 
 
-def reason_told(reason: Any) -> Any:
+def end_reason(reason: Any) -> Any:
     """Return why the application ended, given the exit reason of its master."""
     match reason:
         case (str("shutdown"), (str("application"), why)):
@@ -332,7 +332,7 @@ class Controller(InternalServer[ControllerState], kernel=True):
     def handle_info(self, message: Any, desk: ControllerState) -> None:
         match message:
             case Exit(Pid() as pid, reason) if pid in desk.masters:
-                _ended(desk, desk.masters.pop(pid), reason_told(reason))
+                _ended(desk, desk.masters.pop(pid), end_reason(reason))
             case (str("$kill"), str(name), Pid() as pid) if desk.masters.get(pid) == name:
                 LOG.error("application %s did not stop in time; what is left is killed", name)
                 for one in (*descendants(current().node, pid), pid):

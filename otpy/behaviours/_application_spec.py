@@ -153,23 +153,23 @@ def check_env(name: str, env: object) -> dict[str, Any]:
 
     Raises ``BadArgument`` for anything else.
     """
-    told = f"application: {name}; "
+    prefix = f"application: {name}; "
     pairs: Sequence[Any]
     if is_mapping(env):
         pairs = list(env.items())
     elif is_sequence(env):
         pairs = env
     else:
-        raise BadArgument(f"{told}parameters must be a dict or a list of pairs, not {shown(env)}")
+        raise BadArgument(f"{prefix}parameters must be a dict or a list of pairs, not {shown(env)}")
     made: dict[str, Any] = {}
     for pair in pairs:
         if not (is_tuple(pair) and len(pair) == 2):
-            raise BadArgument(f"{told}invalid parameter {shown(pair)}; expected (key, value)")
+            raise BadArgument(f"{prefix}invalid parameter {shown(pair)}; expected (key, value)")
         key, value = pair
         if not isinstance(key, str):
-            raise BadArgument(f"{told}invalid parameter name {shown(key)}; expected a str")
+            raise BadArgument(f"{prefix}invalid parameter name {shown(key)}; expected a str")
         if key in made:
-            raise BadArgument(f"{told}duplicate parameter: {key}")
+            raise BadArgument(f"{prefix}duplicate parameter: {key}")
         made[key] = value
     return made
 

@@ -114,7 +114,7 @@ def _log(
             ]
         if trace:
             lines.append(trace.rstrip())
-        told = {
+        report = {
             **facts,
             "supervisor": me.name or me.pid,
             "child": child.id,
@@ -124,7 +124,7 @@ def _log(
             "shutdown": shutdown,
             "type": spec.type,
         }
-        LOG.log(level, "\n".join(lines), extra=with_report(told))
+        LOG.log(level, "\n".join(lines), extra=with_report(report))
 
 
 # Telemetry events of a supervisor about its children.
@@ -178,7 +178,7 @@ def note_start(me: Process, child: Child, pid: Pid | None, began: float) -> None
         return
     parts = (*_parts(me, child, pid), again, node.clock.now() - began)
     if often:
-        node.events.tell("child_started", _started(*parts))
+        node.events.emit_unkept("child_started", _started(*parts))
     else:
         node.events.emit_late("child_started", _started, parts)
 
@@ -201,7 +201,7 @@ def note_end(child: Child, reason: Any) -> None:
     child.ends = (*child.ends[1 - KEPT_ENDS :], (node.clock.wall(), text))
     parts = (*_parts(me, child, child.pid), text, node.clock.now() - child.since)
     if often:
-        node.events.tell("child_ended", _ended(*parts))
+        node.events.emit_unkept("child_ended", _ended(*parts))
     else:
         node.events.emit_late("child_ended", _ended, parts)
 
@@ -428,7 +428,7 @@ def stop_children(children: Iterable[Child]) -> list[tuple[Child, Any]]:
     Return those that did not end as requested, each with its exit reason.
     """
     stopping = _Stopping(current(), list(children))
-    stopping.tell()
+    stopping.signal_children()
     stopping.wait()
     return stopping.odd
 
@@ -451,7 +451,7 @@ class _Stopping:
                 self.yield_now()
             yield of[start : start + CHILDREN_AT_ONCE]
 
-    def tell(self) -> None:
+    def signal_children(self) -> None:
         """Monitor and unlink each child, and shut it down or kill it, one by one as in OTP."""
         self.find()
         for part in self.parts(self.children):

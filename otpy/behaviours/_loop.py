@@ -342,20 +342,20 @@ class BehaviourLoop:
             report_termination(self, reason_of(error), error, None)
         raise ProcessExit(reason_of(error)) from None
 
-    def quit(self, reason: Any, told: Any) -> NoReturn:
-        """End before the loop begins; release the name, then fail the start with ``told``."""
+    def quit(self, reason: Any, start_error: Any) -> NoReturn:
+        """End before the loop begins; release the name, and fail the start with ``start_error``."""
         proc, starter = self.proc, self.starter
         self.starter = None
         with proc.owned:
             proc.handling = None
             effects = proc.die(reason)
         if starter is not None:
-            failed = failed_call(starter, told, proc.pid)
+            failed = failed_call(starter, start_error, proc.pid)
             effects = [*(effects or ()), failed]
         proc.node.delivery.emit(effects)
         raise ProcessExit(reason)
 
-    def tell_starter(self, ok: bool, value: Any) -> None:
+    def answer_starter(self, ok: bool, value: Any) -> None:
         """Answer the process that waits for the start, if it has no answer yet."""
         starter, self.starter = self.starter, None
         if starter is not None:
@@ -519,7 +519,7 @@ class Loop(BehaviourLoop):
     def init_done(self, result: InitResult[Any]) -> Any:
         if isinstance(result, Ok) and (result.timeout is None or is_seconds(result.timeout)):
             self.state = result.state
-            self.tell_starter(True, self.proc.pid)
+            self.answer_starter(True, self.proc.pid)
             return self._after(result)
         if isinstance(result, Ignore):
             self.quit(NORMAL, result)

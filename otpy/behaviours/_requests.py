@@ -159,9 +159,9 @@ class PendingResponse:
         if not waits:
             if not me.alive:
                 me.raise_dead()  # its death cancelled the requests
-            told = ", ".join(repr(request) for request, _ in list(self.entries.values())[:3])
+            listed = ", ".join(repr(request) for request, _ in list(self.entries.values())[:3])
             raise BadArgument(
-                f"{self.what}: no answer can come to {told}: it has been taken or given up, or "
+                f"{self.what}: no answer can come to {listed}: it has been taken or given up, or "
                 "another process sent the request"
             )
         return None

@@ -149,7 +149,7 @@ def _begun(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
     LOG.info("%r waits for the name %r%s", loop.proc.pid, standby.key, holds)
     loop.standby = standby
     loop.mark()
-    loop.tell_starter(True, loop.proc.pid)
+    loop.answer_starter(True, loop.proc.pid)
     return None
 
 

@@ -113,7 +113,7 @@ class StatemLoop(BehaviourLoop):
     def enter(self, ok: types.Ok[Any, Any]) -> Any:
         """Begin with the state, data and actions of ``ok``."""
         self.engine = Statem(ok.state, ok.data, type_of(self.module), self._accepts)
-        self.tell_starter(True, self.proc.pid)
+        self.answer_starter(True, self.proc.pid)
         return self._perform(self.engine.start(ok.actions, self._now()))
 
     def _accepts(self, module: Any) -> bool:

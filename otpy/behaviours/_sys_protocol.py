@@ -233,8 +233,8 @@ def _ask(loop: "BehaviourLoop", kind: str, request: Any) -> tuple[bool, Any]:
         case _ if kind in _DEBUGGING:
             return _debugged(loop, kind, request)
         case _:
-            told = kind if request is None else (kind, request)
-            return False, ("unknown_system_msg", told)
+            unknown = kind if request is None else (kind, request)
+            return False, ("unknown_system_msg", unknown)
 
 
 def _resume(loop: "BehaviourLoop") -> None:

@@ -136,7 +136,7 @@ class Body:
             result = self.__wrapped__(*self.args)
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
             self._fail(error)
-        self._tell(result)
+        self._reply(result)
         return None
 
     async def _run_async(self) -> None:
@@ -146,7 +146,7 @@ class Body:
             result = await self.__wrapped__(*self.args)
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
             self._fail(error)
-        self._tell(result)
+        self._reply(result)
 
     def _wait_for_order(self, owner: Pid) -> None:
         """Wait until the owner has sent the reference to reply to."""
@@ -166,7 +166,7 @@ class Body:
             raise ProcessExit((SHUTDOWN, item.reason))
         self.ref = item.ref
 
-    def _tell(self, result: Any) -> None:
+    def _reply(self, result: Any) -> None:
         if self.ref is not None:
             process.send(self.ref, (self.ref, result))
 

@@ -125,12 +125,12 @@ class Failed:
 class _Running:
     """A running task: its position in the stream, and the result that it has sent."""
 
-    __slots__ = ("pid", "position", "said", "timed_out")
+    __slots__ = ("pid", "position", "result", "timed_out")
 
     def __init__(self, position: int, pid: Pid) -> None:
         self.position = position
         self.pid = pid
-        self.said: Done[Any] | None = None
+        self.result: Done[Any] | None = None
         self.timed_out = False
 
 
@@ -168,7 +168,7 @@ class StreamMonitor(GenServer[None]):
     def handle_info(self, message: Any, state: None) -> Any:
         match message:
             case (Ref() as ref, value) if ref in self.running:
-                self.running[ref].said = Done(value)
+                self.running[ref].result = Done(value)
             case Down(ref, _, reason) if ref == self.watch:
                 return Stop((SHUTDOWN, reason))
             case Down(ref, _, reason):
@@ -206,8 +206,8 @@ class StreamMonitor(GenServer[None]):
         task = self.running.pop(ref, None)
         if task is None:
             return
-        if task.said is not None:
-            self.results.append((task.position, task.said))
+        if task.result is not None:
+            self.results.append((task.position, task.result))
         else:
             self.results.append((task.position, TIMED_OUT if task.timed_out else Exited(reason)))
 
@@ -231,7 +231,7 @@ class StreamMonitor(GenServer[None]):
             if task is not None and deadline > now:
                 return deadline - now
             deadlines.popleft()
-            if task is not None and task.said is None:
+            if task is not None and task.result is None:
                 task.timed_out = True
                 end(task.pid, KILL)
         return None

@@ -251,12 +251,12 @@ def fetch_env_(app: str, key: str) -> Any:
             return value
         case _:
             ours = tables()
-            told = (
+            prefix = (
                 f"could not fetch application environment {shown(key)} for application {shown(app)}"
             )
             if app in ours.loaded or ours.env.get(app):
-                raise BadArgument(f"{told} because configuration at {shown(key)} was not set")
-            raise BadArgument(f"{told} because the application was not loaded nor configured")
+                raise BadArgument(f"{prefix} because configuration at {shown(key)} was not set")
+            raise BadArgument(f"{prefix} because the application was not loaded nor configured")
 
 
 def get_all_env(app: str) -> dict[str, Any]:

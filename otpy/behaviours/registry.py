@@ -131,7 +131,7 @@ def _register(me: Process, table: Table, key: Any, value: Any) -> Pid:
         _leave(pid, partition)
         raise AlreadyRegistered(key, holder)
     if table.listeners:
-        _tell(me, table, ("register", table.name, key, pid, value))
+        _notify_listeners(me, table, ("register", table.name, key, pid, value))
     return owner
 
 
@@ -147,7 +147,7 @@ def _leave(pid: Pid, partition: Partition) -> None:
         process.unlink(partition.owner)
 
 
-def _tell(me: Process, table: Table, event: tuple[Any, ...]) -> None:
+def _notify_listeners(me: Process, table: Table, event: tuple[Any, ...]) -> None:
     node = me.node
     for listener in table.listeners:
         pid = node.names.whereis(listener)
@@ -187,7 +187,7 @@ def _unregister(registry: Name, key: Any, test: Callable[[Any], bool] | None) ->
     if gone:
         _leave(pid, partition)
     if table.listeners and (gone or test is None):
-        _tell(me, table, ("unregister", table.name, key, pid))
+        _notify_listeners(me, table, ("unregister", table.name, key, pid))
 
 
 def update_value(registry: Name, key: Any, callback: Callable[[Any], Any]) -> tuple[Any, Any]:

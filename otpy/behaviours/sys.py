@@ -27,7 +27,7 @@ def _ask(server: Dest, what: str, timeout: float | None) -> Any:
     return system(server, what, None, timeout, _called(what, server, timeout))
 
 
-def _tell(server: Dest, what: str, request: Any, timeout: float | None) -> Any:
+def _ask_with(server: Dest, what: str, request: Any, timeout: float | None) -> Any:
     return system(server, what, request, timeout, _called(what, server, request, timeout))
 
 
@@ -42,7 +42,7 @@ def replace_state(server: Dest, change: Callable[[Any], Any], timeout: float | N
     If ``change`` raises, the state stays and ``CallExit(("callback_failed", why))`` is raised.
     """
     check_function("sys.replace_state", change)
-    return _tell(server, "replace_state", change, timeout)
+    return _ask_with(server, "replace_state", change, timeout)
 
 
 def suspend(server: Dest, timeout: float | None = 5.0) -> None:
@@ -72,7 +72,7 @@ def statistics(server: Dest, flag: bool | Literal["get"], timeout: float | None 
     """
     if not is_statistics(flag):
         raise BadArgument(f"statistics: {shown(flag)}; expected True, False or 'get'")
-    return _tell(server, "statistics", flag, timeout)
+    return _ask_with(server, "statistics", flag, timeout)
 
 
 def log(
@@ -88,13 +88,13 @@ def log(
         raise BadArgument(
             f"log: {shown(keep)}; expected how many events to keep, True, False, 'get' or 'print'"
         )
-    return _tell(server, "log", keep, timeout)
+    return _ask_with(server, "log", keep, timeout)
 
 
 def trace(server: Dest, flag: bool, timeout: float | None = 5.0) -> None:
     """Print every event on the server's node, as ``log(server, "print")`` does; False ends it."""
     check_flag("trace", flag)
-    _tell(server, "trace", flag, timeout)
+    _ask_with(server, "trace", flag, timeout)
 
 
 def log_to_file(server: Dest, path: str | Literal[False], timeout: float | None = 5.0) -> None:
@@ -104,7 +104,7 @@ def log_to_file(server: Dest, path: str | Literal[False], timeout: float | None 
     """
     if not is_path(path):
         raise BadArgument(f"log_to_file: {shown(path)}; expected the name of a file, or False")
-    _tell(server, "log_to_file", path, timeout)
+    _ask_with(server, "log_to_file", path, timeout)
 
 
 def install(server: Dest, function: Any, timeout: float | None = 5.0) -> None:
@@ -124,7 +124,7 @@ def install(server: Dest, function: Any, timeout: float | None = 5.0) -> None:
 
 def remove(server: Dest, function: Any, timeout: float | None = 5.0) -> None:
     """Remove a debug function, given itself or its id; it is no error if it is not installed."""
-    _tell(server, "remove", function, timeout)
+    _ask_with(server, "remove", function, timeout)
 
 
 def no_debug(server: Dest, timeout: float | None = 5.0) -> None:

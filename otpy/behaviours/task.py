@@ -195,7 +195,7 @@ def shutdown(
     reason = down.reason
     if is_word(reason, NOPROC):
         # It had ended before. The task's own monitor has the reason, unless that was taken already.
-        reason = _reason_told(task.ref)
+        reason = _reason_of_down(task.ref)
     process.demonitor(task.ref, flush=True)
     got = _in_mailbox(task.ref)
     if got is not NOTHING:
@@ -340,7 +340,7 @@ def _result(got: Any, request: tuple[Any, ...]) -> Any:
     return Exited(got.reason)
 
 
-def _reason_told(ref: Ref) -> Any:
+def _reason_of_down(ref: Ref) -> Any:
     try:
         down = process.receive_nowait(Down, where=lambda down: down.ref == ref)
     except ReceiveTimeout:

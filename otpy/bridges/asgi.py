@@ -372,8 +372,8 @@ async def _stop(node: Node, top_supervisor: Pid, budget: _Budget) -> None:
         try:
             await supervisor.stop(top_supervisor, SHUTDOWN, seconds)
         except CallTimeout:
-            told = "the supervision tree did not stop within %s s; what is left is killed"
-            LOG.error(told, budget.seconds)
+            text = "the supervision tree did not stop within %s s; what is left is killed"
+            LOG.error(text, budget.seconds)
             process.exit(top_supervisor, KILL)
 
 
@@ -423,17 +423,17 @@ class Lifespan:
                 if "state" in scope:
                     scope["state"]["otpy_node"] = node
                 with closing(_Inner(self._app, scope)) as inner:
-                    told = await inner.ask("lifespan.startup")
-                    if told["type"] == "lifespan.startup.complete":
+                    answer = await inner.ask("lifespan.startup")
+                    if answer["type"] == "lifespan.startup.complete":
                         phase = "shutdown"
-                        await send(told)
+                        await send(answer)
                         await receive()
-                        told = await inner.ask("lifespan.shutdown", budget)
+                        answer = await inner.ask("lifespan.shutdown", budget)
         except Exception as error:  # whatever it is, the server must be notified
             LOG.exception("the application failed in its %s", phase)
-            told = {"type": f"lifespan.{phase}.failed", "message": text_of(error)}
+            answer = {"type": f"lifespan.{phase}.failed", "message": text_of(error)}
         # Sent only after the tree has stopped, because the server may then end the program.
-        await send(told)
+        await send(answer)
 
 
 class _Inner:
@@ -481,11 +481,11 @@ class _Inner:
                 # An application without a lifespan may raise or return.
                 return {"type": f"{what}.complete"}
             return {"type": f"{what}.failed", "message": text_of(error) or shown(error)}
-        told = "the inner application was cancelled"
+        text = "the inner application was cancelled"
         if budget is not None and not self._task.done():
-            told = f"the inner application did not stop within {budget.seconds} s; it is cancelled"
-        LOG.error(told)
-        return {"type": f"{what}.failed", "message": told}
+            text = f"the inner application did not stop within {budget.seconds} s; it is cancelled"
+        LOG.error(text)
+        return {"type": f"{what}.failed", "message": text}
 
     def close(self) -> None:
         """Cancel the inner application's lifespan."""

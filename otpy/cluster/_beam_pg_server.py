@@ -139,7 +139,7 @@ class BeamState(State):
     def discover(self, node: str) -> None:
         process.send(At(self.beam_name, node), term_of(Discovery(self.scope.pid)))
 
-    def tell(
+    def notify(
         self,
         refs: list[Ref],
         event: type[GroupJoin] | type[GroupLeave],

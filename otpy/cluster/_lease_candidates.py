@@ -85,7 +85,7 @@ class Service(Protocol):
     holders: Holders
     candidacies: dict[tuple[Any, Pid], Candidacy]
     asked: int
-    told: dict[Pid, Pid]
+    electors: dict[Pid, Pid]
 
     def whereis(self, name: Any) -> Pid | None: ...
     def plain(self, name: Any) -> Pid | None: ...
@@ -183,7 +183,7 @@ class Candidates:
             sendable = (*message[:-1], ("not_sendable", str(error)))
             me.node.delivery.send_in_session(me, dest, ("lease", self.here, sendable), session)
 
-    def tell_all(self, message: tuple[Any, ...]) -> None:
+    def broadcast(self, message: tuple[Any, ...]) -> None:
         """Send a message to every other lease server."""
         for peer in self.node.connections.visible():
             self.send(peer, message)
@@ -283,7 +283,7 @@ class Candidates:
             candidacy.announced = True
             _, name, pid, token = message = held(candidacy)
             self.holders.held(name, pid, token)
-            self.tell_all(message)
+            self.broadcast(message)
         self.answer(candidacy, True)
 
     def refuse_waiting(self, name: Any) -> None:
@@ -306,11 +306,11 @@ class Candidates:
         candidate = candidacy.candidate
         self.end(candidacy, "lease_lost")
         if candidacy.announced:
-            self.tell_lost(candidate.pid, candidate.name)
+            self.notify_lost(candidate.pid, candidate.name)
 
-    def tell_lost(self, pid: Pid, name: Any) -> None:
+    def notify_lost(self, pid: Pid, name: Any) -> None:
         """End a process that has lost its lease, or notify the process that asked for that."""
-        elector = self.service.told.get(pid)
+        elector = self.service.electors.get(pid)
         if elector is None:
             process.exit(pid, ("lease_lost", name))
         else:
@@ -329,7 +329,7 @@ class Candidates:
         self.answer(candidacy, False)
         if candidacy.announced:
             self.freed(self.holders.gone(name, pid, reason))
-            self.tell_all(("gone", name, pid, reason))
+            self.broadcast(("gone", name, pid, reason))
         self.contend(candidacy, effects)
         if self.closed and not self.candidacies:
             self.stopped()
@@ -351,14 +351,14 @@ class Candidates:
             effects = candidacy.candidate.end()
             self.service.asked = max(self.service.asked, candidacy.candidate.token)
             if candidacy.announced:
-                self.tell_lost(pid, name)
+                self.notify_lost(pid, name)
             if candidacy.ref is None or candidacy.request is not None:
                 del self.candidacies[name, pid]  # the process exits, asks again, or its call fails
             self.contend(candidacy, effects)
         for here in dict.fromkeys((self.here, self.node.original_identity.node)):
             for name, pid in self.holders.of(here):
                 self.freed(self.holders.gone(name, pid, "lease_lost"))
-                self.tell_all(("gone", name, pid, "lease_lost"))
+                self.broadcast(("gone", name, pid, "lease_lost"))
 
     def resume(self) -> None:
         """Take over the standbys, and the monitors of names, of the previous lease server."""
@@ -387,9 +387,9 @@ class Candidates:
         self.granters = {node: None for node in self.granters if self.node.connections.sees(node)}
         for node in self.granters:
             self.send(node, ("sync",))
-        self.heard(None)
+        self.note_confirmed(None)
 
-    def heard(self, node: str | None) -> None:
+    def note_confirmed(self, node: str | None) -> None:
         """Note that a granter has confirmed or is lost; after the last, answer ``stop``."""
         if node is not None:
             self.granters.pop(node, None)

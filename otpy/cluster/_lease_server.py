@@ -206,7 +206,7 @@ class LeaseServerState(Candidates):
             case NodeDown(peer) if is_node_name(peer):
                 self.node_down(peer)
             case Down(_, Pid() as pid, reason):
-                self.service.told.pop(pid, None)
+                self.service.electors.pop(pid, None)
                 self.down(pid, reason)
             case _:
                 pass  # garbage is ignored, as by the name server
@@ -230,7 +230,7 @@ class LeaseServerState(Candidates):
             case (str("sync"),) if type(body) is tuple:
                 self.send(sender, ("synced",))
             case (str("synced"),) if type(body) is tuple:
-                self.heard(sender)
+                self.note_confirmed(sender)
             case _:
                 self.dispatch(sender, body)
 
@@ -274,7 +274,7 @@ class LeaseServerState(Candidates):
         for candidacy in self.candidacies.values():
             candidacy.candidate.node_down(peer)
         self.freed(self.holders.node_down(peer))
-        self.heard(peer)
+        self.note_confirmed(peer)
 
     def down(self, pid: Pid, reason: Any) -> None:
         """Handle the end of a process of this node."""

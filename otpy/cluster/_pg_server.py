@@ -26,8 +26,8 @@ from otpy.machines.pg import (
     Key,
     Message,
     More,
+    Notify,
     Send,
-    Tell,
     Unwatch,
     Watch,
     read,
@@ -270,8 +270,8 @@ class State:
             match effect:
                 case Send(pid, message):
                     self.send(pid, message)
-                case Tell(refs, joined, key, pids):
-                    self.tell(refs, GroupJoin if joined else GroupLeave, key, pids)
+                case Notify(refs, joined, key, pids):
+                    self.notify(refs, GroupJoin if joined else GroupLeave, key, pids)
                 case Watch(pid):
                     self.watch(pid)
                 case Unwatch(pid):
@@ -291,7 +291,7 @@ class State:
         """Greet the scope's server on a node, if there is one."""
         process.send(At(self.scope.name, node), ("pg", Discovery(self.scope.pid).to_tuple()))
 
-    def tell(
+    def notify(
         self,
         refs: list[Ref],
         event: type[GroupJoin] | type[GroupLeave],

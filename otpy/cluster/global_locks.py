@@ -51,8 +51,8 @@ def set_lock(lock: LockId, nodes: list[str] | None = None, retries: float = floa
     return take_lock(
         retries,
         lambda: _places(nodes),
-        lambda place: _tell(place, "lock", checked),
-        lambda place: _tell(place, "unlock", checked),
+        lambda place: _call(place, "lock", checked),
+        lambda place: _call(place, "unlock", checked),
     )
 
 
@@ -92,7 +92,7 @@ def del_lock(lock: LockId, nodes: list[str] | None = None) -> None:
     check_may_wait("global_.del_lock")
     checked = _checked_lock(lock, nodes)
     for place in sorted(_places(nodes), reverse=True):
-        _tell(place, "unlock", checked)
+        _call(place, "unlock", checked)
 
 
 def trans(
@@ -135,12 +135,12 @@ def _places(nodes: list[str] | None) -> list[str]:
     return list(nodes) if nodes is not None else all_nodes()
 
 
-def _tell(place: str, what: str, lock: LockId) -> str:
+def _call(place: str, what: str, lock: LockId) -> str:
     try:
-        said: str = gen_server.call(At(SERVER, place), (what, lock), None)
+        answer: str = gen_server.call(At(SERVER, place), (what, lock), None)
     except CallExit:
         return GONE  # a node that is gone holds no lock
-    return said
+    return answer
 
 
 def check_retries(retries: Any) -> None:

@@ -142,7 +142,7 @@ class Leases:
         self.holders = Holders()
         self.candidacies: dict[tuple[Any, Pid], Candidacy] = {}
         self.asked = 0  # the greatest token that a former candidate of this node asked for
-        self.told: dict[Pid, Pid] = {}  # who hears of a lost lease in place of its holder
+        self.electors: dict[Pid, Pid] = {}  # who hears of a lost lease in place of its holder
 
     def start(self) -> None:
         """Start the lease server. Raises ``NodeError`` or ``OSError`` for a bad ``state_dir``."""
@@ -305,14 +305,14 @@ def _change(name: Any, action: str, node: str) -> None:
     if not is_node_name(node):
         raise BadArgument(f"{action}_member(..., {shown(node)}); expected {NODE_EXPECTED}")
     key = Global(name).name
-    said = _ask_holder(key, ("change", key, action, node), 2 * _leases().lease_time)
-    if said == "not_one":
+    answer = _ask_holder(key, ("change", key, action, node), 2 * _leases().lease_time)
+    if answer == "not_one":
         raise BadArgument(
             f"{action}_member({shown(key)}, {shown(node)}): expected a node that is "
             + ("no member yet" if action == "add" else "a member, and not the only one")
         )
-    if said != "changed":
-        raise QuorumError(said, f"the members of {shown(key)} cannot change: {WHY[said]}")
+    if answer != "changed":
+        raise QuorumError(answer, f"the members of {shown(key)} cannot change: {WHY[answer]}")
 
 
 def _ask_holder(key: Any, request: tuple[Any, ...], timeout: float | None) -> Any:

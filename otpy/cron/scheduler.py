@@ -400,7 +400,7 @@ class Scheduler:
             if one.at is not None:
                 self.last[one.name] = one.at
                 if one.reason is not None:
-                    self.tell("skipped", one.name, full_id(one.name, one.slot, True), one.reason)
+                    self.emit("skipped", one.name, full_id(one.name, one.slot, True), one.reason)
         for name in dict.fromkeys(one.name for one in due):
             self.schedule(name)
         if verdicts is not None:
@@ -506,7 +506,7 @@ class Scheduler:
         for id_, name, state, reason in verdicts.others:
             if state != "skipped":
                 LOG.error("%s: %s is %s: %s", self.node.name, id_, state, reason)
-            self.tell(state, name, id_, reason)
+            self.emit(state, name, id_, reason)
         running = {job.claim: job for job in self.running.values()}
         for claim, reason in verdicts.lost:
             job = running[claim]
@@ -589,7 +589,7 @@ class Scheduler:
                 )
             else:
                 LOG.error("%s: %s failed: %s", self.node.name, claim.id, text)
-        self.tell(state, claim.name, claim.id, text, job)
+        self.emit(state, claim.name, claim.id, text, job)
         if text is not None:  # PostgreSQL stores no character 0
             text = sendable(text[:MOST_REASON]).replace("\0", "?")
         self.ends.append(End(claim, state if until is None else "waiting", text, until))
@@ -618,7 +618,7 @@ class Scheduler:
             process.exit(job.pid, KILL)
             again = job.planned.entry.promise == "at_least_once"
             state: State = "waiting" if again else "interrupted"
-            self.tell("interrupted", job.claim.name, job.claim.id, STOPPED, job)
+            self.emit("interrupted", job.claim.name, job.claim.id, STOPPED, job)
             self.ends.append(End(job.claim, state, STOPPED))
         self.running.clear()
         if not self.ends:  # the others notice that this node has left, at the latest by its silence
@@ -692,7 +692,7 @@ class Scheduler:
             raise BadArgument(f"no entry {shown(name)}; expected one such as {', '.join(names)}")
         return self.planned[name]
 
-    def tell(
+    def emit(
         self, outcome: str, entry: str, slot: str, reason: str | None, job: Running | None = None
     ) -> None:
         """Emit ``cron_ran`` or ``cron_skipped``. ``job`` has run on this node."""

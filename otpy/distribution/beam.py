@@ -507,7 +507,7 @@ class MeshWithBeams(Mesh):
                 self.node.delivery.unreachable(signal)
             return
         over = session is not None and session != connection.session
-        if self.node.connections.sessions.untold and not over:
+        if self.node.connections.sessions.unnotified and not over:
             sender = getattr(signal, "sender", None)
             proc = None if sender is None else self.node.procs.get(sender)
             over = self.node.connections.sessions.is_late(proc, node)

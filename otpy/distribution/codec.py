@@ -300,8 +300,8 @@ def _offset(value: dt.datetime | dt.time) -> list[Any]:
             raise _Unfit("a time of a ZoneInfo without a key, which another node cannot find")
         return [value.fold, zone.key]
     if zone.utcoffset(None) is None:
-        told = f"a time of the zone {shown(zone):.80}, which others do not know"
-        raise _Unfit(f"{told}; use zoneinfo")
+        text = f"a time of the zone {shown(zone):.80}, which others do not know"
+        raise _Unfit(f"{text}; use zoneinfo")
     return plain  # a fixed offset, which the text contains
 
 
@@ -390,8 +390,8 @@ def _put_other(out: Packing, value: Any, depth: int) -> None:
     if kind in _undeclared:
         for name in getattr(value, "__dict__", ()):
             if name not in names:
-                told = f"no field of {kind.__module__}.{kind.__qualname__}; make that a dataclass"
-                raise _Unfit(told, f".{name}")
+                text = f"no field of {kind.__module__}.{kind.__qualname__}; make that a dataclass"
+                raise _Unfit(text, f".{name}")
     out.open(DATA, 1 + len(names))
     out.items.append(_named(kind))
     for name in names:
@@ -662,7 +662,7 @@ def decoding(work: Callable[[Any], Any], data: Any) -> Any:
     except BaseException as error:  # hostile bytes or the value's code may break anything
         if ends_caller(error):
             raise
-        raise DecodeError(told(error)) from None
+        raise DecodeError(why_unreadable(error)) from None
 
 
 def decode(data: bytes) -> Any:
@@ -670,7 +670,7 @@ def decode(data: bytes) -> Any:
     try:
         value = _decode(data)
     except Exception as error:  # noqa: BLE001 - hostile bytes may break anything
-        raise DecodeError(told(error)) from None
+        raise DecodeError(why_unreadable(error)) from None
     return value if type(value) in PLAIN else decoding(_unpack, value)
 
 
@@ -687,10 +687,10 @@ def open_payload(packed: Any) -> Any:
     except BaseException as error:  # hostile bytes or the value's code may break anything
         if ends_caller(error):
             raise
-        return Unreadable(told(error))
+        return Unreadable(why_unreadable(error))
 
 
-def told(error: BaseException) -> str:
+def why_unreadable(error: BaseException) -> str:
     """The reason why bytes cannot be read, as text."""
     if isinstance(error, DecodeError):
         return str(error)
@@ -719,7 +719,7 @@ __all__ = [
     "function_text",
     "open_payload",
     "refusal",
-    "told",
+    "why_unreadable",
     "with_parts",
     "write",
 ]

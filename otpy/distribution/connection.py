@@ -252,11 +252,11 @@ class Connection:
             session.tick(rid, self.clock.now())
         elif kind == b"B":
             self._forget_in()  # the other node closes that link, so it gets no answer
-            self._heard_goodbye(data[1:])
+            self._on_goodbye(data[1:])
         else:
-            self.mesh.membership.heard(self, kind, data[1:])
+            self.mesh.membership.on_frame(self, kind, data[1:])
 
-    def heard_hello(self, rid: bytes, hello: handshake.Hello) -> None:
+    def on_hello(self, rid: bytes, hello: handshake.Hello) -> None:
         """Accept the link that the other node has opened, and open one to it."""
         if self.in_id is not None and self.in_id != rid:
             self._forget_in()
@@ -291,16 +291,16 @@ class Connection:
             self.end("refused")
             self._complain(f"refused: {data[1:].decode(errors='replace')}")
         elif data[:1] == b"B":
-            self._heard_goodbye(data[1:])
+            self._on_goodbye(data[1:])
 
-    def _heard_goodbye(self, data: bytes) -> None:
+    def _on_goodbye(self, data: bytes) -> None:
         for_good = False
         if data:
-            said = handshake.read(data, handshake.Goodbye)
-            if isinstance(said, str):
-                LOG.warning("%s sent no proper goodbye: %s", self.name, said)
+            goodbye = handshake.read(data, handshake.Goodbye)
+            if isinstance(goodbye, str):
+                LOG.warning("%s sent no proper goodbye: %s", self.name, goodbye)
             else:
-                incarnation = Creation(said.started, self.name, said.bits)
+                incarnation = Creation(goodbye.started, self.name, goodbye.bits)
                 self.mesh.dialing.goodbye(incarnation, self.clock.now())
                 for_good = True
         self.end("bye")

@@ -45,9 +45,9 @@ def plain(cookie: str) -> str:
 
 def spellings(cookie: str) -> list[str]:
     """The texts that other nodes may have been given for the same cookie, ``cookie`` first."""
-    told = plain(cookie)
-    decomposed = unicodedata.normalize("NFD", told)
-    others = [told, told + "\n", told + "\r\n", MARK + told, decomposed, decomposed + "\n"]
+    text = plain(cookie)
+    decomposed = unicodedata.normalize("NFD", text)
+    others = [text, text + "\n", text + "\r\n", MARK + text, decomposed, decomposed + "\n"]
     return list(dict.fromkeys([cookie, *others]))
 
 

@@ -27,9 +27,9 @@ class Unreachable(Exception):
 
 def epmd_port(given: int | None) -> int:
     """Return the port of EPMD: the given one, that of ``ERL_EPMD_PORT``, or 4369."""
-    told = os.environ.get("ERL_EPMD_PORT", "")
-    if given is None and told.isdecimal():
-        return int(told)
+    text = os.environ.get("ERL_EPMD_PORT", "")
+    if given is None and text.isdecimal():
+        return int(text)
     return DEFAULT_PORT if given is None else given
 
 

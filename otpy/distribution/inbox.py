@@ -31,7 +31,7 @@ from otpy.distribution.codec import (
     RunsCode,
     Unreadable,
     open_payload,
-    told,
+    why_unreadable,
     with_parts,
 )
 from otpy.distribution.fragments import HEADROOM, Assembly, FragmentError, Growing, Whole
@@ -267,7 +267,7 @@ class Large:
         except BaseException as error:  # hostile bytes may break anything
             if ends_caller(error):
                 raise
-            self.end(Unreadable(told(error)))
+            self.end(Unreadable(why_unreadable(error)))
         return True
 
     def end(self, value: Any) -> None:

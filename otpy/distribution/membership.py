@@ -48,12 +48,12 @@ class Membership:
         self.settle = settle
         self.overlaps = OverlappingPartitions(settle or 0.0)
         self.views = Views(mesh.wire, mesh.connected, mesh.hidden)
-        self.telling = False
+        self.report_due = False
         self.leaving = False
 
     def start(self) -> None:
         """Begin to send M frames, and to look for overlapping partitions."""
-        self._tell_all()
+        self._send_members_to_all()
         if self.settle is not None:
             self._look(self.settle / 5)
 
@@ -74,7 +74,7 @@ class Membership:
         Both nodes know by now whether the connection is hidden.
         """
         if not connection.hidden:
-            self._tell(connection)
+            self._send_members(connection)
             self._rejoin(self.overlaps.up(incarnation))
 
     def went_down(self, connection: Connection) -> None:
@@ -82,41 +82,41 @@ class Membership:
         self.views.went_down(connection)
         self._rejoin(self.overlaps.down(connection.name))
 
-    def heard(self, connection: Connection, kind: bytes, data: bytes) -> None:
+    def on_frame(self, connection: Connection, kind: bytes, data: bytes) -> None:
         """Handle a frame of the table above, without its first byte. Ignore any other ``kind``.
 
         An unreadable frame is logged.
         """
         wrong: str | None = None
         if kind == b"M":
-            wrong = self._heard_members(data)
+            wrong = self._on_members(data)
         elif kind == b"V":
-            wrong = self._heard_accounts(connection, data)
+            wrong = self._on_reachable(connection, data)
         elif kind == b"Q":
-            wrong = self.views.heard_question(connection, data)
+            wrong = self.views.on_question(connection, data)
         elif kind == b"W":
-            wrong = self.views.heard_answer(connection, data)
+            wrong = self.views.on_answer(connection, data)
         if wrong is not None:
             LOG.warning("%s sent no proper frame %r: %s", connection.name, kind, wrong)
 
     # Other nodes.
 
-    def _tell_all(self) -> None:
-        self.wire.later(self.mesh.timings.members_interval, self._tell_all)
+    def _send_members_to_all(self) -> None:
+        self.wire.later(self.mesh.timings.members_interval, self._send_members_to_all)
         for connection in self._visible():
-            self._tell(connection)
+            self._send_members(connection)
 
     def _visible(self) -> list[Connection]:
         return [connection for connection in self.connected.values() if not connection.hidden]
 
-    def _tell(self, connection: Connection) -> None:
+    def _send_members(self, connection: Connection) -> None:
         others = [
             (other.name, other.address) for other in self._visible() if other is not connection
         ]
         if others:
             connection.control(handshake.members(others))
 
-    def _heard_members(self, data: bytes) -> str | None:
+    def _on_members(self, data: bytes) -> str | None:
         members = handshake.read(data, handshake.Members)
         if isinstance(members, str):
             return members
@@ -127,22 +127,22 @@ class Membership:
     # Overlapping partitions.
 
     def _changed(self) -> None:
-        if self.settle is not None and not self.telling:
-            self.telling = True
-            self.wire.later(GATHER, self._tell_accounts)
+        if self.settle is not None and not self.report_due:
+            self.report_due = True
+            self.wire.later(GATHER, self._send_reachable)
 
-    def _tell_accounts(self) -> None:
-        self.telling = False
+    def _send_reachable(self) -> None:
+        self.report_due = False
         frame = handshake.reachable(None if self.leaving else self.overlaps.reachable())
         for connection in self._visible():
             connection.control(frame)
 
-    def _heard_accounts(self, connection: Connection, data: bytes) -> str | None:
-        told = handshake.read(data, handshake.Reachable) if data else None
-        if isinstance(told, str):
-            return told
+    def _on_reachable(self, connection: Connection, data: bytes) -> str | None:
+        reported = handshake.read(data, handshake.Reachable) if data else None
+        if isinstance(reported, str):
+            return reported
         if self.settle is not None:
-            self._rejoin(self.overlaps.told(connection.name, told), changed=False)
+            self._rejoin(self.overlaps.on_report(connection.name, reported), changed=False)
         return None
 
     def _rejoin(self, rejoined: list[Reconnect], changed: bool = True) -> None:
@@ -222,7 +222,7 @@ class Views:
 
         self.wire.soon(begin)
 
-    def heard_question(self, connection: Connection, data: bytes) -> str | None:
+    def on_question(self, connection: Connection, data: bytes) -> str | None:
         """Answer a Q frame. Return the reason if it cannot be read, else None."""
         number = handshake.read(data, int)
         if isinstance(number, str):
@@ -230,7 +230,7 @@ class Views:
         connection.control(handshake.answer(number, self.here()))
         return None
 
-    def heard_answer(self, connection: Connection, data: bytes) -> str | None:
+    def on_answer(self, connection: Connection, data: bytes) -> str | None:
         """Store the answer in a W frame. Return the reason if it cannot be read, else None."""
         heard = handshake.read(data, handshake.Answer)
         if isinstance(heard, str):

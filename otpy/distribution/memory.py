@@ -233,7 +233,7 @@ class NetworkFinding:
         here: Entry,
         incarnation: Creation,
         wire: Transport,
-        tell: Callable[[list[Entry]], None],
+        on_found: Callable[[list[Entry]], None],
     ) -> None:
         """Enter the node, and report all nodes at every tick. Raises ``NodeNameTaken``."""
         self.network.add(here)
@@ -242,7 +242,7 @@ class NetworkFinding:
         def look() -> None:
             if self.looking:
                 wire.later(TICK, look)
-                tell(self.network.all())
+                on_found(self.network.all())
 
         wire.soon(look)
 

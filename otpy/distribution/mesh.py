@@ -367,13 +367,13 @@ class Mesh:
         kind = data[:1]
         connection = self.by_rid.get(rid)
         if kind == b"H":
-            self._heard_hello(rid, data[1:])
+            self._on_hello(rid, data[1:])
         elif connection is None:
             self.wire.answer(rid, b"B")
         else:
             connection.on_inbound(rid, kind, data)
 
-    def _heard_hello(self, rid: bytes, data: bytes) -> None:
+    def _on_hello(self, rid: bytes, data: bytes) -> None:
         hello = handshake.read_hello(data, self.node.name, self.routing.barred_start)
         if isinstance(hello, handshake.Refusal):
             self._turn_away(rid, hello)
@@ -381,7 +381,7 @@ class Mesh:
             self.wire.answer(rid, self.goodbye())
         else:
             self.dialing.heard(hello.creation)
-            self._connection(hello.name, hello.address).heard_hello(rid, hello)
+            self._connection(hello.name, hello.address).on_hello(rid, hello)
 
     def goodbye(self) -> bytes:
         """The frame that refuses a link or ends a session."""

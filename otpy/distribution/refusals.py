@@ -32,7 +32,7 @@ class Refusals:
         self._hosts: dict[int, str] = {}  # hosts of accepted connections, by descriptor
         self._why: str | None = None  # reason of the refusal whose connection is closed next
         self._waiting: dict[str, dict[str, int]] = {}  # refusals to log, by reason and host
-        self._due = self._said = False  # a look is scheduled; the last look logged something
+        self._due = self._logged = False  # a look is scheduled; the last look logged something
 
     def accepted(self, descriptor: int, port: int) -> None:
         """Store the host of a connection to the node's port. It may be closed already."""
@@ -66,20 +66,20 @@ class Refusals:
             hosts.pop(UNKNOWN, None)
 
     def _look(self) -> None:
-        self._due = self._said = self._tell()
+        self._due = self._logged = self._log_waiting()
         if self._due:
             self._later(LINE_INTERVAL, self._look)
 
     def end(self) -> None:
         """Log the refusals that would have been logged soon, because the node stops."""
-        if not self._said:
-            self._tell()
+        if not self._logged:
+            self._log_waiting()
 
-    def _tell(self) -> bool:
+    def _log_waiting(self) -> bool:
         """Log the waiting refusals. Return whether there were any."""
         waiting, self._waiting = self._waiting, {}
-        told = {why: hosts for why, hosts in waiting.items() if hosts}
-        for why, hosts in told.items():
+        refused = {why: hosts for why, hosts in waiting.items() if hosts}
+        for why, hosts in refused.items():
             count = sum(hosts.values())
             known = [host for host in hosts if host != UNKNOWN] or [UNKNOWN]
             more = len(known) - MOST_HOSTS
@@ -88,7 +88,7 @@ class Refusals:
             connections = "a connection" if count == 1 else f"{count} connections"
             LOG.warning("%s refused %s from %s: %s", self.node, connections, named, why)
             self._report(named, count, why)
-        return bool(told)
+        return bool(refused)
 
 
 def plain_host(address: str) -> str:

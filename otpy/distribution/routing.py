@@ -49,7 +49,7 @@ class Routing:
         self.mesh = mesh
         self.node = mesh.node
         self.wire = mesh.wire
-        self.untold = mesh.node.connections.sessions.untold
+        self.unnotified = mesh.node.connections.sessions.unnotified
         self.up: dict[str, Link] = {}
         self.run = closed_run()  # the latest run of all links
         self.early: deque[Early] = deque()
@@ -155,7 +155,7 @@ class Routing:
         return session != self.node.connections.sessions.present(node)
 
     def _is_late(self, node: str, sender: Pid | None) -> bool:
-        if not self.untold or sender is None:
+        if not self.unnotified or sender is None:
             return False
         return self.node.connections.sessions.is_late(self.node.procs.get(sender), node)
 
@@ -217,7 +217,7 @@ class Routing:
                     run.room -= size
                     return
             link, full = self.up.get(dest.node), False
-            if self.untold and self._is_late(dest.node, sender):
+            if self.unnotified and self._is_late(dest.node, sender):
                 link = None  # ``route`` below drops the message and emits an event
             if link is not None:
                 full = run.open and run is link.outbox.run
@@ -238,7 +238,7 @@ class Routing:
         if (
             link is None
             or len(data) >= APART
-            or self.untold
+            or self.unnotified
             or THREAD.deferred_sends is not None
             or not link.send_first(write(Stream(sender, dest, False, [data])))
         ):
@@ -272,13 +272,13 @@ class Routing:
         else:
             self.wire.push(link)
 
-    def when_free(self, who: Congested, tell: Callable[[], None]) -> None:
-        """Call ``tell`` once, as soon as ``who`` is not busy."""
+    def when_free(self, who: Congested, callback: Callable[[], None]) -> None:
+        """Call ``callback`` once, as soon as ``who`` is not busy."""
         with self.lock:
             if who in self.node.connections.busy:
-                self.waiters.setdefault(who, []).append(tell)
+                self.waiters.setdefault(who, []).append(callback)
                 return
-        tell()
+        callback()
 
     # On the I/O thread, but for ``_on_pressure``.
 
@@ -335,7 +335,7 @@ class Routing:
         """Mark ``who`` as not busy and let the waiting processes go on."""
         if who in self.node.connections.busy:
             del self.node.connections.busy[who]
-            self._tell_free(who)
+            self._notify_free(who)
 
     def _on_pressure(self, name: str, pressure: Pressure, who: Pid | None) -> None:
         """Handle a change in how full the outbox of a link is. The lock is held."""
@@ -345,15 +345,15 @@ class Routing:
                 self.node.connections.busy[held] = None
             case "free":
                 self.node.connections.busy.pop(held, None)
-                self.wire.soon(lambda: self._tell_free(held))
+                self.wire.soon(lambda: self._notify_free(held))
             case "overloaded":
                 self.wire.soon(lambda: self.mesh.overloaded(name))
 
-    def _tell_free(self, who: Congested) -> None:
+    def _notify_free(self, who: Congested) -> None:
         with self.lock:
-            told = self.waiters.pop(who, [])
-        for tell in told:
-            tell()
+            callbacks = self.waiters.pop(who, [])
+        for callback in callbacks:
+            callback()
 
 
 def _message(sender: Pid, dest: Pid | At, cast: bool, body: Any) -> Signal:

@@ -79,7 +79,7 @@ class MeshOptions(msgspec.Struct, frozen=True, kw_only=True):
         if self.network is None:
             _check_host(NodeError, f"the node's name {shown(name)}", name.split("@")[1])
             _check_host(BadArgument, f"host={shown(self.host)}", host)
-            _told(name, host)
+            _host_to_announce(name, host)
         return replace(
             self,
             host=host,
@@ -151,7 +151,7 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
     if node.router is not None:
         raise NodeError(f"{node.name} has a mesh already")
     host = options.host or ""
-    announced = _told(node.name, host)
+    announced = _host_to_announce(node.name, host)
     finding: Finding
     transport: Callable[[Handler], Transport]
     if options.network is not None:
@@ -205,20 +205,20 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
     return mesh
 
 
-def _told(name: str, host: str) -> str:
+def _host_to_announce(name: str, host: str) -> str:
     """The host to announce for a node that listens on ``host``.
 
     An address such as "0.0.0.0" is replaced, because other nodes would connect to themselves.
     """
     if not _is_all(host):
         return host
-    told = name.partition("@")[2]
-    if _is_all(told):
+    announced = name.partition("@")[2]
+    if _is_all(announced):
         raise NodeError(
             f"{name} listens on {host}, and its name does not say where others reach it; "
             "expected an address or a host name after the @"
         )
-    return told
+    return announced
 
 
 def _is_all(host: str) -> bool:

@@ -285,7 +285,7 @@ class Elector:
         self.look_out()
         try:
             while not (self.candidate.over and self.asked is None):
-                self.tell(self.candidate.tick(self.now()))
+                self.notify_candidate(self.candidate.tick(self.now()))
                 self.ask()
                 try:
                     message = process.receive(timeout=self.seconds_until_due())
@@ -339,7 +339,7 @@ class Elector:
         if ask is None:
             return
         if ask.what == "renew" and self.stalls(now):
-            self.tell(self.candidate.stall(now))
+            self.notify_candidate(self.candidate.stall(now))
             return
         what: Request | str = ask.what
         if not self.options.candidate and ask.what == "acquire":
@@ -374,7 +374,7 @@ class Elector:
             case Surrendered():
                 self.candidate.surrendered(now)
             case Resign():
-                self.tell(self.candidate.resign(now))
+                self.notify_candidate(self.candidate.resign(now))
             case Here():
                 self.heard = now
             case Down(ref=ref, reason=reason) if self.clerk is not None and ref == self.clerk[1]:
@@ -397,7 +397,9 @@ class Elector:
         match what, result:
             case "acquire", Acquired():
                 held: Acquired[Any] = cast("Any", result)
-                self.tell(candidate.acquired(held.sent, held.token, held.session, now), held.lease)
+                self.notify_candidate(
+                    candidate.acquired(held.sent, held.token, held.session, now), held.lease
+                )
             case "acquire", Taken():
                 if not self.follows:
                     self.follows = True
@@ -410,9 +412,9 @@ class Elector:
                 vacant = result is None or candidate.ttl == FOREVER
                 candidate.refused(OBSERVER_INTERVAL if vacant else candidate.ttl, None, now)
             case "renew", Lost():
-                self.tell(candidate.lost(result.why, now))
+                self.notify_candidate(candidate.lost(result.why, now))
             case "renew", _:
-                self.tell(candidate.renewed(result, now))
+                self.notify_candidate(candidate.renewed(result, now))
             case _:
                 candidate.released(now)
 
@@ -434,7 +436,7 @@ class Elector:
         if term is not None:
             left = None if term.until == math.inf else max(0.0, term.until - self.now())
             self.emit("renewal_failed", term.token, seconds_left=left, reason=str(error))
-        self.tell(self.candidate.failed(self.now(), self.node.entropy.random()))
+        self.notify_candidate(self.candidate.failed(self.now(), self.node.entropy.random()))
         self.first(Follows(self.pid))
 
     # What the candidate and others hear.
@@ -445,7 +447,7 @@ class Elector:
             self.answered = True
             process.send(self.leader, message)
 
-    def tell(self, effects: list[Effect], lease: Any = None) -> None:
+    def notify_candidate(self, effects: list[Effect], lease: Any = None) -> None:
         """Tell the candidate that its term has begun or is over."""
         for effect in effects:
             match effect:

@@ -61,10 +61,10 @@ class LeaderLoop(Loop):
         self.elector: Pid | None = None
         self.lease: Any = None  # of the term that ``elected`` was called for
 
-    def tell_starter(self, ok: bool, value: Any) -> None:
+    def answer_starter(self, ok: bool, value: Any) -> None:
         """Answer the starter; after ``init`` only when the first request to the store is over."""
         if not ok or self.standby is not None or self.elector is not None:
-            super().tell_starter(ok, value)
+            super().answer_starter(ok, value)
             return
         self.elector = _elector.start(self.options)
         if self.starter is not None:
@@ -116,7 +116,7 @@ class LeaderLoop(Loop):
         """Answer the starter, which has waited for the first request."""
         if self.starter is not None and self.proc.deferred is not None:
             self.proc.deferred.pop(self.starter.ref, None)
-        super().tell_starter(True, self.proc.pid)
+        super().answer_starter(True, self.proc.pid)
 
     def _surrender(self) -> None:
         """Call ``surrendered`` if a term has begun."""

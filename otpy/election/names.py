@@ -111,7 +111,7 @@ class GlobalStore(Store[Any]):
             return global_.register_name(self.name, self.pid, global_.random_notify_name)
         elector = current().node.own(Elections).electors.get(self.pid)
         if elector is not None:
-            self.service.leases.told[self.pid] = elector.pid
+            self.service.leases.electors[self.pid] = elector.pid
         return global_.register_name(self.name, self.pid, quorum=self.quorum)
 
     def renew(self, session: Any, timeout: float) -> float | Lost:

@@ -123,8 +123,11 @@ def app(node: Node | None = None) -> Answer:
             raise BadArgument("metrics.app() is not below an asgi.lifespan; pass the node to it")
         headers = {name: value.decode("latin-1") for name, value in scope["headers"]}
         body, kind = await asyncio.to_thread(page, source, headers.get(b"accept", ""))
-        told = [(b"content-type", kind.encode()), (b"content-length", str(len(body)).encode())]
-        await send({"type": "http.response.start", "status": 200, "headers": told})
+        response_headers = [
+            (b"content-type", kind.encode()),
+            (b"content-length", str(len(body)).encode()),
+        ]
+        await send({"type": "http.response.start", "status": 200, "headers": response_headers})
         await send({"type": "http.response.body", "body": body})
 
     return answer

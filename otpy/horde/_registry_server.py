@@ -256,7 +256,7 @@ class RegistryServer(InternalServer[State]):
             elif isinstance(event, Undecided):
                 self._ask(state, event)
             elif state.listeners:
-                self._tell(state, event)
+                self._notify_listeners(state, event)
 
     def _ask(self, state: State, event: Undecided) -> None:
         """Ask the user's rule in a process of its own, which may take its time or crash."""
@@ -277,16 +277,16 @@ class RegistryServer(InternalServer[State]):
         with state.registry.replica.lock:
             state.registry.names.decided(event.key, first if winner == second else second)
 
-    def _tell(self, state: State, event: Registered | Unregistered) -> None:
+    def _notify_listeners(self, state: State, event: Registered | Unregistered) -> None:
         node, name = current().node, state.registry.name
         key = loaded(event.key)
-        told: tuple[Any, ...] = ("unregister", name, key, event.pid)
+        message: tuple[Any, ...] = ("unregister", name, key, event.pid)
         if isinstance(event, Registered):
-            told = ("register", name, key, event.pid, loaded(event.value))
+            message = ("register", name, key, event.pid, loaded(event.value))
         for listener in state.listeners:
             pid = node.names.whereis(listener)
             if pid is not None:
-                process.send(pid, told)
+                process.send(pid, message)
 
 
 def _is_election(key: Any) -> bool:

@@ -63,7 +63,7 @@ class Running:
     max_seconds: float
     recent: deque[float] = field(default_factory=deque[float])
 
-    def tell(self, outcome: Outcome, value: Any = None) -> None:
+    def report(self, outcome: Outcome, value: Any = None) -> None:
         """Tell the parent what has become of the child."""
         process.send(self.parent, Report(self.key, outcome, value))
 
@@ -97,15 +97,15 @@ class Runner(InternalServer[Running]):
             case (str("$again"),):
                 if state.child.pid is not None:
                     return None
-                state.tell("restarting")
+                state.report("restarting")
                 return self._start(state)
             case (str("$move"), bool() as may_stay):
                 if may_stay and not self._may_move(state):
-                    state.tell("stays")
+                    state.report("stays")
                     return None
                 handed_over = self._ask_child(state, "hand_off")
                 self._stop_child(state)
-                state.tell("moved", handed_over)  # the successor starts now
+                state.report("moved", handed_over)  # the successor starts now
                 return Stop(NORMAL)
             case Exit(Pid() as pid, reason) if pid == state.child.pid:
                 state.child.pid = None
@@ -117,7 +117,7 @@ class Runner(InternalServer[Running]):
                     return None
                 if wants_restart(state.child.restart, reason):
                     return self._retry(state, reason)
-                state.tell("finished")
+                state.report("finished")
                 return Stop(NORMAL)
             case Exit():
                 return None
@@ -131,14 +131,14 @@ class Runner(InternalServer[Running]):
             state.again = True
             process.delete(HANDED_OVER)
             current().node.own(Registries).sync()  # so that names arrive before the pid does
-            state.tell("started", value[0])
+            state.report("started", value[0])
             return None
         if ok:
-            state.tell("finished")
+            state.report("finished")
             return Stop(NORMAL)
         reason = value.reason if isinstance(value, StartCrash) else value
         if not state.again:
-            state.tell("failed", reason)
+            state.report("failed", reason)
             return Stop(NORMAL)
         if isinstance(reason, tuple) and reason and reason[0] == "already_started":
             # The other holder of the name is a copy that will be stopped, or will end.
@@ -153,7 +153,7 @@ class Runner(InternalServer[Running]):
             process.send(process.self_pid(), ("$again",))
             return None
         report(state.child, "shutdown", "reached_max_restart_intensity", "was given up")
-        state.tell("gave_up", reason)
+        state.report("gave_up", reason)
         return Stop(NORMAL)
 
     def _may_move(self, state: Running) -> bool:

@@ -64,11 +64,11 @@ class PresenceLoop(Loop):
         super().__init__(module, arg.arg, *rest)
         self.tracker = arg.name
 
-    def tell_starter(self, ok: bool, value: Any) -> None:
+    def answer_starter(self, ok: bool, value: Any) -> None:
         """Answer the starter; after ``init`` let the tracker report changes."""
         if ok:
             self._attach()
-        super().tell_starter(ok, value)
+        super().answer_starter(ok, value)
 
     def _attach(self) -> None:
         wait = find(self.proc.node, self.tracker)[1].attach(self.proc.pid)

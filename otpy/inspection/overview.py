@@ -178,8 +178,8 @@ def _events(node: Node) -> Iterator[dict[str, Any]]:
     for event, text in AMISS.items():
         for kept in node.events.kept.since(event=event)[-MOST_WARNINGS:]:
             if kept.at > now - RECENT:
-                told = f"{text.format_map(kept.data)}, {now - kept.at:.0f} s ago"
-                yield {"kind": event, "pid": None, "name": None, "class": None, "text": told}
+                warning = f"{text.format_map(kept.data)}, {now - kept.at:.0f} s ago"
+                yield {"kind": event, "pid": None, "name": None, "class": None, "text": warning}
 
 
 def _held(node: Node) -> Iterator[dict[str, Any]]:

@@ -303,15 +303,17 @@ class Answering:
             return Step((b"snot_allowed",), peer)
         self.peer = peer
         answer = status(self._here.name, peer.name, self._standing(peer.name))
-        said = b"s" + answer.encode()
+        status_frame = b"s" + answer.encode()
         if answer == "not_allowed":
-            return Step((said,), Refused("has the name of another node, here or in otpy's mesh"))
+            return Step(
+                (status_frame,), Refused("has the name of another node, here or in otpy's mesh")
+            )
         if answer == "nok":
-            return Step((said,), GaveWay())
+            return Step((status_frame,), GaveWay())
         if answer == "alive":
             self._next = b"s"
-            return Step((said,))
-        return Step((said, self._asked()))
+            return Step((status_frame,))
+        return Step((status_frame, self._asked()))
 
     def _on_claim(self, message: bytes) -> Step:
         if message != b"strue":

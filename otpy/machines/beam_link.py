@@ -240,8 +240,8 @@ class BeamLink:
         server = self.asked.pop(ref, None)
         if not signal.ok and _fails(kind, signal):
             # The caller hears of it as of the end of its server, which may be alive.
-            told = echoed(server) if server is not None else signal.dead or UNUSED
-            return [((MONITOR_EXIT, told, caller, ref, reason_out(value)),)]
+            target = echoed(server) if server is not None else signal.dead or UNUSED
+            return [((MONITOR_EXIT, target, caller, ref, reason_out(value)),)]
         if kind != "call":
             value = answer_out(kind, signal.ok, value, server or caller, self.release)
         if form == _BARE:
@@ -256,8 +256,8 @@ class BeamLink:
 
     def _down(self, signal: DownSignal) -> list[Frame]:
         watched = self.watched.pop(signal.ref, None)
-        told = echoed(watched) if watched is not None else signal.dead or UNUSED
-        return [((MONITOR_EXIT, told, signal.dest, signal.ref, reason_out(signal.reason)),)]
+        target = echoed(watched) if watched is not None else signal.dead or UNUSED
+        return [((MONITOR_EXIT, target, signal.dest, signal.ref, reason_out(signal.reason)),)]
 
     def _link(self, signal: LinkSignal) -> list[Frame]:
         return [((LINK, signal.sender, signal.dest),)]
@@ -288,8 +288,8 @@ class BeamLink:
                 asked = message(sender, rex, (CALL, from_, request))
                 return [((MONITOR, sender, whom(rex), ref),), asked]
             case _:
-                told = f"{self.peer} is a BEAM, and runs no functions of Python"
-                raise NotSendable("function", f"{told}; name one of its own, such as 'Enum.sum'")
+                text = f"{self.peer} is a BEAM, and runs no functions of Python"
+                raise NotSendable("function", f"{text}; name one of its own, such as 'Enum.sum'")
 
     def _spawned(self, signal: SpawnedSignal) -> list[Frame]:
         """Report a process that the BEAM has requested."""

@@ -153,7 +153,7 @@ class BeamGroups(Groups):
         effects: Effects = []
         if before is not None:
             effects += [Unwatch(before.pid), *self.peer_down(before.pid)]
-        peer = self.peers[pid.node] = Peer(pid, told=True)
+        peer = self.peers[pid.node] = Peer(pid, sync_begun=True)
         return [*effects, Watch(pid), *self._all_groups(peer)]
 
     def _all_groups(self, peer: Peer) -> Effects:

@@ -595,8 +595,8 @@ class Names(msgspec.Struct):
             return self.register(request, registration, asked.watch)
         if request in self.origins:  # it came from another node
             origin = self.origins.pop(request)
-            told = RegisterResult(request[1], ok, others)
-            return [Send(origin, told)] if origin in self.peers else []  # else no node waits for it
+            result = RegisterResult(request[1], ok, others)
+            return [Send(origin, result)] if origin in self.peers else []  # else no node waits
         answer: Effects = [Answer(request, ok, others, asked.registration.name)]
         if ok or asked.watch is None:
             return answer
@@ -606,8 +606,8 @@ class Names(msgspec.Struct):
         if pid not in self.table.get(name, {}):
             return []
         gone = Gone(name, pid, reason)
-        told: Effects = [Send(peer, gone) for peer in self.peers]
-        return told + self._drop(name, pid, reason)
+        sends: Effects = [Send(peer, gone) for peer in self.peers]
+        return sends + self._drop(name, pid, reason)
 
     # Every node.
 
@@ -683,8 +683,8 @@ class Names(msgspec.Struct):
                 if mine == first:
                     effects.append(Resolve(name, first, second, how))
             elif how == NOTIFY_ALL:
-                told = Notify(mine, ("global_name_conflict", name, pid))
-                effects += self._lost(name, mine, told)
+                conflict = Notify(mine, ("global_name_conflict", name, pid))
+                effects += self._lost(name, mine, conflict)
                 effects.append(Lost(name, None, mine, how))
             elif mine == second:
                 effects += self._lost(name, mine, _fate(how, name, mine, first))

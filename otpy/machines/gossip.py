@@ -84,7 +84,7 @@ class Gossip(msgspec.Struct):
     def _mac(self, data: bytes, key: bytes | None = None) -> bytes:
         return hmac.digest(key or self.key, MARK + data, hashlib.sha256)
 
-    def hear(self, datagram: bytes, now: float) -> bool:
+    def receive(self, datagram: bytes, now: float) -> bool:
         """Handle a datagram; return whether it announces an unknown node or a new incarnation."""
         packet = self._read(datagram)
         if packet is None or packet.name == self.incarnation.node:

@@ -82,7 +82,7 @@ class OverlappingPartitions(msgspec.Struct):
         self.peers.pop(peer, None)
         return self._rejoin()
 
-    def told(self, peer: str, reachable: Iterable[str] | None) -> list[Reconnect]:
+    def on_report(self, peer: str, reachable: Iterable[str] | None) -> list[Reconnect]:
         """Handle a peer's report of the nodes it accounts for; None if it does not take part."""
         if peer in self.peers:
             self.peers[peer].reachable = None if reachable is None else dict.fromkeys(reachable)
@@ -124,11 +124,13 @@ class OverlappingPartitions(msgspec.Struct):
 
     def _pairs(self) -> list[Pair]:
         """Return the broken pairs of peers, each with the peer that started first in front."""
-        told = [(name, peer) for name, peer in self.peers.items() if peer.reachable is not None]
-        told.sort(key=lambda item: item[1].incarnation)
+        reporters = [
+            (name, peer) for name, peer in self.peers.items() if peer.reachable is not None
+        ]
+        reporters.sort(key=lambda item: item[1].incarnation)
         return [
             (first, second)
-            for place, (first, one) in enumerate(told)
-            for second, other in told[place + 1 :]
+            for place, (first, one) in enumerate(reporters)
+            for second, other in reporters[place + 1 :]
             if second not in (one.reachable or ()) and first not in (other.reachable or ())
         ]

@@ -135,7 +135,7 @@ class Send:
 
 
 @dataclass(slots=True)
-class Tell:
+class Notify:
     """Notify the monitors ``refs`` that processes have joined or left a group."""
 
     refs: list[Ref]
@@ -151,7 +151,7 @@ class More:
     pid: Pid
 
 
-Effect = Discover | Send | Tell | More | Watch | Unwatch
+Effect = Discover | Send | Notify | More | Watch | Unwatch
 Effects = list[Effect]
 
 
@@ -162,7 +162,7 @@ class Peer:
     pid: Pid
     counts: Counts = field(default_factory=dict[Key, int])  # memberships there, by group
     members: dict[Pid, int] = field(default_factory=dict[Pid, int])  # and by process
-    told: bool = False  # True once the first piece has been sent to it
+    sync_begun: bool = False  # True once the first piece has been sent to it
     unsent: list[Key] = field(default_factory=list[Key])  # groups not sent to it yet
     stale: dict[Key, None] | None = None  # groups that its pieces have not named yet
 
@@ -199,7 +199,7 @@ class Groups:
         self._add(self.counts, key, pids)
         for part in self._parts(pids):
             effects += self._broadcast(Join(self.pid, key, part))
-        return effects + self._tell(True, key, pids)
+        return effects + self._notify(True, key, pids)
 
     def leave(self, key: Key, pids: Sequence[Pid]) -> tuple[bool, Effects]:
         """Remove one membership of each local process; also return whether any was a member."""
@@ -217,7 +217,7 @@ class Groups:
         effects: Effects = []
         for part in self._parts(pids):
             effects += self._broadcast(Leave(self.pid, [key], part))
-        effects += self._tell(False, key, pids)
+        effects += self._notify(False, key, pids)
         return True, effects + [Unwatch(pid) for pid in gone if not self.concerns(pid)]
 
     def pid_down(self, pid: Pid) -> Effects:
@@ -232,7 +232,7 @@ class Groups:
         for part in self._pieces(keys):
             effects += self._broadcast(Leave(self.pid, part, [pid.number]))
         for key in keys:
-            effects += self._tell(False, key, (pid,))
+            effects += self._notify(False, key, (pid,))
         return effects
 
     # Monitors.
@@ -322,8 +322,8 @@ class Groups:
         if peer is None:
             peer = self.peers[pid.node] = Peer(pid)
             effects += [Watch(pid), Send(pid, Discovery(self.pid))]
-        if not peer.told:
-            peer.told = True
+        if not peer.sync_begun:
+            peer.sync_begun = True
             peer.unsent = list(self.counts)
             effects += self._piece(peer, True)
         return effects
@@ -426,7 +426,7 @@ class Groups:
         self._add(peer.counts, key, pids)
         for pid in pids:
             peer.members[pid] = peer.members.get(pid, 0) + 1
-        return self._tell(True, key, pids)
+        return self._notify(True, key, pids)
 
     def _vanish(self, peer: Peer, key: Key, pids: Sequence[Pid]) -> Effects:
         gone = self._remove(peer.counts, key, pids)
@@ -434,19 +434,19 @@ class Groups:
             _less(peer.members, pid, 1)
         # While the peer's groups arrive, a process may leave before the piece with its memberships
         # has come. The piece is newer, so nobody is told of a leave before the join.
-        told = pids if peer.stale is None else tuple(gone)
-        return self._tell(False, key, told) if told else []
+        leavers = pids if peer.stale is None else tuple(gone)
+        return self._notify(False, key, leavers) if leavers else []
 
     def _drop(self, peer: Peer, key: Key, count: int) -> Effects:
         """Remove all members that a group has on the peer's node."""
         members = self.table[key]
         if count == len(members):
             del self.table[key]
-            return self._tell(False, key, members)
+            return self._notify(False, key, members)
         low = _begin(members, peer.pid)
         gone = members[low : low + count]
         del members[low : low + count]
-        return self._tell(False, key, gone)
+        return self._notify(False, key, gone)
 
     # The table. ``counts`` has, for each group, the number of its members on the pids' node.
 
@@ -491,11 +491,11 @@ class Groups:
     # Notifications.
 
     def _broadcast(self, message: Message) -> Effects:
-        return [Send(peer.pid, message) for peer in self.peers.values() if peer.told]
+        return [Send(peer.pid, message) for peer in self.peers.values() if peer.sync_begun]
 
-    def _tell(self, joined: bool, key: Key, pids: Sequence[Pid]) -> Effects:
+    def _notify(self, joined: bool, key: Key, pids: Sequence[Pid]) -> Effects:
         refs = [*self.of_scope, *self.of_group.get(key, ())]
-        return [Tell(refs, joined, key, tuple(pids))] if refs else []
+        return [Notify(refs, joined, key, tuple(pids))] if refs else []
 
 
 def _begin(members: list[Pid], pid: Pid) -> int:

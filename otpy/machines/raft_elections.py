@@ -96,7 +96,7 @@ class Elections(State):
 
     def on_ask_pre_vote(self, ask: AskPreVote) -> None:
         """Say whether the sender would get the vote. Neither term nor vote change."""
-        if self.tell_removed(ask.sender):
+        if self.notify_removed(ask.sender):
             return
         granted = (
             ask.term > self.term
@@ -117,7 +117,7 @@ class Elections(State):
 
     def on_ask_vote(self, ask: AskVote) -> None:
         """Vote for the sender, once in a term, if its log has all that the own one has."""
-        if self.tell_removed(ask.sender):
+        if self.notify_removed(ask.sender):
             return
         if ask.term < self.term:
             self.send(ask.sender, Vote(self.term, self.me, False))
@@ -148,7 +148,7 @@ class Elections(State):
         if message.term == self.term and self.role == "follower" and self.may_stand():
             self.stand(handed_over=True)
 
-    def tell_removed(self, sender: str) -> bool:
+    def notify_removed(self, sender: str) -> bool:
         """Notify a member that was removed, if this leader knows that for sure."""
         if self.role != "leader" or sender in self.members.names:
             return False

@@ -120,7 +120,7 @@ class Replication(State):
 
     def on_appended(self, message: Appended) -> None:
         """Note what a member has."""
-        peer = self._heard(message)
+        peer = self._on_answer(message)
         if peer is None:
             return
         if message.index > peer.match:
@@ -133,7 +133,7 @@ class Replication(State):
 
     def on_refused(self, message: Refused) -> None:
         """Go back to where the logs may agree."""
-        peer = self._heard(message)
+        peer = self._on_answer(message)
         if peer is None or peer.mode == "snapshot" or message.before <= peer.match:
             return
         if peer.mode == "probe" and message.before != peer.next - 1:
@@ -146,7 +146,7 @@ class Replication(State):
         peer.next = max(peer.match, place) + 1
         peer.mode, peer.asked = "probe", False
 
-    def _heard(self, message: Appended | Refused) -> Progress | None:
+    def _on_answer(self, message: Appended | Refused) -> Progress | None:
         if message.term > self.term:
             if self.role != "leader" or message.sender in self.peers:
                 self.follow(message.term)

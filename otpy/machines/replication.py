@@ -29,7 +29,7 @@ from otpy.terms.pid import Pid
 ANSWER_TIMEOUT = 5.0  # seconds after which an answer counts as lost
 MANY_KEYS = 1000  # keys: from here on only one replica sends them to a new one
 REQUEST_INTERVAL = 1.0  # seconds between two requests for the same changes
-TELL_AGAIN = 10.0  # seconds between vectors to a peer while nothing changes
+VECTOR_INTERVAL = 10.0  # seconds between vectors to a peer while nothing changes
 ABSENCE_TIMEOUT = 600.0  # seconds for which deletes are kept for a member that is out of reach
 LAST_CHANGES_TIMEOUT = 10.0  # seconds after the end of a replica for its last changes to arrive
 
@@ -71,8 +71,8 @@ class Peer:
     pid: Pid
     seen: Vector = field(default_factory=dict[Pid, int])
     latest: Vector = field(default_factory=dict[Pid, int])
-    told: Vector | None = None  # the latest vector that it was sent
-    told_at: float = 0.0
+    sent_vector: Vector | None = None  # the latest vector that it was sent
+    sent_at: float = 0.0
     new: bool = True  # until its first vector has been handled
     answer: Vector = field(default_factory=dict[Pid, int])  # the vector of the latest answer
     answer_due: float = 0.0  # until then the answer may be on its way
@@ -148,7 +148,7 @@ class Exchange:
             return [], effects + self._answer(peer, now)
         changed = self.map.receive(heard.changes) or []
         if heard.answer:
-            effects += self._tell(peer, now)
+            effects += self._send_vector(peer, now)
             if self.map.seen(peer.pid) < heard.vector.get(peer.pid, 0):
                 self.asked[peer.pid] = heard.vector[peer.pid]  # its changes wait for others
         for pid, number in list(self.asked.items()):
@@ -156,7 +156,7 @@ class Exchange:
                 del self.asked[pid]
                 there = self.peers.get(pid.node)
                 if there is not None and there.pid == pid:
-                    effects += self._tell(there, now)
+                    effects += self._send_vector(there, now)
         return changed, effects
 
     def _meet(self, pid: Pid, now: float) -> Effects:
@@ -171,10 +171,10 @@ class Exchange:
             self.ended[one] = now
         peer = self.peers[pid.node] = Peer(pid, seen)
         before: Effects = [] if known is None else [Unwatch(known.pid)]
-        return [*before, Watch(pid), *self._tell(peer, now)]
+        return [*before, Watch(pid), *self._send_vector(peer, now)]
 
-    def _tell(self, peer: Peer, now: float) -> Effects:
-        peer.told, peer.told_at = dict(self.map.vector), now
+    def _send_vector(self, peer: Peer, now: float) -> Effects:
+        peer.sent_vector, peer.sent_at = dict(self.map.vector), now
         return [Send(peer.pid, self.greeting())]
 
     def _answer(self, peer: Peer, now: float) -> Effects:
@@ -182,8 +182,8 @@ class Exchange:
         vector = self.map.vector
         effects: Effects = []
         lacking = any(number > self.map.seen(one) for one, number in peer.seen.items())
-        if lacking and (peer.told != vector or now - peer.told_at > REQUEST_INTERVAL):
-            effects += self._tell(peer, now)
+        if lacking and (peer.sent_vector != vector or now - peer.sent_at > REQUEST_INTERVAL):
+            effects += self._send_vector(peer, now)
         on_its_way = now < peer.answer_due and not _covers(peer.seen, peer.answer)
         old = vector if peer.new else self.settled  # newer events have only just been sent
         if on_its_way or _covers(peer.seen, old):
@@ -237,8 +237,10 @@ class Exchange:
         vector = self.map.vector
         effects: Effects = []
         for peer in self.peers.values():
-            if (peer.told != vector and self.recent == vector) or now - peer.told_at > TELL_AGAIN:
-                effects += self._tell(peer, now)
+            if (
+                peer.sent_vector != vector and self.recent == vector
+            ) or now - peer.sent_at > VECTOR_INTERVAL:
+                effects += self._send_vector(peer, now)
         self.settled, self.recent = self.recent, dict(vector)
         self._forget(now)
         if not self.map.early:

@@ -106,15 +106,15 @@ def _warnings(rows: list[Item]) -> Iterator[Item]:
 
 
 def _changing(rows: list[Item]) -> Iterator[Item]:
-    said = {
+    texts = {
         "starting": "is starting.",
         "draining": "drains: it takes no new leaderships, and will stop.",
         "stopping": "is stopping in order.",
     }
     for row in rows:
-        if row["silent_since"] is None and row["state"] in said:
+        if row["silent_since"] is None and row["state"] in texts:
             link = _link("tree", "Follow", node=row["node"])
-            yield _item(short_node(row["node"]), said[row["state"]], True, link)
+            yield _item(short_node(row["node"]), texts[row["state"]], True, link)
 
 
 def heading(rows: list[Item], items: list[Item]) -> str:

@@ -154,9 +154,9 @@ def _with_state(answer: Data, states: Iterable[Data]) -> Data:
     """Return what is known of a process, with the state that it has told, and events in words."""
     node, found = answer["node"], dict(answer["process"])
     for other in states:
-        told: Data = other.get("process") or {}
-        if found["alive"] and told.get("pid") == found["pid"]:
-            found |= {key: told.get(key) for key in STATE}
+        details: Data = other.get("process") or {}
+        if found["alive"] and details.get("pid") == found["pid"]:
+            found |= {key: details.get(key) for key in STATE}
     events = [story({**one, "node": node}) for one in reversed(found["events"])]
     return {**found, "node": node, "events": events}
 
@@ -211,10 +211,12 @@ def events(looks: Looks, query: Query, first: bool) -> Data:
     found: list[Data] = []
     for one in kept:
         if wanted in ("", None, one["event"]):
-            told = story(one)
-            text = " ".join(str(told[key]) for key in ("node", "event", "about", "text", "why"))
+            described = story(one)
+            text = " ".join(
+                str(described[key]) for key in ("node", "event", "about", "text", "why")
+            )
             if match in text.lower():
-                found.append(told)
+                found.append(described)
     kinds = sorted({one["event"] for one in kept})
     return {"items": found[:ROWS], "total": len(found), "kinds": kinds}
 

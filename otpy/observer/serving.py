@@ -44,11 +44,11 @@ class Place:
 def serve(
     place: Place,
     allow: Collection[str],
-    tell: Callable[[str], None],
+    on_link: Callable[[str], None],
     cookie: str | None = None,
     **options: Any,
 ) -> None:
-    """Serve the observer until Ctrl-C. ``tell`` gets the link to open.
+    """Serve the observer until Ctrl-C. ``on_link`` gets the link to open.
 
     The options are those of ``looking``. Raises ``BadArgument``, ``OSError`` if the address cannot
     be used, and what ``looking`` raises.
@@ -77,7 +77,7 @@ def serve(
             looks.cluster.known  # connects now, so that a wrong cookie is told here  # noqa: B018
             host = f"[{place.host}]" if ":" in place.host else place.host
             scheme = "http" if place.certificate is None else "https"
-            tell(f"{scheme}://{host}:{port}/?token={door.token}")
+            on_link(f"{scheme}://{host}:{port}/?token={door.token}")
             uvicorn.Server(config).run(sockets=[listener])
         except KeyboardInterrupt:
             pass

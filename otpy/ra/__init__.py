@@ -185,7 +185,7 @@ def start_cluster(
         try:
             if clock.now() >= stood + ELECTION_RETRY:
                 stood = clock.now()
-                _tell(first, Stand())
+                _call(first, Stand())
             ask([first], ReadIndex(), max(0.0, deadline - clock.now()))
         except RaftError:
             if clock.now() >= deadline:
@@ -287,10 +287,10 @@ def delete_cluster(server: Server, *, timeout: float = 5.0) -> list[str]:
 def trigger_election(server: Server) -> None:
     """Make a member stand for election now. Raises ``NotDone`` if it does not run."""
     check_may_wait("ra.trigger_election")
-    _tell(_member_of(server), Stand())
+    _call(_member_of(server), Stand())
 
 
-def _tell(member: At, request: Any) -> None:
+def _call(member: At, request: Any) -> None:
     try:
         gen_server.call(member, request)
     except CallExit as gone:
@@ -519,7 +519,7 @@ def force_shrink_to(server: Server) -> int:
     best = max(found, key=lambda node: _end_of_log(found[node]))
     if _end_of_log(found[best]) > _end_of_log(own):
         raise NotDone(f"{best} has more; go on with that member")
-    _tell(member, GoOnAlone())
+    _call(member, GoOnAlone())
     last: int = own["last_index"]
     return last
 

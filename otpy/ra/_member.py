@@ -252,7 +252,7 @@ class Member(GenServer["MemberState"]):
             case Pipeline():
                 state.pipeline(request)
             case AuxCommand():
-                state.tell_applier(request)
+                state.send_to_applier(request)
             case "spread":
                 state.do("spread")
             case _:
@@ -474,7 +474,7 @@ class MemberState:
             case Apply(first, entries):
                 self.apply(first, entries)
             case Load(snapshot):
-                self.tell_applier(snapshot)
+                self.send_to_applier(snapshot)
                 self.applied = snapshot.index
             case SendSnapshot(to, term):
                 self.transfers.send(to, term)
@@ -518,7 +518,7 @@ class MemberState:
             self.behind = []
             gen_server.cast(self.applier, batch)
 
-    def tell_applier(self, request: Any) -> None:
+    def send_to_applier(self, request: Any) -> None:
         """Send the applier a request, after all that is committed."""
         self.catch_up()
         gen_server.cast(self.applier, request)
@@ -546,7 +546,7 @@ class MemberState:
         if self.led:
             self.alone_since = self.node.clock.now()
         self.led = leader is not None
-        self.tell_applier(Lead(leads, leader))
+        self.send_to_applier(Lead(leads, leader))
         if not leads:
             self.flush()
             callers, self.callers = self.callers, {}
@@ -625,9 +625,9 @@ class MemberState:
             self.lead(request, from_)
         elif isinstance(request, Ask) and request.kind == "local":
             self.awaited = max(self.awaited, request.index)
-            self.tell_applier(Query(from_, request.function, request.index))
+            self.send_to_applier(Query(from_, request.function, request.index))
         elif isinstance(request, AuxCommand):
-            self.tell_applier(AuxCommand(request.command, from_))
+            self.send_to_applier(AuxCommand(request.command, from_))
         elif isinstance(request, ReadEntries):
             gen_server.reply(from_, request.of(self.raft.log))
         elif isinstance(request, ListMembers) and request.own:
@@ -680,7 +680,7 @@ class MemberState:
                 command = replicated.Command(now, body, client, number, "", source, answer)
                 self.put((from_, write_command(command)))
             case Ask(function):
-                self.tell_applier(Query(from_, function))
+                self.send_to_applier(Query(from_, function))
             case ReadIndex():
                 self.do("read", [from_])
             case Change(node, None, again):

@@ -34,8 +34,8 @@ class Sessions:
     """The sessions of one node, and the processes that use them.
 
     ``Process.peers`` maps each other node to the session to which the process believes its signals
-    belong. The process is in ``users`` or ``untold`` for a node exactly as long as ``peers`` has
-    that node.
+    belong. The process is in ``users`` or ``unnotified`` for a node exactly as long as ``peers``
+    has that node.
     """
 
     def __init__(self) -> None:
@@ -44,7 +44,7 @@ class Sessions:
         self.up: dict[str, int] = {}  # the number of each session that was announced as up
         self.users: dict[str, dict[Process, None]] = {}
         # Processes that have not handled the end of a session yet, with the number of the last one.
-        self.untold: dict[str, dict[Process, int]] = {}
+        self.unnotified: dict[str, dict[Process, int]] = {}
 
     def present(self, peer: str) -> int:
         """Return the number of the session that is up, or of the next one."""
@@ -69,7 +69,7 @@ class Sessions:
             self.users.setdefault(peer, {})[proc] = None
             if proc.peers is None:
                 proc.peers = {}
-            if proc not in self.untold.get(peer, ()):
+            if proc not in self.unnotified.get(peer, ()):
                 proc.peers[peer] = number
             return proc.peers[peer]
 
@@ -79,22 +79,22 @@ class Sessions:
             number = self.ended[peer] = self.ended.get(peer, 0) + 1
             late = dict((proc, number) for proc in self.users.pop(peer, {}) if proc.alive)
             if late:
-                self.untold.setdefault(peer, {}).update(late)
+                self.unnotified.setdefault(peer, {}).update(late)
 
-    def to_tell(self, peer: str) -> tuple[int, "list[Process]"]:
+    def to_notify(self, peer: str) -> tuple[int, "list[Process]"]:
         """Return how many sessions have ended, and the processes to notify of the last end."""
         with self.lock:
             number = self.ended.get(peer, 0)
-            untold = self.untold.get(peer, {})
-            return number, list(proc for proc, last in untold.items() if last == number)
+            unnotified = self.unnotified.get(peer, {})
+            return number, list(proc for proc, last in unnotified.items() if last == number)
 
-    def told(self, proc: "Process", peer: str, number: int) -> None:
+    def mark_notified(self, proc: "Process", peer: str, number: int) -> None:
         """Note that a process has handled the end of a session. It now sends in the next one."""
         with self.lock:
-            untold = self.untold.get(peer, {})
-            if untold.get(proc) != number or proc.peers is None:
+            unnotified = self.unnotified.get(peer, {})
+            if unnotified.get(proc) != number or proc.peers is None:
                 return  # a later end is on its way to the process
-            self._forget_untold(proc, peer)
+            self._forget_unnotified(proc, peer)
             if proc in self.users.get(peer, ()):
                 proc.peers[peer] = self.ended[peer]
             else:
@@ -102,19 +102,19 @@ class Sessions:
 
     def is_late(self, proc: "Process | None", peer: str) -> bool:
         """Return whether a process has yet to handle the end of a session. False for None."""
-        return proc in self.untold.get(peer, ())
+        return proc in self.unnotified.get(peer, ())
 
     def forget(self, proc: "Process") -> None:
         """Remove a dead process."""
         with self.lock:
             for peer in proc.peers or ():
                 self.users.get(peer, {}).pop(proc, None)
-                self._forget_untold(proc, peer)
+                self._forget_unnotified(proc, peer)
 
-    def _forget_untold(self, proc: "Process", peer: str) -> None:
-        untold = self.untold.get(peer, {})
-        if untold.pop(proc, None) is not None and not untold:
-            del self.untold[peer]
+    def _forget_unnotified(self, proc: "Process", peer: str) -> None:
+        unnotified = self.unnotified.get(peer, {})
+        if unnotified.pop(proc, None) is not None and not unnotified:
+            del self.unnotified[peer]
 
 
 # Node monitors, which notify a process once when a node goes down: OTP's ``monitor_node``.
@@ -247,7 +247,7 @@ class Connections:
         hidden = peer in self.hidden
         self.hidden.pop(peer, None)
         self.sessions.up.pop(peer, None)
-        number, procs = self.sessions.to_tell(peer)
+        number, procs = self.sessions.to_notify(peer)
         for proc in procs:
             proc.submit(NodeGone(proc.pid, peer, number))
         looks = peer in self.lookers
@@ -271,7 +271,7 @@ class Connections:
     def _emit(self, event: str, looks: bool, **data: Any) -> None:
         """Emit an event. That of a node which only looks is not kept."""
         if looks:
-            self.node.events.tell(event, data)
+            self.node.events.emit_unkept(event, data)
         else:
             self.node.events.emit(event, **data)
 

@@ -263,13 +263,13 @@ class Delivery:
     def unreachable(self, signal: Signal) -> None:
         """Answer a signal to a node that cannot be reached with "noconnection"."""
 
-        def tell() -> None:
+        def emit_event() -> None:
             self.node.events.emit("send_unreachable", signal=type(signal).__name__)
 
         if THREAD.pending_signals is None:
-            tell()
+            emit_event()
         else:  # the sender may hold its gate: event handlers must run after it is released
-            THREAD.pending_signals.append((self, tell))
+            THREAD.pending_signals.append((self, emit_event))
         self.emit(absent(signal, NOCONNECTION))
 
     # Signals from other nodes.

@@ -184,16 +184,16 @@ class Events:
         self.kept.add(event, data)
         for table in (self.handlers, self.of_kept):
             if table.get(event):
-                self._tell(table, event, data)
+                self._call_handlers(table, event, data)
 
-    def tell(self, event: str, data: dict[str, Any]) -> None:
+    def emit_unkept(self, event: str, data: dict[str, Any]) -> None:
         """Call the handlers of an event that is not kept, because it may happen often.
 
         The caller looks into ``handlers`` before it gathers the data.
         """
-        self._tell(self.handlers, event, data)
+        self._call_handlers(self.handlers, event, data)
 
-    def _tell(self, table: Table, event: str, data: dict[str, Any]) -> None:
+    def _call_handlers(self, table: Table, event: str, data: dict[str, Any]) -> None:
         handlers = list(table.get(event, {}).items())
         if handlers:
             self.aside.call(lambda: self._call(table, handlers, event, data))

@@ -727,7 +727,7 @@ class Process:
 
     def _on_node_gone(self, signal: NodeGone) -> Effects:
         peer = signal.peer
-        self.node.connections.sessions.told(self, peer, signal.number)
+        self.node.connections.sessions.mark_notified(self, peer, signal.number)
         effects: list[Signal] = []
         for pid in [pid for pid in self.links or () if pid.node == peer]:
             more = self._on_exit(ExitSignal(pid, self.pid, NOCONNECTION, True))

@@ -24,14 +24,14 @@ class Event:
     """
 
     meaning: str
-    tells: dict[str, str] = field(default_factory=dict[str, str])
+    metadata: dict[str, str] = field(default_factory=dict[str, str])
     measures: dict[str, str] = field(default_factory=dict[str, str])
     metrics: tuple[str, ...] = ()
 
     @property
     def keys(self) -> tuple[str, ...]:
         """The keys of its data."""
-        return (*self.tells, *self.measures)
+        return (*self.metadata, *self.measures)
 
 
 PROCESS = {
@@ -63,7 +63,7 @@ EVENTS: dict[str, Event] = {
         meaning="A supervisor has started a child. The first starts of a dynamic supervisor's "
         "children, and of more than 100 children of another one, are emitted only while a handler "
         "is attached",
-        tells={
+        metadata={
             **SUPERVISED,
             "pid": "the process, or None if the start created none",
             "class": "the child's class, or its start function",
@@ -76,7 +76,7 @@ EVENTS: dict[str, Event] = {
         meaning="A child has ended by itself. The orderly ends of a dynamic supervisor's "
         "children, and of more than 100 children of another one, are emitted only while a handler "
         "is attached",
-        tells={
+        metadata={
             **SUPERVISED,
             "pid": "the process",
             "class": "the child's class, or its start function",
@@ -86,13 +86,13 @@ EVENTS: dict[str, Event] = {
     ),
     "supervisor_gave_up": Event(
         meaning="A supervisor ends, because its children were restarted too often",
-        tells={**SUPERVISED, "reason": "the exit reason of the child"},
+        metadata={**SUPERVISED, "reason": "the exit reason of the child"},
         measures={"restarts": "restarts in the period", "seconds": "length of the period"},
         metrics=("otpy_supervisor_gave_up_total{supervisor}",),
     ),
     "process_crashed": Event(
         meaning="A process has ended with an error",
-        tells={
+        metadata={
             **PROCESS,
             "callback": "the callback in which it happened, or None",
             "error": "the class of the exception; `exit` if the process chose another reason",
@@ -104,7 +104,7 @@ EVENTS: dict[str, Event] = {
     ),
     "call_timed_out": Event(
         meaning="A caller got no answer in time",
-        tells={
+        metadata={
             "pid": "the caller",
             "server": "the name or pid that it called",
             "class": "the server's class, or None if it runs on another node",
@@ -118,30 +118,30 @@ EVENTS: dict[str, Event] = {
     ),
     "queue_long": Event(
         meaning="1,000 or more messages wait for a process. Queues are looked at every 5 seconds",
-        tells=PROCESS,
+        metadata=PROCESS,
         measures={"length": "messages that wait"},
         metrics=("otpy_longest_queue_messages",),
     ),
     "queue_short": Event(
         meaning="After `queue_long`, fewer than 500 messages wait, or the process has ended",
-        tells=PROCESS,
+        metadata=PROCESS,
         measures={"length": "messages that wait"},
         metrics=("otpy_longest_queue_messages",),
     ),
     "scheduler_held": Event(
         meaning="A green process has blocked all others for 50 ms",
-        tells={**HELD, "stack": "where it runs, as in a traceback"},
+        metadata={**HELD, "stack": "where it runs, as in a traceback"},
         measures={"seconds": "time so far"},
     ),
     "scheduler_released": Event(
         meaning="After `scheduler_held`, the process lets others run again",
-        tells={**HELD, "ended": "whether it was ended, because it exceeded `green_limit`"},
+        metadata={**HELD, "ended": "whether it was ended, because it exceeded `green_limit`"},
         measures={"seconds": "time for which it blocked them"},
         metrics=("otpy_scheduler_held_seconds_total",),
     ),
     "orphan": Event(
         meaning="The thread of a dead process still runs its code after `orphan_grace`",
-        tells={
+        metadata={
             "label": "the event's name",
             "pid": "the process",
             "registered_name": "its name, or None",
@@ -154,12 +154,12 @@ EVENTS: dict[str, Event] = {
     ),
     "orphan_interrupted": Event(
         meaning="An orphan that went on to compute was interrupted",
-        tells={"pid": "the process", "reason": "the exit reason"},
+        metadata={"pid": "the process", "reason": "the exit reason"},
     ),
     # Names and leaders.
     "elected": Event(
         meaning="A candidate leads from now on",
-        tells=ELECTION,
+        metadata=ELECTION,
         measures={
             "seconds_left": "until the term ends, unless it is renewed; None if it has no end"
         },
@@ -167,7 +167,7 @@ EVENTS: dict[str, Event] = {
     ),
     "surrendered": Event(
         meaning="A leader's term is over",
-        tells={
+        metadata={
             **ELECTION,
             "reason": "`resigned`, `expired`, `key_gone`, `other_holder`, `stalled` or `stopped`",
         },
@@ -176,12 +176,12 @@ EVENTS: dict[str, Event] = {
     ),
     "renewal_failed": Event(
         meaning="The store of an election did not renew a term",
-        tells={**ELECTION, "reason": "the error of the store"},
+        metadata={**ELECTION, "reason": "the error of the store"},
         measures={"seconds_left": "until the term ends, unless an attempt succeeds"},
     ),
     "name_conflict": Event(
         meaning="After a split, two processes had the same global name, and one has lost it",
-        tells={
+        metadata={
             "name": "the name",
             "kept": "the process that keeps it, or None",
             "lost": "the process of this node that lost it",
@@ -191,7 +191,7 @@ EVENTS: dict[str, Event] = {
     ),
     "names_registered_often": Event(
         meaning="This node has registered more global names than `names_per_minute`",
-        tells={"name": "the last one"},
+        metadata={"name": "the last one"},
         measures={
             "count": "registrations",
             "seconds": "time in which they happened",
@@ -200,7 +200,7 @@ EVENTS: dict[str, Event] = {
     ),
     "child_moved": Event(
         meaning="A child of a horde runs on another node than before, or was started again there",
-        tells={
+        metadata={
             "supervisor": "the horde's name",
             "child": "the child's class, or its start function",
             "from_node": "the node that it leaves, or None",
@@ -212,7 +212,7 @@ EVENTS: dict[str, Event] = {
     ),
     "child_refused": Event(
         meaning="A horde does not start a child, or gives it up",
-        tells={
+        metadata={
             "supervisor": "the horde's name",
             "child": "the child's class, or its start function",
             "from_node": "the node that had the child before, or None",
@@ -223,7 +223,7 @@ EVENTS: dict[str, Event] = {
     ),
     "raft_role_changed": Event(
         meaning="A member of a Raft cluster has another role, or follows another leader",
-        tells={
+        metadata={
             "cluster": "the name of the cluster",
             "member": "the node of the member",
             "role": "`leader`, `follower`, `candidate`, `pre_candidate` or `removed`",
@@ -236,12 +236,12 @@ EVENTS: dict[str, Event] = {
     # Nodes.
     "node_up": Event(
         meaning="A session with another node has begun",
-        tells={"node": "its name", "hidden": "whether the connection is hidden"},
+        metadata={"node": "its name", "hidden": "whether the connection is hidden"},
         metrics=("otpy_peers",),
     ),
     "node_down": Event(
         meaning="A session with another node has ended",
-        tells={
+        metadata={
             "node": "its name",
             "reason": "the reason, such as `connection_closed`, or `bye` if it has stopped",
             "hidden": "whether the connection was hidden",
@@ -251,7 +251,7 @@ EVENTS: dict[str, Event] = {
     ),
     "connection_refused": Event(
         meaning="This node has refused connections. Emitted at most once per minute and reason",
-        tells={
+        metadata={
             "hosts": "the hosts, or the name of the node, that tried to connect",
             "reason": "why, such as `wrong cookie`",
         },
@@ -259,58 +259,58 @@ EVENTS: dict[str, Event] = {
     ),
     "overlapping_partitions": Event(
         meaning="This node has disconnected from a node that cannot see a third one",
-        tells={"peer": "the node", "unseen": "the third one"},
+        metadata={"peer": "the node", "unseen": "the third one"},
         metrics=("otpy_overlapping_partitions_total",),
     ),
     "busy_peer": Event(
         meaning="A process has to wait before it can send, because the other node is too slow",
-        tells={"peer": "the other node", "pid": "the process"},
+        metadata={"peer": "the other node", "pid": "the process"},
         metrics=("otpy_peer_busy_total{peer}",),
     ),
     "peer_overloaded": Event(
         meaning="The session with a node ends, because too much waits to be sent to it",
-        tells={"peer": "the node"},
+        metadata={"peer": "the node"},
         metrics=("otpy_peer_busy_total{peer}",),
     ),
     "broadcast_missed": Event(
         meaning="A node is so slow that it has missed messages of a pubsub. Emitted at most once "
         "per second for each node",
-        tells={"pubsub": "the name of the pubsub", "peer": "the node"},
+        metadata={"pubsub": "the name of the pubsub", "peer": "the node"},
         measures={"count": "messages since the last event"},
         metrics=("otpy_messages_lost_total{reason}",),
     ),
     "message_unreadable": Event(
         meaning="A message of another node could not be read and is lost",
-        tells={"peer": "the node", "why": "the error"},
+        metadata={"peer": "the node", "why": "the error"},
         metrics=("otpy_messages_lost_total{reason}",),
     ),
     "send_unreachable": Event(
         meaning="A signal is lost, because its node is out of reach",
-        tells={"signal": "the kind of signal, such as `Message` or `CastSignal`"},
+        metadata={"signal": "the kind of signal, such as `Message` or `CastSignal`"},
         metrics=("otpy_messages_lost_total{reason}",),
     ),
     "node_ready": Event(
         meaning="The node has started, or with `otpy run` its tree",
-        tells={"reason": "`started`, or `tree started` with `otpy run`"},
+        metadata={"reason": "`started`, or `tree started` with `otpy run`"},
         measures={"seconds": "time since the node began to start"},
         metrics=("otpy_ready",),
     ),
     "node_draining": Event(
         meaning="The node takes no new leaderships and connections, and will stop",
-        tells={"reason": "why it drains"},
+        metadata={"reason": "why it drains"},
         measures={"seconds": "time since it started"},
         metrics=("otpy_ready",),
     ),
     "node_stopped": Event(
         meaning="All applications and supervisors of the node have stopped; its processes end next",
-        tells={"reason": "why it stops"},
+        metadata={"reason": "why it stops"},
         measures={"seconds": "time since it started"},
         metrics=("otpy_ready",),
     ),
     # Jobs.
     "cron_ran": Event(
         meaning="A job of a crontab has ended on this node, or an attempt of it",
-        tells={
+        metadata={
             "entry": "the name of the entry",
             "slot": "the slot",
             "outcome": "`done`, `failed` or `interrupted`",
@@ -324,7 +324,7 @@ EVENTS: dict[str, Event] = {
     ),
     "cron_skipped": Event(
         meaning="A slot of a crontab was left out",
-        tells={
+        metadata={
             "entry": "the name of the entry",
             "slot": "the slot",
             "outcome": "`skipped`",
@@ -336,13 +336,13 @@ EVENTS: dict[str, Event] = {
     "stage_buffer_full": Event(
         meaning="The buffer of a stage, or of one of its partitions, is full now; further events "
         "go to `handle_failed`",
-        tells={"pid": "the stage", "partition": "the partition, or None"},
+        metadata={"pid": "the stage", "partition": "the partition, or None"},
         measures={"limit": "events that the buffer holds"},
     ),
     # Telemetry itself.
     "handler_detached": Event(
         meaning="A telemetry handler has raised and was detached",
-        tells={"id": "the handler", "event": "the event", "error": "the exception"},
+        metadata={"id": "the handler", "event": "the event", "error": "the exception"},
         metrics=("otpy_handlers_detached_total",),
     ),
 }
@@ -357,7 +357,7 @@ def table() -> str:
     """Return the table of all events, as the documentation shows it."""
     rows = ["| event | data | metrics |", "|---|---|---|"]
     for name, event in EVENTS.items():
-        data = [f"`{key}`: {text}" for key, text in (event.tells | event.measures).items()]
+        data = [f"`{key}`: {text}" for key, text in (event.metadata | event.measures).items()]
         metrics = "<br>".join(f"`{metric}`" for metric in event.metrics)
         rows.append(f"| **`{name}`**<br>{event.meaning}. | {'<br>'.join(data)} | {metrics} |")
     return "\n".join(rows) + "\n"

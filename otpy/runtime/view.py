@@ -109,13 +109,13 @@ class View(DataClass, frozen=True):
 
 def put_together(node: str, answers: Answers) -> View:
     """Return the view that the nodes' answers add up to."""
-    said = {name: view for name, view in sorted(answers.items()) if view is not None}
-    hidden = {name for name, view in said.items() if view.hidden}
+    answered = {name: view for name, view in sorted(answers.items()) if view is not None}
+    hidden = {name for name, view in answered.items() if view.hidden}
     # A hidden connection of a visible node leads to a hidden node.
-    hidden.update(*(view.concealed for view in said.values() if not view.hidden))
+    hidden.update(*(view.concealed for view in answered.values() if not view.hidden))
     return View(
         node,
-        {name: frozenset([*view.visible, *view.concealed]) for name, view in said.items()},
+        {name: frozenset([*view.visible, *view.concealed]) for name, view in answered.items()},
         tuple(sorted(name for name, view in answers.items() if view is None)),
         frozenset(hidden),
     )

@@ -253,12 +253,12 @@ class Watchdog:
         )
 
     def _report(self, log: Callable[[], None], event: str | None, report: dict[str, Any]) -> None:
-        def tell() -> None:
+        def job() -> None:
             log()
             if event is not None:
                 self.node.events.emit(event, **report)
 
-        self._submit(tell)
+        self._submit(job)
 
     # Termination.
 

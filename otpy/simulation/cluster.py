@@ -143,11 +143,11 @@ class ClusterSimulation(Simulation):
 
         node.make("green", body).start()
 
-    def _ended(self, node: Node, error: ProcessExit, told: Exception) -> None:
-        """Keep the error ``told`` for ``check``, unless ``start`` ended because its node did."""
+    def _ended(self, node: Node, error: ProcessExit, failure: Exception) -> None:
+        """Keep the error ``failure`` for ``check``, unless ``start`` ended because its node did."""
         if self.nodes.get(node.name) is node and node.state == "running":
-            told.__cause__ = error
-            self._raised.append(told.with_traceback(error.__traceback__))
+            failure.__cause__ = error
+            self._raised.append(failure.with_traceback(error.__traceback__))
 
     def _await_boot(self) -> None:
         self.sched.drive(

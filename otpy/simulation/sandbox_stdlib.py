@@ -62,9 +62,9 @@ def _clocks() -> Iterator[Replacement]:
     for name in CLOCKS:
         yield time, name, _instead(getattr(time, name), _seconds)
         yield time, f"{name}_ns", _instead(getattr(time, f"{name}_ns"), _nanoseconds)
-    for name, tell in (("clock_gettime", _seconds), ("clock_gettime_ns", _nanoseconds)):
+    for name, read_clock in (("clock_gettime", _seconds), ("clock_gettime_ns", _nanoseconds)):
         if hasattr(time, name):
-            yield time, name, _instead(getattr(time, name), _of_any_clock(tell))
+            yield time, name, _instead(getattr(time, name), _of_any_clock(read_clock))
     yield time, "sleep", _instead(time.sleep, _sleep)
     # These use the current time if they are given none.
     for name in ("ctime", "gmtime", "localtime"):
@@ -81,9 +81,9 @@ def _clocks() -> Iterator[Replacement]:
     yield queue, "time", monotonic
 
 
-def _of_any_clock(tell: Callable[[Sandbox], Any]) -> Callable[..., Any]:
+def _of_any_clock(read_clock: Callable[[Sandbox], Any]) -> Callable[..., Any]:
     def now(sandbox: Sandbox, which: int) -> Any:
-        return tell(sandbox)
+        return read_clock(sandbox)
 
     return now
 

@@ -309,9 +309,9 @@ def _failed(search: _Search, seed: int, schedule: Drawn, error: BaseException) -
             f"strings; search with {HASHES}=0"
         )
     lines.append(f"timeline: {picture}")
-    told = "\n".join(lines)
-    print(told, file=sys.stderr)
-    return SimulationFailed(seed, few, picture, told)
+    report = "\n".join(lines)
+    print(report, file=sys.stderr)
+    return SimulationFailed(seed, few, picture, report)
 
 
 def _name(test: Test) -> str:

@@ -49,8 +49,8 @@ class Event:
     detail: Any = None
 
     def __str__(self) -> str:
-        said = " ".join(str(part) for part in (self.node, self.what, self.detail) if part)
-        return f"{self.instant:.9f} {self.kind} {said}".rstrip()
+        summary = " ".join(str(part) for part in (self.node, self.what, self.detail) if part)
+        return f"{self.instant:.9f} {self.kind} {summary}".rstrip()
 
 
 class History:
@@ -171,10 +171,10 @@ def _begun(event: Event, ended: float) -> tuple[Undone, str, float, float] | Non
         return None
     undone = (HELD[event.kind], event.node)
     if event.kind == "partition":
-        said = f"{', '.join(event.what)} from {', '.join(event.detail)}"
+        summary = f"{', '.join(event.what)} from {', '.join(event.detail)}"
     else:
-        said = event.node if event.what is None else f"{event.node} {event.what}"
-    return undone, f"{event.kind} {said}", now, ended
+        summary = event.node if event.what is None else f"{event.node} {event.what}"
+    return undone, f"{event.kind} {summary}", now, ended
 
 
 def _undone(fault: Fault) -> Undone:

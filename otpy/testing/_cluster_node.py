@@ -120,15 +120,15 @@ def _serve(node: Node, channel: Channel, refused: list[str]) -> None:
     answering = process.spawn_link(answer, channel)
     while True:
         try:
-            number, what, *told = channel.receive()
+            number, what, *arguments = channel.receive()
         except EOFError:
             return
         if what == "call":
-            process.send(answering, (number, *told))
+            process.send(answering, (number, *arguments))
         elif what == "refuse":
             # Done here, not in a process, so that questions take effect in order.
-            refuse(node, refused, told[0])
-            refused = told[0]
+            refuse(node, refused, arguments[0])
+            refused = arguments[0]
             channel.send(number, "ok", encode(None))
         else:
             return
@@ -145,7 +145,7 @@ def answer(channel: Channel) -> None:
         message: Any = process.receive()
         if asked.is_answer(message):
             request, number = asked.of(message)
-            tell(channel, number, *erpc.outcome(request, message))
+            send_outcome(channel, number, *erpc.outcome(request, message))
             continue
         number, module, file, text, green, args = message
         try:
@@ -153,15 +153,15 @@ def answer(channel: Channel) -> None:
             fn = function_of(text)
             request = erpc.ask("call", me, me.node.name, fn, decode(args), green)
         except DecodeError as error:
-            tell(channel, number, "error", ("undef", str(error)))
+            send_outcome(channel, number, "error", ("undef", str(error)))
         except Exception as error:  # noqa: BLE001 - an import may raise anything; the test gets it
-            tell(channel, number, "error", Crash.of(error))
+            send_outcome(channel, number, "error", Crash.of(error))
         else:
             assert asked.reqids is not None
             asked.reqids.add(request, number)
 
 
-def tell(channel: Channel, number: int, how: str, value: Any) -> None:
+def send_outcome(channel: Channel, number: int, how: str, value: Any) -> None:
     """Send an outcome to the test."""
     try:
         data = encode(value, "value" if how == "ok" else "reason")

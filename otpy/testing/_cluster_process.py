@@ -63,19 +63,19 @@ class Program:
         poll.register(self._handle, select.POLLIN)
         return bool(poll.poll(0))
 
-    def heard(self, what: str) -> None:
+    def expect(self, what: str) -> None:
         """Wait until the process reports ``what`` during its start. Raises ``ClusterFailed``."""
         try:
-            told = self.channel.receive(START_TIMEOUT)
+            frame = self.channel.receive(START_TIMEOUT)
         except (EOFError, OSError):
             raise ClusterFailed(f"{self.name} ended while it started") from None
-        if told is None:
+        if frame is None:
             raise ClusterFailed(f"{self.name} did not start within {START_TIMEOUT} s")
-        if told[1] == "failed":
-            crash = decode(told[2])
+        if frame[1] == "failed":
+            crash = decode(frame[2])
             raise ClusterFailed(f"{self.name} did not start: {crash}\n{crash.traceback_text}")
-        if told[1] != what:
-            raise ClusterFailed(f"{self.name} said {told[1]!r}; expected {shown(what)}")
+        if frame[1] != what:
+            raise ClusterFailed(f"{self.name} said {frame[1]!r}; expected {shown(what)}")
 
     # Questions.
 
@@ -91,13 +91,13 @@ class Program:
         if number is None:
             return "error", LOST
         try:
-            told = self.asker.answer(number, timeout)
+            frame = self.asker.answer(number, timeout)
         except EOFError:
             return "error", LOST
-        if told is None:
+        if frame is None:
             self.asker.forget(number)
             return "error", TIMEOUT
-        how, data = told
+        how, data = frame
         return how, decode(data)
 
     def refuse(self, names: list[str]) -> int | None:

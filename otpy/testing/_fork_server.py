@@ -56,10 +56,10 @@ class ForkServer:
             )
         ours, theirs = socket.socketpair()
         preload = ["pytest"] if "pytest" in sys.modules else []  # else each node would load it
-        told = json.dumps([sys.path, preload, theirs.fileno(), os.getpid()])
+        arguments = json.dumps([sys.path, preload, theirs.fileno(), os.getpid()])
         with theirs:
             self._process = subprocess.Popen(
-                [*prefix, sys.executable, "-c", START, told],
+                [*prefix, sys.executable, "-c", START, arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 pass_fds=[theirs.fileno()],
@@ -68,7 +68,7 @@ class ForkServer:
         self._channel = Channel(ours)
         self.pid = self._process.pid
         try:
-            with self._told_if_ended():
+            with self._reporting_end():
                 self._next()  # the server runs, so ``prefix`` has taken effect
         except BaseException:
             self.close()
@@ -79,12 +79,12 @@ class ForkServer:
 
         Raises ``OSError`` when the server has ended, or does not answer.
         """
-        with self._told_if_ended():
+        with self._reporting_end():
             socket.send_fds(self._channel.sock, [FORK], [sock.fileno()])
             self._channel.send(program, plan)
-            while len(told := self._next()) != 1:
+            while len(answer := self._next()) != 1:
                 pass  # the answer to an earlier ``reap``, which timed out
-            return int(told[0])
+            return int(answer[0])
 
     def reap(self, pid: int) -> int:
         """Wait until a child ends, and return its exit code.
@@ -92,25 +92,25 @@ class ForkServer:
         The code is minus the signal's number if a signal killed the child. Raises ``OSError`` as
         ``fork``.
         """
-        with self._told_if_ended():
+        with self._reporting_end():
             self._channel.sock.sendall(REAP)
             self._channel.send(pid)
-            while (told := self._next())[0] != pid:
+            while (answer := self._next())[0] != pid:
                 pass  # an answer to an earlier call, which timed out
-            return int(told[1])
+            return int(answer[1])
 
     @contextmanager
-    def _told_if_ended(self) -> Generator[None, None, None]:
+    def _reporting_end(self) -> Generator[None, None, None]:
         try:
             yield
         except (EOFError, BrokenPipeError, ConnectionResetError):
             raise OSError(f"the fork server, process {self.pid}, has ended; see stderr") from None
 
     def _next(self) -> Any:
-        told = self._channel.receive(START_TIMEOUT)
-        if told is None:
+        answer = self._channel.receive(START_TIMEOUT)
+        if answer is None:
             raise TimeoutError(f"the fork server, process {self.pid}, does not answer")
-        return told
+        return answer
 
     def close(self) -> None:
         """End the server, and every child that is left."""
@@ -172,14 +172,14 @@ class ServerProcess:
             what, fds, _, _ = socket.recv_fds(self.control, 1, 1)
             if not what:
                 return False
-            told = self.channel.receive()
+            arguments = self.channel.receive()
         except (EOFError, OSError):
             return False
         if what == FORK:
-            self.channel.send(self._fork(fds[0], *told))
+            self.channel.send(self._fork(fds[0], *arguments))
         else:
-            self.asked.append(told[0])
-            self._tell()
+            self.asked.append(arguments[0])
+            self._send_exit_codes()
         return True
 
     def _fork(self, fd: int, program: str, plan: dict[str, Any]) -> int:
@@ -207,9 +207,9 @@ class ServerProcess:
         os.close(watch)
         _, status = os.waitpid(pid, 0)
         self.codes[pid] = os.waitstatus_to_exitcode(status)
-        self._tell()
+        self._send_exit_codes()
 
-    def _tell(self) -> None:
+    def _send_exit_codes(self) -> None:
         for pid in [pid for pid in self.asked if pid in self.codes]:
             self.asked.remove(pid)
             self.channel.send(pid, self.codes.pop(pid))

@@ -188,9 +188,9 @@ def assert_received(*what: Any, where: Where | None = None, message: str | None 
     try:
         return process.receive_nowait(where=expected.matches)
     except ReceiveTimeout:
-        told = message or f"no matching message in the mailbox: {expected}\n{_mailbox()}"
+        text = message or f"no matching message in the mailbox: {expected}\n{_mailbox()}"
         current().yield_now()  # a polling process must yield, or the sender never runs
-    raise AssertionError(told)
+    raise AssertionError(text)
 
 
 def refute_receive(

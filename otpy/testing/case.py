@@ -168,7 +168,7 @@ class Case:
         self.test = CaseProcess(self.node)
         self._supervisor: Pid | None = None
         self._callbacks: dict[Any, Callable[[], Any]] = {}
-        self.end_told = False  # whether the exit of the test's process was reported
+        self.end_reported = False  # whether the exit of the test's process was reported
         THREAD.proc = self.test
 
     @contextmanager
@@ -293,7 +293,7 @@ class Case:
             for ref in refs:
                 with suppress(ReceiveTimeout):
                     _down(ref, max(0.0, until - self.node.clock.now()))
-        elif not is_shutdown(test.reason) and not self.end_told:
+        elif not is_shutdown(test.reason) and not self.end_reported:
             failures.append(self.how_it_ended())
 
     def _servers_of(self, test: CaseProcess) -> list[Pid]:
@@ -307,7 +307,7 @@ class Case:
 
     def how_it_ended(self) -> str:
         """Return ExUnit's message for a test whose process was ended from outside."""
-        self.end_told = True
+        self.end_reported = True
         return f"** (EXIT from {self.test.pid!r}) {shown_reason(self.test.reason)}"
 
     def _stop_children(self, failures: Failures) -> None:

@@ -481,12 +481,12 @@ class Cluster:
             started.append(program)
         if self._namespaces is not None:
             for program in started:
-                program.heard("apart")
+                program.expect("apart")
                 self._namespaces.join(self._number(program.name), program.pid)
                 self._cut_off(program, {})
                 program.channel.send("joined")
         for program in started:
-            program.heard("runs")
+            program.expect("runs")
         self.whole()
 
     def _plan(self, name: str) -> dict[str, Any]:

@@ -60,7 +60,7 @@ class Processes:
         until = time.monotonic() + END_TIMEOUT
         while found := [proc for proc in list(self._node.procs.values()) if self._is_left(proc)]:
             if time.monotonic() > until:
-                return [_told(found)]
+                return [_failure_text(found)]
             time.sleep(LOOK_INTERVAL)
         return []
 
@@ -79,7 +79,7 @@ class Processes:
         return not isinstance(proc, ThreadProcess) or not proc.lent
 
 
-def _told(found: list[Process]) -> str:
+def _failure_text(found: list[Process]) -> str:
     shown = "\n".join(f"  {_shown(proc)}" for proc in found[:SHOWN_PROCESSES])
     more = f"\n  and {len(found) - SHOWN_PROCESSES} more" if len(found) > SHOWN_PROCESSES else ""
     return f"processes still running after the test:\n{shown}{more}\n{ADVICE}"

@@ -127,7 +127,7 @@ class Demo:
             self.events.put({**json.loads(line), "os_pid": child.pid})
         self.events.put({"event": "gone", "os_pid": child.pid})
 
-    def tell(self, name: str, command: str) -> None:
+    def send_command(self, name: str, command: str) -> None:
         """Send a command to a node. Raises ``DemoFailed`` if the node has ended."""
         stdin = self.members[name].child.stdin
         assert stdin is not None
@@ -219,12 +219,12 @@ class Demo:
         a, b, c = everyone
         show = self.timeline.show
         for one, other in ((a, c), (b, c), (c, a), (c, b)):
-            self.tell(one, f"cut {other}")
+            self.send_command(one, f"cut {other}")
         self.until(lambda: self.agreed([a, b]) and self.agreed([c]), "a leader on either side")
         show(self.members, "the network is split, {a, b | c}: a leader on either side")
         before = time.monotonic()
         for one, other in ((a, c), (b, c), (c, a), (c, b)):
-            self.tell(one, f"heal {other}")
+            self.send_command(one, f"heal {other}")
         done = self.until(
             lambda: self._meshed(everyone) and self.agreed(everyone), "one leader after the heal"
         )

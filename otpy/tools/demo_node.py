@@ -26,7 +26,7 @@ LOOK_INTERVAL = 0.0005  # seconds between two looks at the leader
 _out = threading.Lock()
 
 
-def tell(node: Node, event: str, **data: Any) -> None:
+def emit(node: Node, event: str, **data: Any) -> None:
     """Write an event to stdout."""
     line = json.dumps({"at": time.monotonic(), "node": node.name, "event": event, **data})
     with _out:
@@ -47,7 +47,7 @@ def watch(node: Node, done: threading.Event) -> None:
                 leader = view[0]
                 pid = None if leader is None else repr(leader)
                 leader_node = None if leader is None else leader.node
-                tell(node, "view", leader=leader_node, pid=pid, nodes=view[1])
+                emit(node, "view", leader=leader_node, pid=pid, nodes=view[1])
             done.wait(LOOK_INTERVAL)
 
 
@@ -62,7 +62,7 @@ def obey(node: Node, mesh: Mesh) -> None:
             case ["quit"]:
                 return
             case other:
-                tell(node, "unknown_command", words=other)
+                emit(node, "unknown_command", words=other)
 
 
 def main(name: str, directory: str, cookie: str) -> None:
@@ -75,7 +75,7 @@ def main(name: str, directory: str, cookie: str) -> None:
         try:
             with node.attached():
                 supervisor.start_link([(LeaderWorker, {})], strategy="one_for_one")
-                tell(node, "up", pid=os.getpid())
+                emit(node, "up", pid=os.getpid())
                 assert isinstance(node.router, Mesh)
                 obey(node, node.router)
         finally:

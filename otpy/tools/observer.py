@@ -76,7 +76,7 @@ def run_command(options: argparse.Namespace) -> int:
     allow = [action.strip() for action in options.allow.split(",") if action.strip()]
     try:
         nodes = places_of(options.node or os.environ.get(NODE_VARIABLE))
-        serve(place, allow, _tell, cookie=cookie_of(os.environ), **nodes)
+        serve(place, allow, _print_link, cookie=cookie_of(os.environ), **nodes)
     except BadArgument as error:
         return _complain(f"otpy observer: {error}", MISUSED)
     except (OtpyError, OSError) as error:
@@ -91,14 +91,14 @@ class Refused(logging.Filter):
 
     def __init__(self) -> None:
         super().__init__()
-        self.told = False
+        self.logged = False
 
     def filter(self, record: logging.LogRecord) -> bool:
         """Return whether to log the record."""
         if REFUSED not in record.getMessage():
             return True
-        if not self.told:
-            self.told = True
+        if not self.logged:
+            self.logged = True
             _complain(f"otpy observer: {WRONG_COOKIE}", UNREACHED)
         return False
 
@@ -108,5 +108,5 @@ def _complain(text: str, code: int) -> int:
     return code
 
 
-def _tell(link: str) -> None:
+def _print_link(link: str) -> None:
     print(f"Open {link}\nCtrl-C ends the observer.", flush=True)

@@ -64,11 +64,11 @@ def _heal(demo: Demo, names: list[str]) -> float:
     a, b, c = names
     links = ((a, c), (b, c), (c, a), (c, b))
     for one, other in links:
-        demo.tell(one, f"cut {other}")
+        demo.send_command(one, f"cut {other}")
     demo.until(lambda: demo.agreed([a, b]) and demo.agreed([c]), "a leader on either side")
     before = time.monotonic()
     for one, other in links:
-        demo.tell(one, f"heal {other}")
+        demo.send_command(one, f"heal {other}")
     return _joined(demo, names) - before
 
 

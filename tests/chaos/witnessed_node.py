@@ -19,7 +19,7 @@ _init = LeaderWorker.init
 
 
 def _witnessed(self: LeaderWorker, opts: Opts) -> Ok[Opts]:
-    demo_node.tell(current().node, "leads", leader=repr(self_pid()))
+    demo_node.emit(current().node, "leads", leader=repr(self_pid()))
     return _init(self, opts)
 
 

@@ -73,7 +73,7 @@ def test_a_node_that_is_paused_is_named_as_silent() -> None:
 def test_a_session_that_ends_ends_the_wait(cluster: Cluster) -> None:
     """The other node has been asked, and will not answer."""
     cluster.start("ab")
-    cluster.meshes["b"].membership.views.heard_question = lambda *_: None  # type: ignore[method-assign]
+    cluster.meshes["b"].membership.views.on_question = lambda *_: None  # type: ignore[method-assign]
     with cluster.nodes["a"].attached():
         me = process.self_pid()
 

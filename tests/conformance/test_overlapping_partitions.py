@@ -249,7 +249,7 @@ def test_glob_20_a_node_that_takes_no_part_breaks_no_pair(
     cluster.start("ab").start("c", **options)
     peers = cluster.meshes["b"].membership.overlaps.peers
     eventually(lambda: peers[A].reachable == {B: None, C: None})
-    eventually(lambda: not cluster.meshes["c"].membership.telling)
+    eventually(lambda: not cluster.meshes["c"].membership.report_due)
     with cluster.nodes["c"].attached():
         assert node.ping(B) == "pong"  # behind whatever it told
     assert peers[C].reachable is None

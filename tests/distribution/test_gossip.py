@@ -172,6 +172,6 @@ def test_a_tick_with_nothing_to_do_is_cheap(air: Gossip) -> None:
     packets = [other.say() for _ in range(10) for other in others]
     began = time.thread_time()
     for packet in packets:
-        listener.hear(packet, 0.0)
+        listener.receive(packet, 0.0)
     assert time.thread_time() - began < 0.1
     assert len(listener.entries(0.0)) == 20

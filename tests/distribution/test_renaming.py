@@ -108,7 +108,7 @@ def test_the_word_of_a_later_start_is_believed_though_it_is_the_same_incarnation
     listener = Gossip(b"key", Creation(1, "b@127.0.0.1", 1), "127.0.0.1", 1, 10.0)
     for _ in range(2):
         speaker = Gossip(b"key", latest_incarnation(node), "127.0.0.1", 2, 10.0)
-        assert listener.hear(speaker.say(), 0.0)
+        assert listener.receive(speaker.say(), 0.0)
         assert [entry.name for entry in listener.entries(0.0)] == [NAME]
-        listener.hear(speaker.say(leaving=True), 0.0)
+        listener.receive(speaker.say(leaving=True), 0.0)
         assert listener.entries(0.0) == []

@@ -136,7 +136,7 @@ class Network:
                     self.send(host, peer, None, pg.Discovery(scope_of(host).pid))
                 case pg.Send(pid, message):
                     self.send(host, pid.node, pid, message)
-                case pg.Tell(refs, joined, key, pids):
+                case pg.Notify(refs, joined, key, pids):
                     for ref in refs:
                         told(host.views[ref], joined, key, pids)
                 case pg.More():

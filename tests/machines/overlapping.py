@@ -81,7 +81,7 @@ class Network:
         if said is None:
             self.lose(ends, to)
         else:
-            self.rejoin(to, self.machines[to].told(str(sender), said))
+            self.rejoin(to, self.machines[to].on_report(str(sender), said))
 
     def lose(self, ends: Pair, end: int) -> None:
         """One end of a session takes it for over."""

@@ -51,7 +51,7 @@ class TellsTooLate(pg.Groups):
     """A peer hears of joins and leaves only after the last piece."""
 
     def _broadcast(self, message: pg.Message) -> pg.Effects:
-        ready = [peer.pid for peer in self.peers.values() if peer.told and not peer.unsent]
+        ready = [peer.pid for peer in self.peers.values() if peer.sync_begun and not peer.unsent]
         return [pg.Send(pid, message) for pid in ready]
 
 
@@ -82,8 +82,8 @@ class KeepsTheOlderScope(pg.Groups):
 
 
 class ForgetsMonitorsOfGroups(pg.Groups):
-    def _tell(self, joined: bool, key: Key, pids: Any) -> pg.Effects:
-        return super()._tell(joined, key, pids) if self.of_scope else []
+    def _notify(self, joined: bool, key: Key, pids: Any) -> pg.Effects:
+        return super()._notify(joined, key, pids) if self.of_scope else []
 
 
 class KeepsDeadMonitors(pg.Groups):

@@ -77,8 +77,8 @@ class ReadsBeforeItsFirstEntry(Raft):
 class CountsAnswersToEarlierRounds(LeadsOnWithoutAMajority):
     """ra #340 and #483."""
 
-    def _heard(self, message):
-        peer = super()._heard(message)
+    def _on_answer(self, message):
+        peer = super()._on_answer(message)
         if peer is not None:
             peer.round = self.round
         return peer

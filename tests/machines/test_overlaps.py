@@ -29,14 +29,14 @@ def between(*names: str) -> OverlappingPartitions:
     for name in names:
         machine.up(incarnation(int(name)))
     for name in names:
-        machine.told(name, names)
+        machine.on_report(name, names)
     return machine
 
 
 def test_a_pair_that_stays_broken_costs_the_later_one_its_session() -> None:
     machine = between("1", "2", "3")
-    machine.told("2", ["1"])
-    machine.told("3", ["1"])
+    machine.on_report("2", ["1"])
+    machine.on_report("3", ["1"])
     assert machine.check(0.0, {}) == []
     assert machine.check(0.9, {"2": 0.9, "3": 0.9}) == []
     assert machine.check(1.0, {"2": 1.0, "3": 1.0}) == [Disconnect("3", "2")]
@@ -46,8 +46,8 @@ def test_a_pair_that_stays_broken_costs_the_later_one_its_session() -> None:
 @pytest.mark.parametrize(("deaf", "late"), [("2", "3"), ("3", "2")])
 def test_without_a_sign_of_life_from_both_nobody_is_parted_with(deaf: str, late: str) -> None:
     machine = between("1", "2", "3")
-    machine.told("2", ["1"])
-    machine.told("3", ["1"])
+    machine.on_report("2", ["1"])
+    machine.on_report("3", ["1"])
     machine.check(0.0, {})
     assert machine.check(9.0, {late: 9.0, deaf: 0.5}) == []
     assert machine.check(9.1, {late: 9.1, deaf: 9.1}) == [Disconnect("3", "2")]
@@ -55,30 +55,30 @@ def test_without_a_sign_of_life_from_both_nobody_is_parted_with(deaf: str, late:
 
 def test_a_pair_that_is_whole_again_in_time_is_forgotten() -> None:
     machine = between("1", "2", "3")
-    machine.told("2", ["1"])
-    machine.told("3", ["1"])
+    machine.on_report("2", ["1"])
+    machine.on_report("3", ["1"])
     machine.check(0.0, {})
-    machine.told("3", ["1", "2"])
+    machine.on_report("3", ["1", "2"])
     machine.check(0.5, {})
-    machine.told("3", ["1"])
+    machine.on_report("3", ["1"])
     machine.check(0.9, {})
     assert machine.check(1.5, {"2": 1.5, "3": 1.5}) == []
 
 
 def test_who_is_kept_out_is_let_in_when_the_two_see_each_other() -> None:
     machine = between("1", "2")
-    machine.told("1", [])
-    machine.told("2", [])
+    machine.on_report("1", [])
+    machine.on_report("2", [])
     machine.check(0.0, {})
     assert machine.check(1.0, {"1": 1.0, "2": 1.0}) == [Disconnect("2", "1")]
     assert machine.down("2") == []
-    assert machine.told("1", ["2"]) == [Reconnect("2")]
+    assert machine.on_report("1", ["2"]) == [Reconnect("2")]
 
 
 def test_who_is_kept_out_is_let_in_when_the_other_is_gone() -> None:
     machine = between("1", "2")
-    machine.told("1", [])
-    machine.told("2", [])
+    machine.on_report("1", [])
+    machine.on_report("2", [])
     machine.check(0.0, {})
     machine.check(1.0, {"1": 1.0, "2": 1.0})
     assert machine.down("1") == [Reconnect("2")]
@@ -86,8 +86,8 @@ def test_who_is_kept_out_is_let_in_when_the_other_is_gone() -> None:
 
 def test_a_node_that_takes_no_part_breaks_no_pair() -> None:
     machine = between("1", "2", "3")
-    machine.told("3", None)
-    machine.told("2", ["1"])
+    machine.on_report("3", None)
+    machine.on_report("2", ["1"])
     machine.check(0.0, {})
     assert machine.check(9.0, {"2": 9.0, "3": 9.0}) == []
 
@@ -175,7 +175,7 @@ class ForgetsWhomItKeepsOut(OverlappingPartitions):
 
 
 class LetsNobodyInAgain(OverlappingPartitions):
-    def told(self, peer: str, reachable: Iterable[str] | None) -> list[Reconnect]:
+    def on_report(self, peer: str, reachable: Iterable[str] | None) -> list[Reconnect]:
         if peer in self.peers and reachable is not None:
             self.peers[peer].reachable = dict.fromkeys(reachable)
         return []
@@ -188,9 +188,9 @@ class KeepsOutForOneThatHasGone(OverlappingPartitions):
 
 
 class LooksAtOneSide(OverlappingPartitions):
-    def told(self, peer: str, reachable: Iterable[str] | None) -> list[Reconnect]:
+    def on_report(self, peer: str, reachable: Iterable[str] | None) -> list[Reconnect]:
         every = reachable if peer == min(self.peers, default=peer) else None
-        return super().told(peer, every)
+        return super().on_report(peer, every)
 
 
 MISTAKES = [

@@ -70,9 +70,9 @@ def test_a_group_that_no_piece_names_is_gone_and_its_monitor_hears_of_it() -> No
     effects = machine.message(Sync(B, True, True, [("y", [8, 10])]))
     eight, nine, ten = (Pid(2, "b", 0, number) for number in (8, 9, 10))
     assert effects == [
-        pg.Tell([ref], True, "y", (ten,)),
-        pg.Tell([ref], False, "y", (eight, nine)),
-        pg.Tell([ref], False, "x", (Pid(2, "b", 0, 7),)),
+        pg.Notify([ref], True, "y", (ten,)),
+        pg.Notify([ref], False, "y", (eight, nine)),
+        pg.Notify([ref], False, "x", (Pid(2, "b", 0, 7),)),
     ]
 
 
@@ -92,7 +92,7 @@ def test_a_monitor_hears_no_leave_before_the_piece_with_the_membership() -> None
         )
         for effect in machine.message(message)
     ]
-    assert told == [pg.Tell([ref], True, "x", (eight,)), pg.Tell([ref], True, "x", (seven,))]
+    assert told == [pg.Notify([ref], True, "x", (eight,)), pg.Notify([ref], True, "x", (seven,))]
 
 
 def test_a_peer_that_was_told_is_not_told_again_however_often_it_asks() -> None:

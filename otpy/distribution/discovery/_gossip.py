@@ -105,7 +105,7 @@ class OpenGossip:
         for _ in range(LISTENS if self.first else 1):
             if self.clock.now() >= self.due:
                 self._say()
-            self._hear(LISTEN if self.first else 0.0)
+            self._receive(LISTEN if self.first else 0.0)
         self.first = False
         return self.machine.entries(self.clock.now())
 
@@ -122,7 +122,7 @@ class OpenGossip:
         else:
             self.complained = False
 
-    def _hear(self, seconds: float) -> None:
+    def _receive(self, seconds: float) -> None:
         until = self.clock.now() + seconds
         for _ in range(READS):
             self.socket.settimeout(max(0.0, until - self.clock.now()))
@@ -131,7 +131,7 @@ class OpenGossip:
                 datagram = self.socket.recv(gossip.MAX_PACKET + 1)
             except (BlockingIOError, TimeoutError):
                 return
-            if self.machine.hear(datagram, self.clock.now()):
+            if self.machine.receive(datagram, self.clock.now()):
                 self.due = float("-inf")  # announce this node to the new one soon
 
     def leave(self) -> None:

@@ -7,11 +7,11 @@ from typing import Any
 
 from otpy.distribution.discovery._strategy import (
     Here,
+    OnFound,
     OpenDirectory,
     Opened,
     Opens,
     Strategy,
-    Tell,
 )
 from otpy.distribution.transport import Transport
 from otpy.machines.discovery import Entry, merged, wrong
@@ -100,7 +100,7 @@ class Looking:
         self._looked = threading.Event()
         self._thread: threading.Thread | None = None
 
-    def open(self, here: Entry, incarnation: Creation, wire: Transport, tell: Tell) -> None:
+    def open(self, here: Entry, incarnation: Creation, wire: Transport, on_found: OnFound) -> None:
         """Open the strategies and start the thread. If a strategy raises, close the others."""
         place = Here(here, incarnation, self._cookie, self._clock)
         try:
@@ -110,7 +110,7 @@ class Looking:
                     finder = strategy.open(place)
                     self._opened.append(finder)
                 self._asked.append(PolledStrategy(repr(strategy), finder))
-            work = partial(self._main, here.name, wire, tell)
+            work = partial(self._main, here.name, wire, on_found)
             name = f"otpy-discovery-{here.name}"
             thread = threading.Thread(target=work, name=name, daemon=True)
             start_thread(thread)
@@ -119,7 +119,7 @@ class Looking:
             self._close_all()
             raise
 
-    def _main(self, me: str, wire: Transport, tell: Tell) -> None:
+    def _main(self, me: str, wire: Transport, on_found: OnFound) -> None:
         while not self._ending.is_set():
             for asked in self._asked:
                 asked.ask(me, self._ending)
@@ -127,7 +127,7 @@ class Looking:
                     break
             else:
                 found = merged(asked.last for asked in self._asked)
-                wire.soon(partial(tell, found))
+                wire.soon(partial(on_found, found))
                 self._looked.set()
                 self._ending.wait(TICK)
         if self._leaving:

@@ -19,7 +19,7 @@ from otpy.terms.texts import shown
 STATIC_EXPECTED = (
     f"'name@host:port' with a port from 1 to {MAX_PORT}, (name, host, port), or an Entry"
 )
-Tell = Callable[[list[Entry]], None]
+OnFound = Callable[[list[Entry]], None]
 
 
 class Here(DataClass, frozen=True):
@@ -67,8 +67,8 @@ class Opens(Protocol):
 class Finding(Protocol):
     """The discovery of a mesh."""
 
-    def open(self, here: Entry, incarnation: Creation, wire: Transport, tell: Tell) -> None:
-        """Begin. At each tick ``tell`` gets all found nodes, on the transport's thread."""
+    def open(self, here: Entry, incarnation: Creation, wire: Transport, on_found: OnFound) -> None:
+        """Begin. At each tick ``on_found`` gets all found nodes, on the transport's thread."""
 
     def get(self, name: str) -> Entry | None:
         """The entry of a node, without waiting; None if it is not found."""

@@ -12,5 +12,5 @@ __all__ = ["run_command"]
 def run_command(words: list[str], line: Line) -> int:
     """Run the tree that the command line names; return the exit code."""
     code = Program(for_node(parse(words, os.environ), line.node), line).run()
-    line.tell("ends", code)
+    line.report("ends", code)
     return code

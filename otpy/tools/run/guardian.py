@@ -59,7 +59,7 @@ class Member:
         self.budget: float | None = None  # seconds for its stop; None until it handles signals
         self.deadline = float("inf")  # of its stop
         self.up: float | None = None  # since when its tree is up
-        self.told: int | None = None  # its exit code, by its own account
+        self.reported_code: int | None = None  # its exit code, by its own account
         self.last = ""  # a line to write when it has ended
         self.verdict: int | None = None  # its exit code, if the guardian ends it
 
@@ -124,7 +124,7 @@ class Guardian:
                 return max(member.code for member in self.members)
             self._wait(running)
             for member in running:
-                self._hear(member)
+                self._read_reports(member)
             self._take_signals()
             self._collect()
             self._decide()
@@ -165,7 +165,7 @@ class Guardian:
 
     # Reports and signals.
 
-    def _hear(self, member: Member) -> None:
+    def _read_reports(self, member: Member) -> None:
         """Read the reports of a program. A single byte is the number of a signal."""
         while True:
             try:
@@ -183,7 +183,7 @@ class Guardian:
                     first = member.deadline == float("inf")
                     member.deadline = until if first else max(member.deadline, until)
                 case "ends":  # with this exit code; Python no longer handles signals then
-                    member.told = int(value)
+                    member.reported_code = int(value)
                 case "nodes":  # are wanted, of which it is the first
                     known = len(self.members)
                     self.members += map(Member, range(known + 1, int(value) + 1))
@@ -199,14 +199,14 @@ class Guardian:
 
     def _notify(self, member: Member, states: list[str]) -> None:
         """Report to systemd. All nodes must be ready, or show a sign of life, for it to hear so."""
-        told: list[str] = []
+        outgoing: list[str] = []
         for state in states:
             if state.startswith("STATUS="):
                 member.status = state.removeprefix("STATUS=")
                 texts = [one.status for one in self.members if one.status]
-                told.append(f"STATUS={' | '.join(texts)}")
+                outgoing.append(f"STATUS={' | '.join(texts)}")
             elif state == "STOPPING=1":
-                told.append(state)
+                outgoing.append(state)
             else:
                 if state == "READY=1":
                     member.up = time.monotonic()
@@ -214,9 +214,9 @@ class Guardian:
                 agreed.add(member.number)
                 if agreed >= {one.number for one in self.members if one.pid or one.due == 0.0}:
                     agreed.clear()
-                    told.append(state)
-        if told:
-            self.notifier.tell(*told)
+                    outgoing.append(state)
+        if outgoing:
+            self.notifier.send(*outgoing)
 
     def _take_signals(self) -> None:
         try:
@@ -250,7 +250,7 @@ class Guardian:
                     self._ended(member, os.waitstatus_to_exitcode(status))
 
     def _ended(self, member: Member, code: int) -> None:
-        self._hear(member)
+        self._read_reports(member)
         member.pid = 0
         member.channel.close()
         os.close(member.stacks)
@@ -259,8 +259,8 @@ class Guardian:
         how = f"ended with exit code {code}"
         if member.verdict is not None:
             code = member.verdict
-        elif code < 0 and member.told is not None:
-            code = member.told
+        elif code < 0 and member.reported_code is not None:
+            code = member.reported_code
         elif code < 0:
             how, code = f"was ended by {name_of(-code)}", 128 - code
             if self.stopping or len(self.members) == 1:

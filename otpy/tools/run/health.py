@@ -75,15 +75,15 @@ class Health:
         others = len(node.router.nodes()) if node.router is not None else 0
         led = sorted(leads(node))
         more = ", ..." if len(led) > SHOWN_NAMES else ""
-        told = ", ".join(led[:SHOWN_NAMES]) or "nothing"
-        return f"STATUS={node.name}, {others} other nodes; leads: {told}{more}"
+        listed = ", ".join(led[:SHOWN_NAMES]) or "nothing"
+        return f"STATUS={node.name}, {others} other nodes; leads: {listed}{more}"
 
     def _watch(self) -> None:
         node = self.node
         assert node is not None
         every = self.line.watchdog  # seconds between two signs of life for systemd
         due = time.monotonic() if every is not None else float("inf")
-        told = ""
+        reported = ""
         while node.state == "running":
             node.kernel.post(None, self._answer)
             time.sleep(max(0.0, min(self.interval, due - time.monotonic())))
@@ -92,8 +92,8 @@ class Health:
                 due = time.monotonic() + every
             if self.line.service and self.started and not self.reason:
                 status = self._status()
-                if status != told:
-                    told = status
+                if status != reported:
+                    reported = status
                     self.line.notify(status)
 
     def _answer(self) -> None:

@@ -18,18 +18,18 @@ class JsonFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the record as one line."""
-        told: dict[str, Any] = {
+        fields: dict[str, Any] = {
             "time": datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds"),
             "level": record.levelname.lower(),
             "logger": record.name,
             "message": record.getMessage(),
         }
         if record.exc_info and record.exc_info[1] is not None:
-            told["exception"] = "".join(traceback.format_exception(record.exc_info[1]))
+            fields["exception"] = "".join(traceback.format_exception(record.exc_info[1]))
         report: dict[str, Any] = getattr(record, "otpy_report", {})
         for key, value in report.items():
-            told[key if key not in told else f"report_{key}"] = _value(value)
-        return json.dumps(told, ensure_ascii=False)
+            fields[key if key not in fields else f"report_{key}"] = _value(value)
+        return json.dumps(fields, ensure_ascii=False)
 
 
 def _value(value: Any) -> Any:

@@ -60,8 +60,8 @@ class Line:
         for number in REPORTED:
             signal.signal(number, handler)
 
-    def tell(self, what: str, value: object) -> None:
-        """Report a fact to the guardian, one of those in ``Guardian._hear``."""
+    def report(self, what: str, value: object) -> None:
+        """Report a fact to the guardian, one of those in ``Guardian._read_reports``."""
         try:
             self._channel.send(f"{what} {value}".encode())
         except OSError:
@@ -69,7 +69,7 @@ class Line:
 
     def notify(self, *states: str) -> None:
         """Send states such as "READY=1" to systemd, if the program is a service."""
-        self.tell("notify", "\n".join(states))
+        self.report("notify", "\n".join(states))
 
 
 def ignore(_number: int, _frame: FrameType | None) -> None:

@@ -99,7 +99,7 @@ class Program:
         options = self.options
         self._log()
         self._listen()
-        self.line.tell("handles", options.drain + options.shutdown)
+        self.line.report("handles", options.drain + options.shutdown)
         for warning in misspelt(os.environ):
             LOG.warning(warning)
         try:
@@ -123,7 +123,7 @@ class Program:
         self.loading = False
         self._listen()  # the module may have changed the handlers of signals
         self._read_reports()
-        self.line.tell("nodes", options.nodes)
+        self.line.report("nodes", options.nodes)
         if options.ops is not None:
             try:
                 serve(options.ops, self.health)
@@ -275,7 +275,7 @@ class Program:
         self.stopping = True
         self.health.leave("it stops")
         node, seconds = self.node, self.options.shutdown
-        self.line.tell("stops", drain + seconds)
+        self.line.report("stops", drain + seconds)
         if node is None:
             return 0
         if drain and self.up:
@@ -286,7 +286,7 @@ class Program:
         threading.Thread(target=self._end_late, args=(until + EXIT_TIME, done), daemon=True).start()
         over = not self._stop_tree(node, until)
         if over:
-            self.line.tell("stops", EXIT_TIME)
+            self.line.report("stops", EXIT_TIME)
             self._kill_rest(node)
         left = node.stop(max(0.1, until - time.monotonic()))
         orphans = [proc for pid in left if (proc := node.orphans.get(pid)) is not None]
@@ -323,7 +323,7 @@ class Program:
 
         ``over`` says whether the time for the stop is over.
         """
-        self.line.tell("stops", LOG_TIMEOUT)
+        self.line.report("stops", LOG_TIMEOUT)
         ASIDE.settle(LOG_TIMEOUT)
         killed = self.causes.killed
         late = [text for pid, text in self.late.items() if pid not in killed]

@@ -19,7 +19,7 @@ class Notifier:
         if period is not None and period.isdecimal() and owner == str(os.getpid()):
             self.watchdog = int(period) / 1e6 / 2
 
-    def tell(self, *states: str) -> None:
+    def send(self, *states: str) -> None:
         """Send states such as "READY=1". A failure is ignored: systemd may have gone."""
         if self._address is None:
             return
