@@ -285,8 +285,8 @@ def _upwards(directory: Path) -> list[Path]:
 def find(name: str, places: list[Path]) -> ApplicationSpec:
     """Find a specification. Raises ``ApplicationError(("no such application", name))``."""
     files = [file for file in _upwards(Path.cwd()) if file.is_file()]
-    looked = list(dict.fromkeys([*places, *files]))
-    for file in looked:
+    searched = list(dict.fromkeys([*places, *files]))
+    for file in searched:
         found = _in_file(name, file)
         if found is not None:
             return found
@@ -294,7 +294,7 @@ def find(name: str, places: list[Path]) -> ApplicationSpec:
     for entry in installed:
         if entry.name == name:
             return _of_entry(name, entry.load())
-    where = ", ".join(map(str, looked)) or f"no pyproject.toml from {Path.cwd()} upwards"
+    where = ", ".join(map(str, searched)) or f"no pyproject.toml from {Path.cwd()} upwards"
     others = ", ".join(sorted(entry.name for entry in installed)) or "none"
     raise ApplicationError(
         ("no such application", name),

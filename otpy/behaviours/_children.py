@@ -466,7 +466,7 @@ class _Stopping:
                         process.exit(child.pid, KILL)
                     else:
                         process.shut_down(child.pid)
-            self.look()  # after each batch, so that no look takes long
+            self.collect()  # after each batch, so that no look takes long
 
     def find(self) -> None:
         """Check whether a child has ended already; only then old messages must be searched."""
@@ -482,7 +482,7 @@ class _Stopping:
             self.yield_now()  # its ``Exit`` may still be on its way from another thread
         else:
             self.seen = waiting
-        self.look()
+        self.collect()
 
     def wait(self) -> None:
         """Wait until all children have ended, and kill those whose time expires."""
@@ -490,7 +490,7 @@ class _Stopping:
         began = now()
         patience = sorted(self.late)
         while True:
-            self.look()
+            self.collect()
             if not self.waiting:
                 return
             while patience and now() >= began + patience[0]:
@@ -506,9 +506,9 @@ class _Stopping:
             for ref in part:
                 if ref in self.waiting:
                     process.exit(self.waiting[ref].pid, KILL)
-            self.look()
+            self.collect()
 
-    def look(self) -> None:
+    def collect(self) -> None:
         """Take new ``Down`` and ``Exit`` messages of the children out of the mailbox."""
         mailbox = self.me.mailbox
         with self.me.owned:

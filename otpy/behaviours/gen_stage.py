@@ -453,7 +453,7 @@ class Stream(ClosingIterator, Generic[T]):
             raise BadArgument("a stream belongs to the process that took its first event")
         self._ask()
         while self._upstreams or self._absent:
-            due = self._look_for_absent(me)
+            due = self._retry_absent(me)
             for upstream in self._upstreams.values():
                 events = upstream.intake.take(me.node.clock.now())
                 if events:
@@ -483,7 +483,7 @@ class Stream(ClosingIterator, Generic[T]):
             process.send(producer, Subscribe(ref, me.pid, options, alias=True))
             process.send(producer, Ask(ref, options.max_demand))
 
-    def _look_for_absent(self, me: Process) -> list[float]:
+    def _retry_absent(self, me: Process) -> list[float]:
         """Subscribe to producers that have come; return when to look for the others again."""
         absent, self._absent = self._absent, []
         for when, again in absent:

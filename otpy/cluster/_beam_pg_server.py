@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from otpy.behaviours import gen_server
 from otpy.behaviours.results import Ok, Reply
-from otpy.cluster._pg_server import Join, Leave, Look, Scope, Scopes, ScopeServer, State
+from otpy.cluster._pg_server import Join, Leave, Scope, Scopes, ScopeServer, State, UpdateMonitor
 from otpy.distribution.beam import MeshWithBeams
 from otpy.machines.beam_link import FRAGILE
 from otpy.machines.beam_pg import BeamGroups, GroupName, read, term_of
@@ -75,8 +75,8 @@ class BeamServer(ScopeServer, kernel=True):
         match message:
             case Tick():
                 state.tick()
-            case Look(pid):
-                state.look(pid)
+            case UpdateMonitor(pid):
+                state.update_monitor(pid)
             case Down(ref, _, _):
                 state.down(ref)
             case NodeUp(peer):

@@ -166,7 +166,7 @@ def begin_monitor(scope: Scope, begin: Callable[[Ref, Pid], T]) -> tuple[Ref, T]
     me, ref = current(), process.alias()
     with scope.lock:
         members = begin(ref, me.pid)
-    me.node.delivery.put_message(scope.pid, Look(me.pid))
+    me.node.delivery.put_message(scope.pid, UpdateMonitor(me.pid))
     return ref, members
 
 
@@ -196,7 +196,7 @@ class Leave:
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class UpdateMonitor:
     """A message to a scope's server: check whether it must monitor this process."""
 
     pid: Pid
@@ -241,8 +241,8 @@ class ScopeServer(GenServer["State"], kernel=True):
                 with state.scope.lock:
                     effects = state.groups.more(pid)
                 state.do(effects)
-            case Look(pid):
-                state.look(pid)
+            case UpdateMonitor(pid):
+                state.update_monitor(pid)
             case Down(ref, _, _):
                 state.down(ref)
             case NodeUp(peer):
@@ -317,7 +317,7 @@ class State:
             del self.refs[ref]
             process.demonitor(ref, flush=True)
 
-    def look(self, pid: Pid) -> None:
+    def update_monitor(self, pid: Pid) -> None:
         """Monitor a process of this node as long as its memberships or monitors require it."""
         (self.watch if self.groups.concerns(pid) else self.unwatch)(pid)
 

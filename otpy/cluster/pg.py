@@ -18,10 +18,10 @@ from otpy.behaviours.child_spec import ChildSpec
 from otpy.cluster._pg_server import (
     Join,
     Leave,
-    Look,
     Scope,
     Scopes,
     ScopeServer,
+    UpdateMonitor,
     begin_monitor,
     checked_key,
     key_of,
@@ -205,7 +205,7 @@ def demonitor(ref: Ref, *, scope: ScopeName = DEFAULT) -> bool:
     process.unalias(ref)
     while scan(me, 0, (GroupJoin, GroupLeave), lambda event: event.ref == ref)[0]:
         pass
-    me.node.delivery.put_message(found.pid, Look(pid))
+    me.node.delivery.put_message(found.pid, UpdateMonitor(pid))
     return True
 
 

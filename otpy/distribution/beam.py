@@ -53,7 +53,7 @@ from otpy.terms.signals import CastSignal, Message, Signal
 LOG = logger("otpy.beam")
 DIAL_AGAIN = 0.25  # seconds until a node dials again that has given way
 MOST_COMPLAINTS = 1000  # nodes whose latest refusal is remembered, so that it is logged once
-TICKS, LOOKS = 4, 16  # of each in ``net_ticktime``
+TICKS, CHECKS = 4, 16  # of each in ``net_ticktime``
 REGISTER_AGAIN = 1.0  # seconds between attempts after EPMD has ended
 ACCEPT_AGAIN = 1.0  # seconds until connections are accepted again after a failure
 STOP_TIMEOUT = 2.0  # seconds
@@ -135,7 +135,7 @@ class Beams:
             self.sockets.watch(self._listener, self._accept)
             self.sockets.watch(self._registration, self._epmd_ended)
         self._ticks()
-        self._look()
+        self._check_silence()
         if self._files is not None:
             self._renew_later(self._files)
 
@@ -233,8 +233,8 @@ class Beams:
             if connection.state == "up":
                 connection.tick()
 
-    def _look(self) -> None:
-        self.sockets.later(self.tick / LOOKS, self._look)
+    def _check_silence(self) -> None:
+        self.sockets.later(self.tick / CHECKS, self._check_silence)
         now = self.node.clock.now()
         for connection in list(self.connections.values()):
             if connection.state == "up":

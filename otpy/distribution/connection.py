@@ -112,9 +112,9 @@ class Connection:
         self.mentioned_until = 0.0  # the end of the time for which ``mention`` has it dialed
 
     @property
-    def looks(self) -> bool:
+    def inspects(self) -> bool:
         """True if the other node only looks at this one, so that few want to know of it."""
-        return handshake.LOOKS in self.understood
+        return handshake.INSPECTS in self.understood
 
     def control(self, data: bytes) -> None:
         """Send a control frame if this node's link is open."""
@@ -137,7 +137,7 @@ class Connection:
         address = tcp(self.mesh.announced, self.mesh.port)
         mesh = self.mesh
         link.control(
-            handshake.hello(self.node.creation, address, self.name, mesh.hidden, mesh.looks)
+            handshake.hello(self.node.creation, address, self.name, mesh.hidden, mesh.inspects)
         )
         self.wire.later(self.timings.connect_timeout, lambda: self._expire(link))
 
@@ -180,7 +180,7 @@ class Connection:
             self.fail_waiting()
             if self.listed and self.mesh.discovery.get(self.name) is None:
                 self.node.connections.has_ended(self.name)
-            if self.looks:
+            if self.inspects:
                 self.mesh.forget(self.name)
 
     def _is_sought(self) -> bool:
@@ -329,7 +329,7 @@ class Connection:
                     if was_up and creation is not None:
                         self.mesh.membership.went_down(self)
                         self.mesh.auto.down(self.name)
-                        level = logging.DEBUG if self.looks else logging.INFO
+                        level = logging.DEBUG if self.inspects else logging.INFO
                         if self.mesh.stopped:
                             text, why = "%s: leaves %s%s (%s)", ""
                         else:
@@ -357,7 +357,7 @@ class Connection:
         self.complained = False
         self.listed = mesh.discovery.get(self.name) is not None
         mesh.turned_away.pop(self.name, None)
-        level = logging.DEBUG if self.looks else logging.INFO
+        level = logging.DEBUG if self.inspects else logging.INFO
         LOG.log(level, "%s: %s is up", self.node.name, self.name)
         mesh.membership.came_up(self, creation)
         self.inbox = Inbox(self.node, self.name, self.wire, mesh.inward)
@@ -366,7 +366,7 @@ class Connection:
         link.outbox.traffic = self.traffic
         mesh.routing.began(self.name, link, self._take_waiting())
         mesh.connected[self.name] = self
-        self.node.connections.peer_up(creation, self.hidden, self.looks)
+        self.node.connections.peer_up(creation, self.hidden, self.inspects)
         self._notify(True)
 
     # Ending.

@@ -30,7 +30,7 @@ from otpy.terms.pid import Creation
 
 T = TypeVar("T")
 UNDERSTOOD = ("zones",)  # times with their fold and the key or name of their zone: ``codec.py``
-LOOKS = "looks"  # the word of a hidden node that only looks at others, as ``otpy ls`` does
+INSPECTS = "looks"  # the word of a hidden node that only looks at others, as ``otpy ls`` does
 Members = list[tuple[str, str]]
 Reachable = list[str]
 
@@ -69,10 +69,10 @@ class Ack(msgspec.Struct, frozen=True, array_like=True):
 
 
 def hello(
-    me: Creation, address: str, wanted: str, hidden: bool = False, looks: bool = False
+    me: Creation, address: str, wanted: str, hidden: bool = False, inspects: bool = False
 ) -> bytes:
     """The H frame that node ``me`` sends to ``wanted``."""
-    understood = (*UNDERSTOOD, LOOKS) if looks else UNDERSTOOD
+    understood = (*UNDERSTOOD, INSPECTS) if inspects else UNDERSTOOD
     words = Hello(PROTOCOL, me.node, me.started, me.bits, address, wanted, hidden, understood)
     return b"H" + msgspec.msgpack.encode(words)
 

@@ -55,7 +55,7 @@ class Membership:
         """Begin to send M frames, and to look for overlapping partitions."""
         self._send_members_to_all()
         if self.settle is not None:
-            self._look(self.settle / 5)
+            self._check_overlaps(self.settle / 5)
 
     def leave(self) -> None:
         """Tell all peers that the node drains, so they ignore its missing connections."""
@@ -151,8 +151,8 @@ class Membership:
         if changed or rejoined:
             self._changed()
 
-    def _look(self, every: float) -> None:
-        self.wire.later(every, lambda: self._look(every))
+    def _check_overlaps(self, every: float) -> None:
+        self.wire.later(every, lambda: self._check_overlaps(every))
         heard = {
             connection.name: connection.session.heard
             for connection in self._visible()
@@ -218,7 +218,7 @@ class Views:
             for connection in self.connected.values():
                 connection.control(handshake.question(number))
             self.wire.later(seconds, lambda: self._finish(number))
-            self._look(number)
+            self._finish_if_answered(number)
 
         self.wire.soon(begin)
 
@@ -239,7 +239,7 @@ class Views:
         if asked is not None and connection.name in asked.missing:
             del asked.missing[connection.name]
             asked.answers[connection.name] = NodeView(heard.hidden, heard.visible, heard.concealed)
-            self._look(heard.number)
+            self._finish_if_answered(heard.number)
         return None
 
     def went_down(self, connection: Connection) -> None:
@@ -248,9 +248,9 @@ class Views:
             if connection.name in asked.missing:
                 del asked.missing[connection.name]
                 asked.answers[connection.name] = None
-                self._look(number)
+                self._finish_if_answered(number)
 
-    def _look(self, number: int) -> None:
+    def _finish_if_answered(self, number: int) -> None:
         if not self.asked[number].missing:
             self._finish(number)
 

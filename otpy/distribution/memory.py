@@ -226,7 +226,7 @@ class NetworkFinding:
     def __init__(self, network: Network) -> None:
         self.network = network
         self.me: Entry | None = None
-        self.looking = True
+        self.polling = True
 
     def open(
         self,
@@ -239,12 +239,12 @@ class NetworkFinding:
         self.network.add(here)
         self.me = here
 
-        def look() -> None:
-            if self.looking:
-                wire.later(TICK, look)
+        def poll() -> None:
+            if self.polling:
+                wire.later(TICK, poll)
                 on_found(self.network.all())
 
-        wire.soon(look)
+        wire.soon(poll)
 
     def get(self, name: str) -> Entry | None:
         """A node's entry."""
@@ -256,7 +256,7 @@ class NetworkFinding:
 
     def leave(self) -> None:
         """Stop reporting nodes."""
-        self.looking = False
+        self.polling = False
 
     def close(self) -> None:
         """Take the node out."""

@@ -32,7 +32,7 @@ from otpy.terms.signals import Signal
 LOG = logger("otpy.mesh")
 # Fractions of net_ticktime: between ticks, between looks at the sessions, and of silence. The
 # second look in a row that finds such silence ends the session, so within 14/16 of net_ticktime.
-TICK, LOOK, SILENCE = 1 / 4, 1 / 16, 3 / 4
+TICK, CHECK, SILENCE = 1 / 4, 1 / 16, 3 / 4
 
 
 def _result(begin: Callable[[Callable[[bool], None]], None], timeout: float) -> bool:
@@ -66,7 +66,7 @@ class Mesh:
         timings: Timings,
         *,
         hidden: bool = False,
-        looks: bool = False,
+        inspects: bool = False,
         prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
     ) -> None:
         self.node = node
@@ -79,14 +79,14 @@ class Mesh:
         self.tick = tick
         self.timings = timings
         self.hidden = hidden
-        self.looks = looks  # true if the node only looks at others; they log it at level debug
+        self.inspects = inspects  # true if it only inspects others; they log it at level debug
         self.connections: dict[str, Connection] = {}  # with all nodes that this one knows, by name
         self.connected: dict[str, Connection] = {}  # those whose session is up
         self.by_rid: dict[bytes, Connection] = {}  # by the id of the other node's link
         self.refused: dict[str, None] = {}  # the nodes that were cut off
         self.turned_away: dict[str, str] = {}  # the reason last logged for refusing a node's hello
         self.stopped = False
-        self.looked = float("inf")  # when ``_look`` last ran
+        self.checked_at = float("inf")  # when ``_check_silence`` last ran
         self.wire = transport(self)
         self.routing, self.inward = routing_of(self)
         self.route, self.stream = self.routing.route, self.routing.stream
@@ -238,7 +238,7 @@ class Mesh:
         here = Entry(self.node.name, self.announced, self.port, os.getpid(), self.hidden)
         self.discovery.open(here, latest_incarnation(self.node), self.wire, self._found)
         self.wire.soon(self._ticks)
-        self.wire.soon(self._look)
+        self.wire.soon(self._check_silence)
         self.wire.soon(self.membership.start)
         self.wire.start(self.node.name)
 
@@ -247,8 +247,8 @@ class Mesh:
         for connection in self.connected.values():
             connection.control(b"T")
 
-    def _look(self) -> None:
-        self.wire.later(self.tick * LOOK, self._look)
+    def _check_silence(self) -> None:
+        self.wire.later(self.tick * CHECK, self._check_silence)
         self._report_pause()
         now = self.node.clock.now()
         for connection in list(self.connected.values()):
@@ -257,8 +257,8 @@ class Mesh:
     def _report_pause(self) -> None:
         """Log that this node did not run for so long that the others have taken it for dead."""
         now = self.node.clock.boottime()
-        paused = now - self.looked - self.tick * LOOK
-        self.looked = now
+        paused = now - self.checked_at - self.tick * CHECK
+        self.checked_at = now
         if paused > self.tick * SILENCE:
             LOG.warning(
                 "%s: this program did not run for %.0f s, because it or its host was suspended or "

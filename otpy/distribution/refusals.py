@@ -57,7 +57,7 @@ class Refusals:
         hosts[host] = hosts.get(host, 0) + 1
         if not self._due:
             self._due = True
-            self._later(self._pause, self._look)
+            self._later(self._pause, self._flush)
 
     def let_in(self, host: str) -> None:
         """Forget the refusals of a host that has the cookie."""
@@ -65,10 +65,10 @@ class Refusals:
             hosts.pop(host, None)
             hosts.pop(UNKNOWN, None)
 
-    def _look(self) -> None:
+    def _flush(self) -> None:
         self._due = self._logged = self._log_waiting()
         if self._due:
-            self._later(LINE_INTERVAL, self._look)
+            self._later(LINE_INTERVAL, self._flush)
 
     def end(self) -> None:
         """Log the refusals that would have been logged soon, because the node stops."""

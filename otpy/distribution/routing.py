@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from otpy.distribution.mesh import Mesh
 
 URGENT = frozenset((CallSignal, ReplySignal))  # a process waits for them
-LOOK_INTERVAL = 0.05  # seconds until signal handlers that were set since are noticed
-LOOK_EVERY = 64  # messages of the main thread between two looks: one costs as much as a message
+CHECK_INTERVAL = 0.05  # seconds until signal handlers that were set since are noticed
+CHECK_EVERY = 64  # messages of the main thread between two looks: one costs as much as a message
 OVER = -1  # the number of no session
 Early = tuple[str, Signal, list[bytes]]  # node, signal and its bytes, sent without a session
 
@@ -57,7 +57,7 @@ class Routing:
         self.closed = False  # true once the mesh has stopped: every signal is unreachable
         self.lock = threading.RLock()
         self._has_handlers = False  # whether the user has had signal handlers at any look
-        self._look_again = float("-inf")
+        self._next_check = float("-inf")
         self._sent = 0  # messages of the main thread
 
     # From any thread.
@@ -116,8 +116,8 @@ class Routing:
         if get_ident() != MAIN_THREAD or self.node.simulated:
             return False
         now = self.node.clock.now()
-        if now >= self._look_again:
-            self._look_again = now + LOOK_INTERVAL
+        if now >= self._next_check:
+            self._next_check = now + CHECK_INTERVAL
             # It stays so: a message must not overtake those that the I/O thread has yet to send.
             self._has_handlers = self._has_handlers or may_interrupt()
         return self._has_handlers
@@ -247,8 +247,8 @@ class Routing:
     def stream_from_thread(self, sender: Pid, dest: Pid | At, cast: bool, body: Any) -> None:
         """Do what ``stream`` does, on any thread."""
         if get_ident() == MAIN_THREAD:
-            look, self._sent = self._sent % LOOK_EVERY == 0, self._sent + 1
-            if self.interruptible() if look else self._has_handlers:
+            due, self._sent = self._sent % CHECK_EVERY == 0, self._sent + 1
+            if self.interruptible() if due else self._has_handlers:
                 self.route(dest.node, _message(sender, dest, cast, body))
                 return
         self.stream(sender, dest, cast, body)

@@ -132,7 +132,7 @@ class Seat:
         elif serving.wanted is not self or not self._serve_as_guest(seconds):
             self._wakeup_lock.acquire(timeout=seconds)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         serving = self.serving
         if not serving.over and serving.wanted is self:
             self.serve(0.0)

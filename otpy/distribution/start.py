@@ -21,7 +21,7 @@ from otpy.distribution.cookie import (
     stored_cookie,
 )
 from otpy.distribution.discovery import LocalDirectory, Opens, Strategy
-from otpy.distribution.discovery._looking import Looking, check_strategies
+from otpy.distribution.discovery._polling import DiscoveryThread, check_strategies
 from otpy.distribution.discovery._strategy import Finding
 from otpy.distribution.memory import Network, NetworkFinding
 from otpy.distribution.mesh import Mesh
@@ -54,7 +54,7 @@ class MeshOptions(msgspec.Struct, frozen=True, kw_only=True):
     auto_connect: AutoConnect = AUTO_CONNECT
     refused: Iterable[str] = ()
     hidden: bool = False
-    looks: bool = False
+    inspects: bool = False
     prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS
     beam: "Beam | None" = None
     timings: Timings = msgspec.field(default_factory=Timings)
@@ -165,7 +165,7 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
             )
         secret = stored_cookie() if options.cookie is None else options.cookie
         check_strength(secret, host)
-        finding = Looking(options.discovery or [], secret, node.clock)
+        finding = DiscoveryThread(options.discovery or [], secret, node.clock)
         transport = _sockets(node, secret, options.net_ticktime, options.timings)
     kind: Callable[..., Mesh] = Mesh
     if options.beam is not None:
@@ -189,7 +189,7 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
             options.auto_connect,
             options.timings,
             hidden=options.hidden,
-            looks=options.looks,
+            inspects=options.inspects,
             prevent_overlapping_partitions=options.prevent_overlapping_partitions,
         )
         mesh.refused.update(dict.fromkeys(options.refused))

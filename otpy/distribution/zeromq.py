@@ -66,7 +66,7 @@ RETRY = 0.01  # seconds until a full connection is tried again, in case its even
 FRAMES_PER_TURN = 4  # frames sent on one link before other links have their turn
 PIPE_FRAMES = 16  # frames that libzmq buffers on a link; no other frame can overtake these
 SOCKET_BUFFER = 256 * 1024  # bytes that the kernel buffers; nothing can overtake these either
-LOOK_INTERVAL = 0.05  # seconds between looks at the answers on a link that is in use
+POLL_INTERVAL = 0.05  # seconds between looks at the answers on a link that is in use
 LAST_FRAMES_TIMEOUT = 0.1  # seconds to read a lost peer's, while others send without a pause
 TURN = 0.005  # seconds of reading from the ROUTER before other sockets have their turn
 MONITOR_EVENT = Struct("=Hi")  # the number of an event, and its value
@@ -76,7 +76,7 @@ RCVMORE, NOBLOCK = int(zmq.RCVMORE), int(zmq.NOBLOCK)
 NO_FILES = (errno.EMFILE, errno.ENFILE)
 ZAP, DOOR = "inproc://zeromq.zap.01", "inproc://otpy.door"
 REFUSAL_TIME = 1.0  # seconds in which a host refuses a connection; later it was out of reach
-LOOK_UP = 0.5  # seconds until a host name is tried with IPv6; no event reports a failed look-up
+LOOKUP_TIMEOUT = 0.5  # seconds until a host name is tried with IPv6; no event reports a failure
 FREE_FILES = 24  # descriptors that must be free when a node starts: libzmq aborts without them
 WATCHED = (
     zmq.EVENT_DISCONNECTED
@@ -212,7 +212,7 @@ class ZeroLink:
             self.wire.watch(self)
             if self.named and not self.way.ipv6:
                 socket = self.socket
-                self.wire.later(LOOK_UP, lambda: self._look_up(socket))
+                self.wire.later(LOOKUP_TIMEOUT, lambda: self._look_up(socket))
 
     def _look_up(self, socket: Any) -> None:
         """Try IPv6 if the host name has not been resolved to an IPv4 address so far."""
@@ -243,7 +243,7 @@ class ZeroLink:
                 if not self.open:
                     return
                 self.socket.send(data, zmq.NOBLOCK)
-                self._look()
+                self._check_input()
         except zmq.Again:
             self.wire.later(0.005, lambda: self.control(data))
 
@@ -301,8 +301,8 @@ class ZeroLink:
         finally:
             self.lock.release()
         self.used = True
-        if not self.wire.looks:
-            self.wire.look_later()
+        if not self.wire.poll_planned:
+            self.wire.poll_later()
         if items.queue or items.lanes:  # another thread queued them, and found the lock taken
             self.push()
         return True
@@ -313,7 +313,7 @@ class ZeroLink:
             return "none"
         left = self._flush()
         self.used = True
-        self.wire.look_later()
+        self.wire.poll_later()
         return left
 
     def _slow(self) -> None:
@@ -341,7 +341,7 @@ class ZeroLink:
             self.stuck = None
         return "more"
 
-    def _look(self) -> None:
+    def _check_input(self) -> None:
         """Read the socket soon if a send has consumed the event of input. The lock is held."""
         if _brings(self.socket):
             self.wire.soon(lambda: self.wire.read_link(self))
@@ -396,7 +396,7 @@ class Wire:
         self.workers: dict[int, Callable[[], Any]] = {}  # called on an event, by descriptor
         self.links: dict[ZeroLink, None] = {}
         self.unread: list[Callable[[], Any]] = []  # readers that go on in the next turn
-        self.looks = False  # whether a look at the links in use is planned
+        self.poll_planned = False  # whether a look at the links in use is planned
         self.ways: dict[str, Way] = {}
         self.jobs: deque[Callable[[], None]] = deque()
         self.alarms: list[tuple[float, int, Callable[[], None]]] = []
@@ -591,14 +591,14 @@ class Wire:
             link.polled = False
             self.poll_no_more(link.fd)
 
-    def look_later(self) -> None:
+    def poll_later(self) -> None:
         """Look soon at the links that are in use; called by any thread that sends."""
-        if not self.looks:
-            self.looks = True
-            self.soon(lambda: self.later(LOOK_INTERVAL, self._look_at_links))
+        if not self.poll_planned:
+            self.poll_planned = True
+            self.soon(lambda: self.later(POLL_INTERVAL, self._poll_links))
 
-    def _look_at_links(self) -> None:
-        self.looks = False
+    def _poll_links(self) -> None:
+        self.poll_planned = False
         for link in list(self.links):
             if link.used:
                 link.used = False

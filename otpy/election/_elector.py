@@ -8,7 +8,7 @@ the clerk its life, and the next clerk goes on with the same session.
 | message to the elector              | sent by                                     |
 |-------------------------------------|---------------------------------------------|
 | ``Answer``                          | the clerk                                   |
-| ``Look``                            | the lookout, or a store in this node        |
+| ``CheckHolder``                            | the lookout, or a store in this node        |
 | ``Surrendered``, ``Resign``, ``Here`` | the candidate's process                   |
 | ``Down``                            | its end; its code has stopped by then       |
 
@@ -156,7 +156,7 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class CheckHolder:
     """The holder may have changed."""
 
 
@@ -282,7 +282,7 @@ class Elector:
         """Take part until the candidate's process has ended and nothing of it is left."""
         leader = process.monitor(self.leader)
         process.flag(trap_exit=True)
-        self.look_out()
+        self.start_lookout()
         try:
             while not (self.candidate.over and self.asked is None):
                 self.notify_candidate(self.candidate.tick(self.now()))
@@ -302,7 +302,7 @@ class Elector:
         if self.clerk is not None:
             timer.kill_after(LINGER, self.clerk[0])
 
-    def look_out(self) -> None:
+    def start_lookout(self) -> None:
         """Start the lookout, and end the one before it."""
         if self.lookout is not None:
             process.exit(self.lookout, KILL)
@@ -369,7 +369,7 @@ class Elector:
                 what = self.asked[1]
                 self.asked = None
                 self.answer(what, result, now)
-            case Look() | (str("lease_lost"), _):
+            case CheckHolder() | (str("lease_lost"), _):
                 self.candidate.changed(now)
             case Surrendered():
                 self.candidate.surrendered(now)
@@ -431,7 +431,7 @@ class Elector:
                 self.name,
                 error,
             )
-            self.look_out()  # it may wait for the same server, which would take far longer
+            self.start_lookout()  # it may wait for the same server, which would take far longer
         term = self.candidate.term
         if term is not None:
             left = None if term.until == math.inf else max(0.0, term.until - self.now())
@@ -549,7 +549,7 @@ def _watch(election: StoreElection, candidate: str, elector: Pid) -> None:
                 LOG.exception("the wait for another holder of %r raised", election.name)
             changed, pause = False, max(SHORTEST_PAUSE, pause)
         if changed:
-            process.send(elector, Look())
+            process.send(elector, CheckHolder())
         if changed and node.clock.now() - began > LONGEST_PAUSE:
             pause = 0.0
         elif changed or pause:

@@ -18,12 +18,12 @@ from otpy.behaviours.results import UNSET, Next, NoReply
 from otpy.election import _elector
 from otpy.election._elector import (
     AreYouHere,
+    CheckHolder,
     Elections,
     Follows,
     FromElector,
     Here,
     Leads,
-    Look,
     LostTerm,
     Options,
     Refused,
@@ -74,7 +74,7 @@ class LeaderLoop(Loop):
         """Handle one item of the mailbox."""
         kind = type_of(item)
         if kind is tuple and self.elector is not None and self._conflict(item):
-            process.send(self.elector, Look())
+            process.send(self.elector, CheckHolder())
             return None
         if kind is Exit and not (self.proc.trap_exit or self.of_parent(item)):
             if is_word(item.reason, NORMAL) and item.pid != self.proc.pid:

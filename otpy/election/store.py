@@ -31,7 +31,7 @@ from otpy.terms.values import is_seconds
 S = TypeVar("S")
 Now = Callable[[], float]  # seconds of a clock that also advances while the machine is suspended
 TTL = 5.0  # seconds
-LOOK_INTERVAL = 0.1  # seconds between two looks at the holder that this node knows
+POLL_INTERVAL = 0.1  # seconds between two looks at the holder that this node knows
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +138,7 @@ class LocalWatch(Watch):
             left = until - process.monotonic_time()
             if left <= 0:
                 return False
-            process.sleep(min(LOOK_INTERVAL, left))
+            process.sleep(min(POLL_INTERVAL, left))
         self.seen = holder
         return True
 

@@ -39,7 +39,7 @@ Fetch = Callable[[str, dict[Any, Any]], dict[Any, Any]]
 HANDLE_DIFF_INTERVAL = 3.0  # seconds between two starts of it; a supervisor allows 3 in 5 s
 ENDED_AT_ONCE = 200  # ended processes that are removed before other processes run
 CHANGED = ("$changed",)  # a message to the server: processes have written entries
-LOOK = ("$look",)  # a message to the server: a grace period may be over
+GRACE_DUE = ("$look",)  # a message to the server: a grace period may be over
 
 
 class Changed:
@@ -150,7 +150,7 @@ class State:
 
     def __init__(self, tracker: Tracker) -> None:
         self.tracker = tracker
-        self.waits = False  # True while a ``LOOK`` is due
+        self.waits = False  # True while a ``GRACE_DUE`` is due
 
     def __repr__(self) -> str:
         presences = self.tracker.presences
@@ -217,7 +217,7 @@ class PresenceServer(InternalServer[State]):
         presences, node = tracker.presences, tracker.node
         while True:
             others = [peer.pid for peer in tracker.replica.exchange.peers.values()]
-            wait = tracker.work(presences.look(others, node.clock.now()))
+            wait = tracker.work(presences.refresh(others, node.clock.now()))
             with tracker.lock:
                 for pid in tracker.ended.take(ENDED_AT_ONCE):
                     presences.pid_down(pid)
@@ -231,7 +231,7 @@ class PresenceServer(InternalServer[State]):
             let_others_run()
         if wait is not None and not state.waits:
             state.waits = True
-            process.send_after(tracker.replica.me.pid, LOOK, wait)
+            process.send_after(tracker.replica.me.pid, GRACE_DUE, wait)
 
     def terminate(self, reason: Any, state: State) -> None:
         if is_shutdown(reason):

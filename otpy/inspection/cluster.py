@@ -6,8 +6,8 @@
         for one in cluster.ask("node"):
             print(one["node"], one["state"])
 
-``looking`` starts a hidden node, which no member counts. Inside a node, ``Cluster(node)`` does the
-same without one. All functions here block, so a coroutine calls them in a thread.
+``inspecting`` starts a hidden node, which no member counts. Inside a node, ``Cluster(node)`` does
+the same without one. All functions here block, so a coroutine calls them in a thread.
 """
 
 import os
@@ -53,7 +53,7 @@ class Cluster:
         self.refusing: Collection[str] = ()  # nodes that are known to have another cookie
         # When the nodes were last asked for others; None if discovery finds these.
         self.met: float | None = None
-        if not (isinstance(node.router, Mesh) and node.router.looks):
+        if not (isinstance(node.router, Mesh) and node.router.inspects):
             self.known[node.name] = None
 
     def ask(
@@ -80,7 +80,7 @@ class Cluster:
             asking = Asking(question, options)
             deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
             if of is None:
-                others = self.node.connections.lookers  # commands and observers, no members
+                others = self.node.connections.inspectors  # commands and observers, no members
                 connected = nodes.list_("connected")
                 self.known.update((name, None) for name in connected if name not in others)
             wanted = list(self.known if of is None else dict.fromkeys(of))
@@ -212,7 +212,7 @@ def _has_no_answers(error: RemoteError) -> bool:
 
 
 @contextmanager
-def looking(
+def inspecting(
     names: Sequence[str] = (),
     *,
     cookie: str | None = None,
@@ -239,7 +239,7 @@ def looking(
         directory=directory,
         discovery=discovery,
         hidden=True,
-        looks=True,
+        inspects=True,
     ).checked(node.name)
     try:
         mesh = open_mesh(node.start(), options)
@@ -268,10 +268,10 @@ def _reach(mesh: Mesh, names: Sequence[str], seconds: float) -> None:
 
 def _meet(cluster: Cluster, seconds: float) -> None:
     """Connect to the nodes that the connected ones see, which discovery need not find."""
-    mesh, lookers = cluster.node.router, cluster.node.connections.lookers
+    mesh, inspectors = cluster.node.router, cluster.node.connections.inspectors
     assert isinstance(mesh, Mesh)
     found: dict[str, str] = {}
-    connected = [name for name in list(mesh.connected) if name not in lookers]
+    connected = [name for name in list(mesh.connected) if name not in inspectors]
     for one in cluster.ask("addresses", connected, seconds):
         found |= one.get("addresses", {})
     cluster.known.update(dict.fromkeys(found))
@@ -302,4 +302,4 @@ def own_address(node: str) -> str:
         raise BadArgument(f"{node}: its host cannot be reached: {error}") from None
 
 
-__all__ = ["Answer", "Cluster", "looking"]
+__all__ = ["Answer", "Cluster", "inspecting"]

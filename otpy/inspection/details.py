@@ -30,7 +30,7 @@ MOST_TEXT = 4_000  # characters of a state
 MOST_EVENTS = 20
 ATTEMPTS = 10  # to read a queue that changes meanwhile
 ASKED = "sys get_status"  # how ``_messages`` calls a question for the state
-LOOK_INTERVAL = 0.02  # seconds between two looks at whether an earlier question was answered
+POLL_INTERVAL = 0.02  # seconds between two looks at whether an earlier question was answered
 
 
 def details(
@@ -146,7 +146,7 @@ def _status(node: Node, proc: Process, timeout: float) -> dict[str, Any]:
     while ASKED in (_messages(proc) or ()):
         if node.clock.now() >= deadline:
             return _no_status(late)
-        process.sleep(LOOK_INTERVAL)
+        process.sleep(POLL_INTERVAL)
     try:
         status = sys.get_status(proc.pid, max(0.0, deadline - node.clock.now()))
     except CallExit as error:

@@ -95,7 +95,7 @@ def _mesh_bytes(node: Node) -> dict[str, dict[str, int]]:
     return {
         name: {"sent": one.traffic.sent, "received": one.traffic.received}
         for name, one in list(mesh.connected.items())
-        if not one.looks
+        if not one.inspects
     }
 
 

@@ -142,7 +142,7 @@ def _warning(kind: str, proc: Process, text: str) -> dict[str, Any]:
 
 def _queues(node: Node, long: list[Process]) -> Iterator[dict[str, Any]]:
     """Yield the processes whose queues are very long, or grow."""
-    before, seconds = node.vitals.noticed, node.clock.now() - node.vitals.looked
+    before, seconds = node.vitals.noticed, node.clock.now() - node.vitals.checked_at
     for proc in sorted(long, key=lambda one: -len(one.mailbox))[:MOST_WARNINGS]:
         count = len(proc.mailbox)
         change = count - before.get(proc.pid, 0)

@@ -194,7 +194,7 @@ class Presences:
             if remote.shown:
                 self._hide(made, row)
 
-    def look(self, trackers: Iterable[Pid], now: float) -> Steps[float | None]:
+    def refresh(self, trackers: Iterable[Pid], now: float) -> Steps[float | None]:
         """Show and hide the entries of other nodes; ``trackers`` are those within reach.
 
         Returns the seconds until this has to be done again, or None.

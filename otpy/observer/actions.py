@@ -3,7 +3,7 @@
 from typing import Any
 
 from otpy.inspection.actions import LEVELS
-from otpy.observer.looks import Looks
+from otpy.observer.poller import ClusterPoller
 from otpy.observer.texts import node_of
 
 ERRORS = {
@@ -14,16 +14,16 @@ ERRORS = {
 Result = dict[str, Any]
 
 
-def act(looks: Looks, action: str, order: dict[str, str], who: str) -> Result:
+def act(poller: ClusterPoller, action: str, order: dict[str, str], who: str) -> Result:
     """Take an action; return ``done``, and an ``error`` if it has failed."""
     if action == "stop":
         pid = order.get("of", "")
-        return _ask(looks, node_of(pid), "stop", who, pid=pid, kill=order.get("how") == "kill")
+        return _ask(poller, node_of(pid), "stop", who, pid=pid, kill=order.get("how") == "kill")
     if action == "log-level":
         level = order.get("level", "")
         if level not in LEVELS:
             return _failed(f"expected one of {', '.join(LEVELS)}")
-        return _ask(looks, order.get("node", ""), "log_level", who, level=level)
+        return _ask(poller, order.get("node", ""), "log_level", who, level=level)
     return _failed("this is no action")
 
 
@@ -31,10 +31,10 @@ def _failed(why: str | None) -> Result:
     return {"done": why is None, "error": why}
 
 
-def _ask(looks: Looks, node: str, question: str, who: str, **options: Any) -> Result:
-    if node not in looks.present():
+def _ask(poller: ClusterPoller, node: str, question: str, who: str, **options: Any) -> Result:
+    if node not in poller.present():
         return _failed("the node does not answer")
-    (answer,) = looks.cluster.ask(question, [node], asker=named(who), **options)
+    (answer,) = poller.cluster.ask(question, [node], asker=named(who), **options)
     error = answer["error"]
     return _failed(answer["failed"] if error is None else ERRORS.get(error, error))
 

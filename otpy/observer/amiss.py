@@ -18,7 +18,7 @@ MOST_SHOWN = 20  # items
 def amiss(
     rows: list[Item], names: Iterable[Item], events: Iterable[Item], now: float
 ) -> list[Item]:
-    """Return what is amiss, from ``Looks.nodes``, the merged names and ``Looks.events``."""
+    """Return what is amiss, from the nodes and events of a ``ClusterPoller`` and merged names."""
     silent = [row["node"] for row in rows if row["silent_since"] is not None]
     found = [
         *_silent(rows, _stopped(events), now),

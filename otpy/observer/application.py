@@ -15,13 +15,13 @@ from starlette.routing import Route
 from starlette.types import ASGIApp
 
 from otpy.distribution.discovery import Opens, Strategy
-from otpy.inspection.cluster import Cluster, looking
+from otpy.inspection.cluster import Cluster, inspecting
 from otpy.observer import actions, pages
 from otpy.observer.headers import SAFE
 from otpy.observer.link import is_foreign
-from otpy.observer.looks import LOOK_INTERVAL, Looks
 from otpy.observer.permissions import Access as Access
 from otpy.observer.permissions import allowed, visitor
+from otpy.observer.poller import POLL_INTERVAL, ClusterPoller
 from otpy.observer.streams import Stopping, message, stream, unless_stopped
 from otpy.observer.threads import begin
 from otpy.observer.tracing import Trace
@@ -70,20 +70,20 @@ def app(
     if not callable(access):
         raise BadArgument(f"access={shown(access)}; expected a function of the ASGI scope")
 
-    def look() -> AbstractContextManager[Cluster]:
+    def connect() -> AbstractContextManager[Cluster]:
         if node is None:
-            return looking(nodes, cookie=cookie, directory=directory, discovery=discovery)
+            return inspecting(nodes, cookie=cookie, directory=directory, discovery=discovery)
         return nullcontext(Cluster(node if isinstance(node, Node) else node(), nodes))
 
-    return Observer(access, Looks(look)).app
+    return Observer(access, ClusterPoller(connect)).app
 
 
 class Observer:
     """The routes of the application, and what they share."""
 
-    def __init__(self, access: Access, looks: Looks) -> None:
+    def __init__(self, access: Access, poller: ClusterPoller) -> None:
         self.access = access
-        self.looks = looks
+        self.poller = poller
         self.files = {
             path.name: Response(path.read_bytes(), 200, SAFE, TYPES[path.suffix])
             for path in STATIC.iterdir()
@@ -128,18 +128,18 @@ async def _live(observer: Observer, request: Request, may: Collection[str]) -> R
     if name not in pages.PAGES:
         return refused("No such page.", 404)
     query = {key: value[:MOST_TEXT] for key, value in request.query_params.items() if key in QUERY}
-    return stream(_looks(observer.looks, name, query, sorted(may)))
+    return stream(_poll_page(observer.poller, name, query, sorted(may)))
 
 
-async def _looks(
-    looks: Looks, name: str, query: dict[str, str], may: list[str]
+async def _poll_page(
+    poller: ClusterPoller, name: str, query: dict[str, str], may: list[str]
 ) -> AsyncIterator[str]:
     loop = asyncio.get_running_loop()
     first = True
-    with looks:
+    with poller:
         while True:
             began = loop.time()
-            show = partial(pages.show, looks, name, query, first)
+            show = partial(pages.show, poller, name, query, first)
             try:
                 data = await unless_stopped(asyncio.wrap_future(begin(show)))
             except OtpyError as error:  # such as a wrong cookie, or a node that was stopped
@@ -154,7 +154,7 @@ async def _looks(
                 return
             yield message({**data, "allowed": may})
             if not first:
-                await unless_stopped(asyncio.sleep(max(0.0, began + LOOK_INTERVAL - loop.time())))
+                await unless_stopped(asyncio.sleep(max(0.0, began + POLL_INTERVAL - loop.time())))
             first = False
 
 
@@ -164,10 +164,10 @@ async def _trace(observer: Observer, request: Request, may: Collection[str]) -> 
         return refused("Traces are not allowed.")
     pid, match = (request.query_params.get(key, "") for key in ("of", "match"))
     who = visitor(request.scope)
-    return stream(_traced(observer.looks, pid[:MOST_TEXT], match[:MOST_TEXT], who))
+    return stream(_traced(observer.poller, pid[:MOST_TEXT], match[:MOST_TEXT], who))
 
 
-async def _traced(looks: Looks, pid: str, match: str, who: str) -> AsyncIterator[str]:
+async def _traced(poller: ClusterPoller, pid: str, match: str, who: str) -> AsyncIterator[str]:
     loop = asyncio.get_running_loop()
     items: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
 
@@ -175,8 +175,8 @@ async def _traced(looks: Looks, pid: str, match: str, who: str) -> AsyncIterator
         if not loop.is_closed():
             loop.call_soon_threadsafe(items.put_nowait, item)
 
-    with looks:
-        trace = begin(partial(Trace, looks, pid, match, who, put))
+    with poller:
+        trace = begin(partial(Trace, poller, pid, match, who, put))
         try:
             await unless_stopped(asyncio.wrap_future(trace))
             while True:
@@ -205,5 +205,5 @@ async def _act(observer: Observer, request: Request, may: Collection[str]) -> Re
         order = {str(key): str(value) for key, value in asked.items()}
     except (ValueError, AttributeError):
         return refused("Expected a JSON object.", 400)
-    act = partial(actions.act, observer.looks, action, order, visitor(request.scope))
+    act = partial(actions.act, observer.poller, action, order, visitor(request.scope))
     return JSONResponse(await asyncio.wrap_future(begin(act)), 200, SAFE)

@@ -12,7 +12,7 @@ from typing import Any
 from otpy.inspection.merging import merged_names, merged_processes
 from otpy.inspection.processes import SORTS
 from otpy.observer.amiss import amiss, heading
-from otpy.observer.looks import Looks
+from otpy.observer.poller import ClusterPoller
 from otpy.observer.stories import news, story
 from otpy.observer.texts import short_node
 from otpy.observer.threads import begin
@@ -20,7 +20,7 @@ from otpy.runtime.vitals import Record
 
 Query = Mapping[str, str]
 Data = dict[str, Any]
-Page = Callable[[Looks, Query, bool], Data]
+Page = Callable[[ClusterPoller, Query, bool], Data]
 
 ROWS = 100  # processes, names or events on a page
 BUSIEST = 6  # processes on the first page
@@ -33,13 +33,13 @@ LAST = "~"  # sorts after every time
 OPEN_BRANCHES = 30  # of a tree that are open at the same time
 
 
-def cluster(looks: Looks, query: Query, first: bool) -> Data:
+def cluster(poller: ClusterPoller, query: Query, first: bool) -> Data:
     """Return what is amiss, the nodes with their last hour, who leads, and the last events."""
-    rows = looks.nodes()
-    busiest = begin(lambda: _processes(looks, {}, BUSIEST, first))
-    asked = begin(lambda: looks.ask("names", costly=True, match="", kind=None))
-    history, events = begin(looks.history), begin(looks.events)
-    branches = tree(looks, query, first)
+    rows = poller.nodes()
+    busiest = begin(lambda: _processes(poller, {}, BUSIEST, first))
+    asked = begin(lambda: poller.ask("names", costly=True, match="", kind=None))
+    history, events = begin(poller.history), begin(poller.events)
+    branches = tree(poller, query, first)
     names, now = merged_names(asked.result()), time.time()
     span = _span(history.result().values(), now)
     items = amiss(rows, names, events.result(), now)
@@ -84,17 +84,17 @@ def _graph(history: list[list[Any]], key: str, now: float, span: float) -> list[
 # Processes.
 
 
-def processes(looks: Looks, query: Query, first: bool) -> Data:
+def processes(poller: ClusterPoller, query: Query, first: bool) -> Data:
     """Return the first hundred processes of all nodes or one, sorted and filtered there."""
-    return _processes(looks, query, ROWS, first)
+    return _processes(poller, query, ROWS, first)
 
 
-def _processes(looks: Looks, query: Query, most: int, first: bool) -> Data:
+def _processes(poller: ClusterPoller, query: Query, most: int, first: bool) -> Data:
     sort = query.get("sort", "")
     sort = sort if sort in SORTS else "busy_ratio"
-    answers = looks.ask(
+    answers = poller.ask(
         "processes",
-        _chosen(looks, query),
+        _chosen(poller, query),
         sort=sort,
         most=most,
         match=query.get("match", ""),
@@ -109,9 +109,9 @@ def _processes(looks: Looks, query: Query, most: int, first: bool) -> Data:
     }
 
 
-def _chosen(looks: Looks, query: Query) -> list[str]:
+def _chosen(poller: ClusterPoller, query: Query) -> list[str]:
     """Return the node in the query, if it answers; else all that do."""
-    present = looks.present()
+    present = poller.present()
     node = query.get("node")
     return [node] if node in present else present
 
@@ -125,17 +125,17 @@ def _failed(answers: Iterable[Data]) -> list[Data]:
     return [{"node": one["node"], "error": one["error"]} for one in answers if one["error"]]
 
 
-def process(looks: Looks, query: Query, first: bool) -> Data:
+def process(poller: ClusterPoller, query: Query, first: bool) -> Data:
     """Return all about the process that ``of`` stands for, or the rows of those that fit."""
     text = query.get("of", "").strip()
     if not text:
         return {"text": "", "found": [], "process": None, "failed": []}
     place = text.rpartition(".")[0]
-    present = looks.present()
+    present = poller.present()
     nodes = [name for name in present if place in (name, short_node(name))] or present
     # A server that is stuck gets a message with each question for its state, so it gets few.
-    states = begin(partial(looks.ask, "process", nodes, costly=True, text=text, rates=False))
-    answers = looks.ask("process", nodes, text=text, rates=not first, state=False)
+    states = begin(partial(poller.ask, "process", nodes, costly=True, text=text, rates=False))
+    answers = poller.ask("process", nodes, text=text, rates=not first, state=False)
     found = [{**row, "node": one["node"]} for one in answers for row in one.get("found", ())]
     known = [one for one in answers if one.get("process") and (one["found"] or not found)]
     one = None
@@ -164,17 +164,17 @@ def _with_state(answer: Data, states: Iterable[Data]) -> Data:
 # Trees.
 
 
-def tree(looks: Looks, query: Query, first: bool) -> Data:
+def tree(poller: ClusterPoller, query: Query, first: bool) -> Data:
     """Return the trees of a node: the first three levels, and one more for each ``open`` branch."""
-    present = looks.present()
+    present = poller.present()
     node = query.get("node")
     if node not in present:
         node = present[0] if present else None
     if node is None:
         return {"node": None, "items": [], "branches": {}, "failed": []}
     wanted = [one for one in query.get("open", "").split(",") if one][:OPEN_BRANCHES]
-    below = [begin(partial(looks.ask, "tree", [node], root=root, depth=2)) for root in wanted]
-    answers = looks.ask("tree", [node], depth=3)
+    below = [begin(partial(poller.ask, "tree", [node], root=root, depth=2)) for root in wanted]
+    answers = poller.ask("tree", [node], depth=3)
     branches = {
         root: item["children"]
         for root, asked in zip(wanted, below, strict=True)
@@ -188,10 +188,10 @@ def tree(looks: Looks, query: Query, first: bool) -> Data:
 # Names, events and jobs.
 
 
-def names(looks: Looks, query: Query, first: bool) -> Data:
+def names(poller: ClusterPoller, query: Query, first: bool) -> Data:
     """Return the names of the cluster that fit, and which nodes agree on their holders."""
     kind = query.get("kind") or None
-    answers = looks.ask("names", costly=True, match=query.get("match", ""), kind=kind)
+    answers = poller.ask("names", costly=True, match=query.get("match", ""), kind=kind)
     found = [one for one in merged_names(answers) if one["kind"] != "cron"]
     found.sort(key=lambda one: not one["conflict"])
     jobs = {one["node"]: sum(i["kind"] == "cron" for i in one.get("items", ())) for one in answers}
@@ -204,10 +204,10 @@ def names(looks: Looks, query: Query, first: bool) -> Data:
     }
 
 
-def events(looks: Looks, query: Query, first: bool) -> Data:
+def events(poller: ClusterPoller, query: Query, first: bool) -> Data:
     """Return the latest events that fit, in words."""
     match, wanted = query.get("match", "").lower(), query.get("event")
-    kept = looks.events()
+    kept = poller.events()
     found: list[Data] = []
     for one in kept:
         if wanted in ("", None, one["event"]):
@@ -221,9 +221,9 @@ def events(looks: Looks, query: Query, first: bool) -> Data:
     return {"items": found[:ROWS], "total": len(found), "kinds": kinds}
 
 
-def cron(looks: Looks, query: Query, first: bool) -> Data:
+def cron(poller: ClusterPoller, query: Query, first: bool) -> Data:
     """Return the entries of all crontabs, and how their last runs went."""
-    answers = looks.ask("names", kind="cron")
+    answers = poller.ask("names", kind="cron")
     items: dict[str, Data] = {}
     for one in answers:
         for item in one.get("items", ()):
@@ -231,7 +231,7 @@ def cron(looks: Looks, query: Query, first: bool) -> Data:
             known["nodes"].append(one["node"])
             known["running"] += item["running"]
             known["last"] = max(known["last"] or "", item["last"] or "") or None
-    runs = [one for one in looks.events() if one["event"] in ("cron_ran", "cron_skipped")]
+    runs = [one for one in poller.events() if one["event"] in ("cron_ran", "cron_skipped")]
     return {
         "items": sorted(items.values(), key=lambda one: one["next"] or LAST),
         "runs": [story(one) for one in runs[:ROWS]],
@@ -250,10 +250,10 @@ PAGES: dict[str, Page] = {
 }
 
 
-def show(looks: Looks, name: str, query: Query, first: bool) -> Data:
+def show(poller: ClusterPoller, name: str, query: Query, first: bool) -> Data:
     """Return the data of a page, and what every page has."""
-    data = PAGES[name](looks, query, first)
-    rows = looks.nodes()
+    data = PAGES[name](poller, query, first)
+    rows = poller.nodes()
     return {
         "at": time.time(),
         "nodes": [{key: row[key] for key in ("node", "silent_since")} for row in rows],

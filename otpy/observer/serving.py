@@ -8,12 +8,12 @@ from typing import Any
 import uvicorn
 
 from otpy.distribution.cookie import stored_cookie
-from otpy.inspection.cluster import looking
+from otpy.inspection.cluster import inspecting
 from otpy.machines.discovery import MAX_PORT
 from otpy.observer.application import Observer
 from otpy.observer.link import Door, is_loopback
-from otpy.observer.looks import Looks
 from otpy.observer.permissions import check_actions
+from otpy.observer.poller import ClusterPoller
 from otpy.terms.errors import BadArgument
 
 STOP_TIMEOUT = 1  # seconds for answers that are being sent when the server stops
@@ -50,8 +50,8 @@ def serve(
 ) -> None:
     """Serve the observer until Ctrl-C. ``on_link`` gets the link to open.
 
-    The options are those of ``looking``. Raises ``BadArgument``, ``OSError`` if the address cannot
-    be used, and what ``looking`` raises.
+    The options are those of ``inspecting``. Raises ``BadArgument``, ``OSError`` if the address
+    cannot be used, and what ``inspecting`` raises.
     """
     place.check()
     actions = check_actions("--allow", allow)
@@ -59,8 +59,8 @@ def serve(
     with socket.create_server((place.host, place.port), family=family) as listener:
         port = listener.getsockname()[1]
         secret = stored_cookie() if cookie is None else cookie
-        looks = Looks(lambda: looking(cookie=secret, **options))
-        app = Observer(lambda _: actions, looks).app
+        poller = ClusterPoller(lambda: inspecting(cookie=secret, **options))
+        app = Observer(lambda _: actions, poller).app
         door = Door(app, secret, place.host, port, place.names)
         config = uvicorn.Config(
             door,
@@ -74,7 +74,7 @@ def serve(
         )
         config.load()  # reads the certificate
         try:
-            looks.cluster.known  # connects now, so that a wrong cookie is told here  # noqa: B018
+            poller.cluster.known  # connects now, so that a wrong cookie is told here  # noqa: B018
             host = f"[{place.host}]" if ":" in place.host else place.host
             scheme = "http" if place.certificate is None else "https"
             on_link(f"{scheme}://{host}:{port}/?token={door.token}")
@@ -82,4 +82,4 @@ def serve(
         except KeyboardInterrupt:
             pass
         finally:
-            looks.close()
+            poller.close()

@@ -15,7 +15,7 @@ from starlette.responses import StreamingResponse
 from otpy.observer.headers import SAFE
 
 T = TypeVar("T")
-LOOK_INTERVAL = 0.2  # seconds between two looks at the server
+POLL_INTERVAL = 0.2  # seconds between two looks at the server
 RETRY = 2_000  # milliseconds after which a browser connects again
 
 
@@ -33,7 +33,7 @@ async def unless_stopped(waited: Awaitable[T]) -> T:
     """Wait for something; raise ``Stopping`` if the server stops meanwhile."""
     future = asyncio.ensure_future(waited)
     try:
-        while not (await asyncio.wait([future], timeout=LOOK_INTERVAL))[0]:
+        while not (await asyncio.wait([future], timeout=POLL_INTERVAL))[0]:
             if server_stops():
                 raise Stopping
         return future.result()

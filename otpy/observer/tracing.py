@@ -5,7 +5,7 @@ from typing import Any
 
 from otpy.inspection.cluster import receive_trace
 from otpy.observer.actions import named
-from otpy.observer.looks import Looks
+from otpy.observer.poller import ClusterPoller
 from otpy.observer.texts import node_of
 from otpy.runtime import process
 from otpy.terms.pid import Pid
@@ -17,10 +17,10 @@ Put = Callable[[dict[str, Any]], None]
 class Trace:
     """A trace whose items go to ``put``. The last one has ``ended``."""
 
-    def __init__(self, looks: Looks, pid: str, match: str, who: str, put: Put) -> None:
-        self.node = looks.cluster.node
+    def __init__(self, poller: ClusterPoller, pid: str, match: str, who: str, put: Put) -> None:
+        self.node = poller.cluster.node
         self.receiver: Pid | None = None
-        if node_of(pid) not in looks.present():
+        if node_of(pid) not in poller.present():
             put({"ended": None, "error": "the node does not answer"})
             return
         options = {"match": match, "who": named(who)}

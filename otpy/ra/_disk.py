@@ -32,7 +32,7 @@ from otpy.terms.pid import Pid
 LOG = logger("otpy.ra")
 MOST_WRITES = 512  # writes in one transaction
 FULL_DISK_RETRY = 0.2  # seconds between two tries while the disk is full
-LOOK_INTERVAL = 1.0  # seconds after which a waiting process looks whether the thread still runs
+CHECK_INTERVAL = 1.0  # seconds after which a waiting process looks whether the thread still runs
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +105,7 @@ class Disk:
         while True:
             runs = self._thread.is_alive()
             try:
-                result = results.get(timeout=LOOK_INTERVAL)
+                result = results.get(timeout=CHECK_INTERVAL)
             except queue.Empty:
                 if not runs:
                     raise RaftStoreError("the store is closed") from None

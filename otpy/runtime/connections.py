@@ -205,7 +205,7 @@ class Connections:
         self.session_readers: dict[Pid, None] = {}  # the watchers that receive ``SessionUp``
         self.end_readers: dict[Pid, None] = {}  # the processes that receive ``NodeEnded``
         self.since: dict[str, float] = {}  # when each session began
-        self.lookers: dict[str, None] = {}  # the peers that only look at this node
+        self.inspectors: dict[str, None] = {}  # the peers that only look at this node
 
     def visible(self) -> list[str]:
         """Return the connected nodes that share names, locks, leases and groups with this one."""
@@ -213,7 +213,7 @@ class Connections:
 
     def counted(self) -> list[str]:
         """Return the connected nodes without those that only look at this one."""
-        return [name for name in list(self.peers) if name not in self.lookers]
+        return [name for name in list(self.peers) if name not in self.inspectors]
 
     def sees(self, name: str) -> bool:
         """Return whether a node is one of the ``visible`` ones."""
@@ -221,19 +221,19 @@ class Connections:
 
     # Sessions that begin and end.
 
-    def peer_up(self, creation: Creation, hidden: bool = False, looks: bool = False) -> None:
+    def peer_up(self, creation: Creation, hidden: bool = False, inspects: bool = False) -> None:
         """Register a new session with another node, and notify the processes that watch nodes.
 
-        ``looks`` is True for the node of a command that only looks at this one.
+        ``inspects`` is True for the node of a command that only looks at this one.
         """
         if hidden:
             self.hidden[creation.node] = None
-        if looks:
-            self.lookers[creation.node] = None
+        if inspects:
+            self.inspectors[creation.node] = None
         self.since[creation.node] = self.node.clock.now()
         session = self.sessions.up[creation.node] = self.sessions.present(creation.node)
         self.peers[creation.node] = creation
-        self._emit("node_up", looks, node=creation.node, hidden=hidden)
+        self._emit("node_up", inspects, node=creation.node, hidden=hidden)
         self._notify_watchers(SessionUp(creation.node, "hidden" if hidden else "visible", session))
 
     def peer_down(self, creation: Creation, reason: Any) -> None:
@@ -250,11 +250,11 @@ class Connections:
         number, procs = self.sessions.to_notify(peer)
         for proc in procs:
             proc.submit(NodeGone(proc.pid, peer, number))
-        looks = peer in self.lookers
-        self.lookers.pop(peer, None)
+        inspects = peer in self.inspectors
+        self.inspectors.pop(peer, None)
         lasted = self.node.clock.now() - self.since.pop(peer, self.node.clock.now())
         self._emit(
-            "node_down", looks, node=peer, reason=reason, hidden=hidden, connected_seconds=lasted
+            "node_down", inspects, node=peer, reason=reason, hidden=hidden, connected_seconds=lasted
         )
         down = NodeDown(peer, reason, "hidden" if hidden else "visible")
         for pid, times in self.monitors.take(peer):
@@ -268,9 +268,9 @@ class Connections:
             if proc is not None:
                 proc.put_many([NodeEnded(peer)])
 
-    def _emit(self, event: str, looks: bool, **data: Any) -> None:
+    def _emit(self, event: str, inspects: bool, **data: Any) -> None:
         """Emit an event. That of a node which only looks is not kept."""
-        if looks:
+        if inspects:
             self.node.events.emit_unkept(event, data)
         else:
             self.node.events.emit(event, **data)

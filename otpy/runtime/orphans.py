@@ -65,7 +65,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
         self._node = node
         self._cases: dict[Pid, _Case] = {}  # only of orphans that still need checks
         self._died: dict[Pid, float] = {}  # for each orphan, by ``time.monotonic``
-        self._looking = threading.Lock()
+        self._checking = threading.Lock()
 
     def add(self, proc: "ThreadProcess") -> None:
         """Add a process that has died while its thread may still run its code."""
@@ -108,7 +108,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
         Afterwards the node could not see which processes have the names.
         """
         until = time.monotonic() + LAST_SUCCESSION
-        with self._looking:
+        with self._checking:
             for pid, case in list(self._cases.items()):
                 proc = self.get(pid)
                 if proc is None or not case.names or case.cpu is not None:
@@ -135,19 +135,19 @@ class Orphans(dict[Pid, "ThreadProcess"]):
             died = self._died.get(pid, 0.0)  # not the node's clock: threads end in real time
             proc.join_body(max(0.0, died + seconds - time.monotonic()))
 
-    def look(self, now: float) -> None:
+    def check(self, now: float) -> None:
         """Report orphans whose time has expired, and interrupt those that still compute."""
-        if not self._looking.acquire(blocking=False):
+        if not self._checking.acquire(blocking=False):
             return  # an earlier check is still running
         try:
             for pid, case in list(self._cases.items()):
                 proc = self.get(pid)
                 if case.at <= now and proc is not None:
-                    self._look(proc, case, now)
+                    self._check(proc, case, now)
         finally:
-            self._looking.release()
+            self._checking.release()
 
-    def _look(self, proc: "ThreadProcess", case: _Case, now: float) -> None:
+    def _check(self, proc: "ThreadProcess", case: _Case, now: float) -> None:
         case.at = now + case.pause
         cpu = cpu_seconds(proc)
         if case.cpu is None:

@@ -195,7 +195,7 @@ def info(pid: Pid, *items: str) -> dict[str, Any] | None:
         return None
     target = proc
 
-    def look() -> dict[str, Any] | None:
+    def read() -> dict[str, Any] | None:
         with target.owned:
             return (
                 dict((item, INFO[item](target)) for item in items or INFO) if target.alive else None
@@ -207,10 +207,10 @@ def info(pid: Pid, *items: str) -> dict[str, Any] | None:
         sched = proc.sched
 
         def begin(done: Callable[[Callable[[], dict[str, Any] | None]], None]) -> None:
-            sched.post(None, lambda: done(look))
+            sched.post(None, lambda: done(read))
 
         return offload(me, begin)
-    return look()
+    return read()
 
 
 # The process dictionary: Elixir's ``Process.put``, ``get``, ``get_keys`` and ``delete``.

@@ -179,7 +179,7 @@ def later(proc: "TaskProcess", work: Callable[[], Any], keep: set[Any]) -> bool:
 class _ProcessResources(dict[int, OwnedResource]):
     """The resources of one process by ``id``, in the order in which it came to own them."""
 
-    look_at = FEW_RESOURCES
+    prune_at = FEW_RESOURCES
 
 
 def _raise(error: BaseException) -> NoReturn:
@@ -222,12 +222,12 @@ class ResourceTable:
         held = self.table.get(pid)
         if held is None:
             held = self.table[pid] = _ProcessResources()
-        elif len(held) >= held.look_at:
+        elif len(held) >= held.prune_at:
             # A server that opens and closes sockets all its life must not keep them all.
             for one in [one for one in held.values() if one.over]:
                 self._remove(pid, one.resource)
             self.table[pid] = held  # ``_remove`` drops it with its last resource
-            held.look_at = max(FEW_RESOURCES, 2 * len(held))
+            held.prune_at = max(FEW_RESOURCES, 2 * len(held))
         held[id(owned.resource)] = owned
         self._owners[id(owned.resource)] = pid
 

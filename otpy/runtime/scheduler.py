@@ -256,7 +256,7 @@ class Poller(Protocol):
     def wake(self) -> None:
         """End the wait, from any thread."""
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Handle what would have ended the wait; called regularly while processes are ready."""
 
 
@@ -276,7 +276,7 @@ class WakeupPoller:
         except RuntimeError:
             pass  # another thread has rung already
 
-    def look(self) -> None:
+    def poll(self) -> None:
         pass
 
 
@@ -416,7 +416,7 @@ class Scheduler:
                 self.run_after_dispatch()
             if not turn & mask:
                 self.poll()
-                self.poller.look()
+                self.poller.poll()
             if not ready:
                 self.turn = (turn | mask) + 1  # ``idle`` polls: the next poll is a period away
                 if not self.idle():
@@ -569,9 +569,9 @@ class Scheduler:
         while heap and heap[0][0] <= now:
             when, _, proc = heapq.heappop(heap)
             if when == proc.armed:
-                self._look_at(proc, now)
+                self._check_deadline(proc, now)
 
-    def _look_at(self, proc: GreenProcess, now: float) -> None:
+    def _check_deadline(self, proc: GreenProcess, now: float) -> None:
         """Handle the deadline for which a process was armed; it may have moved since."""
         proc.armed = FOREVER
         deadline = proc.deadline
@@ -607,7 +607,7 @@ class Scheduler:
         if self.ready:
             return True
         if self.stopping and not self.inbound:
-            self.poller.look()  # finishes what the poller has left to do
+            self.poller.poll()  # finishes what the poller has left to do
             return bool(self.ready or self.inbound)
         # The flag is set before these checks, so a thread that posts or arms a timer later rings.
         self._sleeping = True

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from otpy.runtime.process_state import Process
 
 LOG = logger("otpy.node")
-LOOK_INTERVAL = 5.0  # seconds between two looks at all queues
+CHECK_INTERVAL = 5.0  # seconds between two looks at all queues
 RECORD_INTERVAL = 10.0  # seconds between two records
 KEPT_RECORDS = 360  # records: those of an hour
 PROCESSES_AT_ONCE = 4_000  # processes that are read in one go, in less than a millisecond
@@ -73,19 +73,19 @@ class Vitals:
         self,
         node: "Node",
         *,
-        look_interval: float = LOOK_INTERVAL,
+        check_interval: float = CHECK_INTERVAL,
         record_interval: float = RECORD_INTERVAL,
         kept_records: int = KEPT_RECORDS,
     ) -> None:
         self._node = node
-        self._look_interval = look_interval
+        self._check_interval = check_interval
         self.record_interval = record_interval
         self._walk: Iterator[None] | None = None
-        self._next_look = 0.0
+        self._next_check = 0.0
         self._next_record = 0.0
         self._cpu = (time.monotonic(), time.process_time())
         self._counted = (node.clock.now(), 0)
-        self.looked = 0.0  # when the last look ended, by the node's clock
+        self.checked_at = 0.0  # when the last look ended, by the node's clock
         self.queued = 0
         self.handled = 0  # messages since the node's start
         self.longest = 0
@@ -93,16 +93,16 @@ class Vitals:
         self.long: dict[Pid, Process] = {}  # processes for which ``queue_long`` was emitted
         self.records: deque[Record] = deque(maxlen=kept_records)
 
-    def look(self, now: float, submit: Callable[[Callable[[], None]], Any]) -> float:
+    def check(self, now: float, submit: Callable[[Callable[[], None]], Any]) -> float:
         """Do a part of what is due; return the seconds until the next part.
 
         ``submit`` runs a function on another thread, because handlers of events may block.
         """
         if self._walk is None:
-            if now < self._next_look:
-                return self._next_look - now
-            self._next_look = now + self._look_interval
-            self._walk = self._look(submit)
+            if now < self._next_check:
+                return self._next_check - now
+            self._next_check = now + self._check_interval
+            self._walk = self._check(submit)
         try:
             over = next(self._walk, self) is self
         except Exception:  # the watchdog must go on
@@ -110,14 +110,14 @@ class Vitals:
             over = True
         if over:
             self._walk = None
-            self.looked = now
+            self.checked_at = now
             if now >= self._next_record:
                 self._next_record = now + self.record_interval - READ_PAUSE
                 self._record(now)
-            return self._look_interval
+            return self._check_interval
         return READ_PAUSE
 
-    def _look(self, submit: Callable[[Callable[[], None]], Any]) -> Iterator[None]:
+    def _check(self, submit: Callable[[Callable[[], None]], Any]) -> Iterator[None]:
         queued = handled = longest = 0
         noticed: dict[Pid, int] = {}
         procs = list(self._node.procs.values())

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from otpy.runtime.scheduler import GreenProcess, Scheduler
 
 LOG = logger("otpy.scheduler")
-LOOK_INTERVAL = 0.01  # seconds between checks
+CHECK_INTERVAL = 0.01  # seconds between checks
 HELD = 0.05  # seconds after which a held scheduler is reported
 IDLE_INTERVAL = 1.0  # seconds between checks while all schedulers sleep, in case a wakeup is missed
 
@@ -95,8 +95,8 @@ class Watchdog:
         self._wakeup_lock.acquire()
         self._stopping = False
         self.sampling: Sampling | None = None  # set by those who look at what processes do
-        self._looked = 0.0
-        self._orphans_looked_at = True  # False while a check of the orphans is queued or running
+        self._checked_at = 0.0
+        self._orphans_checked = True  # False while a check of the orphans is queued or running
         self._thread = threading.Thread(
             target=self._main, name=f"otpy-watchdog-{node.name}", daemon=True
         )
@@ -127,10 +127,10 @@ class Watchdog:
             pass  # another scheduler has rung already
 
     def _main(self) -> None:
-        pause = LOOK_INTERVAL
+        pause = CHECK_INTERVAL
         while not self._stopping:
             woken = self._wakeup_lock.acquire(timeout=pause)
-            pause = LOOK_INTERVAL if woken else self.look()
+            pause = CHECK_INTERVAL if woken else self.check()
         for watch in self._watches:
             watch.ended_by.cancel()
 
@@ -143,33 +143,33 @@ class Watchdog:
             if watch.proc is not None and watch.named is not None
         ]
 
-    def look(self) -> float:
+    def check(self) -> float:
         """Check each scheduler once; return the seconds until the next check."""
         now = self.node.clock.now()
         orphaned = self.node.orphans.wait(now)
-        if not orphaned and self._orphans_looked_at:
-            self._orphans_looked_at = False
-            if not self._submit(lambda: self._look_at_orphans(now)):
-                self._orphans_looked_at = True
-        passed, self._looked = now - self._looked, now
-        pauses = [self._look(watch, now, passed) for watch in self._watches]
+        if not orphaned and self._orphans_checked:
+            self._orphans_checked = False
+            if not self._submit(lambda: self._check_orphans(now)):
+                self._orphans_checked = True
+        passed, self._checked_at = now - self._checked_at, now
+        pauses = [self._check(watch, now, passed) for watch in self._watches]
         if self.sampling is not None:
             self.sampling.expire(now)
-        due = self.node.vitals.look(now, self._submit)
+        due = self.node.vitals.check(now, self._submit)
         if any(pauses):
             return min(pause for pause in pauses if pause)
         for sched in self._schedulers:
             sched.on_wake = self._wakeup
         # ``on_wake`` is set before this check, so a scheduler that wakes up after it rings.
         if all(sched.sleeping for sched in self._schedulers):
-            return min(IDLE_INTERVAL, max(LOOK_INTERVAL, min(orphaned, due)))
-        return LOOK_INTERVAL
+            return min(IDLE_INTERVAL, max(CHECK_INTERVAL, min(orphaned, due)))
+        return CHECK_INTERVAL
 
-    def _look_at_orphans(self, now: float) -> None:
+    def _check_orphans(self, now: float) -> None:
         try:
-            self.node.orphans.look(now)
+            self.node.orphans.check(now)
         finally:
-            self._orphans_looked_at = True
+            self._orphans_checked = True
 
     def _submit(self, job: Callable[[], None]) -> bool:
         """Run a job on the pool; return False if the system has no thread for it."""
@@ -179,21 +179,21 @@ class Watchdog:
             return False
         return True
 
-    def _look(self, watch: _Watch, now: float, passed: float) -> float:
+    def _check(self, watch: _Watch, now: float, passed: float) -> float:
         sched = watch.sched
         turn, proc = sched.turn, sched.running
         if proc is not None and self.sampling is not None and self.sampling.busy is not None:
-            self.sampling.busy[proc.pid] += min(passed, 2 * LOOK_INTERVAL)
+            self.sampling.busy[proc.pid] += min(passed, 2 * CHECK_INTERVAL)
         if turn != watch.turn or proc is None:
             moved = turn != watch.turn
             self._let_go(watch, now)
             watch.begin(turn, now)
-            return LOOK_INTERVAL if moved or not sched.sleeping else 0.0
-        watch.held += min(passed, 2 * LOOK_INTERVAL)
+            return CHECK_INTERVAL if moved or not sched.sleeping else 0.0
+        watch.held += min(passed, 2 * CHECK_INTERVAL)
         if watch.held > HELD and watch.named is None:
             self._name(watch, proc, now)
         if watch.held <= watch.limit or watch.named is None:
-            return LOOK_INTERVAL
+            return CHECK_INTERVAL
         return self._end(watch, proc, now)
 
     # Reports. The pool writes them, because the process may hold a lock of the log.
@@ -265,7 +265,7 @@ class Watchdog:
     def _end(self, watch: _Watch, proc: "GreenProcess", now: float) -> float:
         """Try to terminate the process; return the seconds until the next check."""
         if watch.held < watch.again:
-            return LOOK_INTERVAL
+            return CHECK_INTERVAL
         limit = self.green_limit
         package = package_of_process(proc)
         if watch.ended_by.interrupt(watch.turn, package, (GREEN_LIMIT, limit)):

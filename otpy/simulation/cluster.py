@@ -94,7 +94,7 @@ class ClusterSimulation(Simulation):
         self._tearing = Random(draw.getrandbits(64))
         self.history = History(self.sched.clock)
         if recording:
-            self.sched.at_rest = lambda: self.history.look(self.nodes)
+            self.sched.at_rest = lambda: self.history.record_views(self.nodes)
         self.began = self.sched.clock.time
         self.calm = self.began  # when the last fault is over
         for name in nodes:

@@ -222,7 +222,7 @@ class SimulatedScheduler(Scheduler):
         while heap and heap[0][0] <= now:
             when, _, proc = heapq.heappop(heap)
             if when == instant_of(proc, proc.armed):
-                self._look_at(proc, proc.node.clock.now())
+                self._check_deadline(proc, proc.node.clock.now())
 
     def idle(self) -> bool:
         self.poll()

@@ -166,7 +166,7 @@ class _Search:
         except _failures() as error:  # the test's own, which ``simulate`` reports
             raised = error
             if record:
-                sim.history.look(sim.nodes)  # ``look`` has not run at this instant yet
+                sim.history.record_views(sim.nodes)  # it has not run at this instant yet
             sim.note(f"{type(error).__name__} {text_of(error)}".partition("\n")[0][:100])
         picture = ""
         if record:

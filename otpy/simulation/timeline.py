@@ -78,7 +78,7 @@ class History:
             lambda _, data: self.add("session_end", name, data["node"], data["reason"]),
         )
 
-    def look(self, nodes: Mapping[str, Node]) -> None:
+    def record_views(self, nodes: Mapping[str, Node]) -> None:
         """Record each view of a global name that has changed since the last look."""
         seen: dict[tuple[str, Any], Any] = {}
         for name, node in nodes.items():

@@ -14,7 +14,7 @@ from otpy.runtime.reports import initial_call
 from otpy.runtime.threads import ThreadProcess
 
 END_TIMEOUT = 1.0  # seconds that threads and processes which are about to end may take
-LOOK_INTERVAL = 0.001  # seconds between two looks at them
+POLL_INTERVAL = 0.001  # seconds between two looks at them
 SHOWN_PROCESSES = 10  # processes that a failed test lists
 NODES_OWN = (APPLICATIONS, REX)  # processes that a node starts on demand
 ADVICE = (
@@ -35,7 +35,7 @@ class Threads:
         while new := self._new():
             if time.monotonic() > until:
                 return [f"threads still running after the test: {', '.join(new)}"]
-            time.sleep(LOOK_INTERVAL)
+            time.sleep(POLL_INTERVAL)
         return []
 
     def _new(self) -> list[str]:
@@ -61,7 +61,7 @@ class Processes:
         while found := [proc for proc in list(self._node.procs.values()) if self._is_left(proc)]:
             if time.monotonic() > until:
                 return [_failure_text(found)]
-            time.sleep(LOOK_INTERVAL)
+            time.sleep(POLL_INTERVAL)
         return []
 
     def _is_left(self, proc: Process) -> bool:

@@ -29,7 +29,7 @@ from otpy.tools.look.mistakes import INTERRUPTED, MISUSED
 from otpy.tools.run.target import NoTarget, find
 
 SHOWN_RUNS = 5  # next runs that "explain" lists
-LOOK_INTERVAL = 0.1  # seconds between two looks at a slot that runs
+POLL_INTERVAL = 0.1  # seconds between two looks at a slot that runs
 TARGET = "the tree that `otpy run` takes: a list of children, a Supervisor class or a function"
 
 
@@ -249,4 +249,4 @@ def _await(ledger: Ledger, due: Due) -> int:
         if row.state == "waiting" and not _nodes(ledger):
             print(f"{row.id} runs when a node starts: the last one has ended")
             return 1
-        time.sleep(LOOK_INTERVAL)
+        time.sleep(POLL_INTERVAL)

@@ -22,7 +22,7 @@ from otpy.terms.pid import Pid
 from otpy.tools.leader_worker import LeaderWorker
 
 SWITCH_INTERVAL = 0.0005  # seconds; short, so that a busy thread delays the others less
-LOOK_INTERVAL = 0.0005  # seconds between two looks at the leader
+POLL_INTERVAL = 0.0005  # seconds between two looks at the leader
 _out = threading.Lock()
 
 
@@ -48,7 +48,7 @@ def watch(node: Node, done: threading.Event) -> None:
                 pid = None if leader is None else repr(leader)
                 leader_node = None if leader is None else leader.node
                 emit(node, "view", leader=leader_node, pid=pid, nodes=view[1])
-            done.wait(LOOK_INTERVAL)
+            done.wait(POLL_INTERVAL)
 
 
 def obey(node: Node, mesh: Mesh) -> None:

@@ -13,7 +13,7 @@ import zmq
 from otpy import BadArgument, NodeError, start_node
 from otpy.cluster import _lease_store
 from otpy.distribution import file_lock
-from otpy.distribution.discovery import _looking
+from otpy.distribution.discovery import _polling
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.zeromq import Wire
 from otpy.testing import eventually
@@ -40,7 +40,7 @@ STEPS = {
     "a lock": (file_lock.FileLock, "take"),
     "the sockets": (Wire, "_open"),
     "listening": (Wire, "bind"),
-    "finding others": (_looking.Looking, "open"),
+    "finding others": (_polling.DiscoveryThread, "open"),
     "the start of the I/O thread": (Wire, "start"),
     "the mesh": (Mesh, "start"),
     "the lease folder": (_lease_store.Directory, "names"),

@@ -177,10 +177,12 @@ def test_a_node_that_restarts_elsewhere_is_found_though_one_of_the_two_is_hidden
 
 def test_nothing_is_kept_of_a_node_that_only_looked(join: Join, tmp_path: Path) -> None:
     a = join(A)
-    looks = MeshOptions(directory=tmp_path, cookie="cookie of the tests", hidden=True, looks=True)
+    inspects = MeshOptions(
+        directory=tmp_path, cookie="cookie of the tests", hidden=True, inspects=True
+    )
     for way in ("stop", "crash"):
         looker = FakeNode(B)
-        mesh = open_mesh(looker, looks.checked(B))  # type: ignore[arg-type]  # a fake
+        mesh = open_mesh(looker, inspects.checked(B))  # type: ignore[arg-type]  # a fake
         assert mesh.connect(A, 10.0)
         eventually(lambda: a.router.nodes("hidden") == [B])
         getattr(mesh, way)()

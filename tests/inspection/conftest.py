@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from otpy.inspection.cluster import looking
+from otpy.inspection.cluster import inspecting
 from tests.inspection import shop
 
 A, B, C = (f"{short}@127.0.0.1" for short in "abc")
@@ -31,7 +31,7 @@ def start(cluster):
     def begin(count=2):
         nodes = cluster(count, modules=[shop])
         nodes.start_all(shop.CHILDREN)
-        look = looking(cookie=nodes.cookie, directory=nodes.directory)
+        look = inspecting(cookie=nodes.cookie, directory=nodes.directory)
         looks.append(look)
         return Looked(nodes, look.__enter__())
 

@@ -7,7 +7,7 @@ import time
 
 from otpy import Global, gen_server, node, start_node
 from otpy.distribution.discovery import Static
-from otpy.inspection.cluster import Cluster, looking
+from otpy.inspection.cluster import Cluster, inspecting
 from otpy.inspection.merging import disputed, merged_names, unconnected_pairs, unled
 from otpy.runtime._current import current
 from otpy.testing import eventually
@@ -88,7 +88,7 @@ def test_cli_03_a_node_that_joins_later_is_found_through_the_named_one(cluster):
     nodes = cluster(1)
     place = [Static([f"{A}:{nodes.call('a', port)}"])]
     with (
-        looking([A], cookie=nodes.cookie, discovery=place) as look,
+        inspecting([A], cookie=nodes.cookie, discovery=place) as look,
         start_node(C, cookie=nodes.cookie, directory=nodes.directory),
     ):
         found = {A: None, C: None}
@@ -96,7 +96,7 @@ def test_cli_03_a_node_that_joins_later_is_found_through_the_named_one(cluster):
 
 
 def test_cli_04_without_a_node_there_is_no_answer(tmp_path):
-    with looking(cookie="a cookie that is long enough", directory=tmp_path) as cluster:
+    with inspecting(cookie="a cookie that is long enough", directory=tmp_path) as cluster:
         assert cluster.ask("node") == []
 
 
@@ -116,7 +116,7 @@ def test_cli_02_a_node_without_names_answers(tmp_path):
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen(command, **pipes) as program:
         assert program.stdout.readline() == b"up\n"
-        with looking(cookie=cookie, directory=tmp_path) as cluster:
+        with inspecting(cookie=cookie, directory=tmp_path) as cluster:
             (row,) = cluster.ask("node")
         program.communicate()
     assert (row["node"], row["state"], row["error"]) == ("bare@127.0.0.1", "ready", None)

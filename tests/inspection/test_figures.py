@@ -61,7 +61,7 @@ def test_met_01_messages_are_counted_for_each_class_also_of_the_dead(kind):
 def test_obs_09_a_node_keeps_an_hour_of_figures():
     assert vitals.KEPT_RECORDS * vitals.RECORD_INTERVAL == 3600
     node = Node("a@127.0.0.1")
-    node.vitals = vitals.Vitals(node, look_interval=0.02, record_interval=0.05, kept_records=5)
+    node.vitals = vitals.Vitals(node, check_interval=0.02, record_interval=0.05, kept_records=5)
     with node, node.attached():
         pid = process.spawn(process.sleep, float("inf"), green=True)
         for _ in range(300):

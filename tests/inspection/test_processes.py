@@ -202,8 +202,8 @@ def test_cli_15_a_trace_of_too_much_ends_by_itself(start):
 
 TRACER = """
 import sys
-from otpy.inspection.cluster import looking
-with looking(cookie=sys.argv[1], directory=sys.argv[2]) as cluster:
+from otpy.inspection.cluster import inspecting
+with inspecting(cookie=sys.argv[1], directory=sys.argv[2]) as cluster:
     for event in cluster.trace("b@127.0.0.1", "orders"):
         print(event, flush=True)
 """

@@ -50,7 +50,7 @@ class Node:
 
     def look(self, nodes, now):
         others = [node.pid for node in nodes if node is not self]
-        in_steps(self.presences.look(others, now))
+        in_steps(self.presences.refresh(others, now))
 
     def visible(self):
         """Return the entries that are listed, and check that they are those that were reported."""

@@ -18,7 +18,7 @@ from otpy import (
 )
 from otpy.cron import Cron, MemoryLedger
 from otpy.inspection import answers
-from otpy.observer.looks import LOOK_INTERVAL
+from otpy.observer.poller import POLL_INTERVAL
 from otpy.runtime._current import current
 
 MARKUP = "<img src=x onerror=document.title='broken'>"
@@ -114,7 +114,7 @@ def questions():
 def quiet(cluster, node):
     """Whether a node is asked nothing for longer than a page waits between two looks."""
     cluster.call(node, questions)
-    time.sleep(1.5 * LOOK_INTERVAL)  # no event says that nothing happens
+    time.sleep(1.5 * POLL_INTERVAL)  # no event says that nothing happens
     return not cluster.call(node, questions)
 
 

@@ -10,19 +10,19 @@ from contextlib import contextmanager, nullcontext
 
 import pytest
 
-from otpy.inspection.cluster import looking
-from otpy.observer import looks as looks_module
+from otpy.inspection.cluster import inspecting
 from otpy.observer import pages
+from otpy.observer import poller as poller_module
 from otpy.observer.amiss import amiss
 from otpy.observer.application import STATIC
 from otpy.observer.headers import POLICY
-from otpy.observer.looks import Looks
+from otpy.observer.poller import ClusterPoller
 from otpy.observer.stories import news
 from otpy.runtime.vitals import Record
 from otpy.testing import eventually
 from tests.observer import shop
 
-EVERY = looks_module.LOOK_INTERVAL
+EVERY = poller_module.POLL_INTERVAL
 
 
 def test_obs_04_each_page_has_an_address_and_its_data(observer, two):
@@ -215,29 +215,31 @@ def test_obs_10_a_node_with_many_processes_sends_a_hundred_rows(observe, own):
 
 
 def test_obs_11_and_obet_05_it_forgets_what_no_page_shows(two):
-    looks = Looks(lambda: looking(cookie=two.cookie, directory=two.directory), kept_time=0.0)
+    poller = ClusterPoller(
+        lambda: inspecting(cookie=two.cookie, directory=two.directory), kept_time=0.0
+    )
     pids = [two.call("a", shop.spawn_one) for _ in range(30)]
-    with looks:
+    with poller:
         for pid in pids:
-            assert pages.show(looks, "process", {"of": pid}, True)["page"]["process"]
-        pages.show(looks, "cluster", {}, True)
-        assert len(looks._asked) < 10
-        assert looks._events
-    assert not looks._asked
-    assert not looks._events
-    looks.close()
+            assert pages.show(poller, "process", {"of": pid}, True)["page"]["process"]
+        pages.show(poller, "cluster", {}, True)
+        assert len(poller._asked) < 10
+        assert poller._events
+    assert not poller._asked
+    assert not poller._events
+    poller.close()
 
 
 def test_an_answer_may_come_while_other_nodes_are_forgotten():
     class Rows(dict):
         def __contains__(self, name):
-            looks._probes.pop(name, None)  # as the thread of a probe does
+            poller._probes.pop(name, None)  # as the thread of a probe does
             return False
 
-    looks = Looks(nullcontext)
-    looks._rows, looks._probes = Rows(), dict.fromkeys("abc")
-    looks._forget_others()
-    assert not looks._probes
+    poller = ClusterPoller(nullcontext)
+    poller._rows, poller._probes = Rows(), dict.fromkeys("abc")
+    poller._forget_others()
+    assert not poller._probes
 
 
 def test_obs_12_no_resource_comes_from_elsewhere(observer):
@@ -265,15 +267,15 @@ def test_looks_that_nobody_closes_leave_the_cluster_on_their_own_thread(two):
 
     @contextmanager
     def look():
-        with looking(cookie=two.cookie, directory=two.directory) as cluster:
+        with inspecting(cookie=two.cookie, directory=two.directory) as cluster:
             try:
                 yield cluster
             finally:
                 left.append(threading.current_thread().name)
 
-    looks = Looks(look)
-    assert looks.cluster.node.state == "running"
-    looks.itself = looks  # as the routes of an application refer to it
-    del looks
+    poller = ClusterPoller(look)
+    assert poller.cluster.node.state == "running"
+    poller.itself = poller  # as the routes of an application refer to it
+    del poller
     gc.collect()
     assert eventually(lambda: left) == ["otpy-observer"]

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from otpy.inspection.cluster import Cluster, looking
+from otpy.inspection.cluster import Cluster, inspecting
 from tests.released.conftest import Member, Start
 
 OLD, NEW = "a@127.0.0.1", "b@127.0.0.1"
@@ -20,7 +20,7 @@ def looked(start_members: Callable[[], Start]) -> Iterator[Cluster]:
     new.ask("sees", [old.name])
     old.ask("start_echo", "echo")
     old.ask("lead", "warmer")
-    with looking(cookie="the cookie of both versions", directory=folder_of(old)) as cluster:
+    with inspecting(cookie="the cookie of both versions", directory=folder_of(old)) as cluster:
         yield cluster
 
 

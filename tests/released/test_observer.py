@@ -6,26 +6,26 @@ from contextlib import nullcontext
 
 import pytest
 
-from otpy.inspection.cluster import looking
+from otpy.inspection.cluster import inspecting
 from otpy.observer import pages
-from otpy.observer.looks import Looks
+from otpy.observer.poller import ClusterPoller
 from tests.released.conftest import Start
 from tests.released.test_inspection import NEW, OLD, folder_of
 
 
 @pytest.fixture(scope="module")
-def looks(start_members: Callable[[], Start]) -> Iterator[Looks]:
+def poller(start_members: Callable[[], Start]) -> Iterator[ClusterPoller]:
     old, new = start_members()(a="released", b="current")
     old.ask("sees", [new.name])
     new.ask("sees", [old.name])
     old.ask("lead", "warmer")
-    with looking(cookie="the cookie of both versions", directory=folder_of(old)) as cluster:
-        yield Looks(lambda: nullcontext(cluster))
+    with inspecting(cookie="the cookie of both versions", directory=folder_of(old)) as cluster:
+        yield ClusterPoller(lambda: nullcontext(cluster))
 
 
 @pytest.mark.parametrize("name", pages.PAGES)
-def test_each_page_has_both_nodes(looks: Looks, name: str) -> None:
+def test_each_page_has_both_nodes(poller: ClusterPoller, name: str) -> None:
     for first in (True, False):
-        shown = pages.show(looks, name, {"node": OLD, "of": "a.1"}, first)
+        shown = pages.show(poller, name, {"node": OLD, "of": "a.1"}, first)
         assert [one["node"] for one in shown["nodes"]] == [OLD, NEW]
         json.dumps(shown, allow_nan=False)

@@ -190,13 +190,13 @@ def test_time_counts_only_as_far_as_the_watchdog_itself_gets_to_look(
     assert watchdog is not None
     node.user.turn = 1
     node.user.running = proc = GreenProcess(node, node.new_pid(), spin, (), node.user)
-    watchdog.look()
+    watchdog.check()
     for _ in range(looks - 1):
         clock.time += step
-        watchdog.look()
+        watchdog.check()
     assert labelled(capture_reports, "scheduler_held") == []
     clock.time += step
-    watchdog.look()
+    watchdog.check()
     report = held(capture_reports)
     assert report["pid"] == proc.pid
     assert report["seconds"] == pytest.approx(step * looks)

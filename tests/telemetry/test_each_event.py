@@ -162,12 +162,12 @@ def test_tel_01_the_events_of_a_queue():
         pid = process.spawn(take_all, green=True)
         for _ in range(1_200):
             process.send(pid, "message")
-        clock.ahead += vitals.LOOK_INTERVAL
+        clock.ahead += vitals.CHECK_INTERVAL
         (long,) = seen.check("queue_long")
         assert long["class"] == f"{__name__}.take_all"
         assert 1_000 <= long["length"] <= 1_200  # the node may look while they are being sent
         process.send(pid, go)
-        clock.ahead += vitals.LOOK_INTERVAL
+        clock.ahead += vitals.CHECK_INTERVAL
         (short,) = seen.check("queue_short")
         assert short["pid"] == long["pid"]
 

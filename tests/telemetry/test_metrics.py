@@ -35,7 +35,7 @@ from otpy.cron import Cron, MemoryLedger
 from otpy.distribution.memory import Network
 from otpy.election import Leader, Memory, MemoryServer
 from otpy.exporters import collector
-from otpy.inspection.cluster import looking
+from otpy.inspection.cluster import inspecting
 from otpy.inspection.overview import overview
 from otpy.testing import eventually
 from tests.cluster.conftest import COOKIE
@@ -221,7 +221,7 @@ def test_met_04_counters_of_what_is_known_begin_with_0(node, start_supervised, q
 def test_cli_01_and_met_03_a_command_that_looks_is_no_peer(mesh):
     mesh.start("a")
     a = mesh.nodes["a"]
-    with looking([a.name], cookie=COOKIE, directory=mesh.directory) as cluster:
+    with inspecting([a.name], cookie=COOKIE, directory=mesh.directory) as cluster:
         assert [one["state"] for one in cluster.ask("node")] == ["ready"]
         found = samples(a)
         assert found["otpy_peers",] == 0

@@ -133,14 +133,14 @@ class Following:
         """Yield the events, without an end."""
         from otpy.tools.look.reaching import members
 
-        looked = time.monotonic()
+        polled_at = time.monotonic()
         while True:
             try:
                 yield self._news.get(timeout=EVENT_WAIT)
             except queue.Empty:
                 pass
-            if time.monotonic() - looked >= EVENT_WAIT:
-                looked = time.monotonic()
+            if time.monotonic() - polled_at >= EVENT_WAIT:
+                polled_at = time.monotonic()
                 for node in members(self.cluster):
                     self._follow(node, 0, None)
 

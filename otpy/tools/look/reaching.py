@@ -9,13 +9,13 @@ from typing import Any
 
 from otpy.distribution.discovery import Static
 from otpy.distribution.mesh import Mesh
-from otpy.inspection.cluster import Cluster, looking
+from otpy.inspection.cluster import Cluster, inspecting
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import is_node_name
 from otpy.tools.look.mistakes import REFUSED, WRONG_COOKIE, Mistake, Unreached
 from otpy.tools.run.options import NODE_VARIABLE, cookie_of, users_cookie
 
-LOOK_INTERVAL = 0.02  # seconds between two looks at whether a node is connected
+POLL_INTERVAL = 0.02  # seconds between two looks at whether a node is connected
 OTHERS = re.compile(r"look-\d+-[0-9a-f]{6}@")  # the hidden nodes of other commands
 
 
@@ -48,7 +48,7 @@ def reaching(
     try:
         given = places_of(node or environment.get(NODE_VARIABLE))
         cookie = cookie_of(environment) or users_cookie()
-        with looking(**given, cookie=cookie, timeout=timeout) as cluster:
+        with inspecting(**given, cookie=cookie, timeout=timeout) as cluster:
             found = members(cluster)
             tried = given.get("names", found)
             if not _connects(cluster, tried, refusals, time.monotonic() + timeout):
@@ -85,11 +85,11 @@ def _connects(
             return True
         if refusals.refused.issuperset(tried) or time.monotonic() > deadline:
             return False
-        time.sleep(LOOK_INTERVAL)
+        time.sleep(POLL_INTERVAL)
 
 
 def places_of(text: str | None) -> dict[str, Any]:
-    """Return the arguments for ``looking`` that name the nodes of ``--node``.
+    """Return the arguments for ``inspecting`` that name the nodes of ``--node``.
 
     Raises ``BadArgument``.
     """

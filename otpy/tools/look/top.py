@@ -65,7 +65,7 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class Snapshot:
     """The processes of all nodes at one time, the first ones of the chosen order."""
 
     answers: list[Row]
@@ -102,10 +102,10 @@ def take(
     sort: str = "busy_ratio",
     match: str = "",
     timeout: float | None = None,
-) -> Look:
+) -> Snapshot:
     """Ask the nodes for their first processes, and choose the first of all."""
     answers = cluster.ask("processes", of=of, timeout=timeout, sort=sort, most=most, match=match)
-    return Look(answers, merged_processes(answers, sort, most), sort, match)
+    return Snapshot(answers, merged_processes(answers, sort, most), sort, match)
 
 
 def cells(row: Row, short: Short) -> tuple[str, ...]:
@@ -123,12 +123,12 @@ def cells(row: Row, short: Short) -> tuple[str, ...]:
     )
 
 
-def silence(look: Look, short: Short) -> list[str]:
+def silence(snapshot: Snapshot, short: Short) -> list[str]:
     """Return a line for each node that does not answer."""
-    return [f"! {short.node(one['node'])} {unanswered(one['error'])}" for one in look.silent]
+    return [f"! {short.node(one['node'])} {unanswered(one['error'])}" for one in snapshot.silent]
 
 
-def _take_once(cluster: "Cluster", of: Sequence[str] | None, all: bool, most: int) -> Look:
+def _take_once(cluster: "Cluster", of: Sequence[str] | None, all: bool, most: int) -> Snapshot:
     """Take a look at the first ``most`` processes, or at all."""
     if all:
         return take(cluster, of, None, timeout=ALL_TIMEOUT)
@@ -136,14 +136,14 @@ def _take_once(cluster: "Cluster", of: Sequence[str] | None, all: bool, most: in
 
 
 def _once(cluster: "Cluster", of: Sequence[str] | None, all: bool, output: Output) -> int:
-    look = _take_once(cluster, of, all, output.rows or MOST_ROWS)
+    snapshot = _take_once(cluster, of, all, output.rows or MOST_ROWS)
     short = Short(cluster.known)
-    output.line(look.headline())
-    output.table(table(HEAD, [cells(row, short) for row in look.rows], SIDES, output.width))
-    output.rest(len(look.rows), look.total)
-    for text in silence(look, short):
+    output.line(snapshot.headline())
+    output.table(table(HEAD, [cells(row, short) for row in snapshot.rows], SIDES, output.width))
+    output.rest(len(snapshot.rows), snapshot.total)
+    for text in silence(snapshot, short):
         output.line(text, RED)
-    return AMISS if look.silent else WELL
+    return AMISS if snapshot.silent else WELL
 
 
 def _stream(
@@ -152,15 +152,15 @@ def _stream(
     """Print an object for each process, and for each node that does not answer, again and again."""
     pause = threading.Event()
     while True:
-        look = _take_once(cluster, of, options.once and options.all, MOST_ROWS)
+        snapshot = _take_once(cluster, of, options.once and options.all, MOST_ROWS)
         at = time.time()
         for one in (
-            *look.rows,
-            *({"node": one["node"], "error": one["error"]} for one in look.silent),
+            *snapshot.rows,
+            *({"node": one["node"], "error": one["error"]} for one in snapshot.silent),
         ):
             output.object({"at": at, **one})
         if options.once:
-            return AMISS if look.silent else WELL
+            return AMISS if snapshot.silent else WELL
         pause.wait(REFRESH_INTERVAL)
 
 
@@ -177,7 +177,7 @@ class Top:
         self.held = False
         self.selected = 0
         self.inspected: Row | None = None  # the process that is shown instead of the list
-        self.look: Look | None = None
+        self.snapshot: Snapshot | None = None
         self.parts: list[tuple[str, str]] = []  # of the inspected process
         self._error: BaseException | None = None
         self._soon = threading.Event()
@@ -218,7 +218,7 @@ class Top:
         if row is None:
             patience = min(self.cluster.timeout, NODE_TIMEOUT)
             match = Short(self.cluster.known).full(self.match)
-            self.look = take(
+            self.snapshot = take(
                 self.cluster, self.of, self._room(), self.sort, match, timeout=patience
             )
             return
@@ -291,8 +291,10 @@ class Top:
 
     def _rows(self) -> list[Row]:
         """Return the processes that are on the screen."""
-        look = self.look
-        return [] if look is None else look.rows[: max(0, self._room() - len(look.silent))]
+        snapshot = self.snapshot
+        return (
+            [] if snapshot is None else snapshot.rows[: max(0, self._room() - len(snapshot.silent))]
+        )
 
     def _page(self) -> list[tuple[str, str]]:
         """Return the lines of the screen with their styles."""
@@ -302,8 +304,8 @@ class Top:
             head, *parts = self.parts
             lines = [(f"{pad(label, LABEL_WIDTH)} {text}", "") for label, text in parts]
             return [(head[1], BOLD), *lines, ("", ""), ("q back", DIM)]
-        look = self.look
-        if look is None:
+        snapshot = self.snapshot
+        if snapshot is None:
             return [("measures for a second ...", "")]
         width, _ = self.screen.size
         short = Short(self.cluster.known)
@@ -312,21 +314,21 @@ class Top:
         order = f"sorted by {column}, {'held' if self.held else f'every {REFRESH_INTERVAL:.0f} s'}"
         chosen = min(self.selected, len(rows) - 1)
         return [
-            (f"{look.headline()}    {order}", ""),
-            *((text, RED) for text in silence(look, short)),
+            (f"{snapshot.headline()}    {order}", ""),
+            *((text, RED) for text in silence(snapshot, short)),
             (titles, BOLD),
             *(
                 (pad(row, width), SELECTED) if at == chosen else (row, "")
                 for at, row in enumerate(rows)
             ),
-            *self._foot(look, len(rows)),
+            *self._foot(snapshot, len(rows)),
         ]
 
-    def _foot(self, look: Look, shown: int) -> list[tuple[str, str]]:
+    def _foot(self, snapshot: Snapshot, shown: int) -> list[tuple[str, str]]:
         """Return the last lines: the filter, what is cut off, and the keys."""
         if self.typing:
             return [(f"filter: {self.match}_", BOLD)]
-        number = f"{shown:,} of {look.total:,}"
+        number = f"{shown:,} of {snapshot.total:,}"
         if self.match:
             number += f" with {self.match!r}, escape shows all"
         return [(f"{number}   {KEYS}", DIM)]

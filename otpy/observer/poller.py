@@ -1,6 +1,6 @@
 """Looks at a cluster that all open pages share.
 
-A page asks as often as it likes. A question that was asked less than ``LOOK_INTERVAL`` seconds ago
+A page asks as often as it likes. A question that was asked less than ``POLL_INTERVAL`` seconds ago
 has its answer already, or waits for the one who asked. So the nodes get each question once per
 period, however many pages are open, and none without a page.
 
@@ -22,8 +22,8 @@ from otpy.distribution.mesh import Mesh
 from otpy.inspection.cluster import Answer, Cluster
 from otpy.observer.threads import begin
 
-LOOK_INTERVAL = 2.0  # seconds between two looks of a page
-FRESH = 0.9 * LOOK_INTERVAL  # seconds for which an answer serves other pages
+POLL_INTERVAL = 2.0  # seconds between two looks of a page
+FRESH = 0.9 * POLL_INTERVAL  # seconds for which an answer serves other pages
 ANSWER_KEPT_TIME = 30.0  # seconds after which an answer is forgotten
 NODE_TIMEOUT = 3.0  # seconds for the question whether a node answers
 TIMEOUT = 5.0  # seconds for all other questions
@@ -35,7 +35,7 @@ KEPT_EVENTS = 300  # events of a node that are kept
 
 
 def _hold(
-    look: Callable[[], AbstractContextManager[Cluster]],
+    connect: Callable[[], AbstractContextManager[Cluster]],
     opened: "Future[Cluster]",
     closed: threading.Event,
 ) -> None:
@@ -45,7 +45,7 @@ def _hold(
     cluster, it would do so in the middle of whatever its thread does.
     """
     try:
-        with look() as cluster:
+        with connect() as cluster:
             opened.set_result(cluster)
             closed.wait()
     except BaseException as error:
@@ -72,7 +72,7 @@ class Events:
     items: "deque[Answer]" = field(default_factory=lambda: deque(maxlen=KEPT_EVENTS))
 
 
-class Looks:
+class ClusterPoller:
     """The questions of all open pages, and what is known of each node meanwhile.
 
     Several threads ask at the same time, so what is kept may change while it is read.
@@ -80,10 +80,10 @@ class Looks:
 
     def __init__(
         self,
-        look: Callable[[], AbstractContextManager[Cluster]],
+        connect: Callable[[], AbstractContextManager[Cluster]],
         kept_time: float = ANSWER_KEPT_TIME,
     ) -> None:
-        self._look = look
+        self._connect = connect
         self._kept_time = kept_time  # seconds after which an answer is forgotten
         self._closed = threading.Event()
         self._holding: Future[None] | None = None
@@ -105,7 +105,7 @@ class Looks:
             if self._cluster is None:
                 opened: Future[Cluster] = Future()
                 self._closed = threading.Event()
-                self._holding = begin(partial(_hold, self._look, opened, self._closed))
+                self._holding = begin(partial(_hold, self._connect, opened, self._closed))
                 self._cluster = opened.result()
             return self._cluster
 
@@ -229,7 +229,7 @@ class Looks:
             return seen
         entries = node.router.discovery.first(0.0)
         seen |= {entry.name for entry in entries if not entry.hidden}
-        return seen | (set(node.router.connected) - set(node.connections.lookers))
+        return seen | (set(node.router.connected) - set(node.connections.inspectors))
 
     def _probe(self, name: str) -> None:
         """Ask a silent node again, unless the last question still waits for its answer."""

@@ -86,7 +86,7 @@ def check_strategies(given: Any) -> list[Strategy | Opens]:
     return strategies
 
 
-class Looking:
+class DiscoveryThread:
     """The discovery of a mesh, on a thread of its own: see ``Finding``."""
 
     def __init__(self, strategies: Sequence[Strategy | Opens], cookie: str, clock: Clock) -> None:
@@ -97,7 +97,7 @@ class Looking:
         self._opened: list[Opened] = []
         self._leaving = False
         self._ending = threading.Event()
-        self._looked = threading.Event()
+        self._polled = threading.Event()
         self._thread: threading.Thread | None = None
 
     def open(self, here: Entry, incarnation: Creation, wire: Transport, on_found: OnFound) -> None:
@@ -128,7 +128,7 @@ class Looking:
             else:
                 found = merged(asked.last for asked in self._asked)
                 wire.soon(partial(on_found, found))
-                self._looked.set()
+                self._polled.set()
                 self._ending.wait(TICK)
         if self._leaving:
             self._each(lambda finder: finder.leave())
@@ -155,7 +155,7 @@ class Looking:
 
     def first(self, seconds: float) -> list[Entry]:
         """The found nodes, after every strategy was asked or ``seconds`` have passed."""
-        self._looked.wait(seconds)
+        self._polled.wait(seconds)
         return merged(asked.last for asked in self._asked)
 
     def leave(self) -> None:
