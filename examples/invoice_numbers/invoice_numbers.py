@@ -27,7 +27,7 @@ from otpy import (
 
 LOG = logging.getLogger("invoices")
 NAME = "invoice numbers"
-PATIENCE = 60.0  # seconds that the books may be busy
+BUSY_TIMEOUT = 60.0  # seconds that the books may be busy
 
 
 class Late(Exception):
@@ -38,7 +38,7 @@ class Books:
     """An SQLite file; any store that can compare and write in one step would do."""
 
     def __init__(self, file: str) -> None:
-        self._database = sqlite3.connect(file, PATIENCE, isolation_level=None)
+        self._database = sqlite3.connect(file, BUSY_TIMEOUT, isolation_level=None)
         self._database.executescript(
             "pragma journal_mode = wal;"  # a node that is paused while it reads holds up no other
             "create table if not exists invoices (number integer primary key, text unique);"
@@ -110,6 +110,6 @@ class InvoiceNumbers(GenServer[State]):
 def number(text: str) -> int | None:
     """The invoice's number; None if nobody answered: ask again, it gets one number only."""
     try:
-        return gen_server.call(Global(NAME), Invoice(text), PATIENCE)
+        return gen_server.call(Global(NAME), Invoice(text), BUSY_TIMEOUT)
     except CallExit:
         return None

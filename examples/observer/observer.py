@@ -20,7 +20,7 @@ from typing import Any
 from examples.observer.health import Ask, Health, Level
 from otpy import erpc, gen_server, global_, node, start_node
 
-PATIENCE = 5.0  # seconds
+ANSWER_TIMEOUT = 5.0  # seconds
 
 
 @contextmanager
@@ -28,7 +28,7 @@ def observing(nodes: list[str], **options: Any) -> Generator[list[str], None, No
     """Be a hidden node meanwhile; gives all members that these nodes see, and themselves."""
     name = f"observer-{os.getpid()}@127.0.0.1"
     with start_node(name, hidden=True, **options) as here, here.attached():
-        seen = erpc.multicall(nodes, node.list_, timeout=PATIENCE)
+        seen = erpc.multicall(nodes, node.list_, timeout=ANSWER_TIMEOUT)
         others = [other for how, found in seen if how == "ok" for other in found]
         yield sorted({*nodes, *others})
 
@@ -36,11 +36,11 @@ def observing(nodes: list[str], **options: Any) -> Generator[list[str], None, No
 def holders(members: list[str]) -> dict[Any, set[str]]:
     """On which nodes each global name has its holder: on two of them, there is a split."""
     found: dict[Any, set[str]] = {}
-    for how, names in erpc.multicall(members, global_.registered_names, timeout=PATIENCE):
+    for how, names in erpc.multicall(members, global_.registered_names, timeout=ANSWER_TIMEOUT):
         for name in names if how == "ok" else ():
             found[name] = set()
     for name, where in found.items():
-        for how, pid in erpc.multicall(members, global_.whereis_name, name, timeout=PATIENCE):
+        for how, pid in erpc.multicall(members, global_.whereis_name, name, timeout=ANSWER_TIMEOUT):
             if how == "ok" and pid is not None:
                 where.add(pid.node)
     return found
@@ -49,8 +49,8 @@ def holders(members: list[str]) -> dict[Any, set[str]]:
 def report(members: list[str], level: str | None = None) -> bool:
     """Print how the cluster is; whether all of it answered and sees all of it."""
     request = Ask() if level is None else Level(level)
-    answers, silent = gen_server.multi_call(Health, request, members, PATIENCE)
-    view = node.view(PATIENCE)
+    answers, silent = gen_server.multi_call(Health, request, members, ANSWER_TIMEOUT)
+    view = node.view(ANSWER_TIMEOUT)
     print(view, end="\n\n")
     for member, status in answers:
         print(f"{member}: {status}")

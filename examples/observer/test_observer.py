@@ -110,10 +110,10 @@ def test_the_command_tells_how_the_cluster_is(three: Cluster) -> None:
     assert [status.level for status in statuses(three)] == ["WARNING"] * 3
 
 
-def test_a_node_that_is_paused_holds_it_up_no_longer_than_it_has_patience(
+def test_a_node_that_is_paused_holds_it_up_no_longer_than_the_timeout(
     three: Cluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(observer, "PATIENCE", 0.5)
+    monkeypatch.setattr(observer, "ANSWER_TIMEOUT", 0.5)
     three.pause("b")
     with observing(["a@127.0.0.1"], **of(three)) as members:
         assert not report(members)

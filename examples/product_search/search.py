@@ -30,7 +30,7 @@ from otpy import (
 from otpy.beam import Atom, tagged
 
 BATCH = 32  # calls that one run answers at most
-MOST_WAITING = 256  # calls; any further one gets ``{:error, :busy}`` at once
+MAX_WAITING_CALLS = 256  # calls; any further one gets ``{:error, :busy}`` at once
 
 
 @tagged("search")
@@ -78,7 +78,7 @@ class Search(GenServer[State]):
         return NoReply(State(load()))
 
     def handle_call(self, query: Query, from_: From, state: State) -> CallResult[State]:
-        if len(state.waiting) == MOST_WAITING:
+        if len(state.waiting) == MAX_WAITING_CALLS:
             return Reply((Atom("error"), Atom("busy")))
         if not state.waiting:
             gen_server.cast(self_pid(), "answer")  # comes after the calls that are here already

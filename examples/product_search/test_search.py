@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from examples.product_search.search import BATCH, MOST_WAITING, Found, Query, Search
+from examples.product_search.search import BATCH, MAX_WAITING_CALLS, Found, Query, Search
 from otpy import CallExit, Crash, gen_server, process, supervisor, task
 from otpy.testing import Simulation
 
@@ -63,7 +63,7 @@ def test_calls_that_come_together_are_answered_together() -> None:
 
 def test_too_many_calls_are_refused_at_once() -> None:
     def body(model: Model) -> None:
-        answers = search_at_once(["x"] * (MOST_WAITING + 2 * BATCH))
+        answers = search_at_once(["x"] * (MAX_WAITING_CALLS + 2 * BATCH))
         refused = answers.count(("error", "busy"))
         assert 0 < refused <= 2 * BATCH
         assert answers.count(("ok", [(1, 1.0)])) == len(answers) - refused

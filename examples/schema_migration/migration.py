@@ -35,7 +35,7 @@ from otpy import (
 LOG = logging.getLogger("migration")
 LOCK = "schema migration"
 RETRIES = 100  # at most 8 s apart: some seven minutes
-PATIENCE = 60.0  # seconds that the database may be busy
+BUSY_TIMEOUT = 60.0  # seconds that the database may be busy
 STEPS = (
     "create table orders (id integer primary key, price integer, amount integer)",
     "alter table orders rename column price to cents",
@@ -45,7 +45,7 @@ STEPS = (
 
 def connect(file: str) -> sqlite3.Connection:
     """An SQLite file; any database whose transactions hold changes of the schema would do."""
-    return sqlite3.connect(file, PATIENCE, isolation_level=None)
+    return sqlite3.connect(file, BUSY_TIMEOUT, isolation_level=None)
 
 
 def migrate(file: str, steps: tuple[str, ...] = STEPS) -> None:

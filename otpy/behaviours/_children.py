@@ -105,7 +105,9 @@ def _log(
         if pid is not None:
             lines.append(f"Pid: {pid!r}")
         lines.append(f"Start Call: {start}")
-        shutdown = "infinity" if spec.patience is None else spec.shutdown or spec.patience
+        shutdown = (
+            "infinity" if spec.shutdown_timeout is None else spec.shutdown or spec.shutdown_timeout
+        )
         if LOG.isEnabledFor(logging.DEBUG):
             lines += [
                 f"Restart: {spec.restart!r}",
@@ -440,7 +442,7 @@ class _Stopping:
         self.pids: dict[Pid, Child] = {}
         self.waiting: dict[Ref, Child] = {}
         self.faster: dict[Pid, Any] = {}  # exit reasons of children that ended before their signal
-        self.late: dict[float, list[Ref]] = {}  # monitors of children, by the seconds these have
+        self.by_timeout: dict[float, list[Ref]] = {}  # monitors of children, by shutdown timeout
         self.odd: list[tuple[Child, Any]] = []
         self.seen = 0  # the number of messages in the mailbox that need no further look
 
@@ -459,10 +461,10 @@ class _Stopping:
                 if not child.restarting:
                     ref = process.monitor(child.pid)
                     self.waiting[ref] = child
-                    if child.spec.patience:
-                        self.late.setdefault(child.spec.patience, []).append(ref)
+                    if child.spec.shutdown_timeout:
+                        self.by_timeout.setdefault(child.spec.shutdown_timeout, []).append(ref)
                     process.unlink(child.pid)
-                    if child.spec.patience == 0.0:
+                    if child.spec.shutdown_timeout == 0.0:
                         process.exit(child.pid, KILL)
                     else:
                         process.shut_down(child.pid)
@@ -488,17 +490,17 @@ class _Stopping:
         """Wait until all children have ended, and kill those whose time expires."""
         now = self.me.node.clock.now
         began = now()
-        patience = sorted(self.late)
+        timeouts = sorted(self.by_timeout)
         while True:
             self.collect()
             if not self.waiting:
                 return
-            while patience and now() >= began + patience[0]:
-                self.kill(self.late[patience.pop(0)])
+            while timeouts and now() >= began + timeouts[0]:
+                self.kill(self.by_timeout[timeouts.pop(0)])
             if not self.waiting:
                 return  # a killed child may have ended before ``kill`` returned
             if self.seen == len(self.me.mailbox):
-                self.me.park(ANY, began + patience[0] if patience else None, self.seen)
+                self.me.park(ANY, began + timeouts[0] if timeouts else None, self.seen)
 
     def kill(self, refs: list[Ref]) -> None:
         """Kill those of the children that still run, because their time has expired."""
@@ -530,7 +532,7 @@ class _Stopping:
     def gone(self, child: Child, reason: Any) -> None:
         assert child.pid is not None
         reason = self.faster.get(child.pid, reason)
-        if child.spec.patience == 0.0:
+        if child.spec.shutdown_timeout == 0.0:
             expected = is_word(reason, KILLED)
         elif is_word(reason, NORMAL):
             expected = child.restart != "permanent"

@@ -48,7 +48,7 @@ from otpy.runtime.process_state import (
     failed_call,
 )
 from otpy.runtime.reports import (
-    MOST_TEXT,
+    MAX_TEXT,
     Reporting,
     called,
     details,
@@ -127,11 +127,11 @@ def _log_termination(
         lines.append(expected(loop, item))
     if item is not None:
         by = f" (from {client!r})" if client is not None else ""
-        lines.append(f"Last message{by}: {shown(last, MOST_TEXT)}")
+        lines.append(f"Last message{by}: {shown(last, MAX_TEXT)}")
     own = {key: status[key] for key in loop.shown()}
-    lines += [f"{key.capitalize()}: {shown(value, MOST_TEXT)}" for key, value in own.items()]
+    lines += [f"{key.capitalize()}: {shown(value, MAX_TEXT)}" for key, value in own.items()]
     if status["log"]:
-        lines.append(f"Log: {shown(status['log'], MOST_TEXT)}")
+        lines.append(f"Log: {shown(status['log'], MAX_TEXT)}")
     if client is not None and proc.node.is_here(client):
         caller = proc.node.procs.get(client)
         who = repr(client) if caller is None else called(caller)

@@ -14,7 +14,7 @@ from otpy.runtime.arguments import check_function
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import Alias, Monitor, Process
 from otpy.runtime.reports import (
-    MOST_TEXT,
+    MAX_TEXT,
     Reporting,
     details,
     ends_as_asked,
@@ -185,7 +185,7 @@ def _report(me: Process, body: Body, reason: Any, error: BaseException) -> None:
             f"Task {me.name or me.pid!r} started from {body.starter!r} terminating",
             f"** {shown_reason(reason)}",
             f"Function: {function}",
-            f"    Args: {shown(list(body.args), MOST_TEXT)}",
+            f"    Args: {shown(list(body.args), MAX_TEXT)}",
         ]
         report = {
             "label": "task_terminate",

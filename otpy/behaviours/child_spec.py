@@ -58,7 +58,7 @@ class ChildSpec(DataClass, frozen=True):
     significant: bool = False
 
     @property
-    def patience(self) -> float | None:
+    def shutdown_timeout(self) -> float | None:
         """Seconds to wait for the child to stop; None for ever, 0 for brutal_kill."""
         if self.shutdown == "brutal_kill":
             return 0.0

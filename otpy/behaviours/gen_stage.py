@@ -91,7 +91,7 @@ from otpy.terms.values import is_whole
 S = TypeVar("S")
 T = TypeVar("T")
 QUICK_READ = 0.001  # seconds of a read after which ``from_enumerable`` reads twice as many events
-MOST_READ = 1000  # events that it reads before it emits them
+MAX_READ_EVENTS = 1000  # events that it reads before it emits them
 
 call = waits_as("gen_stage", gen_server.call)
 stop = waits_as("gen_stage", gen_server.stop)
@@ -330,7 +330,7 @@ class _FromEnumerable(GenStage[_Reading[Any]]):
             last = len(events) < most
         except Exception as error:  # noqa: BLE001 - raised again when the events are sent
             state.error = error
-        state.most = min(2 * state.most, MOST_READ) if now() - began < QUICK_READ else 1
+        state.most = min(2 * state.most, MAX_READ_EVENTS) if now() - began < QUICK_READ else 1
         state.owed -= len(events)
         if not last and (state.owed or state.error is not None):
             state.reads = True

@@ -399,17 +399,17 @@ def _began(child: Child, pid: Pid | None, state: Restarts) -> None:
 
 def _stop(child: Child) -> None:
     """Stop a child as its specification says; return when it has ended. OTP's ``shutdown/1``."""
-    pid, patience = child.pid, child.spec.patience
+    pid, timeout = child.pid, child.spec.shutdown_timeout
     if pid is None:
         return
     ref = process.monitor(pid)
-    if patience == 0.0:
+    if timeout == 0.0:
         process.exit(pid, KILL)
     else:
         process.shut_down(pid)
-    expected = KILLED if patience == 0.0 else SHUTDOWN
+    expected = KILLED if timeout == 0.0 else SHUTDOWN
     try:
-        down = _down(ref, None if patience == 0.0 else patience)
+        down = _down(ref, None if timeout == 0.0 else timeout)
     except ReceiveTimeout:
         process.exit(pid, KILL)
         down = _down(ref, None)

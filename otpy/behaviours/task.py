@@ -181,13 +181,13 @@ def shutdown(
     """
     own(task, current_for_blocking("task.shutdown"))
     brutal = timeout == "brutal_kill"
-    patience = None if timeout == "brutal_kill" else timeout
-    check_timeout(patience)
+    shutdown_timeout = None if timeout == "brutal_kill" else timeout
+    check_timeout(shutdown_timeout)
     if task.pid is None:
         raise BadArgument(f"task {shown(task)} does not have an associated task process")
     watch = process.monitor(task.pid)
     end(task.pid, KILL if brutal else SHUTDOWN)
-    down = _receive(_of(watch), patience)
+    down = _receive(_of(watch), shutdown_timeout)
     if down is NOTHING:
         process.exit(task.pid, KILL)
         down = _receive(_of(watch), None)

@@ -31,7 +31,7 @@ from otpy.terms.values import is_list
 
 LOG = logger("otpy.beam")
 GREETING_INTERVAL = 1.0  # seconds between two greetings, and between two questions for new nodes
-MOST_MET = 10  # nodes that are remembered for the time after a break of all connections
+MAX_REMEMBERED_NODES = 10  # nodes that are remembered for the time after a break of all connections
 PREFIX: Final = "beam_pg:"  # of the local name of a scope's server, which ``pg`` may have without
 # ``erlang:nodes()`` through ``rex``, which answers C nodes as well
 NODES: tuple[Any, ...] = (Atom("call"), Atom("erlang"), Atom("nodes"), [], Atom("user"))
@@ -153,7 +153,7 @@ class BeamState(State):
     def message(self, message: Message) -> None:
         name = message.pid.node
         if name not in self.met:
-            if len(self.met) == MOST_MET:
+            if len(self.met) == MAX_REMEMBERED_NODES:
                 del self.met[next(iter(self.met))]
             self.met[name] = None
         with self.scope.lock:

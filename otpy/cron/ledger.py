@@ -88,7 +88,7 @@ class Database(ABC):
     """A database that can hold a ledger. Its methods raise ``StoreError``."""
 
     needs_node: ClassVar[bool] = False  # whether only the nodes of a cluster can use it
-    patience = 5.0  # seconds for a request to a store that may be out of reach
+    request_timeout = 5.0  # seconds for a request to a store that may be out of reach
 
     @abstractmethod
     def open(self) -> None:

@@ -124,7 +124,7 @@ class RaftDatabase(Database):
         try:
             with store_errors(self.cluster):
                 return ra.process_command(
-                    self.cluster, (what, self._who, value), timeout=self.patience
+                    self.cluster, (what, self._who, value), timeout=self.request_timeout
                 ).reply
         except StoreError:
             self._version = -1

@@ -87,9 +87,9 @@ BACKOFF = 15.0  # until the next attempt, if the back-off function of an entry f
 SET_BACK = timedelta(seconds=1)  # by which a clock goes back before that is taken for a change
 
 QUEUE = 100  # jobs that run at once on a node in a queue without a limit of its own
-MOST_SLOTS = 10_000  # of one request
-MOST_ROWS = 1_000_000  # of one request
-MOST_REASON = 500  # characters of a reason in the ledger
+MAX_SLOTS = 10_000  # of one request
+MAX_ROWS = 1_000_000  # of one request
+MAX_REASON_LENGTH = 500  # characters of a reason in the ledger
 
 
 class SlotLost(OtpyError):
@@ -591,7 +591,7 @@ class Scheduler:
                 LOG.error("%s: %s failed: %s", self.node.name, claim.id, text)
         self.emit(state, claim.name, claim.id, text, job)
         if text is not None:  # PostgreSQL stores no character 0
-            text = sendable(text[:MOST_REASON]).replace("\0", "?")
+            text = sendable(text[:MAX_REASON_LENGTH]).replace("\0", "?")
         self.ends.append(End(claim, state if until is None else "waiting", text, until))
         self.wake()
 
@@ -622,7 +622,7 @@ class Scheduler:
             self.ends.append(End(job.claim, state, STOPPED))
         self.running.clear()
         if not self.ends:  # the others notice that this node has left, at the latest by its silence
-            self.database.patience = LAST_SECOND
+            self.database.request_timeout = LAST_SECOND
         self.write_down(leave=True)
         self.database.close()
 
@@ -648,12 +648,12 @@ class Scheduler:
                 case ("entries",):
                     return {name: one.entry.expression for name, one in self.planned.items()}
                 case ("next", name, count):
-                    check_count("count", count, MOST_SLOTS)
+                    check_count("count", count, MAX_SLOTS)
                     return next_runs(self.known(name), self.database.now(), count)
                 case ("explain", name):
                     return explained(self.known(name))
                 case ("rows", name, most):
-                    check_count("most", most, MOST_ROWS)
+                    check_count("most", most, MAX_ROWS)
                     return self.ledger.rows(
                         None if name is None else self.known(name).entry.name, most
                     )
@@ -755,8 +755,8 @@ def missed_slots(planned: Planned, since: datetime, until: datetime) -> list[Due
     found: list[Due] = []
     at = None if expression is None else expression.next_after(since, planned.zone)
     while expression is not None and at is not None and at <= until:
-        if len(found) == MOST_SLOTS:
-            raise BadArgument(f"more than {MOST_SLOTS} slots between {since} and {until}")
+        if len(found) == MAX_SLOTS:
+            raise BadArgument(f"more than {MAX_SLOTS} slots between {since} and {until}")
         found.append(Due(name, slot_id(at), at))
         at = expression.next_after(at, planned.zone)
     return found

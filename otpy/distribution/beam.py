@@ -52,7 +52,7 @@ from otpy.terms.signals import CastSignal, Message, Signal
 
 LOG = logger("otpy.beam")
 DIAL_AGAIN = 0.25  # seconds until a node dials again that has given way
-MOST_COMPLAINTS = 1000  # nodes whose latest refusal is remembered, so that it is logged once
+MAX_LOGGED_REFUSALS = 1000  # nodes whose latest refusal is remembered, so that it is logged once
 TICKS, CHECKS = 4, 16  # of each in ``net_ticktime``
 REGISTER_AGAIN = 1.0  # seconds between attempts after EPMD has ended
 ACCEPT_AGAIN = 1.0  # seconds until connections are accepted again after a failure
@@ -444,7 +444,7 @@ class Beams:
     def _complain(self, name: str, why: str) -> None:
         """Log a refusal, once until the node connects."""
         if self._complaints.get(name) != why:
-            if len(self._complaints) >= MOST_COMPLAINTS:
+            if len(self._complaints) >= MAX_LOGGED_REFUSALS:
                 self._complaints.clear()
             self._complaints[name] = why
             LOG.warning("%s: the node %s %s", self.node.name, name, why)

@@ -43,7 +43,7 @@ SKIPPED_HEAD = 4096  # bytes of a frame over the limit that are read, to name it
 MONITOR_PAUSE = 0.001  # seconds for which a monitor is held back: see rule 3 of ``beam_link``
 BURST = 0.0005  # seconds in which signals of one scheduler leave together
 LINGER = 0.05  # seconds for which the end of a monitor waits to be sent
-MOST_COUNTED = BUSY_LIMIT + 1  # bytes of one message that count, so that it ends no connection
+MAX_COUNTED_BYTES = BUSY_LIMIT + 1  # bytes of one message that count, so that it ends no connection
 OVERLOAD = 64 * BUSY_LIMIT  # bytes that may wait for a node before the connection ends
 
 Data = bytes | bytearray
@@ -137,7 +137,7 @@ class BeamConnection:
                 self._hold(sender)
         self._queue.append((data, signal, sender))
         if not held:
-            self._waiting += min(len(data), MOST_COUNTED)
+            self._waiting += min(len(data), MAX_COUNTED_BYTES)
         # A signal handler may wait for an answer on the main thread, which then takes no lock.
         if self._interruptible() or self._more_comes():
             if not self._late:

@@ -25,8 +25,8 @@ from otpy.machines.beam_release import NEWEST, Question
 if TYPE_CHECKING:
     from otpy.distribution.beam import Beams
 
-MOST_GREETING = 1024  # bytes of a message of the handshake
-MOST_READ = 64 * 1024  # bytes that are read at once
+MAX_GREETING_BYTES = 1024  # bytes of a message of the handshake
+MAX_READ_BYTES = 64 * 1024  # bytes that are read at once
 TLS_TAGS = (21, 22)  # first bytes of what TLS sends: an alert, or a part of its handshake
 TLS_HERE = "speaks TLS, and this node does not; expected Beam(tls=...) here, or a node without TLS"
 NO_PROTOCOL = "does not speak the distribution protocol"
@@ -125,7 +125,7 @@ class Greeting:
             self._encrypt(self._tls)
             return
         try:
-            data = self.sock.recv(MOST_READ)
+            data = self.sock.recv(MAX_READ_BYTES)
         except BlockingIOError:
             return
         except ssl.SSLError as error:  # the other node does not accept the certificate
@@ -146,7 +146,7 @@ class Greeting:
         start = self._width
         while not self.over and self._question is None and len(self._unread) >= start:
             end = start + int.from_bytes(self._unread[:start], "big")
-            if end > MOST_GREETING:
+            if end > MAX_GREETING_BYTES:
                 self._fail(TLS_HERE if self._unread[0] in TLS_TAGS else NO_PROTOCOL)
             elif len(self._unread) < end:
                 return
@@ -199,7 +199,7 @@ class Greeting:
             frame = bytes(self._unread[:end])
             del self._unread[:end]
             release = None
-            if 4 < end <= MOST_GREETING:  # neither a tick nor longer than the answer
+            if 4 < end <= MAX_GREETING_BYTES:  # neither a tick nor longer than the answer
                 release = question.answered(*self._frames.unpack(frame[4:]))
             if release is None:
                 self._early += frame

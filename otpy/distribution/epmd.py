@@ -15,7 +15,7 @@ from otpy.terms.errors import NodeError, NodeNameTaken
 
 TIMEOUT = 5.0  # seconds for each connection
 DEFAULT_PORT = 4369
-MOST_ANSWER = 2048  # bytes of an answer
+MAX_ANSWER_BYTES = 2048  # bytes of an answer
 LOCAL = "127.0.0.1"  # where a node registers
 Address = tuple[str, int]
 Connect = Callable[[Address], socket.socket]
@@ -106,7 +106,7 @@ class Places:
             sock.sendall(epmd.registration(name, port))
             answer, found = b"", None
             while found is None:
-                more = sock.recv(MOST_ANSWER)
+                more = sock.recv(MAX_ANSWER_BYTES)
                 if not more:
                     raise NodeError(f"EPMD did not register {node}")
                 answer += more
@@ -125,6 +125,6 @@ class Places:
 def _whole(sock: socket.socket) -> bytes:
     """Return all that arrives until the other side closes the connection."""
     answer = b""
-    while len(answer) < MOST_ANSWER and (more := sock.recv(MOST_ANSWER)):
+    while len(answer) < MAX_ANSWER_BYTES and (more := sock.recv(MAX_ANSWER_BYTES)):
         answer += more
     return answer

@@ -12,7 +12,7 @@ from otpy.runtime.logger import logger
 
 LOG = logger("otpy.mesh")
 LINE_INTERVAL = 60.0  # seconds between two lines of the log
-MOST_HOSTS = 5  # hosts that a line names
+MAX_HOSTS = 5  # hosts that a line names
 UNKNOWN = "an unknown host"  # its connection was closed before its address was read
 Later = Callable[[float, Callable[[], None]], None]
 Report = Callable[[str, int, str], None]  # hosts, the number of connections, and why
@@ -82,9 +82,9 @@ class Refusals:
         for why, hosts in refused.items():
             count = sum(hosts.values())
             known = [host for host in hosts if host != UNKNOWN] or [UNKNOWN]
-            more = len(known) - MOST_HOSTS
+            more = len(known) - MAX_HOSTS
             others = f" and {more} other hosts" if more > 0 else ""
-            named = ", ".join(known[:MOST_HOSTS]) + others
+            named = ", ".join(known[:MAX_HOSTS]) + others
             connections = "a connection" if count == 1 else f"{count} connections"
             LOG.warning("%s refused %s from %s: %s", self.node, connections, named, why)
             self._report(named, count, why)

@@ -1,7 +1,7 @@
 """Metrics and their series: one number, or one histogram, for each combination of labels.
 
-A label has at most ``MOST_VALUES`` values. Further ones are added up under ``other``, so that a
-mistake in a program cannot create series without limit.
+A label has at most ``MAX_LABEL_VALUES`` values. Further ones are added up under ``other``, so that
+a mistake in a program cannot create series without limit.
 """
 
 import threading
@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Literal
 
-MOST_VALUES = 100  # values of a label
+MAX_LABEL_VALUES = 100  # values of a label
 OTHER = "other"  # stands for all further values
 UNKNOWN = "unknown"  # stands for a missing value
 Key = tuple[str, ...]
@@ -52,7 +52,7 @@ class Series:
         for known, label in zip(self._values, labels, strict=True):
             value = UNKNOWN if label is None else label
             if value not in known:
-                if len(known) < MOST_VALUES:
+                if len(known) < MAX_LABEL_VALUES:
                     known.add(value)
                 else:
                     value = OTHER

@@ -209,7 +209,7 @@ class HordeServer(InternalServer[State]):
             return super().handle_info(message, state)
         horde.children.changed(keys)
         if isinstance(message, Down):
-            process.send_after(horde.pid, COMPARE, _patience(horde.options) + 0.01)
+            process.send_after(horde.pid, COMPARE, _takeover_timeout(horde.options) + 0.01)
         elif message == ("$tick",):
             now = current().node.clock.now()
             exchange = horde.replica.exchange
@@ -446,7 +446,7 @@ def _may(state: State, now: float) -> Literal["start", "keep", "stop"]:
     return "stop" if now - state.without_quorum >= horde.options.takeover_after else "keep"
 
 
-def _patience(options: Options) -> float:
+def _takeover_timeout(options: Options) -> float:
     """Return for how long an owner must be out of reach before its children are taken over.
 
     With a quorum, its node may notice the split later, by ``net_ticktime``, and then stops them.
@@ -465,7 +465,7 @@ def _gone(state: State, owner: Pid, now: float) -> bool:
         return True
     away = exchange.away.get(owner)
     since = away[1] if away is not None else state.unknown.setdefault(owner, now)
-    return now - since >= _patience(state.horde.options)
+    return now - since >= _takeover_timeout(state.horde.options)
 
 
 def _result(entry: Entry | None) -> tuple[bool, Any]:

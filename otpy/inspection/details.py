@@ -23,11 +23,11 @@ from otpy.terms.plain import name_text, pid_text, plain, reason_text, sendable
 from otpy.terms.texts import shown
 
 T = TypeVar("T")
-MOST_MESSAGES = 10_000  # of a queue that are counted by their kind
-MOST_LINKS = 50
-MOST_TABLES = 50
-MOST_TEXT = 4_000  # characters of a state
-MOST_EVENTS = 20
+MAX_MESSAGES = 10_000  # of a queue that are counted by their kind
+MAX_LINKS = 50
+MAX_TABLES = 50
+MAX_TEXT = 4_000  # characters of a state
+MAX_EVENTS = 20
 ATTEMPTS = 10  # to read a queue that changes meanwhile
 ASKED = "sys get_status"  # how ``_messages`` calls a question for the state
 POLL_INTERVAL = 0.02  # seconds between two looks at whether an earlier question was answered
@@ -79,13 +79,13 @@ def details(
 
 
 def _first(found: Iterable[T]) -> list[T]:
-    """Return the first ``MOST_LINKS`` of them, from a copy: other threads change the original."""
-    return list(found)[:MOST_LINKS]
+    """Return the first ``MAX_LINKS`` of them, from a copy: other threads change the original."""
+    return list(found)[:MAX_LINKS]
 
 
 def _tables(node: Node, proc: Process) -> list[dict[str, Any]]:
     """Return the tables of a process."""
-    found = map(ets.info, list(node.own(Owners).tables.get(proc.pid, ()))[:MOST_TABLES])
+    found = map(ets.info, list(node.own(Owners).tables.get(proc.pid, ()))[:MAX_TABLES])
     return [
         {
             "name": name_text(one["name"]),
@@ -116,7 +116,7 @@ def _messages(proc: Process) -> dict[str, int] | None:
     """Return how many messages of each kind wait; None if the queue changes too fast."""
     for _ in range(ATTEMPTS):
         try:
-            waiting = list(islice(proc.mailbox, MOST_MESSAGES))
+            waiting = list(islice(proc.mailbox, MAX_MESSAGES))
         except RuntimeError:
             process.sleep(0.0)
             continue
@@ -159,9 +159,9 @@ def _status(node: Node, proc: Process, timeout: float) -> dict[str, Any]:
     value = own["state"] if list(own) == ["state"] else own
     return {
         "status": status["status"],
-        "state": sendable(shown(value, MOST_TEXT)),
+        "state": sendable(shown(value, MAX_TEXT)),
         "state_error": None,
-        "dictionary": sendable(shown(status["dictionary"], MOST_TEXT)),
+        "dictionary": sendable(shown(status["dictionary"], MAX_TEXT)),
         "log": [sendable(shown(event)) for event in status["log"]],
     }
 
@@ -169,7 +169,7 @@ def _status(node: Node, proc: Process, timeout: float) -> dict[str, Any]:
 def _events(node: Node, pid: str) -> list[dict[str, Any]]:
     """Return the latest events about a process."""
     about = [one for one in node.events.kept.since() if one.data.get("pid") == pid]
-    return [one.as_dict() for one in about[-MOST_EVENTS:]]
+    return [one.as_dict() for one in about[-MAX_EVENTS:]]
 
 
 def _dead(node: Node, text: str) -> dict[str, Any]:
@@ -194,6 +194,6 @@ def _dead(node: Node, text: str) -> dict[str, Any]:
         "class": known.get("class"),
         "alive": False,
         "report": reports[-1] if reports else None,
-        "events": about[-MOST_EVENTS:],
+        "events": about[-MAX_EVENTS:],
     }
     return {"found": [], "process": dead}

@@ -12,7 +12,7 @@ from otpy.terms.plain import error_name, sendable
 from otpy.terms.texts import shown, text_of, traceback_of
 
 LOG = logger("otpy.node")
-MOST_TEXT = 100_000  # characters of a value
+MAX_TEXT = 100_000  # characters of a value
 
 
 def evaluate(node: Node, expression: str, asker: str = "unknown") -> dict[str, Any]:
@@ -33,7 +33,7 @@ def evaluate(node: Node, expression: str, asker: str = "unknown") -> dict[str, A
             "raised": f"{error_name(error)}: {text_of(error)}",
             "traceback": sendable(traceback_of(error)),
         }
-    return {"value": sendable(shown(value, MOST_TEXT)), "raised": None, "traceback": None}
+    return {"value": sendable(shown(value, MAX_TEXT)), "raised": None, "traceback": None}
 
 
 def _names_in(code: Any) -> set[str]:

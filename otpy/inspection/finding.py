@@ -17,7 +17,7 @@ from otpy.runtime.process_state import Process
 from otpy.runtime.reports import stands_for_another
 
 PROCESSES_AT_ONCE = 1_000  # processes that are read in one go, in about a millisecond
-MOST_FOUND = 100  # processes that are found
+MAX_MATCHES = 100  # processes that are found
 
 
 def number_of(node: Node, text: str) -> int | None:
@@ -29,7 +29,7 @@ def number_of(node: Node, text: str) -> int | None:
 
 
 def find(node: Node, text: str) -> list[Process]:
-    """Return the living processes that a text stands for: ``MOST_FOUND`` at most."""
+    """Return the living processes that a text stands for: ``MAX_MATCHES`` at most."""
     number = number_of(node, text)
     named = _named(node, text) if number is None else None
     if named is not None:
@@ -44,7 +44,7 @@ def find(node: Node, text: str) -> list[Process]:
                 continue
             if is_of_class(proc, known, lambda name: name == text or name.endswith(f".{text}")):
                 found.append(proc)
-    return found[:MOST_FOUND]
+    return found[:MAX_MATCHES]
 
 
 def _named(node: Node, text: str) -> Process | None:

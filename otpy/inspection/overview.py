@@ -18,8 +18,8 @@ SHORTEST_PERIOD = 1.0  # seconds over which CPU time is measured
 HOUR = 3600.0  # seconds
 RECENT = 600.0  # seconds for which an event is something amiss
 UNANSWERED_PERIOD = 60.0  # seconds for which a call without an answer is something amiss
-MOST_WARNINGS = 20  # warnings of one kind
-MOST_LED = 50  # names that a node leads
+MAX_WARNINGS = 20  # warnings of one kind
+MAX_LED_NAMES = 50  # names that a node leads
 ORDERLY = ("bye", "stopped")  # reasons of a disconnection that the other node has asked for
 # Events that say that something is amiss for a while, and the text about them.
 AMISS = {
@@ -33,14 +33,14 @@ AMISS = {
 
 
 def leads(node: Node) -> list[str]:
-    """Return the names for which a process of this node is the only one: the first ``MOST_LED``."""
+    """Return the first ``MAX_LED_NAMES`` names whose only process is on this node."""
     found: dict[str, None] = {}
     for listing in list(node.listings.values()):
         try:
-            found.update((one["name"], None) for one in islice(listing(True), MOST_LED))
+            found.update((one["name"], None) for one in islice(listing(True), MAX_LED_NAMES))
         except Exception:  # noqa: BLE001 - what it lists may end meanwhile
             continue
-    return list(found)[:MOST_LED]
+    return list(found)[:MAX_LED_NAMES]
 
 
 def _elections(node: Node) -> dict[str, bool]:
@@ -143,7 +143,7 @@ def _warning(kind: str, proc: Process, text: str) -> dict[str, Any]:
 def _queues(node: Node, long: list[Process]) -> Iterator[dict[str, Any]]:
     """Yield the processes whose queues are very long, or grow."""
     before, seconds = node.vitals.noticed, node.clock.now() - node.vitals.checked_at
-    for proc in sorted(long, key=lambda one: -len(one.mailbox))[:MOST_WARNINGS]:
+    for proc in sorted(long, key=lambda one: -len(one.mailbox))[:MAX_WARNINGS]:
         count = len(proc.mailbox)
         change = count - before.get(proc.pid, 0)
         if count < LONG_QUEUE and change <= 0:
@@ -161,7 +161,7 @@ def _unanswered(node: Node) -> Iterator[dict[str, Any]]:
     for kept in node.events.kept.since(event="call_timed_out"):
         if kept.at > now - UNANSWERED_PERIOD:
             late.setdefault(kept.data["server"], []).append(kept)
-    for server, calls in islice(late.items(), MOST_WARNINGS):
+    for server, calls in islice(late.items(), MAX_WARNINGS):
         which = "a call" if len(calls) == 1 else f"{len(calls)} calls"
         ago = now - calls[-1].at
         text = f"{which} to {server} got no answer in time, the last {ago:.0f} s ago"
@@ -169,14 +169,14 @@ def _unanswered(node: Node) -> Iterator[dict[str, Any]]:
 
 
 def _orphans(node: Node) -> Iterator[dict[str, Any]]:
-    for proc in list(node.orphans.values())[:MOST_WARNINGS]:
+    for proc in list(node.orphans.values())[:MAX_WARNINGS]:
         yield _warning("orphan", proc, "its thread still runs, although the process has ended")
 
 
 def _events(node: Node) -> Iterator[dict[str, Any]]:
     now = node.clock.wall()
     for event, text in AMISS.items():
-        for kept in node.events.kept.since(event=event)[-MOST_WARNINGS:]:
+        for kept in node.events.kept.since(event=event)[-MAX_WARNINGS:]:
             if kept.at > now - RECENT:
                 warning = f"{text.format_map(kept.data)}, {now - kept.at:.0f} s ago"
                 yield {"kind": event, "pid": None, "name": None, "class": None, "text": warning}

@@ -30,7 +30,7 @@ NAMES = (
 )
 VALUE = "repr(eval({expression!r}, {{**__import__('sys').modules, 'node': {here}}}))"
 Converter = Callable[[Any], dict[str, Any]]
-MOST_ROWS = 10_000  # processes
+MAX_ROWS = 10_000  # processes
 
 
 def request(question: str, options: dict[str, Any]) -> tuple[str, Converter] | None:
@@ -39,9 +39,9 @@ def request(question: str, options: dict[str, Any]) -> tuple[str, Converter] | N
         return OVERVIEW.format(here=HERE), _overview
     if question == "processes":
         match, most = str(options.get("match", "")), options.get("most", 20)
-        most = MOST_ROWS if most is None else int(most)
+        most = MAX_ROWS if most is None else int(most)
         convert = partial(_processes, match=match.lower(), most=most)
-        return ROWS.format(here=HERE, most=MOST_ROWS if match else most), convert
+        return ROWS.format(here=HERE, most=MAX_ROWS if match else most), convert
     if question == "names":
         match, kind = str(options.get("match", "")), options.get("kind")
         return NAMES.format(here=HERE), partial(_names, match=match, kind=kind)

@@ -25,8 +25,8 @@ from otpy.terms.texts import shown
 
 T = TypeVar("T")
 READ_PAUSE = 0.0005  # seconds for other threads between two parts of what is read
-MOST_TEXT = 60  # characters of a message that is no object of a class
-MOST_STACK = 20  # places of a stack
+MAX_TEXT = 60  # characters of a message that is no object of a class
+MAX_STACK_DEPTH = 20  # places of a stack
 
 
 def living(node: Node) -> list[Process]:
@@ -87,7 +87,7 @@ def message_text(message: Any) -> str:
     shape: object = message
     kind = type(shape)
     if kind.__module__ == "builtins":
-        return sendable(shown(message, MOST_TEXT))
+        return sendable(shown(message, MAX_TEXT))
     return sendable(str(kind.__name__))
 
 
@@ -142,7 +142,7 @@ def work(node: Node, proc: Process) -> dict[str, Any]:
     called = proc.call_to
     if proc.call_tag and called is not None and called[0] == proc.call_tag:
         doing += f", calls {_dest(node, called[1])}"
-    places = [place(frame.f_code, frame.f_lineno) for frame in own[:MOST_STACK]]
+    places = [place(frame.f_code, frame.f_lineno) for frame in own[:MAX_STACK_DEPTH]]
     line = place(code[0].f_code, code[0].f_lineno) if code else None
     for holder, seconds, _ in node.watchdog.holding() if node.watchdog is not None else ():
         if holder is proc:

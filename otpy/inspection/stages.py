@@ -12,8 +12,8 @@ from otpy.terms.pid import Pid
 from otpy.terms.plain import pid_text
 
 ATTEMPTS = 10  # to read tables that change meanwhile
-MOST_STAGES = 100  # that the search for the one that all wait for passes
-MOST_SUBSCRIPTIONS = 50
+MAX_STAGES = 100  # that the search for the one that all wait for passes
+MAX_SUBSCRIPTIONS = 50
 
 
 def stage(node: Node, proc: Process) -> dict[str, Any] | None:
@@ -37,7 +37,7 @@ def _stage(node: Node, proc: Process, loop: StageLoop) -> dict[str, Any]:
     return {
         "role": loop.role,
         "buffered": None if dispatcher is None else dispatcher.buffered(),
-        "subscriptions": rows[:MOST_SUBSCRIPTIONS],
+        "subscriptions": rows[:MAX_SUBSCRIPTIONS],
         "waits_for": pid_text(awaited) if isinstance(awaited, Pid) else str(awaited),
         "waits_because": why,
     }
@@ -87,7 +87,7 @@ def _awaited(node: Node, pid: Pid) -> tuple[Any, str]:
     """Follow the pipeline from a stage to the one that must act next, and say what it must do."""
     seen: set[Any] = set()
     here: Any = pid
-    while here not in seen and len(seen) < MOST_STAGES:
+    while here not in seen and len(seen) < MAX_STAGES:
         seen.add(here)
         proc = node.procs.get(here)
         if proc is None:

@@ -24,7 +24,7 @@ from otpy.terms.plain import pid_text, reason_text, sendable
 from otpy.terms.texts import shown
 
 LOG = logger("otpy.node")
-MOST_TEXT = 300  # characters of a message
+MAX_TEXT = 300  # characters of a message
 RATE_PERIOD = 1.0  # seconds in which the rate is measured
 ANSWER_TIMEOUT = 5.0  # seconds in which the process must begin to be traced
 REMOVE_TIMEOUT = 1.0  # seconds in which it should have removed the debug function
@@ -93,7 +93,7 @@ class Watch:
         return {
             "at": self.node.clock.wall(),
             "kind": kind,
-            "message": sendable(shown(message, MOST_TEXT)),
+            "message": sendable(shown(message, MAX_TEXT)),
             "peer": None if peer is None else pid_text(peer),
             "seconds": seconds,
         }

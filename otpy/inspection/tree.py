@@ -17,7 +17,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name, name_text, pid_text, plain
 from otpy.terms.values import is_tuple
 
-MOST_ALIKE = 10  # children of one class that have a line each
+MAX_SIMILAR_CHILDREN = 10  # children of one class that have a line each
 LATEST_LINKS = 10  # links of a supervisor among which the child is that it starts now
 STARTS_PERIOD = 10.0  # seconds over which starts are counted
 
@@ -122,7 +122,7 @@ def _children(node: Node, proc: Process, depth: int | None, all: bool) -> list[d
             alike.setdefault(child.spec.start[0], []).append(child)
     items: list[dict[str, Any]] = []
     for children in alike.values():
-        if len(children) > MOST_ALIKE and not all:
+        if len(children) > MAX_SIMILAR_CHILDREN and not all:
             items.append(_group(node, children))
             continue
         for child in children:

@@ -24,7 +24,7 @@ FIRST: Final = b"\x83E"
 LATER: Final = b"\x83F"
 PIECES: Final = (FIRST, LATER)
 PIECE = 64 * 1024  # bytes of a frame in one fragment
-MOST_PAUSES = 4  # intervals in a row without a fragment, after which a frame is given up
+MAX_PAUSES = 4  # intervals in a row without a fragment, after which a frame is given up
 _PLACE = Struct(">QQ")
 _SIZE = Struct(">I")
 _CUT: Final = tuple(
@@ -80,7 +80,7 @@ class Assembly:
         given_up: list[bytes] = []
         for number, partial in list(self._partial.items()):
             partial.pauses += 1
-            if partial.pauses > MOST_PAUSES:
+            if partial.pauses > MAX_PAUSES:
                 del self._partial[number]
                 given_up.append(b"".join(partial.parts[:2]))
         return given_up

@@ -33,9 +33,9 @@ PASS_THROUGH: Final = b"p" + VERSION  # begins such a frame
 SIZE: Final = Struct(">I")  # of a frame, before it
 NO_SIZE: Final = bytes(SIZE.size)
 LARGEST_FRAME = 1 << 30  # bytes of a frame that can be sent
-MOST_REMEMBERED = 1_024  # control messages that are remembered
+MAX_CACHED_CONTROLS = 1_024  # control messages that are remembered
 LONGEST_REMEMBERED = 1_024  # bytes of a control message that is remembered
-MOST_ENDS = 4  # lengths of control messages that are tried
+MAX_TRIED_LENGTHS = 4  # lengths of control messages that are tried
 # The terms of ``{'$gen_call', {pid, [alias | ref]}, request}`` before its parts that change, and of
 # ``{[alias | ref], value}``.
 CALL_START: Final = b"h\3w\x09$gen_callh\2"
@@ -156,7 +156,7 @@ class Frames:
         if type(last) is not Ref:
             _remember(self._whole, data[start:end], control)
             if end not in self._ends:
-                self._ends = (end, *self._ends)[:MOST_ENDS]
+                self._ends = (end, *self._ends)[:MAX_TRIED_LENGTHS]
         elif end == len(data) and data.endswith(self._codec.identifier(last)):
             self._tail = len(self._codec.identifier(last))
             _remember(self._heads, data[start : end - self._tail], control[:-1])
@@ -185,6 +185,6 @@ class Frames:
 
 
 def _remember(table: dict[Any, Any], key: Any, value: Any) -> None:
-    if len(table) >= MOST_REMEMBERED:
+    if len(table) >= MAX_CACHED_CONTROLS:
         table.clear()
     table[key] = value

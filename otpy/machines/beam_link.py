@@ -82,7 +82,7 @@ FRAGILE: Final = {  # servers of Erlang that end at an unknown message, and what
     "pg": "use otpy.beam.pg",
     "global_name_server": "use otpy.beam.global_",
 }
-MOST_NAMES = 1_024  # that are remembered
+MAX_NAMES = 1_024  # that are remembered
 NOBODY: Final = "\0"  # stands for the empty atom, which is no name of a process
 
 # The number of a call of a BEAM: fields of its reference, the kind of request, and the form of tag.
@@ -344,7 +344,7 @@ class BeamLink:
             return to
         dest = self.names.get(to)
         if dest is None:
-            if len(self.names) >= MOST_NAMES:
+            if len(self.names) >= MAX_NAMES:
                 self.names.clear()
             dest = self.names[to] = At(str(to) or NOBODY, self.here)
         return dest

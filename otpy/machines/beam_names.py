@@ -16,8 +16,9 @@ Rules:
 4. A leader's claim lasts for one *term*. When its name is given up, its elector is notified, and
    applies again if it wants to.
 5. A BEAM node that does not know a held name could give it away. A name is given up if there has
-   been such a node in ``MOST_DOUBTS`` checks in a row. Two checks are enough if another process has
-   it. One is not, because that is also so while two clusters meet and ``global`` settles who wins.
+   been such a node in ``MAX_FAILED_CHECKS`` checks in a row. Two checks are enough if another
+   process has it. One is not, because that is also so while two clusters meet and ``global``
+   settles who wins.
 6. The claims outlive the server that carries out the effects. A server that starts again cannot
    know which connections have ended meanwhile, so it gives up all names.
 """
@@ -31,7 +32,7 @@ from otpy.machines.beam_pg import GroupName
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL, KILLED, NOCONNECTION, NORMAL, is_word
 
-MOST_DOUBTS: Final = 5  # checks in a row that find a node without the name
+MAX_FAILED_CHECKS: Final = 5  # checks in a row that find a node without the name
 RIVAL: Final = 3  # doubts for which a check counts that finds another process with the name
 
 
@@ -188,7 +189,7 @@ class BeamNames:
         if claim is None or not claim.held:
             return []
         claim.doubts = 0 if result else claim.doubts + (RIVAL if result is False else 1)
-        return self._lose(claim) if claim.doubts >= MOST_DOUBTS else []
+        return self._lose(claim) if claim.doubts >= MAX_FAILED_CHECKS else []
 
     def face_ended(self, face: Pid, reason: Any) -> Effects:
         """Handle the end of a face that this node has not ended.

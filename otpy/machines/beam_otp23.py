@@ -19,7 +19,7 @@ from otpy.machines.beam_link import ALIAS_SEND
 from otpy.terms import etf
 from otpy.terms.errors import NotSendable
 
-MOST_WORDS = 3  # of a reference
+MAX_REF_WORDS = 3  # of a reference
 TO_ALIAS: Final = HEADER + bytes((etf.SMALL_TUPLE, 3, etf.SMALL_INTEGER, ALIAS_SEND))
 _SIZE = 4  # bytes of the length before a frame
 
@@ -91,7 +91,7 @@ def _check_identifier(data: bytes | bytearray, at: int, tag: int) -> int:
         number, serial = (int.from_bytes(data[i : i + 4], "big") for i in (at, at + 4))
         what, fits, size = "pid", not (number >> etf.ID_BITS or serial >> etf.SERIAL_BITS), 12
     elif tag == etf.NEWER_REFERENCE:
-        what, fits, size = "reference", words <= MOST_WORDS, 4 + 4 * words
+        what, fits, size = "reference", words <= MAX_REF_WORDS, 4 + 4 * words
     else:
         what, fits, size = "port", tag == etf.NEW_PORT, 8
     if not fits:

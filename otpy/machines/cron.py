@@ -35,9 +35,9 @@ from otpy.machines.crontab import Expression
 CatchUp = Literal["skip", "once", "all"]
 Overlap = Literal["skip", "queue", "allow", "replace"]
 Promise = Literal["at_most_once", "at_least_once"]
-MOST_ROWS = 100  # slots that are left out with a row of their own, after one outage
+MAX_ROWS = 100  # slots that are left out with a row of their own, after one outage
 FIRST_WINDOW = timedelta(seconds=60)  # the first window in which the latest slots are looked for
-MOST_DEATHS = 20  # nodes that may die while they run one slot, before it is given up
+MAX_NODE_DEATHS = 20  # nodes that may die while they run one slot, before it is given up
 YEAR = 365 * 86_400.0  # seconds
 
 
@@ -55,7 +55,7 @@ class Policy:
 class Plan:
     """The slots of one entry that are due, each in order.
 
-    ``left_out`` has the latest ``MOST_ROWS``; ``more`` says whether there were earlier ones.
+    ``left_out`` has the latest ``MAX_ROWS``; ``more`` says whether there were earlier ones.
     """
 
     run: tuple[datetime, ...]
@@ -69,7 +69,7 @@ def plan(
     """Return what to do with the slots after ``last`` and not after ``now``."""
     late = max(last, now - timedelta(seconds=policy.grace))
     recent, _ = latest(expression, zone, late, now, int(policy.grace) + 1)
-    missed, more = latest(expression, zone, last, late, MOST_ROWS + policy.max_runs)
+    missed, more = latest(expression, zone, last, late, MAX_ROWS + policy.max_runs)
     oldest = now - timedelta(seconds=policy.max_lateness)
     wanted = [slot for slot in missed if slot >= oldest]
     if policy.catch_up == "all":
@@ -79,7 +79,7 @@ def plan(
     else:
         caught = []
     left_out = [slot for slot in missed if slot not in caught]
-    return Plan((*caught, *recent), tuple(left_out[-MOST_ROWS:]), more or len(left_out) > MOST_ROWS)
+    return Plan((*caught, *recent), tuple(left_out[-MAX_ROWS:]), more or len(left_out) > MAX_ROWS)
 
 
 def latest(
@@ -201,7 +201,7 @@ class _Decisions:
         if one.status == "lapsed" and terms.promise == "at_most_once":
             self.add(one, "interrupt", "its node died")
             return
-        if one.status == "lapsed" and one.attempt >= terms.max_attempts + MOST_DEATHS:
+        if one.status == "lapsed" and one.attempt >= terms.max_attempts + MAX_NODE_DEATHS:
             self.add(one, "fail", f"its node died in each of {one.attempt} attempts")
             return
         overlaps = terms.overlap == "allow"

@@ -41,7 +41,7 @@ from otpy.terms.values import is_whole
 # | "never"  | none                                                            |
 
 AutoConnect = Literal["always", "once", "never"]
-MOST_NODES = 1000  # nodes accepted from discovery, because a malicious source may name any number
+MAX_NODES = 1000  # nodes accepted from discovery, because a malicious source may name any number
 MAX_PORT = 65535
 DIAL_AGAIN = 10.0  # seconds
 
@@ -130,7 +130,7 @@ def merged(answers: Iterable[Sequence[Entry]]) -> list[Entry]:
     found: dict[str, Entry] = {}
     for answer in answers:
         for entry in answer:
-            if len(found) < MOST_NODES:
+            if len(found) < MAX_NODES:
                 found.setdefault(entry.name, entry)
     return list(found.values())
 

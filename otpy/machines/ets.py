@@ -34,7 +34,7 @@ Row = tuple[Any, ...]
 Key = Any  # a key in the form in which a table stores it
 SORTED = PLAIN | {float, bool}  # types that have an order, a hash and no code of users
 FEW_RATIO = 20  # keys are sorted in or removed one by one if the table has so many times more
-MOST_STALE = 20  # keys that a ``Walk`` may have too many before they are removed
+MAX_STALE_KEYS = 20  # keys that a ``Walk`` may have too many before they are removed
 
 
 class Walk:
@@ -52,7 +52,7 @@ class Walk:
 
     def add(self, new: Iterable[Key], rows: dict[Key, Any]) -> None:
         """Note keys that are about to be inserted into the rows."""
-        if len(self.new) > len(self.keys) + MOST_STALE:
+        if len(self.new) > len(self.keys) + MAX_STALE_KEYS:
             self.tidy(rows)
         self.new.extend(new)
 
@@ -84,7 +84,7 @@ class Walk:
 
     def forget(self, count: int) -> None:
         """Remove the first keys, which have left the table."""
-        if count > MOST_STALE and self.hashes[count - 1] != self.hashes[count]:
+        if count > MAX_STALE_KEYS and self.hashes[count - 1] != self.hashes[count]:
             del self.keys[:count], self.hashes[:count]
 
     def tidy(self, rows: dict[Key, Any]) -> None:
@@ -196,7 +196,7 @@ class Rows:
     def first(self) -> Any:
         """Return the first key."""
         walk = self._take_walk()
-        if len(walk.keys) > 2 * len(self.rows) + MOST_STALE:
+        if len(walk.keys) > 2 * len(self.rows) + MAX_STALE_KEYS:
             walk.tidy(self.rows)
         index = self._present(walk, 0)
         key = None if index is None else walk.keys[index]

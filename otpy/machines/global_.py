@@ -282,7 +282,7 @@ BUILT_IN = (DEFAULT, RANDOM_EXIT, RANDOM_NOTIFY, NOTIFY_ALL)
 
 
 Asking = tuple[str, Any, Registration]
-MOST_ENDED = 1024  # free names for which the last holder and its exit reason are remembered
+MAX_FREED_NAMES = 1024  # free names for which the last holder and its exit reason are remembered
 
 
 class Request(msgspec.Struct):
@@ -651,7 +651,7 @@ class Names(msgspec.Struct):
             del self.table[name]
             self.ended.pop(name, None)
             self.ended[name] = (pid, reason)
-            if len(self.ended) > MOST_ENDED:
+            if len(self.ended) > MAX_FREED_NAMES:
                 del self.ended[next(iter(self.ended))]
             watchers = self.watchers.pop(name, [])
             if watchers:

@@ -24,7 +24,7 @@ from otpy.terms.pid import Creation
 MARK = b"otpy gossip 1\n"
 MAC = 32  # bytes
 MAX_PACKET = 1024  # bytes; a name and a host have at most 255 each
-MOST_NODES = 1000  # nodes that are remembered
+MAX_NODES = 1000  # nodes that are remembered
 
 
 class Packet(msgspec.Struct, frozen=True, array_like=True):
@@ -92,7 +92,7 @@ class Gossip(msgspec.Struct):
         before = self.heard.get(packet.name)
         if before is not None and _order(packet) <= _order(before.packet):
             return False
-        if before is None and len(self.heard) >= MOST_NODES:
+        if before is None and len(self.heard) >= MAX_NODES:
             self._forget_one()
         self.heard[packet.name] = LastPacket(packet, now)
         new = before is None or before.packet.bits != packet.bits or self._over(before, now)

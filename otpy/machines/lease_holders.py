@@ -7,7 +7,7 @@
 | node down                | the same for every lease held on that node                       |
 | monitor                  | add the watcher, or notify it at once if the name has no holder  |
 
-For the last ``MOST_REASONS`` free names, the table remembers why the last holder is gone.
+For the last ``MAX_REASONS`` free names, the table remembers why the last holder is gone.
 
 Only the holder knows whether its lease is valid. If two processes are reported to hold a name, the
 lease of the one with the lesser token has expired, but its end has not been reported yet.
@@ -19,7 +19,7 @@ from otpy.machines.global_ import Freed, Watcher
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NOCONNECTION, NOPROC
 
-MOST_REASONS = 1024  # free names
+MAX_REASONS = 1024  # free names
 
 
 class Holders:
@@ -42,7 +42,7 @@ class Holders:
             return []
         del self.table[name]
         self.last[name] = reason
-        if len(self.last) > MOST_REASONS:
+        if len(self.last) > MAX_REASONS:
             del self.last[next(iter(self.last))]
         watchers = self.watchers.pop(name, [])
         return [Freed(name, reason, watchers)] if watchers else []

@@ -28,8 +28,8 @@ from otpy.terms.values import is_tuple
 
 Key = Any
 Vector = dict[Pid, int]
-MOST_EARLY = 100  # changes that wait at most; the next exchange of vectors replaces those beyond
-MOST_DROPPED = 100  # numbers of ended replicas without any version that are remembered
+MAX_EARLY_CHANGES = 100  # changes that wait; the next exchange of vectors replaces those beyond
+MAX_DROPPED_REPLICAS = 100  # numbers of ended replicas without any version that are remembered
 ALL = float("inf")
 
 
@@ -217,7 +217,7 @@ class ReplicatedMap:
         """
         changed = self._join(changes)
         if changed is None:
-            self.early = [*self.early[1 - MOST_EARLY :], changes]
+            self.early = [*self.early[1 - MAX_EARLY_CHANGES :], changes]
             return None
         progress = bool(self.early)
         while progress:
@@ -332,7 +332,7 @@ class ReplicatedMap:
 
     def _remember(self, replica: Pid, number: int) -> None:
         self.dropped[replica] = number
-        if len(self.dropped) > MOST_DROPPED:
+        if len(self.dropped) > MAX_DROPPED_REPLICAS:
             del self.dropped[next(iter(self.dropped))]
 
 

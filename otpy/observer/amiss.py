@@ -12,7 +12,7 @@ from otpy.inspection.overview import ORDERLY
 from otpy.observer.texts import duration, listed, number, short_node, short_pid
 
 Item = dict[str, Any]
-MOST_SHOWN = 20  # items
+MAX_SHOWN_ITEMS = 20  # items
 
 
 def amiss(
@@ -27,7 +27,7 @@ def amiss(
         *_disputed(names, hangs(rows, silent)),
         *_warnings(rows),
     ]
-    return [*found, *_changing(rows)][:MOST_SHOWN]
+    return [*found, *_changing(rows)][:MAX_SHOWN_ITEMS]
 
 
 def _item(about: str, text: str, calm: bool = False, link: Item | None = None) -> Item:

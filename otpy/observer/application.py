@@ -39,8 +39,8 @@ TYPES = {
     ".svg": "image/svg+xml",
 }
 QUERY = frozenset(("node", "match", "sort", "kind", "event", "of", "open"))
-MOST_TEXT = 2_000  # characters of one part of a query
-MOST_BODY = 10_000  # bytes of a request for an action
+MAX_TEXT = 2_000  # characters of one part of a query
+MAX_BODY_BYTES = 10_000  # bytes of a request for an action
 
 Handler = Callable[["Observer", Request, frozenset[str]], Awaitable[Response]]
 
@@ -127,7 +127,7 @@ async def _live(observer: Observer, request: Request, may: Collection[str]) -> R
     name = request.path_params["page"]
     if name not in pages.PAGES:
         return refused("No such page.", 404)
-    query = {key: value[:MOST_TEXT] for key, value in request.query_params.items() if key in QUERY}
+    query = {key: value[:MAX_TEXT] for key, value in request.query_params.items() if key in QUERY}
     return stream(_poll_page(observer.poller, name, query, sorted(may)))
 
 
@@ -164,7 +164,7 @@ async def _trace(observer: Observer, request: Request, may: Collection[str]) -> 
         return refused("Traces are not allowed.")
     pid, match = (request.query_params.get(key, "") for key in ("of", "match"))
     who = visitor(request.scope)
-    return stream(_traced(observer.poller, pid[:MOST_TEXT], match[:MOST_TEXT], who))
+    return stream(_traced(observer.poller, pid[:MAX_TEXT], match[:MAX_TEXT], who))
 
 
 async def _traced(poller: ClusterPoller, pid: str, match: str, who: str) -> AsyncIterator[str]:
@@ -198,7 +198,7 @@ async def _act(observer: Observer, request: Request, may: Collection[str]) -> Re
     body = b""
     async for part in request.stream():
         body += part
-        if len(body) > MOST_BODY:
+        if len(body) > MAX_BODY_BYTES:
             return refused("Too long.", 413)
     try:
         asked: Any = json.loads(body)

@@ -54,7 +54,7 @@ from otpy.machines.replicated import (
     read_command,
 )
 from otpy.ra._backlog import Backlog, Writable
-from otpy.ra._checkpoints import MOST_CHECKPOINTS, Checkpoints
+from otpy.ra._checkpoints import MAX_CHECKPOINTS, Checkpoints
 from otpy.runtime import process
 from otpy.runtime._current import current, ends_caller
 from otpy.runtime.delivery import Together
@@ -627,7 +627,7 @@ class Applying:
         data = self.saved()
         if data is not None:
             one = Snapshot(index, self.term, self.members, data)
-            most = MOST_CHECKPOINTS if self.replicated.machine.keeps_log else 1
+            most = MAX_CHECKPOINTS if self.replicated.machine.keeps_log else 1
             try:
                 self.checkpoints.keep(self.cluster, self.uid, one, most)
                 self.covered = index

@@ -20,7 +20,7 @@ from otpy.runtime.logger import logger
 
 LOG = logger("otpy.ra")
 HEADER = b"otpy raft checkpoint 1\n"
-MOST_CHECKPOINTS = 10  # checkpoints of a member whose machine keeps its log
+MAX_CHECKPOINTS = 10  # checkpoints of a member whose machine keeps its log
 _content = msgspec.msgpack.Decoder(tuple[str, int, int, bytes, bytes])
 
 

@@ -30,7 +30,7 @@ from otpy.terms.errors import CallExit, CallTimeout
 from otpy.terms.names import At
 
 MANY_CALLERS = 4  # processes of a node that wait for answers; further commands leave as a stream
-MOST_PARCELS = 128  # commands in one message
+MAX_PARCELS = 128  # commands in one message
 
 
 class Courier(GenServer["Couriers"]):
@@ -143,8 +143,8 @@ class Couriers:
         gathered, self.gathered = self.gathered, {}
         for target, given in gathered.items():
             parcels = [parcel for sender, parcel in given if sender.call_tag == parcel.tag]
-            for at in range(0, len(parcels), MOST_PARCELS):
-                self.send(current(), target, parcels[at : at + MOST_PARCELS])
+            for at in range(0, len(parcels), MAX_PARCELS):
+                self.send(current(), target, parcels[at : at + MAX_PARCELS])
 
     def hand_out(self, message: bytes) -> None:
         """Give the answers to a batch to the processes that wait for them."""

@@ -30,7 +30,7 @@ from otpy.runtime.scheduler import start_thread
 from otpy.terms.pid import Pid
 
 LOG = logger("otpy.ra")
-MOST_WRITES = 512  # writes in one transaction
+MAX_WRITES = 512  # writes in one transaction
 FULL_DISK_RETRY = 0.2  # seconds between two tries while the disk is full
 CHECK_INTERVAL = 1.0  # seconds after which a waiting process looks whether the thread still runs
 
@@ -152,7 +152,7 @@ class Disk:
                 item()
                 return True
             self._waiting.append(item)
-            if self._queue.empty() or len(self._waiting) >= MOST_WRITES:
+            if self._queue.empty() or len(self._waiting) >= MAX_WRITES:
                 return True
             item = self._queue.get()
 

@@ -119,15 +119,15 @@ class RaftStore(Store[Session]):
     def acquire(
         self, session: Session | None, timeout: float
     ) -> Acquired[Session] | Taken[Session]:
-        sent, patience = self.now(), self.election.ttl * (1 + DRIFT)
+        sent, expiry_timeout = self.now(), self.election.ttl * (1 + DRIFT)
         seen = session or Session()
-        expired = seen.key if sent - seen.since >= patience else None
+        expired = seen.key if sent - seen.since >= expiry_timeout else None
         key: Key = self._command(("take", self.election.name, self.candidate, expired), timeout)
         if key[0] == self.candidate:
             return Acquired(sent, key[1], Session(key[1]))
         if key != seen.key:
             seen = Session(0, key, self.now())
-        return Taken(max(0.0, seen.since + patience - self.now()), seen)
+        return Taken(max(0.0, seen.since + expiry_timeout - self.now()), seen)
 
     def renew(self, session: Session, timeout: float) -> float | Lost:
         sent = self.now()

@@ -82,10 +82,10 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import SHUTDOWN
 
 LOG = logger("otpy.ra")
-MOST_COMMANDS = 1000  # that enter the log in one step, during which the member does nothing else
+MAX_COMMANDS_PER_STEP = 1000  # that enter the log while the member does nothing else
 KNOCK_INTERVAL = 1.0  # seconds between messages to a node that is not connected
 BURST = 128  # commands after which a leader looks whether a heartbeat is due
-MOST_BEHIND = 256  # committed entries that a follower gathers, unless somebody waits for them
+MAX_GATHERED_ENTRIES = 256  # committed entries that a follower gathers, unless a query waits
 
 
 # Requests. All of them are plain data, as they also come from other nodes.
@@ -315,16 +315,16 @@ class MemberState:
         "applier",
         "awaited",
         "batch",
-        "behind",
         "callers",
         "cluster",
         "digests",
         "disk",
+        "gathered",
         "held",
         "knocked",
         "led",
+        "max_gathered",
         "me",
-        "most_behind",
         "node",
         "noted",
         "on_disk",
@@ -366,9 +366,9 @@ class MemberState:
         if copy is None or not self.raft.resume(copy.index, copy.term):
             copy = start.stored.snapshot
         self.applied = copy.index  # handed to the applier
-        self.behind: list[Entry] = []  # committed entries that follow, to be handed over together
+        self.gathered: list[Entry] = []  # committed entries that follow, to be handed over together
         # A machine that keeps its log asks for a checkpoint after the commands that it chooses.
-        self.most_behind = 0 if start.machine.keeps_log else MOST_BEHIND
+        self.max_gathered = 0 if start.machine.keeps_log else MAX_GATHERED_ENTRIES
         self.awaited = 0  # an index for which a query may wait
         # The disk's thread sets ``on_disk``, and then notifies the member if ``waits`` is true. The
         # member sets ``waits``, and then looks at ``on_disk``. So neither misses the other.
@@ -428,7 +428,7 @@ class MemberState:
         if found is not None and found[0] == self.uid:
             message = found[1]
             self.do("receive", message)
-            if self.behind and not (isinstance(message, Append) and message.entries):
+            if self.gathered and not (isinstance(message, Append) and message.entries):
                 self.catch_up()
 
     def tick(self) -> None:
@@ -506,16 +506,16 @@ class MemberState:
             callers = {at: self.callers.pop(at, None) for at in range(first, self.applied + 1)}
             gen_server.cast(self.applier, Batch(first, entries, True, callers))
             return
-        self.behind += entries
-        if len(self.behind) >= self.most_behind or self.applied < self.awaited:
+        self.gathered += entries
+        if len(self.gathered) >= self.max_gathered or self.applied < self.awaited:
             self.catch_up()
 
     def catch_up(self) -> None:
         """Hand the entries that a follower has gathered to the applier."""
-        if self.behind:
-            batch = Batch(self.applied + 1, self.behind, False)
-            self.applied += len(self.behind)
-            self.behind = []
+        if self.gathered:
+            batch = Batch(self.applied + 1, self.gathered, False)
+            self.applied += len(self.gathered)
+            self.gathered = []
             gen_server.cast(self.applier, batch)
 
     def send_to_applier(self, request: Any) -> None:
@@ -800,8 +800,8 @@ class MemberState:
             return
         if self.on_disk < raft.number or not raft.takes_commands:
             return  # the disk writes others, or the member hands over: the end of both comes here
-        callers, commands = zip(*self.batch[:MOST_COMMANDS], strict=True)
-        del self.batch[:MOST_COMMANDS]
+        callers, commands = zip(*self.batch[:MAX_COMMANDS_PER_STEP], strict=True)
+        del self.batch[:MAX_COMMANDS_PER_STEP]
         self.callers.update(enumerate(callers, raft.log.last + 1))
         self.do("propose", commands)
 

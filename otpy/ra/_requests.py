@@ -105,7 +105,7 @@ def connected_first(members: list[At]) -> list[At]:
     return sorted(members, key=lambda member: not is_connected(member.node))
 
 
-def first_patience(request: object, timeout: float) -> float:
+def first_member_timeout(request: object, timeout: float) -> float:
     """Return how long to wait for a member before another one is asked."""
     if isinstance(request, Ask) and request.kind == "local":
         return timeout  # the member has the function, which may take long
@@ -131,7 +131,7 @@ def _ask(
     """Do what ``ask`` does. ``couriers`` may take a command along with those of other processes."""
     check_seconds("timeout", timeout)
     clock = me.node.clock
-    deadline, patience = clock.now() + timeout, first_patience(request, timeout)
+    deadline, member_timeout = clock.now() + timeout, first_member_timeout(request, timeout)
     cluster, unsure = targets[0].name, False
     errors: dict[str, Any] = {}
     silent: dict[str, float] = {}  # members that did not answer, and until when to ask others
@@ -144,7 +144,7 @@ def _ask(
         try:
             if left <= 0:
                 break
-            left = min(left, patience)
+            left = min(left, member_timeout)
             if target.node not in me.node.peers:
                 connect(target.node, left)
             if couriers is not None and couriers.takes(me, target, request):
@@ -158,7 +158,7 @@ def _ask(
             if answer[0] == "ok":
                 return answer
         except (CallTimeout, ReceiveTimeout) as late:
-            patience *= 2
+            member_timeout *= 2
             silent[target.node] = clock.now() + SILENT_MEMBER_PAUSE
             unsure |= isinstance(late, CallTimeout)
             errors[target.node] = "timeout"

@@ -22,9 +22,9 @@ Handler = Callable[[str, dict[str, Any]], None]
 Make = Callable[..., dict[str, Any]]
 Table = dict[str, dict[str, Handler]]  # handlers by event and id
 LOG = logger("otpy.telemetry")
-MOST_EVENTS = 1_000  # events that a node keeps
+MAX_EVENTS = 1_000  # events that a node keeps
 LATE_SIZE = 300  # characters for which an event counts whose data is not built yet
-MOST_CHARACTERS = 500_000  # of them all: about 1 MB with the objects around the texts
+MAX_KEPT_CHARACTERS = 500_000  # of them all: about 1 MB with the objects around the texts
 
 
 class KeptEvent(NamedTuple):
@@ -97,7 +97,7 @@ class EventHistory:
         of_one.append(kept)
         self._count += 1
         self._size += kept.size
-        while self._count > MOST_EVENTS or self._size > MOST_CHARACTERS:
+        while self._count > MAX_EVENTS or self._size > MAX_KEPT_CHARACTERS:
             self._drop()
         for news in self._waiting:
             if not news.is_set():  # a destructor may emit an event in the middle of ``set``

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 IDLE = 1.0  # seconds after which an idle thread ends
 HANDLERS_TIMEOUT = 1.0  # seconds for which a process waits for handlers
-MOST_CALLS = 10_000  # calls queued behind a handler that hangs; further ones are dropped
+MAX_QUEUED_CALLS = 10_000  # calls queued behind a handler that hangs; further ones are dropped
 
 
 def _needs_other_thread() -> bool:
@@ -53,7 +53,7 @@ class Aside:
         """Call ``fn``, which must not raise, on this thread or on the other one."""
         if not _needs_other_thread():
             fn()
-        elif self._calls.qsize() >= MOST_CALLS:
+        elif self._calls.qsize() >= MAX_QUEUED_CALLS:
             self.dropped += 1
         else:
             context = contextvars.copy_context()

@@ -24,13 +24,13 @@ LOCK_TIMEOUT = 0.2  # seconds for which it then waits for each handler's lock
 _NAMES: set[str] = set()  # of otpy's loggers
 PLAIN = frozenset((int, float, bool, type(None), Pid, Ref))  # types of arguments logged unchanged
 FRAMES = 3  # stack level of the caller: two frames are the logger's own
-MOST_TEXT = 100_000  # characters of a str that is logged as it is
+MAX_TEXT = 100_000  # characters of a str that is logged as it is
 _FAILED = logging.NullHandler()  # its ``handleError`` reports on stderr
 ASIDE = Aside("otpy-log")
 
 
 def _is_plain(arg: Any) -> bool:
-    return is_exactly(arg, PLAIN) or (type(arg) is str and len(arg) <= MOST_TEXT)
+    return is_exactly(arg, PLAIN) or (type(arg) is str and len(arg) <= MAX_TEXT)
 
 
 class Shown:

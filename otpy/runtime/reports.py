@@ -23,9 +23,9 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.process")
 MAX_NEIGHBOURS = 15  # as in OTP
-MOST_TEXT = 2_000  # characters of a state, a message or a dictionary in a report
-MOST_PACKED = 65_536  # bytes of a value that is pickled with its report
-MOST_TOLD = 500  # characters of a text in a telemetry event
+MAX_TEXT = 2_000  # characters of a state, a message or a dictionary in a report
+MAX_PICKLED_BYTES = 65_536  # bytes of a value that is pickled with its report
+MAX_EVENT_TEXT = 500  # characters of a text in a telemetry event
 
 
 class Report(dict[str, Any]):
@@ -48,7 +48,7 @@ class _Packing:
     def write(self, data: Any) -> None:
         """Append a part of the pickle."""
         self.data += data
-        if len(self.data) > MOST_PACKED:
+        if len(self.data) > MAX_PICKLED_BYTES:
             raise OverflowError
 
 
@@ -61,7 +61,7 @@ def _travelling(value: Any) -> Any:
         pickle.Pickler(file, 4).dump(value)
         pickle.loads(file.data)  # some exceptions can be pickled but not unpickled
     except BaseException:  # noqa: BLE001 - pickling runs user code
-        return shown(value, MOST_TEXT)
+        return shown(value, MAX_TEXT)
     return value
 
 
@@ -168,7 +168,7 @@ def user_function(fn: Any) -> Any:
 def shown_reason(reason: Any) -> str:
     """Return an exit reason as reports print it: ``(ValueError) text`` or ``(stop) 'reason'``."""
     cause, calls = unwound(reason)
-    return f"{cause if type(cause) is Crash else f'(stop) {shown(cause, MOST_TEXT)}'}{calls}"
+    return f"{cause if type(cause) is Crash else f'(stop) {shown(cause, MAX_TEXT)}'}{calls}"
 
 
 def unhandled(proc: "Process") -> list[Any]:
@@ -232,9 +232,9 @@ def details(report: dict[str, Any]) -> list[str]:
     """Return the lines that level debug adds to the report of a process."""
     return [
         f"    Message Queue Length: {report['message_queue_len']}",
-        f"    Messages: {shown(report['messages'], MOST_TEXT)}",
-        f"    Links: {shown(report['links'], MOST_TEXT)}",
-        f"    Dictionary: {shown(report['dictionary'], MOST_TEXT)}",
+        f"    Messages: {shown(report['messages'], MAX_TEXT)}",
+        f"    Links: {shown(report['links'], MAX_TEXT)}",
+        f"    Dictionary: {shown(report['dictionary'], MAX_TEXT)}",
         f"    Trapping Exits: {report['trap_exit']!r}",
         f"    Status: {report['status']}",
         f"    Neighbours: {[near['pid'] for near in report['neighbours']]!r}",
@@ -281,8 +281,8 @@ def note_crash(
         cause: Any = reason.type if type(reason) is Crash else "exit"
         text, steps = reason_text(reason), None
     else:
-        cause, text, steps = type(error), text_of(error, MOST_TOLD), steps_of(error)
-    last = None if message is None else shown(message, MOST_TOLD)
+        cause, text, steps = type(error), text_of(error, MAX_EVENT_TEXT), steps_of(error)
+    last = None if message is None else shown(message, MAX_EVENT_TEXT)
     parts = proc.pid, name_of(proc), callback, cause, text, last, steps, class_of(proc)
     proc.node.events.emit_late("process_crashed", _about_crash, parts)
 

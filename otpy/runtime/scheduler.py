@@ -43,7 +43,7 @@ BUDGET = 100  # messages per dispatch, at most
 SLICE = 0.001  # seconds per dispatch, at most
 POLL_EVERY = 64  # dispatches between two polls for timers and posted work; a power of two
 POOL = 64  # greenlets kept for reuse
-MOST_DEADLINES = 1_000  # kept before those of dead processes are looked for
+MAX_DEADLINES = 1_000  # kept before those of dead processes are looked for
 FOREVER = float("inf")
 _SIGNAL_TYPES = frozenset((*get_args(Signal), NodeGone, Leave))
 
@@ -294,7 +294,7 @@ class Scheduler:
         self.free: list[greenlet] = []
         self.heap: list[tuple[float, int, GreenProcess]] = []
         self.sequence = 0
-        self._most_deadlines = MOST_DEADLINES
+        self._max_deadlines = MAX_DEADLINES
         self.running: GreenProcess | None = None
         self.turn = 0  # changes with every dispatch, so that the watchdog detects a held scheduler
         self.on_wake: Callable[[], None] | None = None  # called when the thread has slept
@@ -391,7 +391,7 @@ class Scheduler:
         self.sequence += 1
         proc.armed = deadline
         heapq.heappush(self.heap, (deadline, self.sequence, proc))
-        if len(self.heap) > self._most_deadlines:
+        if len(self.heap) > self._max_deadlines:
             self._compact()
 
     def _compact(self) -> None:
@@ -399,7 +399,7 @@ class Scheduler:
         before, everything = self.sequence, slice(None)
         kept = [entry for entry in self.heap if entry[0] == entry[2].armed and entry[2].alive]
         heapq.heapify(kept)
-        self._most_deadlines = 2 * len(kept) + MOST_DEADLINES
+        self._max_deadlines = 2 * len(kept) + MAX_DEADLINES
         # A garbage collection may have run a destructor that waited, and other processes with it.
         if self.sequence == before:
             self.heap[everything] = kept

@@ -28,7 +28,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 AWAITABLE = (asyncio.Future, asyncio.TaskGroup)
 CLEAN_UP = 1.0  # seconds for which a loop that stops waits for the tasks that it has cancelled
-MOST_AWAITED = 1_000  # objects that are searched for the thread jobs of a task
+MAX_SEARCHED_AWAITABLES = 1_000  # objects that are searched for the thread jobs of a task
 
 
 async def run_sync(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -319,7 +319,7 @@ def awaited_jobs(task: "asyncio.Task[Any]") -> "list[concurrent.futures.Future[A
     found: list[concurrent.futures.Future[Any]] = []
     seen: set[int] = set()
     left: list[Any] = [task]
-    while left and len(seen) < MOST_AWAITED:
+    while left and len(seen) < MAX_SEARCHED_AWAITABLES:
         one = left.pop()
         if id(one) in seen:
             continue

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
 LOG = logger("otpy.scheduler")
-MOST_CANCELLED = 64  # cancelled entries kept before the heap is compacted
+MAX_CANCELLED_TIMERS = 64  # cancelled entries kept before the heap is compacted
 
 
 class Timer:
@@ -91,7 +91,7 @@ class Timers:
         """Remove the cancelled timers from the heap if most of it is cancelled."""
         heap = self.heap
         size = len(heap)
-        if size > 2 * len(self.armed) + MOST_CANCELLED:
+        if size > 2 * len(self.armed) + MAX_CANCELLED_TIMERS:
             kept = [entry for entry in heap if entry[2] in self.armed]
             heapq.heapify(kept)
             # A signal handler may have armed a timer meanwhile. None can run between these lines.

@@ -27,7 +27,7 @@ from otpy.simulation.faults import KINDS, Fault, Schedule, check_fault, draw_sch
 from otpy.simulation.timeline import timeline
 from otpy.terms.defaults import PREVENT_OVERLAPPING_PARTITIONS
 from otpy.terms.errors import BadArgument, ProcessExit
-from otpy.terms.texts import MOST_TRACE, shown, text_of
+from otpy.terms.texts import MAX_TRACEBACK, shown, text_of
 from otpy.terms.values import is_whole
 
 # Comparing failures. Two are the same if they have the same type and were raised at the same place.
@@ -71,7 +71,7 @@ def place(error: BaseException) -> tuple[Any, ...]:
 
 def text(error: BaseException) -> str:
     """Return the text of an error, without the object addresses that pytest shows in assertions."""
-    return ADDRESS.sub("0x", text_of(error, MOST_TRACE))
+    return ADDRESS.sub("0x", text_of(error, MAX_TRACEBACK))
 
 
 def _within(file: str, directories: tuple[str, ...]) -> bool:
@@ -289,7 +289,7 @@ def _failed(search: _Search, seed: int, schedule: Drawn, error: BaseException) -
         other = search.run(seed, faults)
         return other is not None and place(other) == place(error)
 
-    lines = [f"seed {seed}: {type(error).__name__}: {text_of(error, MOST_TRACE)}"]
+    lines = [f"seed {seed}: {type(error).__name__}: {text_of(error, MAX_TRACEBACK)}"]
     again = search.run(seed, schedule)
     if again is None or (place(again), text(again)) != (place(error), text(error)):
         lines.append(

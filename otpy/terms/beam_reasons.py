@@ -29,10 +29,10 @@ WORDS: Final = {
     word: Atom(word)
     for word in (NORMAL, SHUTDOWN, KILL, KILLED, NOPROC, NOCONNECTION, "timeout", "nodedown")
 }
-MOST_FRAMES = 20  # of a stacktrace
-MOST_TEXT = 1_000  # characters of a part that has no term
-MOST_LEVELS = 20  # levels of a reason; a deeper part becomes a text
-MOST_NAME = 200  # characters of a function's name
+MAX_FRAMES = 20  # of a stacktrace
+MAX_TEXT = 1_000  # characters of a part that has no term
+MAX_LEVELS = 20  # levels of a reason; a deeper part becomes a text
+MAX_NAME_LENGTH = 200  # characters of a function's name
 _AS_THEY_ARE: Final = frozenset((str, Atom, int, bool, type(None), bytes, Pid, Ref, At, *OPAQUE))
 _PYTHON: Final = Atom("python")  # the module of each frame
 _NO_FRAMES: tuple[Any, ...] = (_PYTHON, Atom("unknown"), 0, [])
@@ -66,14 +66,14 @@ def _part(value: Any, depth: int) -> Any:
         return value
     if kind is Crash:
         return _exception(value), _stacktrace(value.traceback_text)
-    if depth < MOST_LEVELS:
+    if depth < MAX_LEVELS:
         if kind is tuple or kind is list:
             items: list[Any] = [_part(item, depth + 1) for item in value]
             return tuple(items) if kind is tuple else items
         if kind is dict:
             pairs = value.copy().items()
-            return {_part(key, MOST_LEVELS): _part(item, depth + 1) for key, item in pairs}
-    return value if kind is float and isfinite(value) else shown(value, MOST_TEXT)
+            return {_part(key, MAX_LEVELS): _part(item, depth + 1) for key, item in pairs}
+    return value if kind is float and isfinite(value) else shown(value, MAX_TEXT)
 
 
 def _exception(crash: Crash) -> dict[Any, Any]:
@@ -90,13 +90,13 @@ def _stacktrace(text: str) -> list[Any]:
     The list is never empty, because Elixir would not recognize the reason as an exception.
     """
     last = text[text.rfind("Traceback (most recent call last)") :]  # that of the final exception
-    frames = _FRAME.findall(last)[-MOST_FRAMES:]
+    frames = _FRAME.findall(last)[-MAX_FRAMES:]
     return [_frame(*frame) for frame in reversed(frames)] or [_NO_FRAMES]
 
 
 def _frame(path: str, line: str, function: str) -> tuple[Any, ...]:
     place = [(Atom("file"), charlist(short_path(path))), (Atom("line"), int(line))]
-    return _PYTHON, Atom(function[:MOST_NAME]), 0, place
+    return _PYTHON, Atom(function[:MAX_NAME_LENGTH]), 0, place
 
 
 def reason_in(reason: Any) -> Any:
@@ -126,7 +126,7 @@ def _crash(error: Any, stacktrace: list[Any]) -> Crash:
             if key not in ("__struct__", "__exception__")
         )
         message = ", ".join(parts)
-    lines = "\n".join(f"  {_line(frame)}" for frame in stacktrace[:MOST_FRAMES])
+    lines = "\n".join(f"  {_line(frame)}" for frame in stacktrace[:MAX_FRAMES])
     found = _ERROR.fullmatch(message)
     if found is not None and _is_python(stacktrace):
         return Crash(found[1], found[2], lines)

@@ -13,10 +13,10 @@ from otpy.terms.reasons import Crash
 from otpy.terms.texts import shown, text_of, unwound
 from otpy.terms.values import is_list, is_mapping
 
-MOST_TEXT = 500  # characters of a text
-MOST_ITEMS = 50  # of a list or dict
-MOST_VALUE = 5_000  # characters of a list or dict in an event; a larger one becomes a text
-MOST_LEVELS = 2  # levels of nested lists and dicts
+MAX_TEXT = 500  # characters of a text
+MAX_ITEMS = 50  # of a list or dict
+MAX_VALUE_LENGTH = 5_000  # characters of a list or dict in an event; a larger one becomes a text
+MAX_LEVELS = 2  # levels of nested lists and dicts
 NUMBER_SIZE = 20  # characters for which a number or a container counts
 LARGEST_INT = 1 << 53  # greater ints change in JSON, because most readers use floats
 
@@ -41,7 +41,7 @@ def class_name(kind: Any) -> str:
     try:
         return name_in(str(kind.__module__), str(kind.__qualname__))
     except BaseException:  # noqa: BLE001 - a metaclass may run user code
-        return sendable(shown(kind, MOST_TEXT))
+        return sendable(shown(kind, MAX_TEXT))
 
 
 def name_in(module: str, name: str) -> str:
@@ -60,10 +60,10 @@ def name_text(name: Any) -> str | None:
         return None
     if type(name) is str:
         return sendable(name)
-    return class_name(name) if issubclass(type(name), type) else sendable(shown(name, MOST_TEXT))
+    return class_name(name) if issubclass(type(name), type) else sendable(shown(name, MAX_TEXT))
 
 
-def reason_text(reason: Any, most: int = MOST_TEXT) -> str:
+def reason_text(reason: Any, most: int = MAX_TEXT) -> str:
     """Return the text of an exit reason: ``shutdown``, ``KeyError: 'sku'``."""
     reason, calls = unwound(reason)
     if type(reason) is str:
@@ -82,7 +82,7 @@ def error_name(error: BaseException) -> str:
     return class_name(type(error))
 
 
-def plain(value: Any, most: int = MOST_TEXT, deep: int = MOST_LEVELS) -> Any:
+def plain(value: Any, most: int = MAX_TEXT, deep: int = MAX_LEVELS) -> Any:
     """Return the plain form of a value: None, a bool, number or text, or a list or dict of these.
 
     A plain value stays as it is, up to ``most`` characters of a text.
@@ -106,18 +106,18 @@ def plain(value: Any, most: int = MOST_TEXT, deep: int = MOST_LEVELS) -> Any:
     if issubclass(kind, type):
         return class_name(value)
     if deep and kind in (list, tuple, set, frozenset):
-        items: list[Any] = list(value)[:MOST_ITEMS]
+        items: list[Any] = list(value)[:MAX_ITEMS]
         return [plain(item, most, deep - 1) for item in items]
     if deep and kind is dict:
         pairs: Mapping[Any, Any] = value
         return {
             str(plain(key, most, 0)): plain(item, most, deep - 1)
-            for key, item in list(pairs.items())[:MOST_ITEMS]
+            for key, item in list(pairs.items())[:MAX_ITEMS]
         }
     return sendable(shown(value, most))
 
 
-def plain_data(data: Mapping[str, Any], most: int = MOST_TEXT) -> tuple[dict[str, Any], int]:
+def plain_data(data: Mapping[str, Any], most: int = MAX_TEXT) -> tuple[dict[str, Any], int]:
     """Return the plain form of an event's data, and about how many characters it has.
 
     A ``reason`` is always a text, or None.
@@ -137,7 +137,7 @@ def plain_data(data: Mapping[str, Any], most: int = MOST_TEXT) -> tuple[dict[str
             text = key == "reason" and value is not None
             found[key] = reason_text(value, most) if text else plain(value, most)
             length = _size(found[key])
-            if length > MOST_VALUE:
+            if length > MAX_VALUE_LENGTH:
                 found[key] = sendable(shown(value, most))
                 length = len(found[key])
             size += length

@@ -18,7 +18,7 @@ NOPROC: Final = "noproc"
 NOCONNECTION: Final = "noconnection"
 GREEN_LIMIT: Final = "green_limit"  # of a green process that blocked its scheduler for too long
 same_reason = same  # compares reasons of any type
-MOST_TEXT = 10_000  # characters of an exception's text in a Crash
+MAX_TEXT = 10_000  # characters of an exception's text in a Crash
 
 
 class Crash(DataClass, frozen=True):
@@ -56,7 +56,7 @@ class Crash(DataClass, frozen=True):
     def of(cls, error: BaseException) -> "Crash":
         """Return the ``Crash`` of an exception, which unlike the exception can always be sent."""
         late: Any = late_traceback(error)
-        return cls(type_name(error), text_of(error, MOST_TEXT), late)
+        return cls(type_name(error), text_of(error, MAX_TEXT), late)
 
 
 # Python takes longer to print a traceback than a supervisor needs for a restart, and few are read.

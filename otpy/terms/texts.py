@@ -30,10 +30,10 @@ import msgspec
 
 from otpy.terms.values import type_of
 
-MOST_TEXT = 1_000  # characters of a value in an error or a log line
-MOST_TRACE = 100_000  # characters of a traceback
+MAX_TEXT = 1_000  # characters of a value in an error or a log line
+MAX_TRACEBACK = 100_000  # characters of a traceback
 HEAVY_REPR = 20_000  # objects in a value, or bits of an int, above which its repr is not called
-MOST_LEVELS = 6  # levels of nested containers that are shown
+MAX_LEVELS = 6  # levels of nested containers that are shown
 SMALL_INT = 1 << 64  # smaller ints need no further check
 HIDDEN_LEVELS = 2  # levels of nested objects with a custom repr that are searched
 FAILED_START = "failed_to_start_child"  # begins a supervisor's reason that looks like a call
@@ -73,7 +73,7 @@ _DICTS: tuple[Any, ...] = (
 )
 
 
-def shown(value: Any, most: int = MOST_TEXT) -> str:
+def shown(value: Any, most: int = MAX_TEXT) -> str:
     """Return the ``repr`` of a value, cut to about ``most`` characters."""
     try:
         if not _is_heavy(value):
@@ -88,7 +88,7 @@ def shown(value: Any, most: int = MOST_TEXT) -> str:
         return UNSHOWN
 
 
-def text_of(value: Any, most: int = MOST_TEXT) -> str:
+def text_of(value: Any, most: int = MAX_TEXT) -> str:
     """Return the ``str`` of a value, cut to about ``most`` characters."""
     kind = type_of(value)
     try:
@@ -113,7 +113,7 @@ def unwound(reason: Any) -> tuple[Any, str]:
     its own caller. The text is empty for other reasons.
     """
     calls = ""
-    for _ in range(MOST_LEVELS):
+    for _ in range(MAX_LEVELS):
         if type_of(reason) is not tuple or len(reason) != 2 or type_of(reason[1]) is not tuple:
             break
         cause, call = reason
@@ -133,12 +133,12 @@ def _is_plain(error: Any) -> bool:
     )
 
 
-def traceback_of(error: BaseException, most: int = MOST_TRACE) -> str:
+def traceback_of(error: BaseException, most: int = MAX_TRACEBACK) -> str:
     """Return the traceback as Python prints it, cut in the middle to about ``most`` characters."""
     return late_traceback(error, most)()
 
 
-def late_traceback(error: BaseException, most: int = MOST_TRACE) -> Callable[[], str]:
+def late_traceback(error: BaseException, most: int = MAX_TRACEBACK) -> Callable[[], str]:
     """Return a function that makes the text of ``traceback_of``; it refers to no frame."""
     if is_printable(error, most):
         try:
@@ -218,7 +218,7 @@ def _formatted(taken: traceback.TracebackException, most: int) -> str:
         return "".join(taken.format_exception_only())
 
 
-def is_printable(error: BaseException, most: int = MOST_TRACE) -> bool:
+def is_printable(error: BaseException, most: int = MAX_TRACEBACK) -> bool:
     """Return whether an exception and its causes print in about ``most`` characters at most."""
     waiting: list[Any] = [error]
     seen: set[int] = set()
@@ -361,7 +361,7 @@ class _Writer:
     def of(self, value: Any) -> str:
         """Return the beginning of a value's repr."""
         kind = type_of(value)
-        if len(self.inside) >= MOST_LEVELS or any(one is value for one in self.inside):
+        if len(self.inside) >= MAX_LEVELS or any(one is value for one in self.inside):
             return self._spent("...")
         self.inside.append(value)
         try:

@@ -16,7 +16,7 @@ COMMANDS = ("ip", "nsenter", "unshare")
 APART = ("unshare", "--net")  # runs a command in a new network namespace
 BRIDGE = "br0"
 NOBODY = "02:ff:ff:ff:ff:ff"
-MOST_NODES = 250  # nodes: their numbers are the last byte of their addresses
+MAX_NODES = 250  # nodes: their numbers are the last byte of their addresses
 COMMAND_TIMEOUT = 10.0  # seconds for one command
 
 

@@ -155,8 +155,8 @@ class Failures(list[str]):
 class Case:
     """A node, the test as one of its processes, and the cleanup after the test."""
 
-    def __init__(self, patience: float = 10.0, leaves_processes: bool = False) -> None:
-        self.patience = patience
+    def __init__(self, stop_timeout: float = 10.0, leaves_processes: bool = False) -> None:
+        self.stop_timeout = stop_timeout
         self.leaves_processes = leaves_processes
         self.threads = Threads()
         self.node = Node("test@127.0.0.1", orphan_grace=1.0).start()
@@ -289,7 +289,7 @@ class Case:
             refs = [process.monitor(pid) for pid in self._servers_of(test)]
             test.end(SHUTDOWN)
             # These servers run ``terminate`` as they end, which a stop of the node would cut short.
-            until = self.node.clock.now() + self.patience
+            until = self.node.clock.now() + self.stop_timeout
             for ref in refs:
                 with suppress(ReceiveTimeout):
                     _down(ref, max(0.0, until - self.node.clock.now()))
@@ -315,9 +315,9 @@ class Case:
             return
         process.unlink(self._supervisor)
         try:
-            supervisor.stop(self._supervisor, SHUTDOWN, self.patience)
+            supervisor.stop(self._supervisor, SHUTDOWN, self.stop_timeout)
         except CallTimeout:
-            failures.append(f"supervisor shutdown timed out after {self.patience} s")
+            failures.append(f"supervisor shutdown timed out after {self.stop_timeout} s")
 
     def _run(self, callback: Callable[[], Any], failures: Failures) -> None:
         _, ref = process.spawn_monitor(callback)

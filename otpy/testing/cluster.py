@@ -34,7 +34,7 @@ from otpy.testing import _cluster_node as there
 from otpy.testing._cluster_process import ClusterFailed as ClusterFailed
 from otpy.testing._cluster_process import Expected, Program, await_views, named, named_module
 from otpy.testing._fork_server import ForkServer
-from otpy.testing._namespaces import APART, MOST_NODES, Namespaces, check_possible, host
+from otpy.testing._namespaces import APART, MAX_NODES, Namespaces, check_possible, host
 from otpy.testing.assertions import probed
 
 T = TypeVar("T")
@@ -91,9 +91,9 @@ class Cluster:
         forks: ForkServer | None = None,
         **options: Any,
     ) -> None:
-        if not is_whole(nodes, 1) or nodes > MOST_NODES:
+        if not is_whole(nodes, 1) or nodes > MAX_NODES:
             raise BadArgument(
-                f"Cluster({shown(nodes)}): expected a number of nodes from 1 to {MOST_NODES}"
+                f"Cluster({shown(nodes)}): expected a number of nodes from 1 to {MAX_NODES}"
             )
         if network not in ("mesh", "netns"):
             raise BadArgument(f"network={shown(network)}; expected 'mesh' or 'netns'")

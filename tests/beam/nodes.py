@@ -20,8 +20,8 @@ from otpy.distribution.transport import Timings
 
 COOKIE = "loopback-only"
 SCRIPT = Path(__file__).with_name("node.exs")
-PATIENCE = 60.0  # seconds that anything may take on an overloaded machine
-PATIENT = Timings(beam_handshake_timeout=PATIENCE)
+STEP_TIMEOUT = 60.0  # seconds that anything may take on an overloaded machine
+PATIENT = Timings(beam_handshake_timeout=STEP_TIMEOUT)
 needs_elixir = pytest.mark.skipif(
     shutil.which("elixir") is None or shutil.which("epmd") is None,
     reason="Elixir and Erlang are not installed",
@@ -60,7 +60,7 @@ class Epmd:
         self.process.wait()
 
 
-def until(holds, seconds=PATIENCE):
+def until(holds, seconds=STEP_TIMEOUT):
     """Wait until ``holds()`` is true; return that value."""
     end = time.monotonic() + seconds
     while not (value := holds()):
@@ -76,7 +76,7 @@ class Elixir:
         self.name = f"{name}@127.0.0.1"
         self.log = Path(home, f"{name}.log")
         env = dict(os.environ, ERL_EPMD_PORT=str(epmd.port), HOME=str(home), LC_ALL="C.UTF-8")
-        patient = ["net_setuptime", str(int(PATIENCE))]  # for its handshakes
+        patient = ["net_setuptime", str(int(STEP_TIMEOUT))]  # for its handshakes
         options = " ".join(["inet_dist_use_interface", "{127,0,0,1}", *patient, *kernel])
         command = ["elixir", "--name", self.name, "--cookie", cookie]
         with self.log.open("w") as log:

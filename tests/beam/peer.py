@@ -17,7 +17,7 @@ from otpy.machines.beam_handshake import (
 )
 from otpy.terms.etf import Codec, LocalNode
 from otpy.terms.pid import Creation, Pid
-from tests.beam.nodes import COOKIE, PATIENCE
+from tests.beam.nodes import COOKIE, STEP_TIMEOUT
 
 TICK = b"\0\0\0\0"
 PLAIN = FLAGS & ~FRAGMENTS
@@ -27,7 +27,7 @@ FRAGMENT = "a fragment that completes no frame"
 
 def port_of(epmd, name):
     """Ask an EPMD for a node's place."""
-    with socket.create_connection(("127.0.0.1", epmd.port), PATIENCE) as sock:
+    with socket.create_connection(("127.0.0.1", epmd.port), STEP_TIMEOUT) as sock:
         sock.sendall(protocol.question(name.partition("@")[0]))
         answer = b""
         while more := sock.recv(1000):
@@ -54,7 +54,7 @@ class Peer:
         self.fragments = bool(flags & FRAGMENTS)
         self.assembly = Assembly(1 << 30)
         self.me = Pid(1, name, 1, 100)
-        self.sock = socket.create_connection(("127.0.0.1", port_of(epmd, node).port), PATIENCE)
+        self.sock = socket.create_connection(("127.0.0.1", port_of(epmd, node).port), STEP_TIMEOUT)
         self.width = 2  # bytes of a length in the handshake
         if tls is not None:
             self.sock, self.width = tls.wrap_socket(self.sock, server_hostname="127.0.0.1"), 4

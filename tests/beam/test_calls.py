@@ -4,7 +4,7 @@ import pytest
 
 from otpy import At, CallExit, GenServer, NoReply, Ok, Reply, Stop, gen_server, process
 from otpy.beam import Atom
-from tests.beam.nodes import PATIENCE, needs_elixir
+from tests.beam.nodes import STEP_TIMEOUT, needs_elixir
 
 pytestmark = needs_elixir
 HERE = '{:counter, :"py@127.0.0.1"}'
@@ -67,10 +67,10 @@ def test_bgs_01_multi_call_abcast_and_stop_reach_a_server_of_otpy(elixir, counte
 def test_bgs_02_requests_whose_answers_come_as_messages(elixir, node):
     there = At("counter", elixir.name)
     requests = [gen_server.send_request(there, (Atom("echo"), n)) for n in range(3)]
-    answers = [gen_server.receive_response(request, PATIENCE) for request in requests]
+    answers = [gen_server.receive_response(request, STEP_TIMEOUT) for request in requests]
     assert answers == [("reply", 0), ("reply", 1), ("reply", 2)]
     missing = gen_server.send_request(At("nobody", elixir.name), 1)
-    assert gen_server.receive_response(missing, PATIENCE)[1][0] == "noproc"
+    assert gen_server.receive_response(missing, STEP_TIMEOUT)[1][0] == "noproc"
 
 
 def test_a_call_of_an_unknown_node_fails_at_once(node):

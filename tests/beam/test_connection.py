@@ -22,7 +22,7 @@ from otpy import node as nodes
 from otpy.beam import Atom
 from otpy.terms.errors import BadArgument, NodeError, NodeNameTaken
 from tests.beam.nodes import (
-    PATIENCE,
+    STEP_TIMEOUT,
     Elixir,
     Epmd,
     changed_timings,
@@ -79,11 +79,11 @@ def test_dist_02_either_side_may_dial(elixir, node):
 def test_node_monitors_report_a_beam_node(elixir, node):
     nodes.monitor_nodes(True, node_type="hidden")
     assert nodes.connect(elixir.name)
-    assert process.receive(NodeUp, timeout=PATIENCE).node == elixir.name
+    assert process.receive(NodeUp, timeout=STEP_TIMEOUT).node == elixir.name
     nodes.monitor(elixir.name, True)
     elixir.run(f'Node.disconnect(:"{PY}")')
     for _ in range(2):
-        assert process.receive(NodeDown, timeout=PATIENCE).node == elixir.name
+        assert process.receive(NodeDown, timeout=STEP_TIMEOUT).node == elixir.name
 
 
 def test_dist_05_no_call_fails_when_both_sides_dial_at_once(epmd, elixir):
@@ -105,11 +105,11 @@ def both_dial_at_once(epmd, elixir, **beam):
                     )
                 )
                 call.start()
-                assert gen_server.call(there, (Atom("echo"), 1), PATIENCE) == 1
+                assert gen_server.call(there, (Atom("echo"), 1), STEP_TIMEOUT) == 1
                 call.join()
                 assert answers == [":same"]
                 elixir.run(f'Node.disconnect(:"{name}@127.0.0.1")')
-                process.receive(NodeDown, timeout=PATIENCE)
+                process.receive(NodeDown, timeout=STEP_TIMEOUT)
 
 
 def test_dist_06_a_node_that_is_back_early_replaces_its_old_connection(epmd, node):
@@ -119,7 +119,7 @@ def test_dist_06_a_node_that_is_back_early_replaces_its_old_connection(epmd, nod
     second = Peer(epmd, PY, creation=2)
     assert second.accepted
     assert second.statuses[0] == b"salive"
-    assert [type(process.receive(timeout=PATIENCE)) for _ in range(2)] == [NodeDown, NodeUp]
+    assert [type(process.receive(timeout=STEP_TIMEOUT)) for _ in range(2)] == [NodeDown, NodeUp]
     assert first.sock.recv(1) == b""
     first.close()
     second.close()
@@ -127,7 +127,7 @@ def test_dist_06_a_node_that_is_back_early_replaces_its_old_connection(epmd, nod
 
 def test_dist_05_a_connection_counts_before_the_release_is_known(epmd, node):
     """The other node uses it already. So an attempt of this one must give way to it."""
-    with changed_timings(node, beam_release_timeout=PATIENCE):
+    with changed_timings(node, beam_release_timeout=STEP_TIMEOUT):
         first = Peer(epmd, PY, asked=False)
         second = Peer(epmd, PY)
         assert (first.statuses[0], second.statuses[0]) == (b"sok", b"salive")
@@ -175,7 +175,7 @@ def test_dist_07_the_answer_to_a_tick_is_not_answered(epmd, node):
     assert peer.receive() == []
     process.register(process.self_pid(), "main")
     peer.send_to("main", "hello")
-    assert process.receive(str, timeout=PATIENCE) == "hello"
+    assert process.receive(str, timeout=STEP_TIMEOUT) == "hello"
     process.send(At("any", peer.name), "no tick before this")
     assert peer.receive()[1] == "no tick before this"
     peer.close()
@@ -185,11 +185,11 @@ def test_dist_07_a_silent_node_is_dropped_after_net_ticktime(epmd):
     with python(epmd, beam={"net_ticktime": 0.5}) as node, node.attached():
         nodes.monitor_nodes(True, node_type="hidden")
         peer = Peer(epmd, PY)
-        assert process.receive(NodeUp, timeout=PATIENCE).node == peer.name
+        assert process.receive(NodeUp, timeout=STEP_TIMEOUT).node == peer.name
         for _ in range(10):  # a node that ticks stays
             time.sleep(0.1)
             peer.sock.sendall(TICK)
-        down = process.receive(NodeDown, timeout=PATIENCE)
+        down = process.receive(NodeDown, timeout=STEP_TIMEOUT)
         assert (down.node, down.reason) == (peer.name, "net_tick_timeout")
         peer.close()
 
@@ -202,7 +202,7 @@ def test_dist_08_ticks_come_in_the_middle_of_a_long_message(epmd):
         for at in range(0, len(frame), 100_000):
             peer.sock.sendall(frame[at : at + 100_000])
             assert peer.receive() == []
-        assert process.receive(str, timeout=PATIENCE) == "x" * 400_000
+        assert process.receive(str, timeout=STEP_TIMEOUT) == "x" * 400_000
         peer.close()
 
 
@@ -216,7 +216,7 @@ def test_dist_09_everything_over_a_connection_ends_with_it(epmd, tmp_path, node)
 
     def calls():
         try:
-            gen_server.call(At("counter", other.name), (Atom("block"),), PATIENCE)
+            gen_server.call(At("counter", other.name), (Atom("block"),), STEP_TIMEOUT)
         except CallExit as error:
             ended.append(error.reason)
 
@@ -225,8 +225,8 @@ def test_dist_09_everything_over_a_connection_ends_with_it(epmd, tmp_path, node)
     watched = process.monitor(caller)
     until(lambda: node.procs[caller].waiting)
     other.stop()
-    assert process.receive(Exit, timeout=PATIENCE) == Exit(linked, "noconnection")
-    downs = [process.receive(Down, timeout=PATIENCE) for _ in range(2)]
+    assert process.receive(Exit, timeout=STEP_TIMEOUT) == Exit(linked, "noconnection")
+    downs = [process.receive(Down, timeout=STEP_TIMEOUT) for _ in range(2)]
     assert {down.ref: down.reason for down in downs} == {ref: "noconnection", watched: "normal"}
     assert ended == [("nodedown", other.name)]
 
@@ -328,8 +328,8 @@ def test_a_message_right_behind_the_handshake_arrives(epmd, node):
     peer.send_to("main", "x" * 500_000)
     peer.send_to("main", "short")
     peer.tell_release()
-    assert process.receive(str, timeout=PATIENCE) == "x" * 500_000
-    assert process.receive(str, timeout=PATIENCE) == "short"
+    assert process.receive(str, timeout=STEP_TIMEOUT) == "x" * 500_000
+    assert process.receive(str, timeout=STEP_TIMEOUT) == "short"
     peer.close()
 
 
@@ -341,7 +341,7 @@ def test_a_message_of_a_node_that_leaves_at_once_arrives(epmd, node):
         peer.receive()
     peer.send_to("main", "hello")
     peer.close()
-    assert process.receive(str, timeout=PATIENCE) == "hello"
+    assert process.receive(str, timeout=STEP_TIMEOUT) == "hello"
     until(lambda: not nodes.list_("hidden"))
 
 
@@ -373,7 +373,7 @@ def test_processes_that_wait_for_a_connection_go_on_when_it_is_up(elixir, node):
         for _ in range(20):
             process.send(At("counter", elixir.name), "x" * 200_000)
         gen_server.cast(At("counter", elixir.name), Atom("more"))
-        done.append(gen_server.call(At("counter", elixir.name), Atom("next"), PATIENCE))
+        done.append(gen_server.call(At("counter", elixir.name), Atom("next"), STEP_TIMEOUT))
 
     before = gen_server.call(At("counter", elixir.name), Atom("next"))
     elixir.run(f'Node.disconnect(:"{PY}")')
@@ -387,7 +387,7 @@ def test_processes_that_wait_for_a_connection_go_on_when_it_is_up(elixir, node):
 
 def test_one_message_may_be_longer_than_what_ends_a_connection(elixir, node):
     text = "x" * 70_000_000
-    echo = gen_server.call(At("counter", elixir.name), (Atom("size"), text), PATIENCE)
+    echo = gen_server.call(At("counter", elixir.name), (Atom("size"), text), STEP_TIMEOUT)
     assert echo == len(text)
 
 
@@ -399,7 +399,7 @@ def test_what_has_arrived_is_delivered_before_the_end_is_reported(epmd, node):
     peer.send_to("main", large)
     peer.send_to("main", "short")
     peer.close()
-    got = [process.receive(timeout=PATIENCE) for _ in range(4)]
+    got = [process.receive(timeout=STEP_TIMEOUT) for _ in range(4)]
     assert [type(message) for message in got] == [NodeUp, list, str, NodeDown]
     assert got[1] == large
 

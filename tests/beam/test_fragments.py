@@ -11,7 +11,7 @@ from otpy.machines.beam_fragments import (
     FIRST,
     HEADER,
     LATER,
-    MOST_PAUSES,
+    MAX_PAUSES,
     PIECE,
     PIECES,
     Assembly,
@@ -21,7 +21,7 @@ from otpy.machines.beam_frames import Frames
 from otpy.machines.beam_handshake import FLAGS
 from otpy.terms.pid import Pid
 from otpy.terms.signals import Message
-from tests.beam.nodes import PATIENCE, needs_elixir, python, until
+from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, python, until
 from tests.beam.peer import FRAGMENT, OTP_23, PLAIN, TICK, Peer
 from tests.beam.test_frames import THERE, codec, frame
 
@@ -83,9 +83,9 @@ def test_a_frame_that_gets_no_fragments_for_long_is_given_up():
     data = Frames(codec()).pack([(TO, "x" * 300_000)])
     first, second, *_ = contents(b"".join(cut(data, 5)))
     assembly.take(first)
-    assert not any(assembly.interval() for _ in range(MOST_PAUSES))
+    assert not any(assembly.interval() for _ in range(MAX_PAUSES))
     assembly.take(second)
-    assert not any(assembly.interval() for _ in range(MOST_PAUSES))
+    assert not any(assembly.interval() for _ in range(MAX_PAUSES))
     (beginning,) = assembly.interval()
     assert data[4:].startswith(beginning[:1000])
     assert not assembly._partial
@@ -171,9 +171,9 @@ def test_dist_13_a_message_arrives_between_the_fragments_of_another(epmd, node):
     to_main = (6, peer.me, Atom(""), Atom("main"))
     *first, last = cut(peer.frame(to_main, "x" * 1_000_000), 5)
     peer.sock.sendall(b"".join(first) + peer.frame(to_main, "short"))
-    assert process.receive(timeout=PATIENCE) == "short"
+    assert process.receive(timeout=STEP_TIMEOUT) == "short"
     peer.sock.sendall(last)
-    assert process.receive(timeout=PATIENCE) == "x" * 1_000_000
+    assert process.receive(timeout=STEP_TIMEOUT) == "x" * 1_000_000
     peer.close()
 
 
@@ -217,7 +217,7 @@ def test_dist_13_elixir_and_python_exchange_messages_of_all_sizes_at_once(elixir
     def calls(size):
         for number in range(20):
             text = chr(97 + number) * size
-            assert gen_server.call(there, (Atom("echo"), text), PATIENCE) == text
+            assert gen_server.call(there, (Atom("echo"), text), STEP_TIMEOUT) == text
         done.append(size)
 
     sizes = [1, 65_000, 66_000, 200_000, 3_000_000]

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from otpy.machines.beam_names import (
-    MOST_DOUBTS,
+    MAX_FAILED_CHECKS,
     Answer,
     Apply,
     BeamNames,
@@ -128,10 +128,10 @@ def test_bglob_04_a_name_that_some_node_does_not_know_is_given_up():
     cluster = Cluster()
     cluster.apply()
     face = cluster.known["a"]
-    for _ in range(MOST_DOUBTS - 1):
+    for _ in range(MAX_FAILED_CHECKS - 1):
         cluster.do(cluster.names.checked(face, None))
     cluster.do(cluster.names.checked(face, True))
-    for _ in range(MOST_DOUBTS - 1):
+    for _ in range(MAX_FAILED_CHECKS - 1):
         cluster.do(cluster.names.checked(face, None))
     assert cluster.known["a"] == face
     cluster.do(cluster.names.checked(face, None))

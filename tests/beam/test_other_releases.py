@@ -32,7 +32,7 @@ from otpy import node as nodes_
 from otpy.beam import Atom, charlist, global_, pg
 from otpy.terms.etf import MAX_BITS
 from tests.beam.certificates import Authority, erlang_options
-from tests.beam.nodes import COOKIE, PATIENCE, needs_elixir, python, until
+from tests.beam.nodes import COOKIE, STEP_TIMEOUT, needs_elixir, python, until
 
 PROGRAMS = [
     path for path in os.environ.get("OTPY_ERL", "").split(os.pathsep) if Path(path).is_file()
@@ -137,7 +137,7 @@ class Partner:
 
     def heard(self, word="got"):
         """Return the next report; it must be of this kind."""
-        kind, what = process.receive(tuple, timeout=PATIENCE)
+        kind, what = process.receive(tuple, timeout=STEP_TIMEOUT)
         assert kind == word
         return what
 
@@ -166,7 +166,7 @@ def test_bgs_01_to_06_calls_and_sys_work_in_both_directions(node, remote):
     assert partner.call("gen_server", "call", server, Atom("next")) == 5
     assert partner.call("sys", "get_state", here) == 6
     text = "x" * 3_000_000  # travels in fragments
-    assert gen_server.call(there, (Atom("echo"), text), PATIENCE) == text
+    assert gen_server.call(there, (Atom("echo"), text), STEP_TIMEOUT) == text
     assert partner.call("gen_server", "call", here, (Atom("echo"), text)) == text
     command = Atom("os"), Atom("cmd"), [[]]
     assert partner.call("rpc", "call", Atom(node.name), *command)[0] == "badrpc"
@@ -187,7 +187,7 @@ def test_dist_10_and_11_links_and_monitors_work_in_both_directions(node, remote,
     """Also after so many processes that their numbers are too large for a pid of OTP 23."""
     node.pid_numbers = itertools.count(before + 1000)
     process.spawn(links_and_monitors, node, remote, monitor=True)
-    assert process.receive(Down, timeout=PATIENCE).reason == "normal"
+    assert process.receive(Down, timeout=STEP_TIMEOUT).reason == "normal"
 
 
 def links_and_monitors(node, remote):
@@ -208,16 +208,16 @@ def links_and_monitors(node, remote):
 
     here, other = process.self_pid(), Partner(remote)
     partner.do("exit", here, (Atom("shutdown"), "enough"))
-    assert process.receive(Exit, timeout=PATIENCE) == Exit(partner.pid, ("shutdown", "enough"))
+    assert process.receive(Exit, timeout=STEP_TIMEOUT) == Exit(partner.pid, ("shutdown", "enough"))
     other.do("link", here)
     process.link(partner.pid)
     ref, forgotten = process.monitor(partner.pid), process.monitor(partner.pid)
     process.demonitor(forgotten)
     partner.end(Atom("boom"))
-    assert process.receive(Down, timeout=PATIENCE) == Down(ref, partner.pid, "boom")
-    assert process.receive(Exit, timeout=PATIENCE) == Exit(partner.pid, "boom")
+    assert process.receive(Down, timeout=STEP_TIMEOUT) == Down(ref, partner.pid, "boom")
+    assert process.receive(Exit, timeout=STEP_TIMEOUT) == Exit(partner.pid, "boom")
     process.exit(other.pid, "kill")
-    assert process.receive(Exit, timeout=PATIENCE) == Exit(other.pid, "killed")
+    assert process.receive(Exit, timeout=STEP_TIMEOUT) == Exit(other.pid, "killed")
     assert process.info(here, "messages") == {"messages": []}
 
 
@@ -234,7 +234,7 @@ def test_dist_11_an_unlink_loses_and_doubles_no_exit_signal(node, remote):
                 assert partner.do("unlink", here) is True
         ref = process.monitor(partner.pid)
         partner.end(turn)
-        assert process.receive(Down, timeout=PATIENCE) == Down(ref, partner.pid, turn)
+        assert process.receive(Down, timeout=STEP_TIMEOUT) == Down(ref, partner.pid, turn)
         expected = [Exit(partner.pid, turn)] if turn % 3 == 1 else []
         until(lambda expected=expected: process.info(here, "messages") == {"messages": expected})
         if expected:
@@ -375,9 +375,9 @@ def test_bsec_02_and_dist_14_tls_works_with_this_release(program, epmd, tmp_path
     ):
         nodes_.monitor_nodes(True, node_type="hidden")
         erlang = begin(program, name, epmd, tmp_path, *options)
-        assert process.receive(NodeUp, timeout=PATIENCE).node == name  # it has dialed
+        assert process.receive(NodeUp, timeout=STEP_TIMEOUT).node == name  # it has dialed
         nodes_.disconnect(name)
         text = "x" * 1_000_000
-        assert erpc.call(name, ":erlang.byte_size", text, timeout=PATIENCE) == len(text)
+        assert erpc.call(name, ":erlang.byte_size", text, timeout=STEP_TIMEOUT) == len(text)
         erlang.kill()
         erlang.wait()

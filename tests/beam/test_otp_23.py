@@ -14,7 +14,7 @@ from otpy.machines.beam_otp23 import check
 from otpy.terms.etf import Codec, ExternalFun, ImproperList, MapPairs, Port
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import CallSignal, Message
-from tests.beam.nodes import PATIENCE, needs_elixir, until
+from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, until
 from tests.beam.peer import OTP_23, Peer
 from tests.beam.test_etf import FUN, SAMPLES
 
@@ -102,7 +102,7 @@ def test_bgs_05_a_late_answer_of_otp_23_reaches_no_mailbox(node, old):
     received(old)  # the end of the monitor
     old.send((2, Atom(""), caller), (tag, "late"))
     old.send((2, Atom(""), caller), "behind")
-    assert process.receive(timeout=PATIENCE) == "behind"
+    assert process.receive(timeout=STEP_TIMEOUT) == "behind"
 
 
 @needs_elixir
@@ -126,12 +126,12 @@ def test_dist_15_the_end_of_a_link_before_otp_23_3(epmd, node):
         old.send((3, old.me, here, Atom("too late")))
         old.send((1, old.me, here))
         old.send((3, old.me, here, Atom("boom")))
-        assert process.receive(Exit, timeout=PATIENCE) == Exit(there, "boom")
+        assert process.receive(Exit, timeout=STEP_TIMEOUT) == Exit(there, "boom")
     old.send((1, old.me, here))
     old.send((4, old.me, here))
     old.send((3, old.me, here, Atom("too late")))
     old.send((2, Atom(""), here), "behind")
-    assert process.receive(timeout=PATIENCE) == "behind"
+    assert process.receive(timeout=STEP_TIMEOUT) == "behind"
     process.send(there, "behind")
     assert received(old)[1] == "behind"  # there was no acknowledgement
     old.close()

@@ -12,7 +12,7 @@ from otpy import At, GenServer, NodeError, NoReply, Ok, Reply, gen_server, proce
 from otpy import node as nodes
 from otpy.beam import Atom, Beam, pg
 from otpy.distribution.epmd import Places, Unreachable, is_loopback
-from tests.beam.nodes import COOKIE, PATIENCE, Elixir, needs_elixir, python, until
+from tests.beam.nodes import COOKIE, STEP_TIMEOUT, Elixir, needs_elixir, python, until
 from tests.beam.peer import Peer, port_of
 from tests.beam.test_calls import HERE, Counter
 
@@ -109,7 +109,7 @@ def test_bsec_06_a_message_over_the_limit_is_dropped_and_the_connection_stays(ep
 def test_bsec_09_an_incomplete_handshake_ends_and_few_are_open(epmd):
     with python(epmd, timings={"beam_handshake_timeout": 0.5, "beam_handshakes": 5}) as node:
         place = ("127.0.0.1", port_of(epmd, PY).port)
-        silent = [socket.create_connection(place, PATIENCE) for _ in range(12)]
+        silent = [socket.create_connection(place, STEP_TIMEOUT) for _ in range(12)]
         greetings = node.router.beams._greetings
         until(lambda: len(greetings) == 5)
         peer = Peer(epmd, PY)  # has its turn when the others have timed out
@@ -144,7 +144,7 @@ def test_bsec_10_reading_goes_on_while_all_user_code_hangs(epmd, elixir, node):
     assert elixir.run(code) == ":free"
     assert elixir.run(f'Node.ping(:"{PY}")') == ":pong"
     release.set()
-    assert gen_server.call("hangs", 1, PATIENCE) == "done"
+    assert gen_server.call("hangs", 1, STEP_TIMEOUT) == "done"
     assert process.whereis("hangs")
 
 

@@ -6,7 +6,7 @@ from otpy import At, CallExit, Down, Exit, GenServer, NodeDown, Ok, Reply, Stop,
 from otpy import node as nodes
 from otpy.beam import Atom
 from otpy.terms.pid import Pid
-from tests.beam.nodes import PATIENCE, needs_elixir, until
+from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, until
 
 pytestmark = needs_elixir
 
@@ -30,7 +30,7 @@ def start_there(elixir):
 
 
 def received(kind):
-    return process.receive(kind, timeout=PATIENCE)
+    return process.receive(kind, timeout=STEP_TIMEOUT)
 
 
 @pytest.mark.parametrize("reason", [Atom("boom"), (Atom("shutdown"), "enough")])
@@ -152,7 +152,7 @@ def test_dist_12_signals_keep_their_order_before_the_connection_is_up(elixir, no
     nodes.monitor_nodes(True, node_type="hidden")
     before = gen_server.call(At("counter", elixir.name), Atom("next"))
     assert elixir.run('Node.disconnect(:"py@127.0.0.1")') == "true"
-    process.receive(NodeDown, timeout=PATIENCE)  # what is sent before it is lost
+    process.receive(NodeDown, timeout=STEP_TIMEOUT)  # what is sent before it is lost
     for _ in range(500):
         gen_server.cast(there, Atom("more"))
     assert gen_server.call(there, Atom("next")) == before + 501

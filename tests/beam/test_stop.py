@@ -4,7 +4,7 @@ import socket
 from struct import pack
 
 from otpy import At, process
-from tests.beam.nodes import PATIENCE, needs_elixir, python
+from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, python
 
 pytestmark = needs_elixir
 
@@ -20,9 +20,9 @@ def test_a_node_that_stops_during_a_handshake_closes_the_connection(epmd):
         assert registration.recv(100)[:2] == b"\x76\0"  # accepted
         with registration, python(epmd) as node, node.attached():
             process.send(At("counter", "slow@127.0.0.1"), "hello")
-            server.settimeout(PATIENCE)
+            server.settimeout(STEP_TIMEOUT)
             there, _ = server.accept()
-            there.settimeout(PATIENCE)
+            there.settimeout(STEP_TIMEOUT)
             assert there.recv(1000)  # the node has introduced itself, and waits
         with there:
             assert there.recv(1000) == b""

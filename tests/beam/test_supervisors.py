@@ -2,7 +2,7 @@
 
 from otpy import At, ChildSpec, Exit, GenServer, Ok, Reply, Stop, gen_server, process, supervisor
 from otpy.beam import Atom
-from tests.beam.nodes import PATIENCE, needs_elixir, until
+from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, until
 from tests.beam.test_signals import Server
 
 pytestmark = needs_elixir
@@ -44,7 +44,7 @@ def test_bgs_07_a_supervisor_of_elixir_restarts_and_ends_a_child_in_python(elixi
     second = until(lambda: (pid := process.whereis("child")) != first and pid)
     ref = process.monitor(second)
     assert elixir.run("Supervisor.terminate_child(:boss, PythonChild)") == ":ok"
-    down = process.receive(timeout=PATIENCE)
+    down = process.receive(timeout=STEP_TIMEOUT)
     assert (down.ref, down.reason) == (ref, "shutdown")
     assert elixir.run("Supervisor.stop(:boss)") == ":ok"
 

@@ -13,7 +13,15 @@ from otpy import At, BadArgument, NodeError, gen_server, process, start_node
 from otpy import node as nodes
 from otpy.beam import Atom, Beam, Tls
 from tests.beam.certificates import Authority, erlang_options
-from tests.beam.nodes import COOKIE, PATIENCE, Elixir, changed_timings, needs_elixir, python, until
+from tests.beam.nodes import (
+    COOKIE,
+    STEP_TIMEOUT,
+    Elixir,
+    changed_timings,
+    needs_elixir,
+    python,
+    until,
+)
 from tests.beam.peer import TICK, Peer, port_of
 from tests.beam.test_calls import HERE, Counter
 from tests.beam.test_connection import both_dial_at_once
@@ -69,7 +77,7 @@ def test_bsec_02_nodes_with_certificates_of_one_authority_call_each_other(elixir
     assert elixir.run(f"GenServer.call({HERE}, :next)") == "0"
     assert nodes.disconnect(elixir.name)
     until(lambda: elixir.run("Node.list(:hidden)") == "[]")
-    assert gen_server.call(At("counter", elixir.name), (Atom("echo"), 1), PATIENCE) == 1
+    assert gen_server.call(At("counter", elixir.name), (Atom("echo"), 1), STEP_TIMEOUT) == 1
     assert elixir.run(f"GenServer.call({HERE}, :next)") == "1"
     (connection,) = node.router.beams.connections.values()
     assert connection.sock.version() == elixir.version
@@ -153,7 +161,7 @@ def test_bsec_09_connections_that_are_reset_at_once_do_not_end_the_listener(epmd
     with python(epmd, beam={"tls": tls} if encrypted else {}) as node:
         place = ("127.0.0.1", port_of(epmd, PY).port)
         for data in 20 * [b"", b"GET / HTTP/1.1\r\n\r\n", bytes((22, 3, 1, 2, 0))]:
-            with socket.create_connection(place, PATIENCE) as sock:
+            with socket.create_connection(place, STEP_TIMEOUT) as sock:
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, now)
                 sock.sendall(data)
         peer = Peer(epmd, PY, tls=client(tls) if encrypted else None)
@@ -200,8 +208,8 @@ def test_dist_14_lengths_in_the_handshake_have_four_bytes(epmd, node, tls):
     assert peer.receive() == []
     to_main = (6, peer.me, Atom(""), Atom("main"))
     peer.sock.sendall(peer.frame(to_main, "x" * 300_000) + peer.frame(to_main, "short"))
-    assert process.receive(str, timeout=PATIENCE) == "x" * 300_000
-    assert process.receive(str, timeout=PATIENCE) == "short"
+    assert process.receive(str, timeout=STEP_TIMEOUT) == "x" * 300_000
+    assert process.receive(str, timeout=STEP_TIMEOUT) == "short"
     peer.close()
 
 
@@ -219,7 +227,7 @@ def test_messages_of_all_sizes_pass_in_both_directions_at_once(elixir, node, dia
     def calls(size):
         for number in range(20):
             text = chr(97 + number) * size
-            assert gen_server.call(there, (Atom("echo"), text), PATIENCE) == text
+            assert gen_server.call(there, (Atom("echo"), text), STEP_TIMEOUT) == text
         done.append(size)
 
     sizes = [1, 16_000, 17_000, 70_000, 1_000_000]
@@ -250,7 +258,9 @@ def test_a_process_waits_for_a_node_that_takes_too_little_with_tls(epmd, node, t
 
 def test_bsec_09_a_silent_client_is_dropped_before_tls(epmd, tls):
     with python(epmd, beam={"tls": tls}, timings={"beam_handshake_timeout": 0.5}) as node:
-        with socket.create_connection(("127.0.0.1", port_of(epmd, PY).port), PATIENCE) as silent:
+        with socket.create_connection(
+            ("127.0.0.1", port_of(epmd, PY).port), STEP_TIMEOUT
+        ) as silent:
             assert silent.recv(1) == b""
         assert not node.router.beams._greetings
 

@@ -13,7 +13,7 @@ from tests.benchmarks.table import Figure, Reach, Unit, figures, judge
 
 SINGLE = 10  # names that are registered alone, in one round
 REGISTRATIONS, CHILDREN = 10_000, 300
-PATIENCE = 120.0  # seconds
+CONVERGE_TIMEOUT = 120.0  # seconds
 
 
 @contextmanager
@@ -50,9 +50,11 @@ def names(plan: Plan) -> list[Figure]:
             lookups.append(cluster.call("b", ends.lookup, f"user:{known}"))
             known += SINGLE
             before, used = cluster.call("a", ends.sent), _processor(cluster)
-            began = cluster.call("a", ends.register, known, count, timeout=PATIENCE)
+            began = cluster.call("a", ends.register, known, count, timeout=CONVERGE_TIMEOUT)
             known += count
-            ended = [cluster.call(node, ends.until, known, timeout=PATIENCE) for node in "bc"]
+            ended = [
+                cluster.call(node, ends.until, known, timeout=CONVERGE_TIMEOUT) for node in "bc"
+            ]
             many.append(max(ended) - began)
             work.append(_processor(cluster) - used)
             volume.append(cluster.call("a", ends.sent) - before)
@@ -81,10 +83,10 @@ def join(plan: Plan) -> list[Figure]:
     """A node joins a horde that has many names."""
     taken: list[tuple[float, float]] = []
     with _cluster("a") as cluster:
-        cluster.call("a", ends.register, 0, plan.crowd, timeout=PATIENCE)
-        cluster.call("a", ends.until, plan.crowd, timeout=PATIENCE)
+        cluster.call("a", ends.register, 0, plan.crowd, timeout=CONVERGE_TIMEOUT)
+        cluster.call("a", ends.until, plan.crowd, timeout=CONVERGE_TIMEOUT)
         for node in [*"bc"][: max(1, plan.few)]:
-            taken.append(cluster.call(node, ends.join, plan.crowd, timeout=PATIENCE))
+            taken.append(cluster.call(node, ends.join, plan.crowd, timeout=CONVERGE_TIMEOUT))
             cluster.call(node, ends.leave)
     row = f"horde, join {plan.crowd:,}"
     seconds, memory = ([pair[number] for pair in taken] for number in (0, 1))
@@ -102,7 +104,7 @@ def kill(plan: Plan) -> list[Figure]:
         with _cluster() as cluster:
             options = {"name": ends.JOBS, "takeover_after": 0.0}
             cluster.start_all([(DynamicSupervisor, options)])
-            cluster.call("a", ends.start_children, count, timeout=PATIENCE)
+            cluster.call("a", ends.start_children, count, timeout=CONVERGE_TIMEOUT)
             began = time.monotonic()
             cluster.kill("c")
             cluster.wait_for(_all_run(cluster, count))

@@ -7,7 +7,7 @@ from typing import Any
 from otpy import Pid, cluster_ready, global_, process, self_pid, start_node
 
 COOKIE = "the cookie of the benchmarks"
-PATIENCE = 60.0  # seconds until the cluster must be there
+CLUSTER_TIMEOUT = 60.0  # seconds until the cluster must be there
 
 
 class NamesNode:
@@ -30,7 +30,7 @@ class NamesNode:
             start_node(self.name, names_per_minute=None, **options)
         )
         with self.node.attached():
-            cluster_ready(count, PATIENCE)
+            cluster_ready(count, CLUSTER_TIMEOUT)
         return time.monotonic()
 
     def register(self, green: bool, count: int) -> list[float]:

@@ -11,7 +11,7 @@ from otpy import At, cluster_ready, process, ra, self_pid, start_node
 
 COOKIE = "the cookie of the benchmarks"
 CLUSTER = "bench"
-PATIENCE = 60.0  # seconds until the cluster must be there
+CLUSTER_TIMEOUT = 60.0  # seconds until the cluster must be there
 PAYLOAD = bytes(range(256))
 
 
@@ -40,7 +40,7 @@ class Member:
     def start(self, count: int) -> float:
         """Start Raft when so many nodes have met; return the seconds that it took."""
         with self.node.attached():
-            cluster_ready(count, PATIENCE)
+            cluster_ready(count, CLUSTER_TIMEOUT)
             began = time.monotonic()
             ra.start(self.folder)
             return time.monotonic() - began
@@ -48,12 +48,12 @@ class Member:
     def form(self, nodes: list[str], cluster: str = CLUSTER) -> None:
         """Start a cluster on these nodes."""
         with self.node.attached():
-            ra.start_cluster(cluster, Total, nodes, timeout=PATIENCE)
+            ra.start_cluster(cluster, Total, nodes, timeout=CLUSTER_TIMEOUT)
 
     def caught_up(self) -> int:
         """Return what this member has applied when it has all that the leader had."""
         with self.node.attached():
-            count: int = ra.consistent_query(CLUSTER, total, timeout=PATIENCE).value
+            count: int = ra.consistent_query(CLUSTER, total, timeout=CLUSTER_TIMEOUT).value
             return count
 
     def memory(self) -> int:
@@ -73,7 +73,7 @@ class Caller(Member):
         """Return the leader, once it answers."""
         self.members = [At(CLUSTER, name) for name in members]
         with self.node.attached():
-            leader = ra.process_command(self.members, PAYLOAD, timeout=PATIENCE).leader
+            leader = ra.process_command(self.members, PAYLOAD, timeout=CLUSTER_TIMEOUT).leader
         assert leader is not None
         self.leader = At(CLUSTER, leader)
         return leader
@@ -83,7 +83,9 @@ class Caller(Member):
         with self.node.attached():
             began = time.monotonic()
             os.kill(pid, how)
-            ra.process_command([At(CLUSTER, name) for name in others], PAYLOAD, timeout=PATIENCE)
+            ra.process_command(
+                [At(CLUSTER, name) for name in others], PAYLOAD, timeout=CLUSTER_TIMEOUT
+            )
             return time.monotonic() - began
 
     def callers(self, callers: int, count: int) -> float:
@@ -93,7 +95,7 @@ class Caller(Member):
 
             def call() -> None:
                 for _ in range(count):
-                    ra.process_command(self.leader, PAYLOAD, timeout=PATIENCE)
+                    ra.process_command(self.leader, PAYLOAD, timeout=CLUSTER_TIMEOUT)
                 process.send(me, "done")
 
             began = time.monotonic()

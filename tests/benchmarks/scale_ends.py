@@ -25,7 +25,7 @@ from otpy import (
 from tests.benchmarks.peers import Green
 
 NAME = "bench@127.0.0.1"
-PATIENCE = 60.0  # seconds until a process that holds its scheduler gives it back by itself
+HOLD_TIMEOUT = 60.0  # seconds until a process that holds its scheduler gives it back by itself
 STATM = Path("/proc/self/statm")
 
 
@@ -177,7 +177,7 @@ class Held:
         def hold() -> None:
             holding.set()
             if not compute:
-                known.wait(PATIENCE)
+                known.wait(HOLD_TIMEOUT)
             while not known.is_set():
                 sum(range(100))
 

@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
 from typing import Any, TextIO
 
-PATIENCE = 600.0  # seconds for one answer
+ANSWER_TIMEOUT = 600.0  # seconds for one answer
 
 
 class Talker:
@@ -30,7 +30,7 @@ class Talker:
         """The answer to a line."""
         assert self.child.stdin is not None
         assert self.child.stdout is not None
-        watchdog = threading.Timer(PATIENCE, self.child.kill)
+        watchdog = threading.Timer(ANSWER_TIMEOUT, self.child.kill)
         watchdog.daemon = True
         watchdog.start()
         answer = ""

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 
 BLIND, AWARE = "blind", "aware"
 LEFT_OVER = 300  # messages of an aware sender, a second's: a busy machine may tell it that late
-MOST = 20  # violations kept
+MAX_VIOLATIONS = 20  # violations kept
 PAST = 12  # events of a peer that a violation recalls
 
 
@@ -115,6 +115,6 @@ class Checker:
         return stream.whole or stream.count < LEFT_OVER
 
     def _wrong(self, node: str, text: str) -> None:
-        if len(self.violations) < MOST:
+        if len(self.violations) < MAX_VIOLATIONS:
             past = ", ".join(self.peers[node].past)
             self.violations.append(f"{node}: {text}; {past}")

@@ -25,8 +25,8 @@ from tests.stopping import stop
 ROOT = Path(__file__).parents[2]
 NAMES = [f"{short}@127.0.0.1" for short in "abc"]
 TICKTIME = 1.0
-PATIENCE = 30.0  # seconds that the cluster may take to be whole
-MOST_SAID = 200  # lines of a node's stderr that are shown when a test fails
+CLUSTER_TIMEOUT = 30.0  # seconds that the cluster may take to be whole
+MAX_STDERR_LINES = 200  # lines of a node's stderr that are shown when a test fails
 FLOWING = 50  # messages of each sender in the session that runs
 # What is done, how often in 7 seconds, and for how long: shorter and longer than ``TICKTIME``.
 HARM: list[tuple[str, int, float, float]] = [
@@ -194,7 +194,7 @@ class Chaos:
             self._become_whole("in the end")
 
     def _become_whole(self, when: str) -> None:
-        limit = time.monotonic() + PATIENCE
+        limit = time.monotonic() + CLUSTER_TIMEOUT
         for _ in range(2):  # twice: a report may have been on its way since before
             for incarnation in self.nodes.values():
                 incarnation.last = {}
@@ -210,7 +210,7 @@ class Chaos:
         said = [
             f"{file.name}: {line}"
             for file in sorted(self.folder.glob("*.stderr"))
-            for line in file.read_text().splitlines()[-MOST_SAID:]
+            for line in file.read_text().splitlines()[-MAX_STDERR_LINES:]
         ]
         return "\n".join(["", *said, *self.log, *views, *self.violations])
 

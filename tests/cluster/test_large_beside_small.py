@@ -17,7 +17,7 @@ LARGE = 100_000_000  # bytes
 ROUNDS = 3  # the best one counts: the machine may be slow for a while, a queue is always
 WORST = 0.25  # seconds that a small call may take meanwhile
 MANY = 10  # calls there is time for, if none of them waits until the large message is out
-PATIENCE = 60.0
+CALL_TIMEOUT = 60.0
 
 
 class Sink(GenServer[None], green=True):
@@ -64,7 +64,7 @@ def far(otpy_fork_server: ForkServer) -> Iterator[Cluster]:
 def called() -> float:
     """Seconds that a small call takes."""
     began = time.perf_counter()
-    gen_server.call(SMALL, "count", timeout=PATIENCE)
+    gen_server.call(SMALL, "count", timeout=CALL_TIMEOUT)
     return time.perf_counter() - began
 
 

@@ -13,7 +13,7 @@ from tests.cluster.conftest import Cluster, cluster
 
 __all__ = ["cluster"]
 LARGE = 20_000_000
-PATIENCE = 20.0  # seconds that a machine with much else to do may take
+TRANSFER_TIMEOUT = 20.0  # seconds that a machine with much else to do may take
 
 
 @dataclasses.dataclass(frozen=True)
@@ -60,11 +60,11 @@ def test_large_values_arrive_as_they_were(cluster: Cluster, value: Callable[[], 
     cluster.start("ab")
     there, sent = keeper(cluster), value()
     with cluster.nodes["a"].attached():
-        got = gen_server.call(there, sent, timeout=PATIENCE)
+        got = gen_server.call(there, sent, timeout=TRANSFER_TIMEOUT)
         assert (type(got), got) == (type(sent), sent)
         gen_server.cast(there, sent)
         process.send(there, sent)
-        assert gen_server.call(there, "kept", timeout=PATIENCE) == [sent, sent]
+        assert gen_server.call(there, "kept", timeout=TRANSFER_TIMEOUT) == [sent, sent]
 
 
 def test_a_message_of_a_program_with_signal_handlers_is_what_it_was_when_sent(
@@ -79,7 +79,7 @@ def test_a_message_of_a_program_with_signal_handlers_is_what_it_was_when_sent(
                 body = {"number": number}
                 (process.send if number % 2 else gen_server.cast)(there, body)
                 body.clear()
-            kept = gen_server.call(there, "kept", timeout=PATIENCE)
+            kept = gen_server.call(there, "kept", timeout=TRANSFER_TIMEOUT)
     finally:
         signal.signal(signal.SIGUSR2, before)
     assert kept == [{"number": number} for number in range(300)]
@@ -95,7 +95,7 @@ def test_what_one_process_sends_keeps_its_order_around_a_large_message(cluster: 
                 gen_server.cast(there, (part, number))
             gen_server.cast(there, large)
         gen_server.cast(there, "end")
-        kept = gen_server.call(there, "kept", timeout=PATIENCE)
+        kept = gen_server.call(there, "kept", timeout=TRANSFER_TIMEOUT)
     expected: list[Any] = []
     for part in range(3):
         expected += [*((part, number) for number in range(50)), large]
@@ -117,8 +117,8 @@ def test_a_down_does_not_overtake_the_large_message_of_the_dead(cluster: Cluster
             sender = process.spawn(body)
         ref = process.monitor(sender)
         process.send(sender, "go")
-        assert process.receive(timeout=PATIENCE) == large
-        assert process.receive(timeout=PATIENCE).ref == ref
+        assert process.receive(timeout=TRANSFER_TIMEOUT) == large
+        assert process.receive(timeout=TRANSFER_TIMEOUT).ref == ref
 
 
 def test_a_message_longer_than_the_longest_is_refused(cluster: Cluster) -> None:
@@ -140,6 +140,6 @@ def test_a_session_that_ends_takes_the_rest_of_a_large_message_along(cluster: Cl
         cluster.partition("a", "b")
         cluster.heal("a", "b")
         gen_server.cast(there, "after")
-        kept: list[Any] = gen_server.call(there, "kept", timeout=PATIENCE)
+        kept: list[Any] = gen_server.call(there, "kept", timeout=TRANSFER_TIMEOUT)
     assert kept[-1] == "after"
     assert [len(one) for one in kept[:-1]] in ([], [5 * LARGE])

@@ -138,7 +138,7 @@ def test_dsup_03_a_wrong_child_is_refused_in_the_caller(
     run(body)
 
 
-def test_dsup_19_no_patience_at_all_is_a_shutdown_too(run: Runner) -> None:
+def test_dsup_19_a_timeout_of_zero_is_a_shutdown_too(run: Runner) -> None:
     """shutdown 0 valid: killed at once."""
 
     def body() -> None:

@@ -4,7 +4,7 @@ import time
 
 from otpy import gen_server, process, self_pid
 from tests.cluster.conftest import Cluster, cluster
-from tests.cluster.test_large_messages import LARGE, PATIENCE, keeper
+from tests.cluster.test_large_messages import LARGE, TRANSFER_TIMEOUT, keeper
 
 __all__ = ["cluster"]
 
@@ -18,14 +18,14 @@ def test_node_15_a_large_message_does_not_delay_small_ones(cluster: Cluster) -> 
 
         def body() -> None:
             for _ in range(5):
-                gen_server.call(large, b"L" * LARGE, timeout=PATIENCE)
+                gen_server.call(large, b"L" * LARGE, timeout=TRANSFER_TIMEOUT)
             process.send(done, "done")
 
         process.spawn(body)
         waits: list[float] = []
         while process.info(done, "message_queue_len") == {"message_queue_len": 0}:
             began = time.monotonic()
-            assert gen_server.call(small, len(waits), timeout=PATIENCE) == len(waits)
+            assert gen_server.call(small, len(waits), timeout=TRANSFER_TIMEOUT) == len(waits)
             waits.append(time.monotonic() - began)
     # Without pieces there is one small answer for each large one, after it.
     assert len(waits) >= 20, waits

@@ -107,13 +107,13 @@ def test_sup_09_defaults_of_a_spec() -> None:
     """permanent, shutdown 5 s (worker) or infinity (supervisor), type worker, modules [M],
     significant false."""
     spec = supervisor.child_spec((Child, 1))
-    assert (spec.restart, spec.patience, spec.type, spec.significant) == (
+    assert (spec.restart, spec.shutdown_timeout, spec.type, spec.significant) == (
         "permanent",
         5.0,
         "worker",
         False,
     )
-    assert supervisor.child_spec(spec, type="supervisor").patience is None
+    assert supervisor.child_spec(spec, type="supervisor").shutdown_timeout is None
     assert supervisor.child_spec(spec, id="own").code == (Child,)
     assert ChildSpec("own", (start_a_child, (1,))).code == (__name__,)
     assert ChildSpec("own", (start_a_child, ()), modules=("m",)).code == ("m",)

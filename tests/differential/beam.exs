@@ -212,7 +212,7 @@ defmodule Tree do
 end
 
 defmodule Case do
-  @patience 10_000
+  @quiet_timeout 10_000
 
   def play(tree, script) do
     Process.flag(:trap_exit, true)
@@ -410,7 +410,7 @@ defmodule Case do
 
   # Quiet: every row of every supervisor runs, nobody else does, and nothing was logged meanwhile.
 
-  defp quiet(world), do: quiet(world, System.monotonic_time(:millisecond) + @patience)
+  defp quiet(world), do: quiet(world, System.monotonic_time(:millisecond) + @quiet_timeout)
 
   defp quiet(world, deadline) do
     {before, _, _} = Collector.ask(world.collector, :look)

@@ -25,7 +25,7 @@ from tests.differential.play import play
 SCRIPT = str(Path(__file__).with_name("beam.exs"))
 AT_ONCE = 12  # cases that one OS process plays at the same time
 BEAM = "BEAM"
-PATIENCE = 60.0  # seconds, and one more for each case, until a process that hangs is killed
+HANG_TIMEOUT = 60.0  # seconds, and one more for each case, until a process that hangs is killed
 WAITS = '"wait"'
 
 
@@ -70,7 +70,7 @@ class Engine:
         """The log of each case. Raises ``RuntimeError`` if the process ended before it had all."""
         assert self.child.stdout is not None
         found: dict[int, list[Entry]] = {}
-        watchdog = threading.Timer(PATIENCE + len(self.cases), self.child.kill)
+        watchdog = threading.Timer(HANG_TIMEOUT + len(self.cases), self.child.kill)
         watchdog.daemon = True
         watchdog.start()
         for line in self.child.stdout:

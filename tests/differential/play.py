@@ -40,7 +40,7 @@ from tests.differential.tree import (
     text_of,
 )
 
-PATIENCE = 10.0  # seconds until a tree must be quiet
+QUIET_TIMEOUT = 10.0  # seconds until a tree must be quiet
 PAUSE = 0.0005  # seconds between two looks at it
 Found = tuple[Pid, str] | None
 FAILURES = (AlreadyStarted, StartError, BadChildSpec, ChildError, CallExit)
@@ -263,7 +263,7 @@ def quiet(world: World, root: Pid | None) -> Rows:
     The rows and counts of each supervisor. Raises ``NeverQuiet``.
     """
     clock = current().node.clock
-    deadline = clock.now() + PATIENCE
+    deadline = clock.now() + QUIET_TIMEOUT
     while True:
         before = world.ask("look")[0]
         pids: set[Pid] = set()

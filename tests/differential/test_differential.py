@@ -145,7 +145,7 @@ def without_extra_arguments(child: Child, extra: tuple[Any, ...] = ()) -> tuple[
     return start(child, extra if child.pid is None else ())
 
 
-def without_patience(children: list[Child]) -> list[Any]:
+def without_shutdown_timeout(children: list[Child]) -> list[Any]:
     """Not of the machine: children are killed instead of being asked to stop."""
     for child in children:
         if not child.restarting:
@@ -155,7 +155,7 @@ def without_patience(children: list[Child]) -> list[Any]:
 
 DYNAMIC_MISTAKES: list[tuple[str, Any]] = [
     ("start", without_extra_arguments),
-    ("stop_children", without_patience),
+    ("stop_children", without_shutdown_timeout),
     *(
         ("Dynamic", one)
         for one in dynamic_mistakes.MISTAKES

@@ -348,7 +348,9 @@ def test_a_node_of_another_protocol_is_refused_and_said_so_on_both_sides(
     assert [entry for entry in a.log if entry != ("ended", C)] == [("up", B)]
 
 
-def test_one_who_waits_for_a_node_has_all_the_patience(join: Join, tmp_path: Path) -> None:
+def test_each_sender_that_waits_for_a_node_has_the_whole_timeout(
+    join: Join, tmp_path: Path
+) -> None:
     with socket.create_server(("127.0.0.1", 0)) as deaf:
         Directory(tmp_path).add(Entry(C, "127.0.0.1", deaf.getsockname()[1], os.getpid()))
         a = join(A, timings=Timings(connect_timeout=0.3))
@@ -366,7 +368,7 @@ def test_one_who_waits_for_a_node_has_all_the_patience(join: Join, tmp_path: Pat
         second = threading.Timer(0.2, wait, ("second",))
         second.start()
         eventually(lambda: len(told) == 2)
-        assert told["second"] > 0.2  # the first one's patience ends after half of that
+        assert told["second"] > 0.2  # the first one's timeout ends after half of that
 
 
 def test_one_who_waits_for_a_node_that_has_gone_is_told_soon(join: Join) -> None:

@@ -197,7 +197,7 @@ def default_of(setting: str, file: str) -> Any:
     """The value of a constant, or the default of ``function(option=)``, in a file of otpy."""
     module = importlib.import_module("otpy." + file.replace("/", "."))
     if setting == "ChildSpec(shutdown=)":  # None, which stands for a time that depends on the type
-        return module.ChildSpec("a worker", (print, ())).patience
+        return module.ChildSpec("a worker", (print, ())).shutdown_timeout
     owner, _, option = setting.removesuffix("=)").partition("(")
     path = owner.removeprefix(file.rpartition("/")[2] + ".")
     found = operator.attrgetter(path)(module)

@@ -19,7 +19,7 @@ from typing import Any
 from otpy.machines.session import Deliver, Down, Effect, Session, Up
 from otpy.terms.pid import Creation
 
-SILENCE, PATIENCE = 10.0, 5.0
+SILENCE, HANDSHAKE_TIMEOUT = 10.0, 5.0
 CLOSED = ("closed",)
 
 Frame = tuple[Any, ...]
@@ -143,7 +143,7 @@ class Side:
         if self.session.up:
             self.link.send("tick")
             self.do(self.session.silent(self.net.now, SILENCE))
-        elif self.net.now - self.opened > PATIENCE:
+        elif self.net.now - self.opened > HANDSHAKE_TIMEOUT:
             self.end("no answer")
 
     def say(self) -> None:

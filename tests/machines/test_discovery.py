@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.machines.discovery import DIAL_AGAIN, MOST_NODES, Dialing, Entry, merged, tcp, wrong
+from otpy.machines.discovery import DIAL_AGAIN, MAX_NODES, Dialing, Entry, merged, tcp, wrong
 from otpy.terms.pid import Creation
 
 ME, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"
@@ -73,7 +73,7 @@ def test_the_first_strategy_that_found_a_node_says_where_it_is() -> None:
 
 
 def test_a_liar_who_finds_any_number_of_nodes_is_believed_so_many_only() -> None:
-    assert len(merged([[at(f"n{n}@h") for n in range(MOST_NODES + 10)]])) == MOST_NODES
+    assert len(merged([[at(f"n{n}@h") for n in range(MAX_NODES + 10)]])) == MAX_NODES
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from otpy.machines import gossip
-from otpy.machines.gossip import MARK, MAX_PACKET, MOST_NODES, Gossip, Packet
+from otpy.machines.gossip import MARK, MAX_NODES, MAX_PACKET, Gossip, Packet
 from otpy.terms.pid import Creation
 
 KEY, OTHER = b"k" * 32, b"o" * 32
@@ -130,7 +130,7 @@ def test_the_longest_name_and_host_fit_into_a_packet() -> None:
 
 def test_it_remembers_so_many_nodes_and_forgets_the_one_heard_longest_ago() -> None:
     a = speaker(A)
-    for number in range(MOST_NODES + 1):
-        a.receive(speaker(f"n{number}@127.0.0.1").say(), float(number) / MOST_NODES)
-    assert len(a.heard) == MOST_NODES == gossip.MOST_NODES
+    for number in range(MAX_NODES + 1):
+        a.receive(speaker(f"n{number}@127.0.0.1").say(), float(number) / MAX_NODES)
+    assert len(a.heard) == MAX_NODES == gossip.MAX_NODES
     assert "n0@127.0.0.1" not in a.heard

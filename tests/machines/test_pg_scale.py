@@ -12,7 +12,7 @@ from otpy.terms.pid import Pid
 
 A, B = Pid(1, "a", 0, 1), Pid(2, "b", 0, 1)
 SLACK = 5.0  # ten times the work may take 50 times as long before a test fails; squared is 100
-PATIENCE = 10.0  # seconds; looked for from the front of the list, 50,000 members take a minute
+DEATHS_TIMEOUT = 10.0  # seconds; searched from the front of the list, 50,000 members take a minute
 
 
 def two(groups: int, members: int) -> tuple[pg.Groups, pg.Groups]:
@@ -106,7 +106,7 @@ def test_ten_times_as_many_memberships_cost_about_ten_times_as_much(
 
 def test_members_of_one_large_group_that_end_one_by_one_are_found_at_once() -> None:
     """What is left of the cost is that the rest of the list moves up: some microseconds."""
-    assert seconds(deaths, 1, 50_000) < PATIENCE
+    assert seconds(deaths, 1, 50_000) < DEATHS_TIMEOUT
 
 
 def test_no_message_of_a_sync_is_large_whatever_the_groups_are() -> None:

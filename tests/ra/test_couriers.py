@@ -5,13 +5,13 @@ import threading
 import pytest
 
 from otpy import At, Node, node, process, ra, self_pid
-from otpy.ra._courier import MANY_CALLERS, MOST_PARCELS, Couriers
+from otpy.ra._courier import MANY_CALLERS, MAX_PARCELS, Couriers
 from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.cluster.conftest import COOKIE
 from tests.ra.machines import Counter, value
 
-PATIENCE = 60.0  # seconds for one command on a busy machine
+COMMAND_TIMEOUT = 60.0  # seconds for one command on a busy machine
 
 
 def all_at_once(count, work, green=True):
@@ -26,11 +26,11 @@ def all_at_once(count, work, green=True):
             process.spawn(run, number, green=green)
 
     process.spawn_link(start, green=True)
-    return [process.receive(tuple, timeout=4 * PATIENCE)[1] for _ in range(count)]
+    return [process.receive(tuple, timeout=4 * COMMAND_TIMEOUT)[1] for _ in range(count)]
 
 
 def add(server, number=1):
-    return ra.process_command(server, number, timeout=PATIENCE).reply
+    return ra.process_command(server, number, timeout=COMMAND_TIMEOUT).reply
 
 
 @pytest.mark.parametrize("green", [True, False], ids=["green", "threads"])
@@ -56,7 +56,9 @@ def test_rbet_10_each_of_many_processes_gets_its_own_error(nodes):
 
     def ask(number):
         if number % 3:
-            return ra.process_command(leader, "meta", timeout=PATIENCE).reply[3] == self_pid()
+            return (
+                ra.process_command(leader, "meta", timeout=COMMAND_TIMEOUT).reply[3] == self_pid()
+            )
         try:
             return add(leader, "raise")
         except ra.CommandFailed as error:
@@ -86,7 +88,7 @@ def test_rbet_09_commands_of_many_processes_count_once_while_leaders_come_and_go
 
     with nodes["c"].attached():
         counts = all_at_once(20, work)
-        assert ra.consistent_query("counter", value, timeout=PATIENCE).value == sum(counts)
+        assert ra.consistent_query("counter", value, timeout=COMMAND_TIMEOUT).value == sum(counts)
 
 
 def test_rbet_09_commands_of_many_processes_count_once_beside_a_slow_one(nodes):
@@ -107,7 +109,7 @@ def test_rbet_09_commands_of_many_processes_count_once_beside_a_slow_one(nodes):
 
 def test_more_processes_than_one_message_has_room_for_get_their_replies(nodes):
     nodes.counter()
-    leader, count = At("counter", nodes.name("a")), 2 * MOST_PARCELS + 20
+    leader, count = At("counter", nodes.name("a")), 2 * MAX_PARCELS + 20
     with nodes["b"].attached():
         all_at_once(10, lambda _: add(leader, 0))  # starts the courier
         assert sorted(all_at_once(count, lambda _: add(leader))) == list(range(1, count + 1))
@@ -187,4 +189,4 @@ def test_ra_21_and_23_a_node_that_was_named_late_gets_its_answers(nodes):
         assert max(map(max, totals)) == 36
         assert not late.own(Couriers).started  # its address would be useless to the members
         ra.pipeline_command(leader, 1, "c")
-        assert process.receive(ra.Applied, timeout=PATIENCE).replies == (("c", 37),)
+        assert process.receive(ra.Applied, timeout=COMMAND_TIMEOUT).replies == (("c", 37),)

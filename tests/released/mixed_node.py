@@ -49,7 +49,7 @@ try:
 except ImportError:  # the released version
     from otpy.distribution import hello as handshake
 
-PATIENCE = 30.0  # seconds
+ANSWER_TIMEOUT = 30.0  # seconds
 SUPERVISOR = "the leader's supervisor"
 RUNNING: list[Node] = []  # the node of this program
 GAPS: list[float] = []  # seconds for which a name had no holder
@@ -88,7 +88,7 @@ def answer(good: bool, value: Any) -> None:
 def sees(names: list[str]) -> None:
     """Wait until this node is connected to exactly these, itself left out."""
     others = sorted({*names} - {node.self_()})
-    eventually(lambda: sorted(node.list_()) == others, PATIENCE)
+    eventually(lambda: sorted(node.list_()) == others, ANSWER_TIMEOUT)
 
 
 def publish(other: str) -> list[str]:
@@ -112,14 +112,14 @@ def ping(name: str) -> str:
 def reconnect(name: str) -> bool:
     """End the session with a node, and begin another."""
     node.disconnect(name)
-    return eventually(lambda: node.connect(name), PATIENCE)
+    return eventually(lambda: node.connect(name), ANSWER_TIMEOUT)
 
 
 def cut(names: list[str]) -> None:
     """Refuse these nodes, and wait until none of them is connected."""
     for name in names:
         router().cut(name)
-    eventually(lambda: not {*names} & {*node.list_()}, PATIENCE)
+    eventually(lambda: not {*names} & {*node.list_()}, ANSWER_TIMEOUT)
 
 
 def heal(names: list[str]) -> None:
@@ -160,41 +160,41 @@ def start_echo(name: str) -> None:
 
 def call(name: str, to: str, request: Any) -> Any:
     """Call the server of a node."""
-    return gen_server.call(At(name, to), request, PATIENCE)
+    return gen_server.call(At(name, to), request, ANSWER_TIMEOUT)
 
 
 def call_large(name: str, to: str) -> bool:
     """Call it with what travels in many pieces: many small values, and long bytes beside them."""
     request = [list(range(200_000)), b"x" * 3_000_000, {"text": "y" * 300_000}, b"z" * 100_000]
-    return bool(gen_server.call(At(name, to), request, PATIENCE) == request)
+    return bool(gen_server.call(At(name, to), request, ANSWER_TIMEOUT) == request)
 
 
 def cast_and_send(name: str, to: str) -> Any:
     """Send the server a cast and a message; what it has heard then."""
     gen_server.cast(At(name, to), 1)
     process.send(At(name, to), 2)
-    return gen_server.call(At(name, to), "heard", PATIENCE)
+    return gen_server.call(At(name, to), "heard", ANSWER_TIMEOUT)
 
 
 def end_watched(name: str, to: str) -> list[Any]:
     """Link to the server, monitor it and end it; the reasons that both give."""
-    pid: Pid = gen_server.call(At(name, to), "pid", PATIENCE)
+    pid: Pid = gen_server.call(At(name, to), "pid", ANSWER_TIMEOUT)
     process.link(pid)
     process.monitor(pid)
     process.exit(pid, ("boom", 7))
-    down = process.receive(Down, where=lambda it: it.pid == pid, timeout=PATIENCE)
-    told = process.receive(Exit, where=lambda it: it.pid == pid, timeout=PATIENCE)
+    down = process.receive(Down, where=lambda it: it.pid == pid, timeout=ANSWER_TIMEOUT)
+    told = process.receive(Exit, where=lambda it: it.pid == pid, timeout=ANSWER_TIMEOUT)
     return [down.reason, told.reason]
 
 
 def watch(name: str, to: str) -> None:
     """Monitor the server; ``lost`` waits for its end."""
-    process.monitor(gen_server.call(At(name, to), "pid", PATIENCE))
+    process.monitor(gen_server.call(At(name, to), "pid", ANSWER_TIMEOUT))
 
 
 def lost() -> Any:
     """Wait for the end of what is monitored; its reason."""
-    return process.receive(Down, timeout=PATIENCE).reason
+    return process.receive(Down, timeout=ANSWER_TIMEOUT).reason
 
 
 def trace() -> None:
@@ -227,9 +227,9 @@ def fail() -> None:
 def run_there(to: str) -> list[str]:
     """Run a function on a node, and another one that raises; the value and the error's type."""
     try:
-        erpc.call(to, fail, timeout=PATIENCE)
+        erpc.call(to, fail, timeout=ANSWER_TIMEOUT)
     except RemoteError as error:
-        return [erpc.call(to, home, timeout=PATIENCE), error.reason.type]
+        return [erpc.call(to, home, timeout=ANSWER_TIMEOUT), error.reason.type]
     raise AssertionError("nothing was raised")
 
 
@@ -249,7 +249,7 @@ def leave(group: str) -> None:
 
 def members(group: str, nodes: list[str]) -> None:
     """Wait until the group has exactly one member on each of these nodes."""
-    eventually(lambda: sorted(pid.node for pid in pg.get_members(group)) == nodes, PATIENCE)
+    eventually(lambda: sorted(pid.node for pid in pg.get_members(group)) == nodes, ANSWER_TIMEOUT)
 
 
 # Cluster-wide names.
@@ -292,7 +292,7 @@ def holder(name: str) -> str | None:
 
 def token(name: str) -> Any:
     """The token of the leader's lease."""
-    return gen_server.call(Global(name), "token", PATIENCE)
+    return gen_server.call(Global(name), "token", ANSWER_TIMEOUT)
 
 
 def note_gaps(name: str) -> None:
@@ -303,7 +303,7 @@ def note_gaps(name: str) -> None:
             global_.monitor_name(name)
             process.receive(NameFree)
             free = time.monotonic()
-            eventually(lambda: global_.whereis_name(name) is not None, PATIENCE)
+            eventually(lambda: global_.whereis_name(name) is not None, ANSWER_TIMEOUT)
             GAPS.append(time.monotonic() - free)
 
     process.spawn(watching)
@@ -335,12 +335,12 @@ def send_odd(kind: str, name: str, to: str) -> list[Any]:
         case _:
             pass
     data = b"Za later frame" if kind == "frame" else b"D" + msgspec.msgpack.encode([fields])
-    ref = process.monitor(gen_server.call(At(name, to), "pid", PATIENCE))
+    ref = process.monitor(gen_server.call(At(name, to), "pid", ANSWER_TIMEOUT))
     router().connected[to].link.control(data)
     if kind == "signal":
-        process.receive(Down, where=lambda it: it.ref == ref, timeout=PATIENCE)
-        eventually(lambda: node.connect(to), PATIENCE)
-    heard = gen_server.call(At(name, to), "heard", PATIENCE)
+        process.receive(Down, where=lambda it: it.ref == ref, timeout=ANSWER_TIMEOUT)
+        eventually(lambda: node.connect(to), ANSWER_TIMEOUT)
+    heard = gen_server.call(At(name, to), "heard", ANSWER_TIMEOUT)
     return [process.demonitor(ref, flush=True, info=True), heard]
 
 

@@ -24,6 +24,7 @@ NAMES = [
 ]
 # The class, the released name of an attribute that the tests read, and the present one.
 ATTRIBUTES = [
+    ("otpy.behaviours.child_spec:ChildSpec", "patience", "shutdown_timeout"),
     ("otpy.distribution.membership:Membership", "telling", "report_due"),
     ("otpy.machines.overlapping_partitions:Peer", "accounts", "reachable"),
 ]

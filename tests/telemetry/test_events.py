@@ -171,10 +171,10 @@ def test_tel_03_events_that_no_handler_gets_behind_one_that_hangs_are_counted(no
     node.events.attach("log", "shop.closed", handler)
     process.spawn(emit, [0], green=True)
     assert begun.wait(60)
-    process.spawn(emit, range(1, handlers.MOST_CALLS + 15), green=True)
+    process.spawn(emit, range(1, handlers.MAX_QUEUED_CALLS + 15), green=True)
     assert eventually(lambda: node.events.aside.dropped == 14)
     go_on.set()
-    assert eventually(lambda: seen == list(range(handlers.MOST_CALLS + 1)))
+    assert eventually(lambda: seen == list(range(handlers.MAX_QUEUED_CALLS + 1)))
     assert "the handlers of 14 telemetry events were not called" in caplog.text
 
 
@@ -223,18 +223,18 @@ def test_tel_05_users_emit_events_of_their_own(made):
 
 
 def test_tel_06_a_node_keeps_its_last_thousand_events(made):
-    for number in range(events.MOST_EVENTS + 500):
+    for number in range(events.MAX_EVENTS + 500):
         made.emit("shop.order_paid", number=number)
     kept = made.kept.since()
-    assert [one.data["number"] for one in kept] == list(range(500, events.MOST_EVENTS + 500))
+    assert [one.data["number"] for one in kept] == list(range(500, events.MAX_EVENTS + 500))
     assert made.kept.since(kept[-2].number) == kept[-1:]
 
 
 def test_tel_06_a_frequent_event_does_not_push_out_a_rare_one(made):
     made.emit("process_crashed", reason="why")
-    for number in range(3 * events.MOST_EVENTS):
+    for number in range(3 * events.MAX_EVENTS):
         made.emit("busy_peer", number=number)
-    assert len(made.kept.since()) == events.MOST_EVENTS
+    assert len(made.kept.since()) == events.MAX_EVENTS
     assert made.kept.since(event="process_crashed")[0].data == {"reason": "why"}
 
 

@@ -12,7 +12,7 @@ import pytest
 from otpy.testing import Cluster, cluster
 from otpy.testing._fork_server import ForkServer
 
-PATIENCE = 20_000  # milliseconds
+EXIT_TIMEOUT_MS = 20_000  # milliseconds
 HOLDS = """
 import os, signal, sys
 from otpy.testing import Cluster
@@ -31,7 +31,7 @@ def ended(handle: int) -> bool:
     """Whether the process behind the handle ends in time."""
     poll = select.poll()
     poll.register(handle, select.POLLIN)
-    return bool(poll.poll(PATIENCE))
+    return bool(poll.poll(EXIT_TIMEOUT_MS))
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])

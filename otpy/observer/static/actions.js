@@ -5,7 +5,7 @@ import { ERRORS, soft, title } from "./parts.js";
 import { clock, duration, shortNode, shortPid } from "./words.js";
 
 const LEVELS = ["DEBUG", "INFO", "WARNING"];
-const MOST_TRACED = 100;
+const MAX_TRACED_MESSAGES = 100;
 
 const button = (text, onclick, attributes = {}) => h("button", { type: "button", class: "act", onclick, ...attributes }, text);
 
@@ -84,7 +84,7 @@ function follow(pid, match) {
   source.onmessage = (event) => {
     const item = JSON.parse(event.data);
     if ("ended" in item) {
-      const why = { count: `ended after ${MOST_TRACED} messages`, rate: "ended: more than 20 messages in a second", ended: "ended with the process" };
+      const why = { count: `ended after ${MAX_TRACED_MESSAGES} messages`, rate: "ended: more than 20 messages in a second", ended: "ended with the process" };
       mine.ended = ERRORS[item.error] ?? item.error ?? why[item.ended] ?? "ended";
       source.close();
     } else {

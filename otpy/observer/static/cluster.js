@@ -8,7 +8,7 @@ import { trees } from "./tree.js";
 import { levels } from "./actions.js";
 
 const SIGNS = { ready: "●", starting: "◌", draining: "◐", stopping: "◐", silent: "✕" };
-const MOST_DRAWN = 9; // nodes
+const MAX_DRAWN_NODES = 9; // nodes
 
 export function cluster({ page, nodes, allowed }) {
   const { rows, busiest, leaders, events, tree, graph_seconds } = page;
@@ -78,7 +78,7 @@ function graph(text, points, least) {
 
 // The nodes as circles, and a line between two that see each other.
 function mesh(rows) {
-  if (rows.length === 0 || rows.length > MOST_DRAWN) return null;
+  if (rows.length === 0 || rows.length > MAX_DRAWN_NODES) return null;
   const [width, height] = [372, rows.length > 3 ? 250 : rows.length === 1 ? 110 : 190];
   const places = rows.map((one, at) => {
     const angle = (at / rows.length) * 2 * Math.PI - (rows.length === 3 ? Math.PI * 5 / 6 : rows.length === 2 ? Math.PI : Math.PI / 2);

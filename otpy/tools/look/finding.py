@@ -15,9 +15,9 @@ from otpy.tools.look.text import clean, joined
 if TYPE_CHECKING:  # the mesh takes long to import, and ``otpy --help`` needs none
     from otpy.inspection.cluster import Cluster
 
-MOST_FOUND = 20  # processes that are listed when a text stands for several
-MOST_RETURNED = 100  # processes that a node returns at most when it is asked for one
-MOST_NAMES = 1_000  # of a node, among which similar ones are searched
+MAX_MATCHES = 20  # processes that are listed when a text stands for several
+MAX_RETURNED_MATCHES = 100  # processes that a node returns at most when it is asked for one
+MAX_NAMES = 1_000  # of a node, among which similar ones are searched
 Answer = Mapping[str, Any]
 
 
@@ -141,10 +141,10 @@ def _several(text: str, rows: list[dict[str, Any]], short: Short) -> str:
     listed = [
         f"  {short.pid(row['pid'])}  {clean(row['class'] or '-')}"
         + (f"  {clean(row['name'])}" if row["name"] else "")
-        for row in rows[:MOST_FOUND]
+        for row in rows[:MAX_MATCHES]
     ]
-    rest = ["  ..."] if len(rows) > MOST_FOUND else []
-    number = f"{len(rows)}{' or more' if len(rows) >= MOST_RETURNED else ''}"
+    rest = ["  ..."] if len(rows) > MAX_MATCHES else []
+    number = f"{len(rows)}{' or more' if len(rows) >= MAX_RETURNED_MATCHES else ''}"
     head = f"{number} processes are called {clean(text)}; give one of these instead:"
     return "\n".join([head, *listed, *rest])
 
@@ -152,7 +152,7 @@ def _several(text: str, rows: list[dict[str, Any]], short: Short) -> str:
 def _similar(cluster: "Cluster", text: str) -> str:
     """Return names and classes that are similar to a text, as the end of a sentence."""
     known: dict[str, None] = {}
-    for one in cluster.ask("processes", sort="name", most=MOST_NAMES, rates=False):
+    for one in cluster.ask("processes", sort="name", most=MAX_NAMES, rates=False):
         known.update((row["name"], None) for row in one.get("items", ()) if row["name"])
     for one in cluster.ask("totals"):
         known.update(dict.fromkeys(one.get("classes", ())))

@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from otpy.inspection.cluster import Cluster
 
 STATE_TIMEOUT = 1.0  # seconds in which the process must answer with its state
-MOST_EVENTS = 5  # of the process, the latest ones
-MOST_ENDS = 3  # of the process's predecessors, the latest ones
+MAX_EVENTS = 5  # of the process, the latest ones
+MAX_PREDECESSORS = 3  # of the process's predecessors, the latest ones
 LABEL_WIDTH = 12  # columns
 Part = tuple[str, str]  # a label and a text
 
@@ -79,7 +79,7 @@ def described_process(about: dict[str, Any], short: Short) -> Iterator[Part]:
     else:
         yield "", f"{who}  {about['kind']}, {clean(doing(about))}"
         yield from _living(about, short)
-    for event in (about.get("events") or ())[-MOST_EVENTS:]:
+    for event in (about.get("events") or ())[-MAX_EVENTS:]:
         text = described({**event["data"], "pid": None, "class": None, "name": None}, short)
         yield "event", f"{clock(event['at'])} {event['event']} {text}"
 
@@ -169,6 +169,6 @@ def _queue(about: dict[str, Any]) -> str:
 def _restarts(about: dict[str, Any]) -> str:
     known: list[tuple[float, str]] = about.get("ends") or []
     ends = [f"{ago(at)} {clean(reason)}" for at, reason in reversed(known)]
-    more = ", ..." if len(ends) > MOST_ENDS else ""
+    more = ", ..." if len(ends) > MAX_PREDECESSORS else ""
     text = UNKNOWN if about["restarts"] is None else str(about["restarts"])
-    return f"{text}   {', '.join(ends[:MOST_ENDS])}{more}".rstrip()
+    return f"{text}   {', '.join(ends[:MAX_PREDECESSORS])}{more}".rstrip()

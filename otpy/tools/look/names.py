@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from otpy.inspection.cluster import Cluster
 
 HEAD = ("NAME", "KIND", "HOLDER", "SINCE", "TOKEN", "SEEN BY")
-MOST_NAMES = 1_000_000  # names that a node returns
+MAX_NAMES = 1_000_000  # names that a node returns
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -26,7 +26,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
     """Print a row for each name and holder, and then what the nodes do not agree on."""
     cut = output.rows if not options.all else None
-    answers = cluster.ask("names", match=options.pattern, most=MOST_NAMES)
+    answers = cluster.ask("names", match=options.pattern, most=MAX_NAMES)
     items = sorted(merged_names(answers), key=lambda one: not one["conflict"])
     short = Short(cluster.known)
     amiss = [*_disputed(items), *_between(cluster, answers, short)]

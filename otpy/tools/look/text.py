@@ -14,7 +14,7 @@ MINUTE, HOUR, DAY = 60, 3600, 86400  # seconds
 UNITS = ("B", "kB", "MB", "GB", "TB")
 UNKNOWN = "-"
 HIDDEN = ("Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp")  # categories without a sign of their own
-MOST_COLUMN = 60  # columns of a cell that is not the last one, on a terminal
+MAX_CELL_WIDTH = 60  # columns of a cell that is not the last one, on a terminal
 
 
 def clean(text: str, keep: str = "") -> str:
@@ -70,7 +70,7 @@ def table(
     """
     cells = [list(head), *([clean(cell) for cell in row] for row in rows)]
     if most is not None:
-        cells = [[cut(cell, MOST_COLUMN) for cell in row[:-1]] + row[-1:] for row in cells]
+        cells = [[cut(cell, MAX_CELL_WIDTH) for cell in row[:-1]] + row[-1:] for row in cells]
     widths = [max(columns(row[number]) for row in cells) for number in range(len(head))]
     sides = [side == ">" for side in right.ljust(len(head))]
     widths[-1] = widths[-1] if sides[-1] else 0

@@ -33,7 +33,7 @@ HEAD = (*COLUMNS, "DOING")
 SIDES = "  >>>>>"
 REFRESH_INTERVAL = 2.0  # seconds
 NODE_TIMEOUT = 2.0  # seconds for a node to answer, so that one that hangs does not hold up the list
-MOST_ROWS = 1_000  # rows that a pipe gets without --all
+MAX_ROWS = 1_000  # rows that a pipe gets without --all
 ALL_TIMEOUT = 60.0  # seconds for --all, because a node may have 100,000 processes
 SELECTED = "7"  # reversed
 KEYS = "/ filter   < > sort   space hold   enter inspect   q quit"
@@ -136,7 +136,7 @@ def _take_once(cluster: "Cluster", of: Sequence[str] | None, all: bool, most: in
 
 
 def _once(cluster: "Cluster", of: Sequence[str] | None, all: bool, output: Output) -> int:
-    snapshot = _take_once(cluster, of, all, output.rows or MOST_ROWS)
+    snapshot = _take_once(cluster, of, all, output.rows or MAX_ROWS)
     short = Short(cluster.known)
     output.line(snapshot.headline())
     output.table(table(HEAD, [cells(row, short) for row in snapshot.rows], SIDES, output.width))
@@ -152,7 +152,7 @@ def _stream(
     """Print an object for each process, and for each node that does not answer, again and again."""
     pause = threading.Event()
     while True:
-        snapshot = _take_once(cluster, of, options.once and options.all, MOST_ROWS)
+        snapshot = _take_once(cluster, of, options.once and options.all, MAX_ROWS)
         at = time.time()
         for one in (
             *snapshot.rows,
@@ -216,10 +216,10 @@ class Top:
     def _ask(self) -> None:
         row = self.inspected
         if row is None:
-            patience = min(self.cluster.timeout, NODE_TIMEOUT)
+            timeout = min(self.cluster.timeout, NODE_TIMEOUT)
             match = Short(self.cluster.known).full(self.match)
             self.snapshot = take(
-                self.cluster, self.of, self._room(), self.sort, match, timeout=patience
+                self.cluster, self.of, self._room(), self.sort, match, timeout=timeout
             )
             return
         try:

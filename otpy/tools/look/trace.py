@@ -15,8 +15,8 @@ from otpy.tools.look.text import clean, clock, duration, pad, plural
 if TYPE_CHECKING:
     from otpy.inspection.cluster import Cluster
 
-MOST_EVENTS = 100  # events
-MOST_PER_SECOND = 20  # events in a second
+MAX_EVENTS = 100  # events
+MAX_EVENTS_PER_SECOND = 20  # events in a second
 MESSAGE_WIDTH = 40  # columns
 
 
@@ -25,14 +25,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("process", metavar="PROCESS", help="b.40, or a name or class")
     parser.add_argument("--match", metavar="TEXT", default="", help="only messages with this text")
     parser.add_argument(
-        "-n", metavar="N", type=whole, default=MOST_EVENTS, help=f"events to show ({MOST_EVENTS})"
+        "-n", metavar="N", type=whole, default=MAX_EVENTS, help=f"events to show ({MAX_EVENTS})"
     )
     parser.add_argument(
         "--rate",
         metavar="N",
         type=whole,
-        default=MOST_PER_SECOND,
-        help=f"end if more come in a second ({MOST_PER_SECOND})",
+        default=MAX_EVENTS_PER_SECOND,
+        help=f"end if more come in a second ({MAX_EVENTS_PER_SECOND})",
     )
 
 

@@ -12,7 +12,7 @@ from otpy.terms.reasons import KILLED, SHUTDOWN, Crash, is_shutdown, is_word, st
 from otpy.terms.signals import From
 from otpy.terms.texts import shown, text_of, type_name
 
-MOST_TEXT = 500  # characters of a reason
+MAX_TEXT = 500  # characters of a reason
 SHOWN_PROCESSES = 10  # processes that are named
 
 
@@ -72,9 +72,9 @@ def _innermost(child: Any, reason: Any) -> tuple[Any, Any]:
 
 
 def one_line(text: str) -> str:
-    """Return a text as one line, cut to ``MOST_TEXT`` characters."""
+    """Return a text as one line, cut to ``MAX_TEXT`` characters."""
     text = " ".join(text.split())
-    return text if len(text) <= MOST_TEXT else f"{text[:MOST_TEXT]}..."
+    return text if len(text) <= MAX_TEXT else f"{text[:MAX_TEXT]}..."
 
 
 def shown_error(error: BaseException) -> str:

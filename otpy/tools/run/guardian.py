@@ -36,7 +36,7 @@ QUIET_TIME = 0.25  # seconds without output after which the stacks of a program 
 RESTART_PAUSE = 1.0  # seconds until a node that died is started again
 RECOVERY_TIME = 5.0  # seconds; a node whose tree was up for less has not recovered
 MAX_RESTARTS = 3  # of a node that does not recover
-MOST_REPORT = 1 << 16  # bytes of one report
+MAX_REPORT_BYTES = 1 << 16  # bytes of one report
 
 
 class Member:
@@ -169,7 +169,7 @@ class Guardian:
         """Read the reports of a program. A single byte is the number of a signal."""
         while True:
             try:
-                report = member.channel.recv(MOST_REPORT)
+                report = member.channel.recv(MAX_REPORT_BYTES)
             except OSError:
                 return
             if not report:
@@ -220,7 +220,7 @@ class Guardian:
 
     def _take_signals(self) -> None:
         try:
-            numbers = self.inbox.recv(MOST_REPORT)
+            numbers = self.inbox.recv(MAX_REPORT_BYTES)
         except BlockingIOError:
             return
         for number in numbers:
@@ -328,7 +328,7 @@ class Guardian:
         os.kill(member.pid, STACKS)
         found = b""
         while select.select([member.stacks], [], [], QUIET_TIME)[0]:
-            part = os.read(member.stacks, MOST_REPORT)
+            part = os.read(member.stacks, MAX_REPORT_BYTES)
             if not part:
                 break
             found += part

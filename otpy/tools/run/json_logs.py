@@ -9,7 +9,7 @@ from typing import Any
 
 from otpy.terms.texts import shown
 
-MOST_TEXT = 2_000  # characters of a value that is no JSON
+MAX_TEXT = 2_000  # characters of a value that is no JSON
 PLAIN = (str, int, float, bool, type(None))
 
 
@@ -38,4 +38,4 @@ def _value(value: Any) -> Any:
         return str(value) if type(value) is float and not isfinite(value) else value
     if type(value) in (list, tuple) and all(type(item) in PLAIN for item in value):
         return [_value(item) for item in value]
-    return shown(value, MOST_TEXT)
+    return shown(value, MAX_TEXT)
