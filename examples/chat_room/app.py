@@ -23,7 +23,7 @@ QUIET = 10.0  # seconds until something is sent to notice that a client is gone
 
 
 class Visitors(Presence[None]):
-    """Tells each room on this node when somebody comes or goes, on any node."""
+    """Notifies each room on this node when somebody comes or goes, on any node."""
 
     def handle_diff(self, diff: dict[str, Any], state: None) -> None:
         for room in diff:

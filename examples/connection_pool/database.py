@@ -6,7 +6,7 @@ ENOUGH = 100  # attempts: then it is in reach again, or who tries without a paus
 
 
 class Database:
-    """What is connected to."""
+    """The database to which the pool connects."""
 
     def __init__(self) -> None:
         self.reachable = True
@@ -29,7 +29,7 @@ class Link:
         database.connected.add(self)
 
     def double(self, number: int) -> int:
-        """What the database can do."""
+        """Run the only query of this database."""
         return 2 * number
 
     def reset(self) -> Any:

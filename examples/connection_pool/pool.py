@@ -100,7 +100,7 @@ class Run(Request[R]):
 
 @dataclass(frozen=True, slots=True)
 class Status(Request["Status"]):
-    """How many connections are free, how many are lent, and how many clients wait."""
+    """The numbers of free connections, lent connections and waiting clients."""
 
     free: int = 0
     lent: int = 0
@@ -109,7 +109,7 @@ class Status(Request["Status"]):
 
 @dataclass(slots=True)
 class Client:
-    """Who waits, or has a ``connection``; ``monitor`` tells of its end."""
+    """A process that waits, or has a ``connection``; ``monitor`` reports its end."""
 
     from_: From
     monitor: Ref
@@ -200,7 +200,7 @@ def take_back(state: State, ticket: Ref, whole: bool) -> None:
 
 
 def open_one(state: State) -> None:
-    """Start a connection; it tells when it is ready."""
+    """Start a connection; it reports when it is ready."""
     child = (Connection, state.options)
     connection: Pid = dynamic_supervisor.start_child(state.options.connections, child)
     process.monitor(connection)
@@ -218,7 +218,7 @@ def replace(state: State, connection: Pid) -> None:
 
 
 class Connection(GenServer[Closable | None], restart="temporary"):
-    """What is lent. It has a thread of its own, so ``connect()`` and its use may block."""
+    """The process that is lent. It has its own thread, so ``connect()`` and its use may block."""
 
     def init(self, options: Options) -> InitResult[Closable | None]:
         process.flag(trap_exit=True)  # else its supervisor would end it without ``terminate``
@@ -285,5 +285,5 @@ def run(connection: Pid, function: Callable[[Any], R], timeout: float | None = 5
 
 
 def status(pool: str) -> Status:
-    """How the pool is doing."""
+    """Return the status of the pool."""
     return gen_server.call(pool, Status())

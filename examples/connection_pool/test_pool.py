@@ -80,7 +80,7 @@ def nothing() -> None:
 
 
 def watched() -> list[Any]:
-    """Whom the pool watches: its connections, and clients."""
+    """Return the processes that the pool monitors: its connections, and clients."""
     info = process.info(where("db"), "monitors")
     assert info is not None
     found: list[Any] = info["monitors"]

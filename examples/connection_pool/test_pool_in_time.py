@@ -47,7 +47,7 @@ def test_clients_wait_for_a_database_that_is_out_of_reach() -> None:
 
 
 class Clients:
-    """Clients that come, stay and leave as the dice say; what they saw."""
+    """Clients that come, stay and leave at random, and what they saw."""
 
     def __init__(self, rng: Random) -> None:
         self.rng = rng

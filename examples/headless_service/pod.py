@@ -1,4 +1,4 @@
-"""One program, started as many pods that find each other: no list of nodes, and none to keep.
+"""A program, started as many pods that find each other: no list of nodes, and none to keep.
 
 By the DNS name of a headless service, each of whose addresses is a pod; this needs the extra
 ``otpy-actors[dns]``::
@@ -71,7 +71,7 @@ def options() -> argparse.ArgumentParser:
 
 
 def way(args: argparse.Namespace) -> Dns | Gossip:
-    """How the pods find each other."""
+    """Return the strategy by which the pods find each other."""
     if args.gossip is not None:
         return Gossip(args.gossip, args.gossip_port)
     return Dns(
@@ -86,7 +86,7 @@ def start(args: argparse.Namespace) -> Node:
 
 
 def serve(running: Node) -> None:
-    """Run the tree until it ends by itself, or until the program is told to stop."""
+    """Run the tree until it ends by itself, or until the program is asked to stop."""
     tree = supervisor.start_link([(Roster, None)], strategy="one_for_one")
     try:
         LOG.info("%s is ready", running.name)

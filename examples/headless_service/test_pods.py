@@ -28,7 +28,7 @@ def name_of(address: str) -> str:
 
 
 class Pod:
-    """One pod as an OS process; its log is a file."""
+    """A pod as an OS process; its log is a file."""
 
     def __init__(self, address: str, way: list[str], log: Path) -> None:
         self.name = name_of(address)
@@ -41,7 +41,7 @@ class Pod:
         return text in self.log.read_text()
 
     def met(self, *addresses: str) -> bool:
-        """Whether it has found these when it started, or has seen them come."""
+        """Return whether the pod found these when it started, or has seen them come."""
         log = self.log.read_text()
         began = re.search(r"runs, with (.*)", log)
         found = began[1].split(", ") if began else []
@@ -56,7 +56,7 @@ class Pod:
 
 @dataclass
 class Service:
-    """What a pod must be told to find the others, and who is listed; gossip needs no list."""
+    """The options by which a pod finds the others, and the listed pods; gossip needs no list."""
 
     way: list[str]
     listed: list[str] = field(default_factory=list[str])
@@ -129,7 +129,7 @@ def test_pods_find_each_other_and_come_and_go(service: Service, run: Running) ->
     eventually(lambda: again.met(ONE, THREE) and one.said(f"{two.name} has come"), 20.0)
 
 
-def test_nobody_connects_to_a_pod_that_was_told_to_stop_though_dns_still_names_it(
+def test_nobody_connects_to_a_pod_that_was_asked_to_stop_though_dns_still_names_it(
     dns: Service, run: Running
 ) -> None:
     port = int(dns.way[dns.way.index("--port") + 1])

@@ -1,8 +1,8 @@
 """Invoices are numbered without gaps, and no number is given twice, whatever happens to a node.
 
 One process of the cluster numbers them: it holds a name with a quorum, which is a lease that a
-majority of the nodes has granted. It looks whether its lease is valid before each invoice. But a
-node may be paused just after it has looked, and go on when another leads. So each write carries
+majority of the nodes has granted. It checks whether its lease is valid before each invoice. But a
+node may be paused just after it has checked, and go on when another leads. So each write carries
 the lease's token, and the books refuse one that is less than a token they have seen.
 """
 
@@ -35,7 +35,7 @@ class Late(Exception):
 
 
 class Books:
-    """An SQLite file; any store that can compare and write in one step would do."""
+    """An SQLite file; any store that can compare and write atomically would do."""
 
     def __init__(self, file: str) -> None:
         self._database = sqlite3.connect(file, BUSY_TIMEOUT, isolation_level=None)

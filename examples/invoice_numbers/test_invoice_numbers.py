@@ -44,7 +44,7 @@ def where() -> str | None:
 
 
 def leads() -> bool:
-    """Whether there is a leader that has opened the books."""
+    """Return whether there is a leader that has opened the books."""
     pid = gen_server.whereis(Global(NAME))
     return isinstance(pid, Pid) and sys.statistics(pid, "get") == "no_statistics"
 

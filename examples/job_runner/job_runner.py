@@ -26,7 +26,7 @@ RUNNERS = "runners"
 
 @dataclass(frozen=True)
 class Done:
-    """What the submitter of a job gets when it is done."""
+    """The message that the submitter of a job gets when the job is done."""
 
     job: Pid
     result: Any
@@ -34,7 +34,7 @@ class Done:
 
 @dataclass(frozen=True)
 class Work:
-    """What a job has to do, and for whom."""
+    """The work of a job, and the process that submitted it."""
 
     function: Callable[[], Any]
     submitter: Pid
@@ -62,7 +62,7 @@ class Job(GenServer[Work], restart="temporary"):
 def children(
     max_jobs: int = 100, runners: int | None = None
 ) -> list[tuple[type[PartitionSupervisor], dict[str, Any]]]:
-    """What an application's supervisor starts: the runners, each for ``max_jobs`` at a time."""
+    """Return the runners for an application's supervisor, each for ``max_jobs`` at a time."""
     runner = (DynamicSupervisor, {"max_children": max_jobs})
     return [
         (PartitionSupervisor, {"name": RUNNERS, "child_spec": runner, "partitions": runners}),
@@ -90,5 +90,5 @@ def cancel(user: str, job: Pid) -> None:
 
 
 def running(user: str) -> int:
-    """How many jobs this user's runner has at the moment, of all its users."""
+    """Return how many jobs this user's runner has at the moment, of all its users."""
     return dynamic_supervisor.count_children(runner_of(user)).active

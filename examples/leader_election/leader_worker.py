@@ -40,7 +40,7 @@ class LeaderWorker(GenServer[Opts]):
 
 
 def perform_leader_task() -> None:
-    """What only one node may do."""
+    """Do the work that only one node may do."""
 
 
 children: list[tuple[type[LeaderWorker], Opts]] = [

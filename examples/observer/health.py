@@ -1,4 +1,4 @@
-"""What each node of the cluster says of itself: a child of its supervisor."""
+"""The server that reports the health of a node: a child of its supervisor."""
 
 import logging
 from dataclasses import dataclass
@@ -8,7 +8,7 @@ from otpy import From, GenServer, InitResult, Ok, Pid, Reply, Request, gen_serve
 
 @dataclass(frozen=True)
 class Status:
-    """How many processes a node has, how many messages wait for one at most, its log level."""
+    """A node's number of processes, the length of its longest queue, and its log level."""
 
     processes: int
     longest_queue: int
@@ -17,7 +17,7 @@ class Status:
 
 @dataclass(frozen=True)
 class Ask(Request[Status]):
-    """How the node is."""
+    """A request for the status of the node."""
 
 
 @dataclass(frozen=True)

@@ -79,5 +79,5 @@ class RateLimiter(GenServer[Held], green=True):
 
 
 def allow(limiter: str, key: str) -> bool:
-    """Whether one more request for ``key`` may go on; if so, it counts."""
+    """Return whether one more request for ``key`` may go on; if so, it counts."""
     return gen_server.call(limiter, Take(key))

@@ -15,7 +15,7 @@ ASKING = "quotes.asking"
 
 @dataclass(frozen=True, slots=True)
 class Quotes:
-    """What the suppliers said of one item: prices, and who failed why or was late."""
+    """The prices of one item, the suppliers that failed with their reasons, and the late ones."""
 
     prices: dict[str, float] = field(default_factory=dict[str, float])
     failed: dict[str, object] = field(default_factory=dict[str, object])

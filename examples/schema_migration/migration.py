@@ -3,7 +3,7 @@
 A lock of ``global_`` lets one node migrate at a time. It is free again when its holder has given
 it back or ended, by ``kill -9`` too, and then the next one goes on. The lock saves work and keeps
 the log readable. It is not what keeps the data right: in a netsplit each side locks for itself,
-and a node that is cut off goes on with what it does. So each step is a transaction that looks
+and a node that is cut off goes on with what it does. So each step is a transaction that checks
 whether the step was made, and writes down that it is. Any node may migrate, at any time, again.
 """
 
@@ -80,7 +80,7 @@ class Migrator(GenServer[None]):
 
 
 class Turnover(Request[int]):
-    """What was sold, in cents."""
+    """A request for the value of all sales, in cents."""
 
 
 class Orders(GenServer[sqlite3.Connection]):

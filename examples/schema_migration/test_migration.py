@@ -88,7 +88,7 @@ def begin(file: str) -> None:
 
 
 def runs() -> bool:
-    """Whether what needs the new schema runs."""
+    """Return whether the server that needs the new schema runs."""
     return process.whereis(Orders) is not None
 
 
@@ -97,7 +97,7 @@ def up(c: Cluster, names: list[str]) -> bool:
 
 
 def started(c: Cluster, version: int) -> list[str]:
-    """Which nodes have begun with a step."""
+    """Return the nodes that have begun with a step."""
     return [name for name in c.nodes for _ in range(c.logs(name).count(f"to version {version}"))]
 
 
@@ -170,7 +170,7 @@ def test_what_one_finishes_that_was_cut_off_is_not_made_again_by_those_that_took
 
 
 def locked() -> bool:
-    """Whether somebody on this side has the lock."""
+    """Return whether a process on this side has the lock."""
     mine = (LOCK, self_pid())
     if not global_.set_lock(mine, retries=0):
         return True

@@ -25,7 +25,7 @@ class Take(Request[bool]):
 
 @dataclass(frozen=True)
 class Left(Request[dict[str, int]]):
-    """What is left."""
+    """A request for the stock that is left."""
 
 
 class Stock(GenServer[dict[str, int]], green=True):

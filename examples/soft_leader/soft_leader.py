@@ -1,6 +1,6 @@
 """A worker on every node, of which the one with the smallest pid does the work.
 
-Nobody is asked and nothing is locked: each node looks at its own view of the group. So all
+Nobody is asked and nothing is locked: each node reads its own view of the group. So all
 nodes work for themselves while they cannot see each other, and for an instant after a change
 there may be two leaders or none. It suits what may be done twice, such as a clean-up or a
 refreshed cache. Where that may not be, take ``Global`` names (``examples/leader_election``).
@@ -35,7 +35,7 @@ Work = Callable[[], None]
 
 
 class WhoLeads(Request[Pid]):
-    """Whom this worker takes for the leader."""
+    """A request for the process that this worker takes for the leader."""
 
 
 @dataclass

@@ -30,7 +30,7 @@ def test_a_worker_joins_again_when_its_scope_starts_anew(node: Node) -> None:
 
 
 def run(log: Log) -> None:
-    """What each node runs; its worker writes the node's name."""
+    """Run on each node; its worker writes the node's name."""
 
     def tree() -> None:
         name = self_pid().node
@@ -54,7 +54,7 @@ def workers(sim: ClusterSimulation, name: str) -> list[Pid]:
 
 
 def done(sim: ClusterSimulation, log: Log) -> Log:
-    """Who worked within a minute."""
+    """Return the nodes that worked within a minute."""
     log.clear()
     sim.call(next(iter(sim.nodes)), process.sleep, EVERY)
     return sorted(log)

@@ -33,7 +33,7 @@ State = Literal["closed", "open", "half_open"]
 
 @dataclass(frozen=True)
 class Options:
-    """How many failures in a row open it, and for how many seconds."""
+    """The number of failures in a row that open the breaker, and the seconds it stays open."""
 
     max_failures: int = 3
     open_seconds: float = 30.0
@@ -50,7 +50,7 @@ class Data:
 
 @dataclass(frozen=True)
 class MayI(Request[bool]):
-    """May I do the work? Who is told yes says ``Done`` after it."""
+    """A request to do the work. A caller that is allowed to sends ``Done`` afterwards."""
 
     who: Pid
 

@@ -30,7 +30,7 @@ class TrafficLight(
     """Cars have green until somebody presses the button, and some time more.
 
     ``gen_statem.cast(light, "button")`` asks for red, ``gen_statem.call(light, "cross")`` waits
-    for it and tells how many people have crossed.
+    for it and answers how many people have crossed.
     """
 
     RED = seconds(10)

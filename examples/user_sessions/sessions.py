@@ -1,7 +1,7 @@
 """A session per user: a process that is started on first use and ends when it is idle.
 
 A session is found by its user in a registry. It may end at any instant, also when somebody has
-just found it: who calls it then is told so, and asks the next one. A session that ends, be it idle
+just found it: the caller then gets an error, and asks the next one. A session that ends, be it idle
 or crashed, is not started again before somebody needs it.
 """
 
@@ -122,6 +122,6 @@ def log_out(user: str) -> None:
 
 
 def users() -> list[str]:
-    """Who has a session."""
+    """Return the users that have a session."""
     key = registry.Var("key")
     return sorted(registry.select(REGISTRY, [((key, registry.ANY, registry.ANY), [], key)]))

@@ -27,7 +27,7 @@ def in_time(body: Callable[[], None], seed: int = 1) -> None:
 
 
 def ended(pid: Pid) -> Any:
-    """Why the session ended, when it has."""
+    """Wait until the session ends, and return the reason."""
     ref = process.monitor(pid)
     return process.receive(Down, where=lambda down: down.ref == ref).reason
 

@@ -48,7 +48,7 @@ class Counter(GenServer[int]):
 
     async def handle_call(self, request: object, from_: object, count: int, /) -> Reply[int]:
         if request == "crash":
-            raise RuntimeError("told to crash")
+            raise RuntimeError("asked to crash")
         gen_server.cast(Journal, count + 1)
         return Reply(count + 1, count + 1)
 
@@ -80,5 +80,5 @@ async def crash() -> None:
 
 @app.exception_handler(CallExit)
 async def not_now(request: Request, exit_: CallExit) -> JSONResponse:
-    """Who is called has ended, or is being started again."""
+    """Answer a request whose server has ended, or is being started again."""
     return JSONResponse({"detail": f"ended: {exit_.reason}"}, status_code=503)

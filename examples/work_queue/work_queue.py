@@ -149,7 +149,7 @@ def watch(pid: Pid, state: State) -> None:
 
 
 def forget(pid: Pid, state: State) -> None:
-    """Who has ended neither works nor waits for room."""
+    """Remove a process that has ended from those that work or wait for room."""
     state.watched.discard(pid)
     state.idle = deque(one for one in state.idle if one.pid != pid)
     state.blocked = deque(one for one in state.blocked if one[0].pid != pid)
@@ -163,7 +163,7 @@ def give_back(job: Job, reason: Any, state: State) -> None:
 
 
 def close(state: State) -> None:
-    """Who waits for room has nothing in the queue yet, and is refused."""
+    """Refuse the callers that wait for room, because they have nothing in the queue yet."""
     state.closed = True
     while state.blocked:
         gen_server.reply(state.blocked.popleft()[0], None)

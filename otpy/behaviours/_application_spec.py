@@ -61,7 +61,7 @@ class Application:
         Raise ``StartError`` to make the start fail; the tree is then stopped.
         """
         raise NotImplementedError(
-            f"{self.__class__.__name__} has no start_phase and was told {shown(phase)}"
+            f"{self.__class__.__name__} has no start_phase and was called for {shown(phase)}"
         )
 
     def prep_stop(self, state: Any, /) -> Any:

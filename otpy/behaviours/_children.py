@@ -174,7 +174,7 @@ def note_start(me: Process, child: Child, pid: Pid | None, began: float) -> None
         node.counts.restarts += 1
         if pid is not None and pid in node.procs:
             node.counts.restarted[pid] = child
-    # Looked at here first, because thousands of such children may start a second.
+    # Checked here first, because thousands of such children may start a second.
     often = child.is_one_of_many and not again
     if often and not node.events.handlers.get("child_started"):
         return
@@ -420,7 +420,7 @@ def _holder(pid: Pid | None) -> Pid | None:
 
 # Stopping many children at once: all get their exit signals, then each has its own time to end.
 #
-# No message is looked at twice. So the time grows with the number of children plus the number of
+# No message is examined twice. So the time grows with the number of children plus the number of
 # waiting messages, not with their product.
 
 
@@ -444,7 +444,7 @@ class _Stopping:
         self.faster: dict[Pid, Any] = {}  # exit reasons of children that ended before their signal
         self.by_timeout: dict[float, list[Ref]] = {}  # monitors of children, by shutdown timeout
         self.odd: list[tuple[Child, Any]] = []
-        self.seen = 0  # the number of messages in the mailbox that need no further look
+        self.seen = 0  # the number of messages in the mailbox that were examined
 
     def parts(self, of: list[Any]) -> Iterator[list[Any]]:
         """Yield the items in batches; other processes may run between these."""
@@ -468,7 +468,7 @@ class _Stopping:
                         process.exit(child.pid, KILL)
                     else:
                         process.shut_down(child.pid)
-            self.collect()  # after each batch, so that no look takes long
+            self.collect()  # after each batch, so that no pass takes long
 
     def find(self) -> None:
         """Check whether a child has ended already; only then old messages must be searched."""

@@ -116,7 +116,7 @@ class TableServer(InternalServer[Table], kernel=True):
 
     def init(self, arg: dict[str, Any]) -> Any:
         loop: Any = current().server
-        loop.name = arg["name"]  # only for those who look at the process, which has no name
+        loop.name = arg["name"]  # only for inspection: the process has no name
         return Ok(create(arg))
 
 

@@ -34,7 +34,7 @@ class InternalServer(GenServer[S], kernel=True):
     title: ClassVar[str]
 
     def children(self, state: S, /) -> Iterable[Child]:
-        """Return the children of a supervisor, for those who look at the tree from outside."""
+        """Return the children of a supervisor, for the inspection of the tree."""
         return ()
 
     def handle_call(self, request: Any, from_: From, state: S, /) -> Any:

@@ -563,7 +563,7 @@ def select_count(table: AnyTable, spec: Sequence[tuple[Any, Guards]]) -> int:
 def select_delete(table: AnyTable, spec: Sequence[tuple[Any, Guards]]) -> int:
     """Delete the rows that match a clause ``(pattern, guards)``; return how many they were.
 
-    A row that another process replaces meanwhile is looked at again. ``ets:select_delete/2``.
+    A row that another process replaces meanwhile is examined again. ``ets:select_delete/2``.
     """
     return _delete("select_delete", table, clauses("ets.select_delete", spec, 2, None))
 
@@ -571,7 +571,7 @@ def select_delete(table: AnyTable, spec: Sequence[tuple[Any, Guards]]) -> int:
 def select_replace(table: AnyTable, spec: Sequence[tuple[Any, Guards, Any]]) -> int:
     """Replace the rows that match by the results of ``select``; return how many they were.
 
-    A new row must have the same key. A row that another process replaces meanwhile is looked at
+    A new row must have the same key. A row that another process replaces meanwhile is examined
     again. ``ets:select_replace/2``.
     """
     made = clauses("ets.select_replace", spec, 3, None)

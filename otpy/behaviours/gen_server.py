@@ -112,7 +112,7 @@ class GenServer(CallbackModule, Generic[S]):
 
     def handle_continue(self, arg: Any, state: S, /) -> Next[S]:
         """Continue after a result with ``continue_=arg``, before any other message is handled."""
-        raise RuntimeError(f"GenServer {_me()} was told to continue but has no handle_continue")
+        raise RuntimeError(f"GenServer {_me()} was asked to continue but has no handle_continue")
 
     def terminate(self, reason: Any, state: S, /) -> Awaitable[None] | None:
         """Clean up before the process ends.

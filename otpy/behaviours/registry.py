@@ -117,8 +117,8 @@ def _register(me: Process, table: Table, key: Any, value: Any) -> Pid:
         if holder is not None:
             raise AlreadyRegistered(key, holder)
         owner = _join(me, table, owner)
-    # The partition's process learns of a death only when the gate is free. So it removes all that
-    # was written before, and nothing is written after.
+    # The partition's process learns of a death only when the send lock is free. So it removes all
+    # that was written before, and nothing is written after.
     if isinstance(me, LockedProcess):
         with me.send_lock, partition.lock:
             if not me.alive:

@@ -17,7 +17,7 @@ from otpy.runtime.node import Node
 from otpy.runtime.ports import SystemClock
 
 PROCESSES = Path("/proc")
-POLL = 0.05  # seconds between two looks at the new workers
+POLL = 0.05  # seconds between two polls of the new workers
 # What ``/proc/PID/stat`` has after the name of the program.
 STATE, PARENT, STARTED = 0, 1, 19
 ENDED = b"ZX"  # of the states

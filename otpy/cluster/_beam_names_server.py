@@ -1,7 +1,7 @@
 """The server of the names that this node has in ``global`` of BEAM nodes.
 
 It carries out what ``machines/beam_names.py`` decides, and never waits. What takes time runs in
-processes of its own: an *application* registers a face, and a *check* looks whether all BEAM nodes
+processes of its own: an *application* registers a face, and a *check* asks whether all BEAM nodes
 know the held names.
 
 A name is registered by a BEAM node, as for C nodes. So the lock of ``global`` is held there.
@@ -444,7 +444,7 @@ def is_free(node: Node, known: Any) -> bool:
 
 
 def check(server: Pid, held: Iterable[tuple[Pid, Name]]) -> None:
-    """Look whether all BEAM nodes know the names."""
+    """Check whether all BEAM nodes know the names."""
     node = current().node
     try:
         nodes = cluster(node)

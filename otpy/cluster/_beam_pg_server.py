@@ -2,7 +2,7 @@
 
 It is the server of ``pg`` with another protocol (``machines/beam_pg.py``). Once in a second it
 greets the BEAM nodes that have not answered, and asks the others which nodes there are, because a
-hidden node is not told about new ones. If all connections have ended, it greets the nodes that it
+hidden node is not notified of new ones. If all connections have ended, it greets the nodes that it
 met last, because BEAM nodes do not connect to a hidden one again.
 """
 

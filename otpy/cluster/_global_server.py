@@ -236,7 +236,7 @@ class State:
         )
         self.node.events.aside.wait()
         LOG.warning(
-            "%s: %d global names registered within %.1f s, the last one %r: each is told to every "
+            "%s: %d global names registered within %.1f s, the last one %r: each is sent to every "
             "node, and granted by one; otpy.registry on one node, or otpy.pg, does better",
             self.node.name,
             alarm.count,

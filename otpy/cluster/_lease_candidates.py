@@ -6,7 +6,7 @@ half grants leases and receives the messages of other nodes.
 | a process                              | effect                                                  |
 |----------------------------------------|---------------------------------------------------------|
 | registers a name with a plain holder   | refused; a standby is notified when that holder is gone |
-| registers any other name               | a contest begins, which asks for the lease              |
+| registers any other name               | a candidacy begins, which asks for the lease            |
 | wins while its registration waits      | announced to all nodes as the holder                    |
 | wins as a standby                      | gets ``NameFree``; announced when it registers again    |
 | ends, or releases the name             | the lease ends, then all nodes are notified             |
@@ -48,15 +48,15 @@ from otpy.terms.reasons import KILL
 
 LOG = logger("otpy.global")
 SERVER = "global_lease_server"
-MAJORITY_LEASES = 2.0  # in leases: how long a process that cannot stand by waits for a majority
+MAJORITY_LEASES = 2.0  # in leases: how long a process that is no standby waits for a majority
 NEVER = float("inf")
 
 
 class Candidacy(msgspec.Struct):
-    """The contest of one process of this node for a name, which it may have won.
+    """The candidacy of one process of this node for a name, which it may have won.
 
     ``request`` is a registration that waits for its answer, until ``deadline`` at most. Without a
-    deadline the process may stand by, and ``NameFree(ref)`` notifies it of its lease.
+    deadline the process may wait as a standby, and ``NameFree(ref)`` notifies it of its lease.
     ``announced`` is True when all nodes have been notified that it holds the name.
     """
 
@@ -195,11 +195,11 @@ class Candidates:
                 process.send(pid, NameFree(ref, one.name, one.reason))
 
     def of(self, name: Any) -> list[Candidacy]:
-        """Return the contests for a name."""
+        """Return the candidacies for a name."""
         return [one for (wanted, _), one in self.candidacies.items() if wanted == name]
 
     def holding(self, name: Any) -> Candidacy | None:
-        """Return the contest of the process of this node that holds the name, or None."""
+        """Return the candidacy of the process of this node that holds the name, or None."""
         return next((one for one in self.of(name) if one.candidate.state == HOLDING), None)
 
     # Registrations.
@@ -240,7 +240,7 @@ class Candidates:
         gen_server.reply(from_, False)
 
     def begin(self, name: Any, pid: Pid, quorum: Quorum) -> Candidacy:
-        """Begin a contest, which asks for the lease at once."""
+        """Begin a candidacy, which asks for the lease at once."""
         others = tuple(self.node.connections.visible())
         asked = self.service.asked
         candidate = Candidate(self.here, name, pid, quorum, self.lease, others, asked)
@@ -259,7 +259,7 @@ class Candidates:
             self.watched[pid] = process.monitor(pid)
 
     def answer(self, candidacy: Candidacy, ok: bool) -> None:
-        """Answer the registration of the contest, if one still waits."""
+        """Answer the registration of the candidacy, if one still waits."""
         request, candidacy.request = candidacy.request, None
         candidacy.deadline = NEVER
         if request is not None:
@@ -287,13 +287,13 @@ class Candidates:
         self.answer(candidacy, True)
 
     def refuse_waiting(self, name: Any) -> None:
-        """Refuse the candidates that cannot stand by, if another process holds the name now."""
+        """Refuse the candidates that are no standbys, if another process holds the name now."""
         for candidacy in self.of(name):
             if candidacy.deadline < NEVER and self.whereis(name) is not None:
                 self.refuse(candidacy)
 
     def refuse(self, candidacy: Candidacy) -> None:
-        """Answer False to the registration, and end the contest."""
+        """Answer False to the registration, and end the candidacy."""
         self.answer(candidacy, False)
         self.end(candidacy, "refused")
 
@@ -317,7 +317,7 @@ class Candidates:
             process.send(elector, ("lease_lost", name))
 
     def end(self, candidacy: Candidacy, reason: Any) -> None:
-        """End a contest. Its lease ends before any process or node is notified."""
+        """End a candidacy. Its lease ends before any process or node is notified."""
         candidate = candidacy.candidate
         name, pid = candidate.name, candidate.pid
         self.candidacies.pop((name, pid), None)
@@ -345,7 +345,7 @@ class Candidates:
     def abandon(self) -> None:
         """End all leases held on this node, because this lease server or the one before it ended.
 
-        The contests of standbys are kept for ``resume``.
+        The candidacies of standbys are kept for ``resume``.
         """
         for (name, pid), candidacy in list(self.candidacies.items()):
             effects = candidacy.candidate.end()
@@ -383,7 +383,7 @@ class Candidates:
             self.stopped()
 
     def stopped(self) -> None:
-        """Ask the granters to confirm the releases, as the last contest has ended."""
+        """Ask the granters to confirm the releases, as the last candidacy has ended."""
         self.granters = {node: None for node in self.granters if self.node.connections.sees(node)}
         for node in self.granters:
             self.send(node, ("sync",))

@@ -301,12 +301,12 @@ def _configured(quorum: Any) -> Quorum | None:
 # | the lease server                    | the leases that the node's processes hold              |
 # |-------------------------------------|--------------------------------------------------------|
 # | ended or was killed                 | the next server ends them as soon as it starts         |
-# | cannot start (its disk is gone)     | the same; the keeper retries after ``RETRY_PAUSE`` s   |
-# | ends because the keeper ended       | it ends them itself, in ``terminate``                  |
+# | cannot start (its disk is gone)     | the same; the restarter retries in ``RETRY_PAUSE`` s   |
+# | ends because the restarter ended    | it ends them itself, in ``terminate``                  |
 
 
 class LeaseRestarter(GenServer[Pid | None]):
-    """The keeper process. Its state is the lease server, or None while there is none."""
+    """The restarter. Its state is the lease server, or None while there is none."""
 
     kind = "cluster"  # as the lease server, so that a stopping node kills both in order
 

@@ -1,4 +1,4 @@
-"""The global names, leases and pubsubs of a node, for those who look at it."""
+"""The global names, leases and pubsubs of a node, for inspection."""
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any

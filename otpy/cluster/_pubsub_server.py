@@ -251,7 +251,7 @@ class PubSubServer(InternalServer[PubSubTable]):
             put_to_all(procs[first : first + SUBSCRIBERS_AT_ONCE], broadcast.message)
 
     def _report(self, table: PubSubTable) -> None:
-        """Emit an event for each node that has missed messages, and look again after a pause."""
+        """Emit an event for each node that has missed messages, and check again after a pause."""
         with table.lock:
             missed, table.missed = table.missed, {}
             table.reporting = bool(missed)

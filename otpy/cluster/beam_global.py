@@ -44,7 +44,7 @@ from otpy.terms.values import is_list, is_tuple
 
 LockId = tuple[Any, Any]
 SERVER = "global_name_server"
-CHECK_INTERVAL = 0.01  # seconds between two looks whether a name is free everywhere
+CHECK_INTERVAL = 0.01  # seconds between two checks whether a name is free everywhere
 
 
 def register_name(name: Any, pid: Pid) -> bool:

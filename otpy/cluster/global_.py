@@ -174,7 +174,7 @@ class GlobalNames:
         end_holders([pid for pid in holders if self.node.is_here(pid)], seconds)
 
     def register_or_monitor(self, name: Any, pid: Pid, ref: Ref) -> bool:
-        """Register the name or, if another process holds it, monitor it; both in one step."""
+        """Register the name or, if another process holds it, monitor it, atomically."""
         self._check_mesh(name)
         if self.leases.whereis(name) is not None:
             self.monitor_name(name, pid, ref)

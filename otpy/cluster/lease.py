@@ -142,7 +142,7 @@ class Leases:
         self.holders = Holders()
         self.candidacies: dict[tuple[Any, Pid], Candidacy] = {}
         self.asked = 0  # the greatest token that a former candidate of this node asked for
-        self.electors: dict[Pid, Pid] = {}  # who hears of a lost lease in place of its holder
+        self.electors: dict[Pid, Pid] = {}  # notified of a lost lease in place of its holder
 
     def start(self) -> None:
         """Start the lease server. Raises ``NodeError`` or ``OSError`` for a bad ``state_dir``."""

@@ -1,4 +1,4 @@
-"""The crontabs of a node, for those who look at it."""
+"""The crontabs of a node, for inspection."""
 
 from collections.abc import Iterator
 from datetime import datetime
@@ -50,7 +50,7 @@ def entries(node: Node, own: bool) -> Iterator[dict[str, Any]]:
 def _slot(last: datetime | None) -> datetime | None:
     """Return the last slot of an entry, or None for a new one, which counts from its first sight.
 
-    Slots are whole seconds, and the time at which an entry was first seen is none.
+    Slots are whole seconds, and the time at which an entry was first seen is not one.
     """
     return None if last is None or last.microsecond else last
 

@@ -170,7 +170,7 @@ class Verdicts:
 
     ``others`` are those that do not run: the id, the name, the new state and the reason. ``lost``
     are the claims of this node that another one has taken, or that must end, each with the reason.
-    ``next_delayed`` is when the next delayed slot may run. ``others_open`` tells whether there were
+    ``next_delayed`` is when the next delayed slot may run. ``others_open`` says whether there were
     open slots besides those that this node runs.
     """
 
@@ -562,7 +562,7 @@ class Turn:
     # The nodes.
 
     def live(self) -> int | None:
-        """Say that this node lives; return the number of the cluster's start, once it is known.
+        """Mark this node as alive; return the number of the cluster's start, once it is known.
 
         A cluster starts with the first node that runs while no other one does. The nodes of the
         ledger may all have died just before this one began. So it waits until one of them gives a

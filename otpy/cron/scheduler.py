@@ -76,7 +76,7 @@ TICK = "tick"
 STOPPED = "its node stopped"
 
 # Seconds.
-POLL = 1.0  # between two looks at what other nodes have written
+POLL = 1.0  # between two polls for what other nodes have written
 RETRY = 1.0  # between two attempts to use a ledger that does not answer
 CLAIM_TIME = 15.0  # after which another node takes over the slots of one that is silent
 KEEP = 30 * 86_400.0  # for which rows of slots that have ended are kept
@@ -154,7 +154,7 @@ class Cron(GenServer["Scheduler"]):
     - ``queues``: how many jobs of a queue run at once on this node, such as ``{"reports": 2}``; 100
       for a queue that is not named.
     - ``name``: the local name of the process, "otpy_cron" by default.
-    - ``poll``: the seconds between two looks at what other nodes have written to the ledger.
+    - ``poll``: the seconds between two polls for what other nodes have written to the ledger.
     - ``claim_time``: the seconds after which the slots of a silent node are taken over.
     - ``keep``: the seconds for which the ledger keeps slots that have ended.
     - ``shutdown``: the seconds for which jobs may go on when the process is shut down.
@@ -677,7 +677,7 @@ class Scheduler:
             return error
 
     def change(self, name: Any, change: Callable[[Turn], Any]) -> Any:
-        """Change what the ledger says of an entry, and look at it at once."""
+        """Change what the ledger says of an entry, and poll it at once."""
         self.known(name)
         with self.ledger.turn() as turn:
             result = change(turn)

@@ -511,7 +511,7 @@ class MeshWithBeams(Mesh):
             sender = getattr(signal, "sender", None)
             proc = None if sender is None else self.node.procs.get(sender)
             over = self.node.connections.sessions.is_late(proc, node)
-        if over:  # its sender hears of the end of that session by a ``NodeGone``
+        if over:  # its sender is notified of the end of that session by a ``NodeGone``
             self.node.events.emit("send_unreachable", signal=type(signal).__name__)
         else:
             connection.send(signal)

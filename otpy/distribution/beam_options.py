@@ -18,8 +18,8 @@ LEAST_LIMIT = 128 * 1024  # bytes; a BEAM node sends longer messages in fragment
 class Beam:
     """The options for connections with BEAM nodes: ``start_node("py@127.0.0.1", beam=Beam(...))``.
 
-    ``cookie`` is that of the BEAM nodes. Who has it can run any code on each of them, so it is
-    never otpy's own cookie, and never shown. ``epmd_port`` defaults to ``ERL_EPMD_PORT``, else
+    ``cookie`` is that of the BEAM nodes. Anyone who has it can run any code on each of them, so it
+    is never otpy's own cookie, and never shown. ``epmd_port`` defaults to ``ERL_EPMD_PORT``, else
     4369. ``port`` is where this node accepts BEAM nodes: by default any free port, and the first
     free one of a range if it is a pair ``(first, last)``. A BEAM node that is silent for
     ``net_ticktime`` seconds counts as down; the setting should be the same on all nodes. A message

@@ -1,4 +1,4 @@
-"""Whether reading an instance of a class runs code that the author of the class wrote.
+"""The check whether reading an instance of a class runs code of the class's author.
 
 Such code may wait, for a lock or a server, and the I/O thread must not wait with it.
 """

@@ -72,7 +72,7 @@ class RunsCode(Exception):
 
 
 class Reader(threading.local):
-    """How the current thread unpacks values."""
+    """The settings by which the current thread unpacks values."""
 
     parts: list[bytes] | None = None  # the separately sent bytes objects of the current value
     shared = False  # true on a thread that must not run code of users' classes

@@ -82,8 +82,8 @@ class Backoff:
 class Connection:
     """The connection of ``mesh`` with the node ``name`` at ``tcp://host:port``.
 
-    It lasts as long as the mesh, through any number of sessions, unless the other node only looks
-    at this one.
+    It lasts as long as the mesh, through any number of sessions, unless the other node only
+    inspects this one.
     """
 
     def __init__(self, mesh: "Mesh", name: str, address: str) -> None:
@@ -113,7 +113,7 @@ class Connection:
 
     @property
     def inspects(self) -> bool:
-        """True if the other node only looks at this one, so that few want to know of it."""
+        """True if the other node only inspects this one, so that few want to know of it."""
         return handshake.INSPECTS in self.understood
 
     def control(self, data: bytes) -> None:
@@ -361,7 +361,7 @@ class Connection:
         LOG.log(level, "%s: %s is up", self.node.name, self.name)
         mesh.membership.came_up(self, creation)
         self.inbox = Inbox(self.node, self.name, self.wire, mesh.inward)
-        if not self.hidden:  # a command that looks at the node is no peer in its metrics
+        if not self.hidden:  # a command that inspects the node is no peer in its metrics
             self.traffic = self.node.counts.traffic.setdefault(self.name, self.traffic)
         link.outbox.traffic = self.traffic
         mesh.routing.began(self.name, link, self._take_waiting())

@@ -44,7 +44,7 @@ def connect(address: Address) -> socket.socket:
 
 
 class Places:
-    """The addresses of BEAM nodes, and the port at which EPMD tells them.
+    """The addresses of BEAM nodes, and the port at which EPMD gives them.
 
     ``connect`` opens all connections; tests replace it.
     """

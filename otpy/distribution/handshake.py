@@ -6,7 +6,7 @@
 |       |                | whether hidden, features beyond the first release                  |
 | A     | acknowledgment | the session id of the H that it answers, start, bits               |
 | M     | members        | names and addresses of the connected nodes                         |
-| V     | accounts       | the nodes it accounts for: ``machines/overlapping_partitions.py``  |
+| V     | reachable      | the nodes it can reach: ``machines/overlapping_partitions.py``     |
 | Q     | question       | a number; asks for the nodes that the peer is connected to         |
 | W     | answer to Q    | that number, whether hidden, visible and hidden connections        |
 | R     | refusal        | the reason why an H was refused                                    |
@@ -30,7 +30,7 @@ from otpy.terms.pid import Creation
 
 T = TypeVar("T")
 UNDERSTOOD = ("zones",)  # times with their fold and the key or name of their zone: ``codec.py``
-INSPECTS = "looks"  # the word of a hidden node that only looks at others, as ``otpy ls`` does
+INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
 Members = list[tuple[str, str]]
 Reachable = list[str]
 

@@ -60,7 +60,7 @@ from otpy.terms.signals import (
 
 # Delivering signals of another node, on the I/O thread.
 #
-# A run of messages or casts to one process enters its mailbox in one step.
+# A run of messages or casts to one process enters its mailbox atomically.
 
 LOG = logger("otpy.mesh")
 PIECE = ord("F")

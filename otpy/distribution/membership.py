@@ -3,7 +3,7 @@
 | frame | holds                     | sent when                         | the receiver             |
 |-------|---------------------------|-----------------------------------|--------------------------|
 | M     | the connected nodes       | a session begins, and every 30 s  | connects to missing ones |
-| V     | the nodes it accounts for | they change; empty when it drains | looks for overlapping    |
+| V     | the reachable nodes       | they change; empty when it drains | checks for overlapping   |
 |       |                           |                                   | partitions               |
 | Q, W  | question and answer       | ``node.view`` is called           | gathers them: ``Views``  |
 
@@ -52,18 +52,18 @@ class Membership:
         self.leaving = False
 
     def start(self) -> None:
-        """Begin to send M frames, and to look for overlapping partitions."""
+        """Begin to send M frames, and to check for overlapping partitions."""
         self._send_members_to_all()
         if self.settle is not None:
             self._check_overlaps(self.settle / 5)
 
     def leave(self) -> None:
-        """Tell all peers that the node drains, so they ignore its missing connections."""
+        """Notify all peers that the node drains, so they ignore its missing connections."""
         self.leaving = True
         self._changed()
 
     def is_excluded(self, name: str) -> bool:
-        """Return whether this node keeps apart from another one."""
+        """Return whether this node stays disconnected from another one on purpose."""
         return name in self.overlaps.excluded
 
     # Sessions.

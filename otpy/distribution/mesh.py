@@ -4,7 +4,7 @@ It decides which nodes to connect to. ``connection.py`` does the rest for each o
 
 | reason not to dial a node                                       | decided by                |
 |-----------------------------------------------------------------|---------------------------|
-| it was cut off, or this node keeps apart from it; it is also    | ``Mesh.is_blocked``       |
+| it was cut off, or this node has excluded it; it is also        | ``Mesh.is_blocked``       |
 | refused when it dials                                           |                           |
 | it drained, or this node drains                                 | ``machines/discovery.py`` |
 | ``auto_connect`` forbids it                                     | ``machines/discovery.py`` |
@@ -30,8 +30,8 @@ from otpy.terms.defaults import PREVENT_OVERLAPPING_PARTITIONS
 from otpy.terms.signals import Signal
 
 LOG = logger("otpy.mesh")
-# Fractions of net_ticktime: between ticks, between looks at the sessions, and of silence. The
-# second look in a row that finds such silence ends the session, so within 14/16 of net_ticktime.
+# Fractions of net_ticktime: between ticks, between checks of the sessions, and of silence. The
+# second check in a row that finds such silence ends the session, so within 14/16 of net_ticktime.
 TICK, CHECK, SILENCE = 1 / 4, 1 / 16, 3 / 4
 
 
@@ -303,7 +303,7 @@ class Mesh:
         return self._connection(name, entry.address)
 
     def forget(self, name: str) -> None:
-        """Remove a node that does not come back: each command that looks at nodes is a new one."""
+        """Remove a node that does not come back: each command that inspects nodes is a new one."""
         self.connections.pop(name, None)
         self.dialing.forget(name)
 
@@ -319,7 +319,7 @@ class Mesh:
     def seek(self, name: str, address: str | None) -> None:
         """Connect to a node that another node has named.
 
-        ``address`` is None if the reason is that this node no longer keeps apart from it.
+        ``address`` is None if the reason is that this node no longer excludes it.
         """
         if name == self.node.name or name in self.connected or not self.may_dial(name):
             return
@@ -349,7 +349,7 @@ class Mesh:
             connection.send(signal, buffers)
 
     def overloaded(self, name: str) -> None:
-        """End the session with a node that accepts too little.
+        """End the session with a node that reads more slowly than this one sends.
 
         Otpy's own processes never wait for a busy peer, so their messages would pile up.
         """
@@ -357,7 +357,7 @@ class Mesh:
         connection = self.connected.get(name)
         if connection is not None:
             self.node.events.emit("peer_overloaded", peer=name)
-            LOG.warning("%s: %s takes too little, session ended", self.node.name, name)
+            LOG.warning("%s: %s reads too slowly, session ended", self.node.name, name)
             connection.end("overloaded")
 
     # The ``Handler`` protocol of the transport.

@@ -32,7 +32,7 @@ class Refusals:
         self._hosts: dict[int, str] = {}  # hosts of accepted connections, by descriptor
         self._why: str | None = None  # reason of the refusal whose connection is closed next
         self._waiting: dict[str, dict[str, int]] = {}  # refusals to log, by reason and host
-        self._due = self._logged = False  # a look is scheduled; the last look logged something
+        self._due = self._logged = False  # a flush is scheduled; the last flush logged something
 
     def accepted(self, descriptor: int, port: int) -> None:
         """Store the host of a connection to the node's port. It may be closed already."""

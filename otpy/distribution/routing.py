@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 URGENT = frozenset((CallSignal, ReplySignal))  # a process waits for them
 CHECK_INTERVAL = 0.05  # seconds until signal handlers that were set since are noticed
-CHECK_EVERY = 64  # messages of the main thread between two looks: one costs as much as a message
+CHECK_EVERY = 64  # messages of the main thread between two checks, which cost as much as one each
 OVER = -1  # the number of no session
 Early = tuple[str, Signal, list[bytes]]  # node, signal and its bytes, sent without a session
 
@@ -56,7 +56,7 @@ class Routing:
         self.waiters: dict[Congested, list[Callable[[], None]]] = {}
         self.closed = False  # true once the mesh has stopped: every signal is unreachable
         self.lock = threading.RLock()
-        self._has_handlers = False  # whether the user has had signal handlers at any look
+        self._has_handlers = False  # whether the user has had signal handlers at any check
         self._next_check = float("-inf")
         self._sent = 0  # messages of the main thread
 

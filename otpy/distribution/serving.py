@@ -95,12 +95,12 @@ class Serving:
 
 
 class Seat:
-    """The poller of one scheduler. It waits at the sockets, or for a ring while another serves."""
+    """A scheduler's poller. It waits at the sockets, or for a wakeup while another serves."""
 
     def __init__(self, serving: Serving, sched: Scheduler) -> None:
         self.serving = serving
         self.sched = sched
-        self._wakeup_lock = threading.Lock()  # released by a ring
+        self._wakeup_lock = threading.Lock()  # released by a wakeup
         self._wakeup_lock.acquire()
         self._polls = False  # true while the thread waits at the sockets
         self._woken = float("-inf")  # when the other scheduler last woke this one with a message
@@ -115,7 +115,7 @@ class Seat:
         try:
             self._wakeup_lock.release()
         except RuntimeError:
-            pass  # another thread has rung already
+            pass  # another thread has woken it already
         if self._polls:  # read after the release: see ``serve``
             serving.sockets.wake()
 
@@ -144,8 +144,8 @@ class Seat:
             return False
         try:
             serving.server = self
-            # Whoever queues a job or rings from now on sees these flags. Whoever did so before is
-            # seen by the checks that follow.
+            # A thread that queues a job or wakes this one from now on sees these flags. One that
+            # did so before is seen by the checks that follow.
             self._polls = True
             if self._wakeup_lock.acquire(blocking=False) or sockets.has_work():
                 seconds = 0.0
@@ -176,7 +176,7 @@ class Seat:
         return served
 
     def _follow(self, seconds: float) -> None:
-        """Wait for a ring while the guest serves the sockets, and take over if it does not."""
+        """Wait for a wakeup while the guest serves the sockets, and take over if it does not."""
         serving = self.serving
         until = float("inf") if seconds < 0.0 else self.sched.now() + seconds
         turns = -1

@@ -22,12 +22,12 @@ frame sends the queue of the link itself, which saves a thread switch. Therefore
 only under its link's lock.
 
 The I/O thread polls the file descriptors of the sockets, because ``zmq.Poller`` takes ten times as
-long. Such a descriptor is readable only until somebody looks at the socket. So whoever looks reads
+long. Such a descriptor is readable only until a thread checks the socket. So that thread reads
 all that is there, or leaves the rest to the next turn (``Wire.unread``).
 
 A DEALER's descriptor is also readable each time that the peer has taken a few frames. The I/O
 thread would wake for nothing beside nearly every call. Once the session is up, an answer on that
-socket is rare and never urgent, so the thread looks for one now and then while the link is in use.
+socket is rare and never urgent, so the thread polls for one now and then while the link is in use.
 """
 
 import errno
@@ -66,7 +66,7 @@ RETRY = 0.01  # seconds until a full connection is tried again, in case its even
 FRAMES_PER_TURN = 4  # frames sent on one link before other links have their turn
 PIPE_FRAMES = 16  # frames that libzmq buffers on a link; no other frame can overtake these
 SOCKET_BUFFER = 256 * 1024  # bytes that the kernel buffers; nothing can overtake these either
-POLL_INTERVAL = 0.05  # seconds between looks at the answers on a link that is in use
+POLL_INTERVAL = 0.05  # seconds between polls for the answers on a link that is in use
 LAST_FRAMES_TIMEOUT = 0.1  # seconds to read a lost peer's, while others send without a pause
 TURN = 0.005  # seconds of reading from the ROUTER before other sockets have their turn
 MONITOR_EVENT = Struct("=Hi")  # the number of an event, and its value
@@ -111,7 +111,7 @@ class Waker:
             os.set_blocking(self.fd, False)
             os.set_blocking(self._write, False)
         # Prevents a write after the close, because the OS soon reuses the descriptor's number.
-        self._closing = threading.RLock()  # reentrant, because a signal handler may ring, too
+        self._closing = threading.RLock()  # reentrant, because a signal handler may wake it, too
 
     def wakeup(self) -> None:
         """Make the descriptor readable, from any thread."""
@@ -122,7 +122,7 @@ class Waker:
                 pass  # the waker is closed, or the pipe is full and so readable anyway
 
     def quiet(self) -> None:
-        """Make the descriptor unreadable until the next ring."""
+        """Make the descriptor unreadable until the next wakeup."""
         try:
             os.read(self.fd, 4096)
         except BlockingIOError:
@@ -273,7 +273,7 @@ class ZeroLink:
                 finally:
                     self.lock.release()
             else:
-                # Another thread has the lock. One that sends looks at the queue again afterwards.
+                # Another thread has the lock. One that sends checks the queue again afterwards.
                 # The I/O thread must leave it to that, or it would poll without a pause.
                 if not self.wire.serving.is_here():
                     self.wire.push(self)
@@ -396,7 +396,7 @@ class Wire:
         self.workers: dict[int, Callable[[], Any]] = {}  # called on an event, by descriptor
         self.links: dict[ZeroLink, None] = {}
         self.unread: list[Callable[[], Any]] = []  # readers that go on in the next turn
-        self.poll_planned = False  # whether a look at the links in use is planned
+        self.poll_planned = False  # whether a poll of the links in use is planned
         self.ways: dict[str, Way] = {}
         self.jobs: deque[Callable[[], None]] = deque()
         self.alarms: list[tuple[float, int, Callable[[], None]]] = []
@@ -586,13 +586,13 @@ class Wire:
             self._poll(link.fd, lambda: self.read_link(link))
 
     def poll_less(self, link: ZeroLink) -> None:
-        """Only look at a link now and then."""
+        """Poll a link only now and then."""
         if link.polled:
             link.polled = False
             self.poll_no_more(link.fd)
 
     def poll_later(self) -> None:
-        """Look soon at the links that are in use; called by any thread that sends."""
+        """Poll the links that are in use soon; called by any thread that sends."""
         if not self.poll_planned:
             self.poll_planned = True
             self.soon(lambda: self.later(POLL_INTERVAL, self._poll_links))

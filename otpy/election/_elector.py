@@ -2,13 +2,13 @@
 
 It runs the machine of ``machines/election.py`` and never blocks, so a term ends in time whatever
 the store does. Two more processes, each with a thread, do what blocks: the *clerk* makes the
-requests, and the *lookout* waits until the holder may have changed. A request that hangs costs
-the clerk its life, and the next clerk goes on with the same session.
+requests, and the *lookout* waits until the holder may have changed. A request that hangs ends
+the clerk, and the next clerk goes on with the same session.
 
 | message to the elector              | sent by                                     |
 |-------------------------------------|---------------------------------------------|
 | ``Answer``                          | the clerk                                   |
-| ``CheckHolder``                            | the lookout, or a store in this node        |
+| ``CheckHolder``                     | the lookout, or a store in this node        |
 | ``Surrendered``, ``Resign``, ``Here`` | the candidate's process                   |
 | ``Down``                            | its end; its code has stopped by then       |
 
@@ -46,7 +46,7 @@ START_TIMEOUT = 1.0  # seconds for which the start of a candidate waits for the 
 CLERK_GRACE = 0.25  # of a request's time: how long it may take longer before its clerk is killed
 SHORTEST_PAUSE = 0.05  # seconds of the lookout's first pause when changes follow each other
 LONGEST_PAUSE = 1.0  # seconds of its later pauses, at most
-OBSERVER_INTERVAL = 0.5  # seconds between looks while nobody leads, or a look is local
+OBSERVER_INTERVAL = 0.5  # seconds between polls while nobody leads, or a poll is local
 WATCH_LEASES = 12  # ttls of one wait of the lookout, which costs a request in some stores
 WATCH_TIMEOUT = 60.0  # seconds of one wait in an election without a ttl
 # Seconds after the end for which connections to the store stay open. To close them is work for the
@@ -269,7 +269,7 @@ class Elector:
         self.start_until = self.now() + START_TIMEOUT
         self.follows = False  # whether the log says that another process leads
         self.silent = False  # whether the log says that the store does not answer
-        self.seen: tuple[Any, ...] | None = None  # the holder that an observer has heard of
+        self.seen: tuple[Any, ...] | None = None  # the holder that an observer was notified of
         self.heard = self.now()  # when the candidate last handled a message
         self.since = self.heard  # when its latest term began
 
@@ -439,16 +439,16 @@ class Elector:
         self.notify_candidate(self.candidate.failed(self.now(), self.node.entropy.random()))
         self.first(Follows(self.pid))
 
-    # What the candidate and others hear.
+    # Notifications of the candidate and others.
 
     def first(self, message: FromElector) -> None:
-        """Tell the candidate the result of the first request, once."""
+        """Send the candidate the result of the first request, once."""
         if not self.answered:
             self.answered = True
             process.send(self.leader, message)
 
     def notify_candidate(self, effects: list[Effect], lease: Any = None) -> None:
-        """Tell the candidate that its term has begun or is over."""
+        """Notify the candidate that its term has begun or is over."""
         for effect in effects:
             match effect:
                 case Elected(term):
@@ -465,7 +465,7 @@ class Elector:
                     self.surrendered(term, why)
 
     def observed(self, holder: Holder | None) -> None:
-        """Tell an observer of a new leader."""
+        """Notify an observer of a new leader."""
         leader = None if holder is None else pid_of_text(holder.candidate)
         token = NO_TOKEN if holder is None or holder.token is None else holder.token
         # Another program's elector may change what stands for the token at each renewal.
@@ -530,7 +530,7 @@ def _serve(election: StoreElection, leader: Pid, elector: Pid) -> None:
 
 
 def _watch(election: StoreElection, candidate: str, elector: Pid) -> None:
-    """Tell the elector when the holder may have changed."""
+    """Notify the elector when the holder may have changed."""
     node = current().node
     watch = election.watch(candidate, node.clock.boottime)
     if watch is None:

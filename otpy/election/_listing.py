@@ -1,4 +1,4 @@
-"""The elections in which processes of a node take part, for those who look at it."""
+"""The elections in which processes of a node take part, for inspection."""
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any

@@ -1,4 +1,4 @@
-"""Leader: a GenServer that is told when it leads and when it does not any more.
+"""Leader: a GenServer that is notified when it leads and when it does not any more.
 
 The way to elect is a class option, and the callbacks are the same for all:
 

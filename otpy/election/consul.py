@@ -275,7 +275,7 @@ class ConsulWatch(Watch):
         self.seen = election.seen
         self.candidate = candidate
         self.now = now
-        self._index = 0  # the last one; 0: look first, which is answered at once
+        self._index = 0  # the last one; 0: read first, which is answered at once
         self._session: str | None = ""  # the last one that held the key
         self._leads = False  # then nobody needs to know soon that nothing has changed
 

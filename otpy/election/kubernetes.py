@@ -355,7 +355,7 @@ class KubernetesWatch(Watch):
         self._limit = election.ttl / DEADLINES
         self._pause = election.ttl / POLLS
         self._may_watch = True
-        self._after: str | None = None  # the version after which changes are new; None: look first
+        self._after: str | None = None  # the version after which changes are new; None: read first
         self._term: tuple[Any, ...] | None = None  # the last one seen
 
     def wait(self, seconds: float) -> bool:

@@ -41,7 +41,7 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
 
 SCOPE = "otpy_election"  # of groups whose elections name no other scope
-SETTLE_TIME = 0.25  # seconds in which a new scope of pg hears of the members on other nodes
+SETTLE_TIME = 0.25  # seconds in which a new scope of pg learns of the members on other nodes
 RETRY_PAUSE = 5.0  # seconds until a follower tries again although nothing has changed
 
 
@@ -107,7 +107,7 @@ class GlobalStore(Store[Any]):
                     f"{self.pid!r} has the global name {shown(others[0])} already, and a process "
                     "has one; give it a local name, or none"
                 )
-            # The loser of a conflict after a split is told, and follows.
+            # The loser of a conflict after a split is notified, and follows.
             return global_.register_name(self.name, self.pid, global_.random_notify_name)
         elector = current().node.own(Elections).electors.get(self.pid)
         if elector is not None:
@@ -162,7 +162,7 @@ class GlobalWatch(Watch):
 class Pg(StoreElection):
     """The smallest pid of a process group leads, which is a process of the node that started first.
 
-    ``Pg("warmer")`` asks nobody: each node looks at its own view of the group. So while views
+    ``Pg("warmer")`` asks nobody: each node reads its own view of the group. So while views
     differ, as during a network split, there may be two leaders. ``scope`` is that of ``pg``; it is
     started if it does not run.
     """

@@ -31,7 +31,7 @@ from otpy.terms.values import is_seconds
 S = TypeVar("S")
 Now = Callable[[], float]  # seconds of a clock that also advances while the machine is suspended
 TTL = 5.0  # seconds
-POLL_INTERVAL = 0.1  # seconds between two looks at the holder that this node knows
+POLL_INTERVAL = 0.1  # seconds between two polls of the holder that this node knows
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,14 +123,14 @@ class SeenHolder:
 
 
 class LocalWatch(Watch):
-    """The wait for another holder, where this node knows the holder: it looks at intervals.
+    """The wait for another holder, where this node knows the holder: it polls at intervals.
 
     A change between two waits is noticed, too. The first wait ends at once.
     """
 
     def __init__(self, holder: Callable[[], object]) -> None:
         self.holder = holder
-        self.seen: object = self  # at the latest look; at first no holder at all
+        self.seen: object = self  # at the latest poll; at first no holder at all
 
     def wait(self, seconds: float) -> bool:
         until = process.monotonic_time() + seconds

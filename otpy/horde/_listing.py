@@ -1,4 +1,4 @@
-"""The hordes and presence trackers of a node, for those who look at it."""
+"""The hordes and presence trackers of a node, for inspection."""
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,7 @@
 """The supervisor of one child of a horde.
 
 Each child has a runner of its own. So a slow or hanging start delays no other child, and a child
-that crashes too often is given up alone. The runner tells the horde's server, its parent, what
+that crashes too often is given up alone. The runner reports to the horde's server, its parent, what
 becomes of the child.
 """
 
@@ -64,7 +64,7 @@ class Running:
     recent: deque[float] = field(default_factory=deque[float])
 
     def report(self, outcome: Outcome, value: Any = None) -> None:
-        """Tell the parent what has become of the child."""
+        """Report to the parent what has become of the child."""
         process.send(self.parent, Report(self.key, outcome, value))
 
 

@@ -4,7 +4,7 @@ Start it under the same name on every node, best as a child of a supervisor. Rea
 node: they return what this node knows, without processes that it knows to have ended or whose node
 is out of reach. When such a node returns, its names resolve again.
 
-A key that is registered at the same time on two nodes has two holders until these nodes hear of
+A key that is registered at the same time on two nodes has two holders until these nodes learn of
 each other. Then all nodes choose the same one. The other receives an exit signal with the reason
 ``("name_conflict", (key, value), registry, winner)``. It ends, and a supervisor starts it again
 without counting that as a restart.

@@ -1,4 +1,4 @@
-"""The function that a node calls on another one to look at it.
+"""The function that a node calls on another one to inspect it.
 
 ``erpc.call(node, answer, question, options)`` returns a dict. Nodes of several versions form one
 cluster, so ``answer`` and its arguments never change: a later version adds questions and options. A
@@ -13,7 +13,7 @@ from typing import Any
 from otpy.runtime._current import current
 
 # Modules of this package and their functions. A node loads them when it is first asked, because
-# most nodes start without being looked at.
+# most nodes start without being inspected.
 QUESTIONS = {
     "node": ("overview", "overview"),
     "processes": ("processes", "processes"),

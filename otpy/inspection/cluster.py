@@ -2,7 +2,7 @@
 
 ::
 
-    with looking() as cluster:
+    with inspecting() as cluster:
         for one in cluster.ask("node"):
             print(one["node"], one["state"])
 
@@ -38,8 +38,8 @@ from otpy.terms.reasons import KILL, is_word
 from otpy.terms.values import is_tuple
 
 TIMEOUT = 5.0  # seconds
-CONNECT_TIMEOUT = 2.0  # seconds for a look at which nodes there are
-MEET_EVERY = 1.0  # seconds between two such looks, while questions are asked
+CONNECT_TIMEOUT = 2.0  # seconds for a search for the nodes
+MEET_EVERY = 1.0  # seconds between two such searches, while questions are asked
 Answer = dict[str, Any]
 
 
@@ -208,7 +208,7 @@ def _has_no_answers(error: RemoteError) -> bool:
     return is_tuple(reason) and len(reason) == 2 and is_word(reason[0], "undef")
 
 
-# A hidden node to look from.
+# A hidden node from which to inspect.
 
 
 @contextmanager
@@ -287,7 +287,7 @@ def _meet_meanwhile(cluster: Cluster) -> None:
     try:
         _meet(cluster, CONNECT_TIMEOUT)
     except (NodeStopped, ProcessExit):
-        pass  # the look is over
+        pass  # the inspection is over
 
 
 def own_address(node: str) -> str:

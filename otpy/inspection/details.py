@@ -30,7 +30,7 @@ MAX_TEXT = 4_000  # characters of a state
 MAX_EVENTS = 20
 ATTEMPTS = 10  # to read a queue that changes meanwhile
 ASKED = "sys get_status"  # how ``_messages`` calls a question for the state
-POLL_INTERVAL = 0.02  # seconds between two looks at whether an earlier question was answered
+POLL_INTERVAL = 0.02  # seconds between two checks whether an earlier question was answered
 
 
 def details(

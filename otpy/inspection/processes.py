@@ -1,7 +1,7 @@
 """The processes of a node, sorted, filtered and cut there.
 
 A node may have 100,000. They are read in slices, between which other threads run, and only those
-that are returned are looked at closely.
+that are returned are read in full.
 """
 
 import heapq

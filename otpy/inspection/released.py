@@ -1,7 +1,7 @@
 """Answers for nodes of version 0.1.0, which have no ``answers.py``.
 
 They are asked to evaluate an expression, which reads the records of their processes as that version
-has them. A key that it cannot tell is None.
+has them. A key that it cannot supply is None.
 """
 
 from collections.abc import Callable

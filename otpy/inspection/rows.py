@@ -30,10 +30,10 @@ MAX_STACK_DEPTH = 20  # places of a stack
 
 
 def living(node: Node) -> list[Process]:
-    """Return the processes of a node, without the one that looks at them."""
+    """Return the processes of a node, without the one that inspects them."""
     me = current()
     procs = list(node.procs.values())
-    for number in reversed(range(len(procs))):  # the look has begun a moment ago
+    for number in reversed(range(len(procs))):  # the inspection has begun a moment ago
         if procs[number] is me:
             del procs[number]
             break

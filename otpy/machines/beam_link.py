@@ -239,7 +239,7 @@ class BeamLink:
         ref = Ref(started, caller.node, caller.bits, packed & (1 << _WORD) - 1, packed >> _WORD)
         server = self.asked.pop(ref, None)
         if not signal.ok and _fails(kind, signal):
-            # The caller hears of it as of the end of its server, which may be alive.
+            # The caller is notified of it as of the end of its server, which may be alive.
             target = echoed(server) if server is not None else signal.dead or UNUSED
             return [((MONITOR_EXIT, target, caller, ref, reason_out(value)),)]
         if kind != "call":
@@ -463,7 +463,7 @@ class BeamLink:
     def _answered(self, ref: Ref, asked: PendingCall, value: Any) -> Inward:
         caller = asked.caller
         if asked.kind == "terminate":
-            return [], []  # the server ends now, and the monitor tells why
+            return [], []  # the server ends now, and the monitor gives the reason
         del self.calls[ref]
         over = ((DEMONITOR, caller, whom(asked.dest), ref),)
         if isinstance(asked, Running):

@@ -20,7 +20,7 @@ from otpy.terms.etf import ImproperList
 from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid, Ref
 
-NEWEST: Final = 1000  # stands for the release of a node that does not tell it
+NEWEST: Final = 1000  # stands for the release of a node that does not report it
 REX: Final = Atom("rex")
 
 
@@ -44,7 +44,7 @@ class Question:
         return [((DEMONITOR, self._me, REX, self._ref),)]
 
     def answered(self, control: Any, body: Any) -> int | None:
-        """Return the release that a frame tells; None if the frame is about something else."""
+        """Return the release that a frame reports; None if the frame is about something else."""
         match control, body:
             case (int() as kind, _, _, Ref() as ref, _), _ if kind == MONITOR_EXIT:
                 return NEWEST if ref == self._ref else None

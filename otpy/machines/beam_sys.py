@@ -171,7 +171,7 @@ def answer_out(kind: str, ok: bool, value: Any, server: Any, release: int) -> An
     ``server`` is the name or pid that a status shows.
     """
     if kind == "terminate":
-        return OK  # the server has ended, and monitors tell why
+        return OK  # the server has ended, and monitors give the reason
     if not ok:
         match value:
             case ("unknown_system_msg", ("unknown", request)):

@@ -30,9 +30,10 @@ from otpy.terms.values import is_whole
 
 # The nodes to which a node may connect automatically: ``kernel``'s ``dist_auto_connect``.
 #
-# Rules. A node automatically dials the nodes that it finds or is told of, those that it lost, and
-# those that a message is sent to. This rule does not limit incoming connections. It does not limit
-# explicit connects either, until the attempt is given up or the resulting session has ended.
+# Rules. A node automatically dials the nodes that it finds or that peers report, those that it
+# lost, and those that a message is sent to. This rule does not limit incoming connections. It does
+# not limit explicit connects either, until the attempt is given up or the resulting session has
+# ended.
 #
 # | how      | automatic connections                                           |
 # |----------|-----------------------------------------------------------------|

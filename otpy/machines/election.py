@@ -64,7 +64,7 @@ class Elected:
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """The term is over; its process must be told."""
+    """The term is over; its process must be notified."""
 
     term: Term
     why: Why

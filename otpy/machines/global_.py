@@ -27,7 +27,7 @@ Only a confirmed claim can take a name from its holder.
 
 The resolvers "default", "random_exit", "random_notify" and "notify_all" need no message,
 because each owner can work out the fate of its own claim. A resolver function runs once, on
-the node of the claim that sorts first, and that node tells the other owner. Nodes know the
+the node of the claim that sorts first, and that node notifies the other owner. Nodes know the
 function only by its text ``module:qualname``, so a node that has not loaded it can take part.
 
 The caller of a registration may know that a holder is dead before other nodes do. It lists
@@ -302,7 +302,7 @@ class Names(msgspec.Struct):
     node: str
     table: dict[Any, dict[Pid, str]] = msgspec.field(default_factory=dict[Any, dict[Pid, str]])
     # Claims that a newer claim has replaced, until their node withdraws them. That node may never
-    # hear of the newer claim. The old claims are then valid again when the newer one is gone.
+    # receive the newer claim. The old claims are then valid again when the newer one is gone.
     superseded: dict[Any, dict[Pid, str]] = msgspec.field(default_factory=dict[Any, dict[Pid, str]])
     named: dict[Pid, dict[Any, None]] = msgspec.field(default_factory=dict[Pid, dict[Any, None]])
     peers: dict[str, None] = msgspec.field(default_factory=dict[str, None])
@@ -696,7 +696,7 @@ class Names(msgspec.Struct):
         return [*self._withdraw(name, mine, "name_conflict"), fate]
 
     def _withdraw_pending(self, name: Any, mine: Pid, winner: Pid) -> Effects:
-        """Withdraw our unconfirmed claim. Its process is only told that it did not get the name."""
+        """Withdraw our unconfirmed claim. Its process only learns that it did not get the name."""
         asked = self.requests.get(self.pending[name, mine])
         if asked is not None:
             asked.others += (winner,)

@@ -1,9 +1,9 @@
 """Locks over a set of nodes: OTP's ``global:set_lock``.
 
 Theory of operation. Each node has its own table, and a lock on several nodes is a lock in the
-table of each. An asker takes the lock on one node after the other, in sorted order, so two askers
-with the same nodes compete on the first one. After a refusal the asker releases the locks that this
-attempt took, and only these, waits for a random time and starts again.
+table of each. A client takes the lock on one node after the other, in sorted order, so two clients
+with the same nodes compete on the first one. After a refusal the client releases the locks that
+this attempt took, and only these, waits for a random time and starts again.
 
 The table (``Locks``). A lock belongs to a requester id, and one or more processes hold it for that
 requester:
@@ -16,13 +16,13 @@ requester:
 | PidDown  | release all locks of the process                                       |
 | NodeDown | release all locks of the node's processes                              |
 
-The asker (``LockClient``). Each ``set_lock`` has its own, and each event has one effect:
+The client (``LockClient``). Each ``set_lock`` has its own, and each event has one effect:
 
 | event                         | effect                                                  |
 |-------------------------------|---------------------------------------------------------|
 | Begin, Due                    | Ask the first node                                      |
-| Said "taken", "held", "gone"  | Ask the next node; Done(True) after the last            |
-| Said "refused", Returned      | Return the lock to the last node where it was taken     |
+| LockAnswer, not "refused"     | Ask the next node; Done(True) after the last            |
+| "refused", or Returned        | Return the lock to the last node where it was taken     |
 | the same, with no lock left   | Wait; Done(False) when no retry is left                 |
 """
 
@@ -150,7 +150,7 @@ class Locks(msgspec.Struct):
         return effects
 
 
-# The asker.
+# The client.
 
 
 class Begin(msgspec.Struct):

@@ -83,7 +83,7 @@ def rank(key: Key, row: Row) -> tuple[int, bytes, Pid]:
 
 
 class Names:
-    """The machine; ``is_here`` tells whether a process belongs to this node.
+    """The machine; ``is_here`` returns whether a process belongs to this node.
 
     Without ``reports`` the events ``Registered`` and ``Unregistered`` are left out. With ``asks``
     the user's rule decides conflicts.

@@ -9,7 +9,7 @@ the child, and in which state it is. Rules:
    child's order takes the child over, with a higher epoch.
 3. Of two concurrent entries the one in a final state wins, then the higher epoch, then the order of
    the owners. All nodes choose the same one, and the other owner stops its copy.
-4. An end is written into the entry, because a takeover that had not heard of it would win against a
+4. An end is written into the entry, because a takeover that had not received it would win against a
    deleted entry.
 
 | state    | meaning                                                            | final |
@@ -255,7 +255,7 @@ class Children:
     ) -> list[Effect]:
         """Compare entries with the children that run here; return what must be done.
 
-        ``members`` are the supervisors within reach, this one included. ``gone`` tells whether an
+        ``members`` are the supervisors within reach, this one included. ``gone`` returns whether an
         owner has ended or has been out of reach for too long. ``may`` follows from the quorum, if
         there is one: with "keep" no child starts here, and with "stop" all must end.
         """
@@ -325,7 +325,7 @@ class Children:
         """Delete the entries of children that ended a while ago.
 
         ``seen`` is the latest own event that all members have seen. The entries stay for
-        ``REMEMBERED_TIME`` seconds more, for members of which this node has not even heard.
+        ``REMEMBERED_TIME`` seconds more, for members that this node does not even know.
         """
         self.seen.append((now, seen))
         if self.seen[0][0] > now - REMEMBERED_TIME:

@@ -22,12 +22,12 @@ fencing token remains the first one.
 
 *Members* change one node at a time. Majorities of two successive versions overlap, so the proof
 above holds across them as it does within one version. The two phases of joint consensus are not
-needed, and it does not matter which nodes have heard of the change yet. Two conditions remain:
+needed, and it does not matter which nodes have learned of the change yet. Two conditions remain:
 
 - A version has one successor. The holder proposes it by Paxos, with its token as the ballot number.
-  The promise of the token was the first phase. It told the holder which successors the granters had
-  accepted before, and the holder must propose the latest of these instead of its own. The successor
-  is chosen when a majority of the old members has accepted it.
+  The promise of the token was the first phase. It showed the holder which successors the granters
+  had accepted before, and the holder must propose the latest of these instead of its own. The
+  successor is chosen when a majority of the old members has accepted it.
 - No version is skipped. The holder proposes only when a majority of the granters, all with disks,
   has promised its token *under* the present version. From then on these granters refuse requests
   under the previous version, and no other process has a lease under that one.
@@ -140,7 +140,7 @@ class Candidate:
         self.token = 0  # the token in the latest requests
         self.first = 0  # the token with which the attempt began
         self.fenced = False  # True if ``first`` is a fencing token
-        self.highest = highest  # the greatest token heard of
+        self.highest = highest  # the greatest token seen
         self.asked = OVER
         self.granted: dict[str, Granted] = {}
         self.refused: dict[str, Refused] = {}

@@ -1,4 +1,4 @@
-"""One node's part in granting leases; the theory is in ``machines/lease.py``.
+"""A node's part in granting leases; the theory is in ``machines/lease.py``.
 
 | event                            | effect                                                 |
 |----------------------------------|--------------------------------------------------------|

@@ -83,6 +83,6 @@ class Holders:
 
     def first(self, name: Any) -> list[Pid]:
         """Return the reported holders of the name, the present one first."""
-        # Copy the table in one step, because other threads call this.
+        # Copy the table atomically, because other threads call this.
         held = [(token, pid) for pid, token in list(self.table.get(name, {}).items())]
         return [pid for _, pid in sorted(held, reverse=True)]

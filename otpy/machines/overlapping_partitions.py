@@ -5,18 +5,18 @@ cannot reach each other. Cluster-wide names and locks do not work in that state:
 which all nodes are connected with each other. As OTP 25 does, this machine ends sessions until
 there are only such groups.
 
-Rules. Each peer reports the nodes that it *accounts for*: those that it is connected to, and those
-that it deliberately stays disconnected from. A pair of peers is broken if neither accounts for the
-other. If that lasts for ``settle`` seconds, and both peers gave a sign of life after that, the node
+Rules. Each peer reports the nodes that are *reachable* for it: those that it is connected to, and
+those that it has *excluded* deliberately. A pair of peers is broken if neither reports the other.
+If that lasts for ``settle`` seconds, and both peers gave a sign of life after that, the node
 disconnects from the peer that started later. It reconnects when every remaining peer that started
-before that one accounts for it. So
+before that one reports it. So
 
 - all nodes that see a broken pair disconnect from the same peer, in whatever order reports arrive;
 - no session ends because a node has died, since a dead node gives no sign of life;
 - a peer that reports nothing is ignored: it is leaving, has this feature off, or does not connect
   automatically (``machines/discovery.py``), so it may be disconnected from other nodes by choice;
 - a deliberate disconnect does not make a broken pair, so it causes no further ones. The two nodes
-  that cannot reach each other keep trying. Once they are connected, they account for each other,
+  that cannot reach each other keep trying. Once they are connected, they report each other,
   and all nodes reconnect.
 
 | event                                 | effect                                               |
@@ -66,7 +66,7 @@ class OverlappingPartitions(msgspec.Struct):
     )  # disconnected by us
 
     def reachable(self) -> list[str]:
-        """Return the nodes that this node accounts for, to be reported to the peers."""
+        """Return the nodes that are connected or excluded, to be reported to the peers."""
         return sorted({*self.peers, *self.excluded})
 
     # Events.
@@ -83,13 +83,13 @@ class OverlappingPartitions(msgspec.Struct):
         return self._rejoin()
 
     def on_report(self, peer: str, reachable: Iterable[str] | None) -> list[Reconnect]:
-        """Handle a peer's report of the nodes it accounts for; None if it does not take part."""
+        """Handle a peer's report of its reachable nodes; None if it does not take part."""
         if peer in self.peers:
             self.peers[peer].reachable = None if reachable is None else dict.fromkeys(reachable)
         return self._rejoin()
 
     def _rejoin(self) -> list[Reconnect]:
-        """Reconnect to each node that all peers which started before it account for."""
+        """Reconnect to each node that all peers which started before it report as reachable."""
         rejoined = [
             name
             for name, incarnation in self.excluded.items()

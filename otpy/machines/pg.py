@@ -11,7 +11,7 @@ includes every change that was sent earlier. A group that no piece names no long
 
 | event                         | effect                                                          |
 |-------------------------------|-----------------------------------------------------------------|
-| a local process joins, leaves | tell the peers and notify the monitors                          |
+| a local process joins, leaves | notify the peers and the monitors                               |
 | a local process ends          | the same as a leave for each time that it had joined            |
 | node up                       | discover                                                        |
 | discovered                    | watch the peer, discover it, send it all our groups; once       |
@@ -342,7 +342,7 @@ class Groups:
             key = peer.unsent.pop()
             count = self.counts.get(key)
             if count is None:
-                continue  # all members have left since, and the peer was told so
+                continue  # all members have left since, and the peer was notified
             members = self.table[key]
             low = _begin(members, self.pid)
             head, *others = self._parts(members[low : low + count])
@@ -433,7 +433,7 @@ class Groups:
         for pid in gone:
             _less(peer.members, pid, 1)
         # While the peer's groups arrive, a process may leave before the piece with its memberships
-        # has come. The piece is newer, so nobody is told of a leave before the join.
+        # has come. The piece is newer, so nobody is notified of a leave before the join.
         leavers = pids if peer.stale is None else tuple(gone)
         return self._notify(False, key, leavers) if leavers else []
 

@@ -191,7 +191,7 @@ class Raft(Elections, Reads, Members, Snapshots, HandOver):
 
     @property
     def wake_at(self) -> float:
-        """When ``tick`` is needed at the latest."""
+        """The latest time at which ``tick`` is needed."""
         return self.beat_at if self.role == "leader" else self.elect_at
 
     @property

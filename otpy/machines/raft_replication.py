@@ -206,7 +206,7 @@ class Replication(State):
         return shared
 
     def acknowledge(self, message: Append, shared: int) -> None:
-        """Tell the leader what the disk has, and promise the rest."""
+        """Report to the leader what the disk has, and promise the rest."""
         if shared > self.stored:
             self.promise(message.sender, Appended(message.term, self.me, shared, message.round))
             if message.entries:

@@ -81,7 +81,7 @@ class Send(msgspec.Struct):
 
 
 class Write(msgspec.Struct):
-    """Write all this in one step, after all earlier writes.
+    """Write all this atomically, after all earlier writes.
 
     Then send the ``promises``, and report ``written(number)``, in any order. ``entries`` replace
     everything from the index ``first`` on. A ``snapshot`` replaces the entries up to its index; if

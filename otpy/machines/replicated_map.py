@@ -9,7 +9,7 @@ Rules:
 
 1. A write replaces the versions that its replica has seen, or only those that it names.
 2. A delete is a version without a value. So a put survives a concurrent delete, and a replica that
-   has heard of the delete can pass it on, also when its author is dead.
+   has received the delete can pass it on, also when its author is dead.
 3. Changes are applied only if the replica has afterwards seen all that their sender had. Changes
    that come too early wait. So two replicas with equal vectors have equal values.
 4. A version that the sender of changes has seen, and does not have, was replaced.

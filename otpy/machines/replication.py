@@ -212,8 +212,8 @@ class Exchange:
     def seen_by_all(self, now: float, kept: float) -> int:
         """Return the latest own event that all members have seen.
 
-        Members count that are away for less than ``kept`` seconds, and those of which this replica
-        has only heard.
+        Members count that are away for less than ``kept`` seconds, and those that this replica
+        knows only from others.
         """
         seen = [peer.seen.get(self.me, 0) for peer in self.peers.values()]
         seen += [one.get(self.me, 0) for one, since in self.away.values() if now - since < kept]

@@ -319,7 +319,7 @@ class Dispatcher:
         return self.buffered()
 
     def place_text(self, subscriber: Subscriber) -> str | None:
-        """Return the partition of a subscriber, for those who look at the stage."""
+        """Return the partition of a subscriber, for the inspection of the stage."""
         return None
 
     # The parts that differ.

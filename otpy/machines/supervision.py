@@ -53,7 +53,7 @@ class Child(msgspec.Struct, eq=False):
     restarting: bool = False
     spec: Any = None
     key: Any = None  # its key in ``children``
-    # For those who look at it: how often it was started, when it was last, its latest ends, and
+    # For inspection: how often it was started, when it was last, its latest ends, and
     # whether it has so many siblings that its start is nothing special.
     starts: int = 0
     since: float = 0.0

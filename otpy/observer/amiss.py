@@ -1,4 +1,4 @@
-"""Say what is amiss in a cluster, and name the page that tells more.
+"""Say what is amiss in a cluster, and name the page that shows more.
 
 An item has ``about``, the beginning of the sentence; ``text``, the rest of it; ``calm``, True for
 what is in order but worth knowing; and ``link``: the page, its query and the link's text.

@@ -1,6 +1,6 @@
 """Collect the data of each page.
 
-A page is a function of the shared looks and the query in the page's address. ``first`` is True for
+A page is a function of the shared poller and the query in the page's address. ``first`` is True for
 the answer with which a page opens: it comes without the rates, for which a node needs a second.
 """
 
@@ -28,7 +28,7 @@ LATEST_EVENTS = 7  # events on the first page
 HOUR = 3600.0  # seconds
 SHORTEST_GRAPH = 300.0  # seconds that a graph shows at least
 POINTS = 120  # of a graph
-STATE = ("status", "state", "state_error", "dictionary", "log")  # what a process itself tells
+STATE = ("status", "state", "state_error", "dictionary", "log")  # what a process itself reports
 LAST = "~"  # sorts after every time
 OPEN_BRANCHES = 30  # of a tree that are open at the same time
 
@@ -121,7 +121,7 @@ def _sum(answers: Iterable[Data], key: str) -> float:
 
 
 def _failed(answers: Iterable[Data]) -> list[Data]:
-    """Return the nodes that have not told what was asked, with the reason."""
+    """Return the nodes that have not answered the question, with the reason."""
     return [{"node": one["node"], "error": one["error"]} for one in answers if one["error"]]
 
 
@@ -151,7 +151,7 @@ def _latest(answer: Data) -> float:
 
 
 def _with_state(answer: Data, states: Iterable[Data]) -> Data:
-    """Return what is known of a process, with the state that it has told, and events in words."""
+    """Return what is known of a process, with the state that it reports, and events in words."""
     node, found = answer["node"], dict(answer["process"])
     for other in states:
         details: Data = other.get("process") or {}

@@ -1,10 +1,10 @@
-"""Looks at a cluster that all open pages share.
+"""The poller of a cluster, which all open pages share.
 
 A page asks as often as it likes. A question that was asked less than ``POLL_INTERVAL`` seconds ago
 has its answer already, or waits for the one who asked. So the nodes get each question once per
 period, however many pages are open, and none without a page.
 
-A node that does not answer is asked apart from the others, so that it holds up one look only.
+A node that does not answer is asked apart from the others, so that it holds up one poll only.
 Answers are forgotten after ``ANSWER_KEPT_TIME`` seconds, and all of them when the last page closes.
 """
 
@@ -22,7 +22,7 @@ from otpy.distribution.mesh import Mesh
 from otpy.inspection.cluster import Answer, Cluster
 from otpy.observer.threads import begin
 
-POLL_INTERVAL = 2.0  # seconds between two looks of a page
+POLL_INTERVAL = 2.0  # seconds between two polls of a page
 FRESH = 0.9 * POLL_INTERVAL  # seconds for which an answer serves other pages
 ANSWER_KEPT_TIME = 30.0  # seconds after which an answer is forgotten
 NODE_TIMEOUT = 3.0  # seconds for the question whether a node answers
@@ -261,7 +261,7 @@ class ClusterPoller:
             for name in [one for one in list(kept) if one not in self._rows]:
                 kept.pop(name, None)
 
-    # What grows with time: each node tells only what is new.
+    # What grows with time: each node sends only what is new.
 
     def history(self) -> dict[str, list[list[Any]]]:
         """Return the records of the last hour of each node, see ``inspection.figures.history``."""

@@ -74,7 +74,7 @@ def serve(
         )
         config.load()  # reads the certificate
         try:
-            poller.cluster.known  # connects now, so that a wrong cookie is told here  # noqa: B018
+            poller.cluster.known  # connects now, so that a wrong cookie shows here  # noqa: B018
             host = f"[{place.host}]" if ":" in place.host else place.host
             scheme = "http" if place.certificate is None else "https"
             on_link(f"{scheme}://{host}:{port}/?token={door.token}")

@@ -1,7 +1,7 @@
 """Streams of server-sent events, which end by themselves when the server stops.
 
-A server waits for its connections before it ends, and does not tell an application about that. So
-each stream looks at the server, whose method is the handler of SIGINT or SIGTERM.
+A server waits for its connections before it ends, and does not notify an application of that. So
+each stream polls the server, whose method is the handler of SIGINT or SIGTERM.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ from starlette.responses import StreamingResponse
 from otpy.observer.headers import SAFE
 
 T = TypeVar("T")
-POLL_INTERVAL = 0.2  # seconds between two looks at the server
+POLL_INTERVAL = 0.2  # seconds between two polls of the server
 RETRY = 2_000  # milliseconds after which a browser connects again
 
 
@@ -24,7 +24,7 @@ class Stopping(Exception):
 
 
 def server_stops() -> bool:
-    """Return whether the uvicorn server of this program has been told to stop."""
+    """Return whether the uvicorn server of this program has been asked to stop."""
     handlers = (signal.getsignal(one) for one in (signal.SIGINT, signal.SIGTERM))
     return any(getattr(getattr(one, "__self__", None), "should_exit", False) for one in handlers)
 

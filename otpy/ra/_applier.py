@@ -73,7 +73,7 @@ TICK = 1.0  # seconds between two calls of a machine's ``tick``
 ANSWERS_AT_ONCE = 64  # commands whose answers leave together
 ANSWER_DELAY = 0.005  # seconds after which answers wait for no further command
 SLOW_COMMAND = 0.1  # seconds from which on the metrics name a command or query
-READ_TIMEOUT = 2.0  # seconds for a look into the log of the own member
+READ_TIMEOUT = 2.0  # seconds for a read from the log of the own member
 STOP_TIMEOUT = 5.0  # seconds for the last command and the checkpoint when a member is stopped
 EOL = ("shutdown", "eol")  # the reason of a member whose cluster is deleted
 # The encoding of every value that needs a class is an array, and has one of three tags in it.

@@ -32,7 +32,7 @@ from otpy.terms.pid import Pid
 LOG = logger("otpy.ra")
 MAX_WRITES = 512  # writes in one transaction
 FULL_DISK_RETRY = 0.2  # seconds between two tries while the disk is full
-CHECK_INTERVAL = 1.0  # seconds after which a waiting process looks whether the thread still runs
+CHECK_INTERVAL = 1.0  # seconds after which a waiting process checks that the thread still runs
 
 
 @dataclass(frozen=True, slots=True)

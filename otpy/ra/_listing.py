@@ -1,4 +1,4 @@
-"""The Raft clusters of which a node has members, for those who look at it."""
+"""The Raft clusters of which a node has members, for inspection."""
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any

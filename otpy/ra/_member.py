@@ -84,7 +84,7 @@ from otpy.terms.reasons import SHUTDOWN
 LOG = logger("otpy.ra")
 MAX_COMMANDS_PER_STEP = 1000  # that enter the log while the member does nothing else
 KNOCK_INTERVAL = 1.0  # seconds between messages to a node that is not connected
-BURST = 128  # commands after which a leader looks whether a heartbeat is due
+BURST = 128  # commands after which a leader checks whether a heartbeat is due
 MAX_GATHERED_ENTRIES = 256  # committed entries that a follower gathers, unless a query waits
 
 
@@ -371,7 +371,7 @@ class MemberState:
         self.max_gathered = 0 if start.machine.keeps_log else MAX_GATHERED_ENTRIES
         self.awaited = 0  # an index for which a query may wait
         # The disk's thread sets ``on_disk``, and then notifies the member if ``waits`` is true. The
-        # member sets ``waits``, and then looks at ``on_disk``. So neither misses the other.
+        # member sets ``waits``, and then reads ``on_disk``. So neither misses the other.
         self.on_disk = 0  # the number of the latest write that is on the disk
         self.noted = 0  # the same, as far as the core knows
         self.waits = False
@@ -432,7 +432,7 @@ class MemberState:
                 self.catch_up()
 
     def tick(self) -> None:
-        """Do what is due, after hearing the other members.
+        """Do what is due, after reading the messages of the other members.
 
         Their messages may wait behind thousands of commands. Then a leader would believe that no
         majority answers. They are found in one pass, because ``process.take`` would pass all the
@@ -526,7 +526,7 @@ class MemberState:
     def send(self, to: str, message: Message) -> None:
         """Send to a member, from any thread. One that is busy misses the message.
 
-        One that is not connected hears from us once a second.
+        One that is not connected gets a message once a second.
         """
         node, router = self.node, self.node.router
         if to not in node.connections.peers:
@@ -542,7 +542,7 @@ class MemberState:
             router.send_now(self.me.pid, address, pack((self.uid, message)))
 
     def role_changed(self, leads: bool, leader: str | None) -> None:
-        """Tell the applier, and the callers that wait for a leader."""
+        """Notify the applier, and the callers that wait for a leader."""
         if self.led:
             self.alone_since = self.node.clock.now()
         self.led = leader is not None

@@ -1,6 +1,6 @@
 """Stores for the logs of a node's members: one store for all clusters of the node.
 
-``write`` puts all that waits on the disk in one step, so a crash leaves all of it or nothing.
+``write`` puts all that waits on the disk atomically, so a crash leaves all of it or nothing.
 There are two stores: ``SqliteStore`` for use, and ``MemoryStore`` for tests, which can refuse,
 lose and tear writes.
 """
@@ -174,9 +174,9 @@ class MemoryStore(Store):
 
     def _check(self) -> None:
         if self.broken:
-            raise RaftStoreError("the store in memory was told to fail")
+            raise RaftStoreError("the store in memory was set to fail")
         if self.full:
-            raise DiskFull("the store in memory was told to be full")
+            raise DiskFull("the store in memory was set to be full")
 
 
 __all__ = ["Birth", "DamagedData", "DiskFull", "Found", "MemoryStore", "RaftStoreError", "Store"]

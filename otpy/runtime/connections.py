@@ -197,7 +197,7 @@ class Connections:
         self.node = node
         self.peers: dict[str, Creation] = {}
         self.hidden: dict[str, None] = {}  # the peers with a hidden connection
-        # Peers that take less than is sent, and processes with a large message on its way.
+        # Peers that read more slowly than we send, and processes with a large message on its way.
         self.busy: dict[Congested, None] = {}
         self.sessions = Sessions()
         self.monitors = NodeMonitors()
@@ -205,14 +205,14 @@ class Connections:
         self.session_readers: dict[Pid, None] = {}  # the watchers that receive ``SessionUp``
         self.end_readers: dict[Pid, None] = {}  # the processes that receive ``NodeEnded``
         self.since: dict[str, float] = {}  # when each session began
-        self.inspectors: dict[str, None] = {}  # the peers that only look at this node
+        self.inspectors: dict[str, None] = {}  # the peers that only inspect this node
 
     def visible(self) -> list[str]:
         """Return the connected nodes that share names, locks, leases and groups with this one."""
         return [name for name in list(self.peers) if name not in self.hidden]
 
     def counted(self) -> list[str]:
-        """Return the connected nodes without those that only look at this one."""
+        """Return the connected nodes without those that only inspect this one."""
         return [name for name in list(self.peers) if name not in self.inspectors]
 
     def sees(self, name: str) -> bool:
@@ -224,7 +224,7 @@ class Connections:
     def peer_up(self, creation: Creation, hidden: bool = False, inspects: bool = False) -> None:
         """Register a new session with another node, and notify the processes that watch nodes.
 
-        ``inspects`` is True for the node of a command that only looks at this one.
+        ``inspects`` is True for the node of a command that only inspects this one.
         """
         if hidden:
             self.hidden[creation.node] = None
@@ -269,7 +269,7 @@ class Connections:
                 proc.put_many([NodeEnded(peer)])
 
     def _emit(self, event: str, inspects: bool, **data: Any) -> None:
-        """Emit an event. That of a node which only looks is not kept."""
+        """Emit an event. That of a node which only inspects is not kept."""
         if inspects:
             self.node.events.emit_unkept(event, data)
         else:

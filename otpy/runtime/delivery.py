@@ -268,7 +268,7 @@ class Delivery:
 
         if THREAD.pending_signals is None:
             emit_event()
-        else:  # the sender may hold its gate: event handlers must run after it is released
+        else:  # the sender may hold its send lock: event handlers must run after it is released
             THREAD.pending_signals.append((self, emit_event))
         self.emit(absent(signal, NOCONNECTION))
 
@@ -277,8 +277,8 @@ class Delivery:
     def inbound(self, signal: Signal) -> None:
         """Deliver a signal from another node, on the I/O thread.
 
-        A dead process is masked in the tables of names and groups before any process of this node
-        is notified of its death.
+        A dead process is marked dead in the tables of names and groups before any process of this
+        node is notified of its death.
         """
         dead = dead_in(signal)
         if dead is not None:

@@ -189,7 +189,7 @@ class Events:
     def emit_unkept(self, event: str, data: dict[str, Any]) -> None:
         """Call the handlers of an event that is not kept, because it may happen often.
 
-        The caller looks into ``handlers`` before it gathers the data.
+        The caller checks ``handlers`` before it gathers the data.
         """
         self._call_handlers(self.handlers, event, data)
 

@@ -2,9 +2,9 @@
 
 Many processes share the thread of a scheduler, and one such thread runs the mesh. Records and
 events from these threads are handed to another thread, which calls the handlers in order. So are
-those of supervisors, because their children wait for them. A process that must be heard before it
-goes on waits for the handlers, but not for one that hangs. On every other thread, and in a
-simulation, handlers are called directly.
+those of supervisors, because their children wait for them. A process whose event must be handled
+before it goes on waits for the handlers, but not for one that hangs. On every other thread, and in
+a simulation, handlers are called directly.
 """
 
 import contextvars

@@ -61,7 +61,7 @@ class Logger:
         """Return whether records of that level are logged."""
         try:
             return self._logger.isEnabledFor(level)
-        except Exception:  # noqa: BLE001 - the class of loggers may be a user's own
+        except Exception:  # noqa: BLE001 - the class of loggers may be user-defined
             return False
 
     def debug(self, message: str, *args: Any, **options: Any) -> None:

@@ -53,7 +53,7 @@ Listing = Callable[[bool], Iterable[dict[str, Any]]]  # True: only what its own 
 
 
 class Node:
-    """One node. ``with Node("a@127.0.0.1") as node: node.run(main)``.
+    """A node. ``with Node("a@127.0.0.1") as node: node.run(main)``.
 
     ``clock`` and ``entropy`` are a node's only sources of time and randomness. A green process
     that occupies its scheduler for ``green_limit`` seconds is terminated (``float("inf")``:

@@ -191,7 +191,7 @@ def monitor(name: str, flag: bool) -> None:
 def monitor_nodes(flag: bool, *, node_type: NodeType = "visible") -> None:
     """Get a message for every node that comes up or goes down: ``net_kernel:monitor_nodes/1,2``.
 
-    ``node_type``: "visible" nodes, "hidden" ones or "all"; the messages tell the node's type.
+    ``node_type``: "visible" nodes, "hidden" ones or "all"; the messages carry the node's type.
 
     ``NodeUp(name)`` comes before all other messages of a new session, ``NodeDown(name, reason)``
     after them. Each call with True adds one message per event. A call with False cancels all

@@ -238,7 +238,7 @@ def _forbids(proc: "ThreadProcess") -> bool:
 
 
 def cpu_seconds(proc: "ThreadProcess") -> float | None:
-    """Return the thread's CPU time; None if it has ended or the system does not tell."""
+    """Return the thread's CPU time; None if it has ended or the system does not report it."""
     return clock_seconds(proc.cpu_clock)
 
 

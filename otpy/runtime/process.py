@@ -381,7 +381,7 @@ def receive(
 ) -> Any:
     """Take the first message that is of one of ``types`` and satisfies ``where``.
 
-    Waits ``timeout`` seconds, or for ever if None. With 0 it looks once and, if nothing matches,
+    Waits ``timeout`` seconds, or for ever if None. With 0 it checks once and, if nothing matches,
     yields to other processes. Messages that do not match stay in the mailbox, in order. Raises
     ``ReceiveTimeout``. In a coroutine it raises ``WouldBlockLoop`` unless ``timeout`` is 0, and
     does not yield.

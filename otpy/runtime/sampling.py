@@ -1,10 +1,10 @@
-"""Measurements of what each process of a node does, taken only while somebody looks.
+"""Measurements of what each process of a node does, taken only while the node is inspected.
 
 - *Busy*: the watchdog sees a hundred times a second which green process runs. The CPU clock of its
-  thread tells the same of a process with a thread of its own. Of a coroutine nothing is known.
+  thread shows the same of a process with a thread of its own. Of a coroutine nothing is known.
 - *Messages*: the difference between two readings of the counter in each process's record.
 
-All who look share the readings, so one more of them costs nothing.
+All inspectors share the readings, so one more of them costs nothing.
 """
 
 import threading
@@ -52,7 +52,7 @@ class Sampling:
     """The readings of one node."""
 
     def __init__(self) -> None:
-        self.busy: defaultdict[Pid, float] | None = None  # seconds; None while nobody looks
+        self.busy: defaultdict[Pid, float] | None = None  # seconds; None while nobody asks
         self._lock = threading.Lock()
         self._until = 0.0
         self._read_at = 0.0
@@ -61,7 +61,7 @@ class Sampling:
         self._interval: Interval | None = None
 
     def expire(self, now: float) -> None:
-        """Stop sampling if nobody has looked for a while. The watchdog calls this."""
+        """Stop sampling if nobody has asked for a while. The watchdog calls this."""
         if self.busy is not None and now > self._until:
             self.busy = self._interval = None
 

@@ -274,7 +274,7 @@ class WakeupPoller:
         try:
             self._lock.release()
         except RuntimeError:
-            pass  # another thread has rung already
+            pass  # another thread has woken it already
 
     def poll(self) -> None:
         pass
@@ -329,9 +329,10 @@ class Scheduler:
     def wakeup(self) -> None:
         """Wake the thread if it sleeps."""
         if self._sleeping:
-            # A signal handler may interrupt this before ``wake``. If it waits, it rings first.
+            # A signal handler may interrupt this before ``wake``. If it waits, it calls ``wake``
+            # first.
             THREAD.waking = self
-            self._sleeping = False  # one ring is enough, until it sleeps again
+            self._sleeping = False  # one wakeup is enough, until it sleeps again
             try:
                 self.poller.wake()
             except BaseException:  # Ctrl-C, maybe before the thread was woken
@@ -362,7 +363,7 @@ class Scheduler:
         self.poller = poller
 
     def awake(self) -> None:
-        """Mark the thread as awake: it will see what is posted without a ring."""
+        """Mark the thread as awake: it will see what is posted without a wakeup."""
         self._sleeping = False
 
     def _main(self) -> None:
@@ -609,7 +610,8 @@ class Scheduler:
         if self.stopping and not self.inbound:
             self.poller.poll()  # finishes what the poller has left to do
             return bool(self.ready or self.inbound)
-        # The flag is set before these checks, so a thread that posts or arms a timer later rings.
+        # The flag is set before these checks, so a thread that posts or arms a timer later wakes
+        # this one.
         self._sleeping = True
         due = self.next_due()
         if not self.inbound:

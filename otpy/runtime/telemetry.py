@@ -117,7 +117,7 @@ EVENTS: dict[str, Event] = {
         metrics=("otpy_call_timeouts_total{class}",),
     ),
     "queue_long": Event(
-        meaning="1,000 or more messages wait for a process. Queues are looked at every 5 seconds",
+        meaning="1,000 or more messages wait for a process. Queues are checked every 5 seconds",
         metadata=PROCESS,
         measures={"length": "messages that wait"},
         metrics=("otpy_longest_queue_messages",),

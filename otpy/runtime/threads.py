@@ -218,10 +218,10 @@ class LocksReleased:
 
 
 class Parking(LockedProcess):
-    """A process whose thread blocks on a lock, its bell, until another thread releases that."""
+    """A process whose thread blocks on its wakeup lock until another thread releases that."""
 
     __slots__ = ()
-    _wakeup_lock: threading.Lock  # held, except between a ring and the wakeup
+    _wakeup_lock: threading.Lock  # held, except from a wakeup until the thread runs
 
     def wake(self) -> None:
         if self.waiting:  # else a signal handler has just woken it
@@ -242,9 +242,9 @@ class Parking(LockedProcess):
         self.leave()
         with self.lock:
             # A signal handler may wait while another wait of this thread is interrupted. The outer
-            # wait is woken afterwards, because a ring for it may have been consumed here.
+            # wait is woken afterwards, because a wakeup for it may have been consumed here.
             nested = self.waiting != RUNNING or self._wakeup_lock.acquire(blocking=False)
-            self.waiting = mode  # set before the check, so that an item added after it rings
+            self.waiting = mode  # set before the check, so that an item added after it wakes it
             ready = not self.alive or self.reply is not None or self.leaving is not None
             if ready or (mode == ANY and len(self.mailbox) > seen):
                 deadline = PASSED
@@ -271,7 +271,7 @@ class Parking(LockedProcess):
             if self.waiting:
                 self.waiting = RUNNING
                 return
-        self._wakeup_lock.acquire()  # another thread rang at the same instant: consume that ring
+        self._wakeup_lock.acquire()  # another thread woke it at the same instant: consume that
 
     def end(self, reason: Any) -> None:
         self.body_over = True

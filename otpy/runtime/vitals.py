@@ -21,13 +21,13 @@ if TYPE_CHECKING:
     from otpy.runtime.process_state import Process
 
 LOG = logger("otpy.node")
-CHECK_INTERVAL = 5.0  # seconds between two looks at all queues
+CHECK_INTERVAL = 5.0  # seconds between two checks of all queues
 RECORD_INTERVAL = 10.0  # seconds between two records
 KEPT_RECORDS = 360  # records: those of an hour
 PROCESSES_AT_ONCE = 4_000  # processes that are read in one go, in less than a millisecond
 READ_PAUSE = 0.01  # seconds before the next ones
 LONG_QUEUE, SHORT_QUEUE = 1_000, 500  # messages at which a queue begins and ceases to be long
-NOTICED_QUEUE = 100  # messages from which on a queue's length is remembered until the next look
+NOTICED_QUEUE = 100  # messages from which on a queue's length is remembered until the next check
 
 
 class Record(NamedTuple):
@@ -48,7 +48,7 @@ class Record(NamedTuple):
 
 
 def memory() -> int | None:
-    """Return the memory of the OS process in bytes; None if the system does not tell."""
+    """Return the memory of the OS process in bytes; None if the system does not report it."""
     try:
         with open("/proc/self/statm", encoding="ascii") as file:
             return int(file.read().split()[1]) * PAGE
@@ -67,7 +67,7 @@ PAGE = _page()
 
 
 class Vitals:
-    """The latest look at a node's queues, and the records of the last hour."""
+    """The latest check of a node's queues, and the records of the last hour."""
 
     def __init__(
         self,
@@ -85,11 +85,11 @@ class Vitals:
         self._next_record = 0.0
         self._cpu = (time.monotonic(), time.process_time())
         self._counted = (node.clock.now(), 0)
-        self.checked_at = 0.0  # when the last look ended, by the node's clock
+        self.checked_at = 0.0  # when the last check ended, by the node's clock
         self.queued = 0
         self.handled = 0  # messages since the node's start
         self.longest = 0
-        self.noticed: dict[Pid, int] = {}  # the longer queues of the last look
+        self.noticed: dict[Pid, int] = {}  # the longer queues of the last check
         self.long: dict[Pid, Process] = {}  # processes for which ``queue_long`` was emitted
         self.records: deque[Record] = deque(maxlen=kept_records)
 
@@ -106,7 +106,7 @@ class Vitals:
         try:
             over = next(self._walk, self) is self
         except Exception:  # the watchdog must go on
-            LOG.exception("%s: a look at the queues failed", self._node.name)
+            LOG.exception("%s: a check of the queues failed", self._node.name)
             over = True
         if over:
             self._walk = None
@@ -142,7 +142,7 @@ class Vitals:
                 del self.long[pid]
                 submit(self._event("queue_short", proc, count))
         self.queued, self.longest, self.noticed = queued, longest, noticed
-        # Processes that ended during the look count among the dead.
+        # Processes that ended during the check count among the dead.
         self.handled = max(self.handled, handled + sum(list(self._node.counts.handled.values())))
 
     def _event(self, event: str, proc: "Process", count: int) -> Callable[[], None]:
@@ -158,7 +158,7 @@ class Vitals:
     def read(self, now: float) -> Record:
         """Return the present figures; rates are of the time since the last record.
 
-        Those of the queues and messages are of the last look.
+        Those of the queues and messages are of the last check.
         """
         node, counts = self._node, self._node.counts
         clock, cpu = self._cpu

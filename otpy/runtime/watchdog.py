@@ -94,7 +94,7 @@ class Watchdog:
         self._wakeup_lock = threading.Lock()
         self._wakeup_lock.acquire()
         self._stopping = False
-        self.sampling: Sampling | None = None  # set by those who look at what processes do
+        self.sampling: Sampling | None = None  # set while the processes are inspected
         self._checked_at = 0.0
         self._orphans_checked = True  # False while a check of the orphans is queued or running
         self._thread = threading.Thread(
@@ -124,7 +124,7 @@ class Watchdog:
         try:
             self._wakeup_lock.release()
         except RuntimeError:
-            pass  # another scheduler has rung already
+            pass  # another scheduler has woken it already
 
     def _main(self) -> None:
         pause = CHECK_INTERVAL
@@ -160,7 +160,7 @@ class Watchdog:
             return min(pause for pause in pauses if pause)
         for sched in self._schedulers:
             sched.on_wake = self._wakeup
-        # ``on_wake`` is set before this check, so a scheduler that wakes up after it rings.
+        # ``on_wake`` is set before this check, so a scheduler that wakes up later calls it.
         if all(sched.sleeping for sched in self._schedulers):
             return min(IDLE_INTERVAL, max(CHECK_INTERVAL, min(orphaned, due)))
         return CHECK_INTERVAL

@@ -93,7 +93,7 @@ class SimulatedPool:
 class SimulatedLoop(asyncio.AbstractEventLoop):
     """The event loop of one simulated node.
 
-    Methods that need the outside world (sockets, pipes, signals, subprocesses, an executor of
+    Methods that need I/O (sockets, pipes, signals, subprocesses, an executor of
     threads) raise ``NotSimulated``. The default executor is the node's simulated pool.
     """
 

@@ -1,4 +1,4 @@
-"""The sandbox of a simulation, which has its own time and randomness and no outside world.
+"""The sandbox of a simulation, which has its own time and randomness and no I/O.
 
 Operations with an audit event (sockets, OS processes and threads, files) are refused by one audit
 hook, whatever name they were called by. Functions without one (clocks, randomness, locks) are
@@ -57,7 +57,7 @@ class Sandbox:
 
     def __init__(self, sched: "SimulatedScheduler", seed: int) -> None:
         self.clock = sched.clock
-        self.random = Random(f"fence {seed}")
+        self.random = Random(f"fence {seed}")  # another text would change the run of every seed
         self.refused: list[NotSimulated] = []
         self.blocks = 0  # depth of nested ``up`` blocks
         self.threads: dict[Any, threading.Thread] = {}  # simulated ones

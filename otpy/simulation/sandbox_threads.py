@@ -212,8 +212,8 @@ class SimulatedThread(threading.Thread):
 def _stands_for() -> tuple[Any, str, Callable[[], bool]] | None:
     """Return the thread that the calling code would have on a real node.
 
-    The result is its key, its name and a function that tells whether it is alive. It is None if the
-    caller is neither a process nor in the event loop of a node.
+    The result is its key, its name and a function that returns whether it is alive. It is None if
+    the caller is neither a process nor in the event loop of a node.
     """
     me = current_or_none()
     if isinstance(me, SimulatedThreadProcess):

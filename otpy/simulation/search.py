@@ -293,8 +293,8 @@ def _failed(search: _Search, seed: int, schedule: Drawn, error: BaseException) -
     again = search.run(seed, schedule)
     if again is None or (place(again), text(again)) != (place(error), text(error)):
         lines.append(
-            f"run again, the same seed gave {shown(again)}: a clock or a chance that is not the "
-            "simulation's was read"
+            f"run again, the same seed gave {shown(again)}: a clock or a random generator that "
+            "is not the simulation's was read"
         )
         few = schedule
     else:

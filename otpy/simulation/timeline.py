@@ -79,7 +79,7 @@ class History:
         )
 
     def record_views(self, nodes: Mapping[str, Node]) -> None:
-        """Record each view of a global name that has changed since the last look."""
+        """Record each view of a global name that has changed since the last call."""
         seen: dict[tuple[str, Any], Any] = {}
         for name, node in nodes.items():
             service = node.name_services.get("global")

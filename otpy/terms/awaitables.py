@@ -1,4 +1,4 @@
-"""What can be awaited, as ``inspect`` tells it.
+"""Checks for awaitable values, with the results of ``inspect``.
 
 ``inspect`` takes 7 ms to import, which each program that imports otpy would wait for.
 """

@@ -137,7 +137,7 @@ class Program:
         for number in owed:
             how, reason = self.answer(number, timeout)
             if how != "ok":
-                raise ClusterFailed(f"{self.name} goes on, but not as it was told: {reason}")
+                raise ClusterFailed(f"{self.name} goes on, but not as it was asked: {reason}")
 
     def stop(self, timeout: float) -> None:
         """Stop the node in order, and wait until the process ends. Raises ``ClusterFailed``."""

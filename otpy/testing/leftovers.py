@@ -14,7 +14,7 @@ from otpy.runtime.reports import initial_call
 from otpy.runtime.threads import ThreadProcess
 
 END_TIMEOUT = 1.0  # seconds that threads and processes which are about to end may take
-POLL_INTERVAL = 0.001  # seconds between two looks at them
+POLL_INTERVAL = 0.001  # seconds between two polls of them
 SHOWN_PROCESSES = 10  # processes that a failed test lists
 NODES_OWN = (APPLICATIONS, REX)  # processes that a node starts on demand
 ADVICE = (

@@ -29,7 +29,7 @@ from otpy.tools.look.mistakes import INTERRUPTED, MISUSED
 from otpy.tools.run.target import NoTarget, find
 
 SHOWN_RUNS = 5  # next runs that "explain" lists
-POLL_INTERVAL = 0.1  # seconds between two looks at a slot that runs
+POLL_INTERVAL = 0.1  # seconds between two polls of a slot that runs
 TARGET = "the tree that `otpy run` takes: a list of children, a Supervisor class or a function"
 
 

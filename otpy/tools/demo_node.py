@@ -22,7 +22,7 @@ from otpy.terms.pid import Pid
 from otpy.tools.leader_worker import LeaderWorker
 
 SWITCH_INTERVAL = 0.0005  # seconds; short, so that a busy thread delays the others less
-POLL_INTERVAL = 0.0005  # seconds between two looks at the leader
+POLL_INTERVAL = 0.0005  # seconds between two polls of the leader
 _out = threading.Lock()
 
 

@@ -267,7 +267,7 @@ async def enter_statem_loop(
 
 
 def _entering() -> TaskProcess:
-    """Return the process that enters a loop. Raises ``BadArgument`` in a task that is none."""
+    """Return the process that enters a loop. Raises ``BadArgument`` in a task that is not one."""
     me = own_process()
     if me is None:
         raise BadArgument("enter_loop: this task is not a process; start one with process.spawn")

@@ -114,7 +114,7 @@ class OpenGossip:
         packet = self.machine.say(leaving)
         try:
             self.socket.sendto(packet, (self.config.address, self.config.port))
-        except OSError as error:  # such as a network that is down; others may still be heard
+        except OSError as error:  # such as a network that is down; datagrams may still arrive
             if not self.complained:
                 self.complained = True
                 me = self.machine.incarnation.node

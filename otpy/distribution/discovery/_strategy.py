@@ -79,7 +79,7 @@ class Finding(Protocol):
         ...
 
     def leave(self) -> None:
-        """Stop looking, and announce that the node can no longer be found, because it drains."""
+        """Stop polling, and announce that the node can no longer be found, because it drains."""
 
     def close(self) -> None:
         """Release all resources, because the node has stopped."""

@@ -101,8 +101,8 @@ function mesh(rows) {
       h("text", { class: "tag", x, y: y > height / 2 + 5 ? y + 48 : y + 34 }, state === "ready" ? "" : state),
     ];
   });
-  const told = rows.map((one) => `${shortNode(one.node)} leads ${one.leads?.join(", ") || "nothing"}`).join("; ");
-  return h("svg", { class: "mesh", viewBox: `0 0 ${width} ${height}`, role: "img", "aria-label": told }, lines, circles);
+  const label = rows.map((one) => `${shortNode(one.node)} leads ${one.leads?.join(", ") || "nothing"}`).join("; ");
+  return h("svg", { class: "mesh", viewBox: `0 0 ${width} ${height}`, role: "img", "aria-label": label }, lines, circles);
 }
 
 const cut = (text, most = 26) => (text.length > most ? `${text.slice(0, most - 1)}…` : text);

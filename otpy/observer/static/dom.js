@@ -1,7 +1,7 @@
 // Elements as values, and bringing the page in line with them.
 //
 // Texts become text nodes, never markup. `update` changes what differs and keeps the rest, so that
-// the focus, a selection and the scroll position survive a look at the cluster.
+// the focus, a selection and the scroll position survive a poll of the cluster.
 
 const SVG = "http://www.w3.org/2000/svg";
 const PROPERTIES = new Set(["checked", "disabled"]);

@@ -51,7 +51,7 @@ export function filter(value, label = "Filter") {
 
 export const ERRORS = { timeout: "did not answer in time", noconnection: "cannot be reached", unknown_question: "has a version that cannot tell this" };
 
-// Nodes that have not told what was asked.
+// Nodes that have not answered the question.
 export const failed = (list) => list?.length > 0 && h("p", { class: "note warn" }, list.map((one) => `${shortNode(one.node)} ${ERRORS[one.error] ?? `answered: ${one.error}`}. `));
 
 function share(ratio) {

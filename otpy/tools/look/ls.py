@@ -72,7 +72,7 @@ def _cells(one: dict[str, Any]) -> tuple[str, ...]:
 
 
 def _line(warning: dict[str, Any], short: Short, width: int | None) -> tuple[str, str]:
-    """Return the line of a warning, and its colour. It ends with the command that tells more."""
+    """Return the line of a warning, and its colour. It ends with the command that shows more."""
     who = short.node(warning["node"])
     more = "      otpy names" if warning["kind"] == "no_leader" else ""
     if warning["pid"]:

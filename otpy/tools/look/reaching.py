@@ -15,7 +15,7 @@ from otpy.terms.names import is_node_name
 from otpy.tools.look.mistakes import REFUSED, WRONG_COOKIE, Mistake, Unreached
 from otpy.tools.run.options import NODE_VARIABLE, cookie_of, users_cookie
 
-POLL_INTERVAL = 0.02  # seconds between two looks at whether a node is connected
+POLL_INTERVAL = 0.02  # seconds between two checks whether a node is connected
 OTHERS = re.compile(r"look-\d+-[0-9a-f]{6}@")  # the hidden nodes of other commands
 
 

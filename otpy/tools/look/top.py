@@ -129,7 +129,7 @@ def silence(snapshot: Snapshot, short: Short) -> list[str]:
 
 
 def _take_once(cluster: "Cluster", of: Sequence[str] | None, all: bool, most: int) -> Snapshot:
-    """Take a look at the first ``most`` processes, or at all."""
+    """Take a snapshot of the first ``most`` processes, or at all."""
     if all:
         return take(cluster, of, None, timeout=ALL_TIMEOUT)
     return take(cluster, of, most)

@@ -28,7 +28,7 @@ def _lines(node: Node) -> Iterator[str]:
     for proc in procs:
         try:
             yield from _process(proc)
-        except Exception as error:  # noqa: BLE001 - a process may end or change while it is looked at
+        except Exception as error:  # noqa: BLE001 - a process may end or change while it is read
             yield f"{proc.pid!r}: {error!r}"
     yield "----"
 

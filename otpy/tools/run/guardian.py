@@ -198,7 +198,7 @@ class Guardian:
                     pass  # another signal, which is the program's own affair
 
     def _notify(self, member: Member, states: list[str]) -> None:
-        """Report to systemd. All nodes must be ready, or show a sign of life, for it to hear so."""
+        """Report to systemd. It gets "ready" or a sign of life only when all nodes have sent it."""
         outgoing: list[str] = []
         for state in states:
             if state.startswith("STATUS="):

@@ -54,7 +54,7 @@ class Line:
         _end_with(guardian)
 
     def listen(self, handler: Callable[[int, FrameType | None], None]) -> None:
-        """Call ``handler`` on each signal for the program. The guardian hears of them first."""
+        """Call ``handler`` on each signal for the program. The guardian receives them first."""
         self._channel.setblocking(False)  # Python requires it
         signal.set_wakeup_fd(self._channel.fileno(), warn_on_full_buffer=False)
         for number in REPORTED:

@@ -1,4 +1,4 @@
-"""The life of a program that ``otpy run`` runs: start, signals, stop and exit code.
+"""The lifecycle of a program that ``otpy run`` runs: start, signals, stop and exit code.
 
 The main thread imports the module, and then only waits for events, so a signal always reaches it.
 The tree is started by a process with a thread of its own, which also notices its end.
@@ -168,7 +168,7 @@ class Program:
         print(f"otpy run: {text}", file=sys.stderr, flush=True)
         return code
 
-    # Signals, on the main thread between two of its instructions. The guardian hears of them, too,
+    # Signals, on the main thread between two of its instructions. The guardian receives them, too,
     # and ends the program at the second one.
 
     def _listen(self) -> None:
