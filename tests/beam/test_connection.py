@@ -108,6 +108,10 @@ def both_dial_at_once(epmd, elixir, **beam):
                 assert gen_server.call(there, (Atom("echo"), 1), STEP_TIMEOUT) == 1
                 call.join()
                 assert answers == [":same"]
+                # A handshake of this round that the Elixir node read only in the next one would
+                # take the place of its own attempt there, and fail.
+                dialed = node.router.beams._dialed
+                until(lambda dialed=dialed: all(one.over for one in list(dialed.values())))
                 elixir.run(f'Node.disconnect(:"{name}@127.0.0.1")')
                 process.receive(NodeDown, timeout=STEP_TIMEOUT)
 

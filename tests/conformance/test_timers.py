@@ -127,8 +127,12 @@ def test_timerb_08_a_timer_to_a_name_finds_it_when_it_fires(run: Runner) -> None
     """The name is resolved at expiry."""
 
     def body() -> None:
-        process.send_after("nobody_yet", "x", 0.01)
-        process.register(self_pid(), "nobody_yet")
+        while True:
+            timer = process.send_after("nobody_yet", "x", 0.01)
+            process.register(self_pid(), "nobody_yet")
+            if process.read_timer(timer) is not None:
+                break
+            process.unregister("nobody_yet")  # on a busy machine it has fired before
         assert process.receive(timeout=5) == "x"
 
     run(body)
