@@ -1,6 +1,6 @@
 """Every row of the benchmark still runs, on tiny sizes.
 
-Those that take long run only with ``OTPY_ALL_ROWS=1``, as in ``tox -e search``.
+Those that start several programs run only with ``OTPY_ALL_ROWS=1``, as in ``tox -e search``.
 """
 
 import json
@@ -15,11 +15,11 @@ from tests.benchmarks.plan import TINY
 from tests.benchmarks.table import Reach, document, figures, head, judge, line
 from tests.released.released import REPOSITORY, unpack_for_tests
 
-LONG = ("workers_replaced", "raft", "raft_idle", "hand_over", "silence", "global_register")
+SHORT = ("call", "cast", "start", "restart", "tasks", "registry", "stages", "ets", "remote_call")
 ALL = "OTPY_ALL_ROWS" in os.environ
 
 
-@pytest.mark.parametrize("row", [row for row in ROWS if ALL or row not in LONG])
+@pytest.mark.parametrize("row", [row for row in ROWS if ALL or row.startswith(SHORT)])
 def test_a_row_measures_otpy_and_says_why_it_skips_a_peer(row: str) -> None:
     made = ROWS[row](TINY)
     measured = [figure for figure in made if figure.value is not None]
