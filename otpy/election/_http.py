@@ -126,6 +126,10 @@ def tls_context(
         )
     try:
         context = ssl.create_default_context(cafile=ca)
+        if ca is not None:
+            # Python 3.13 refuses an authority whose certificate lacks optional extensions, though
+            # earlier versions, etcdctl and kubectl accept it. Chain and host are verified anyway.
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         if cert is not None:
             context.load_cert_chain(cert, key)
     except (OSError, ssl.SSLError) as error:
