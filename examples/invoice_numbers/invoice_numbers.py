@@ -38,7 +38,7 @@ class Books:
     """An SQLite file; any store that can compare and write atomically would do."""
 
     def __init__(self, file: str) -> None:
-        self._database = sqlite3.connect(file, BUSY_TIMEOUT, isolation_level=None)
+        self._database = sqlite3.connect(file, timeout=BUSY_TIMEOUT, isolation_level=None)
         self._database.executescript(
             "pragma journal_mode = wal;"  # a node that is paused while it reads holds up no other
             "create table if not exists invoices (number integer primary key, text unique);"

@@ -45,7 +45,7 @@ STEPS = (
 
 def connect(file: str) -> sqlite3.Connection:
     """An SQLite file; any database whose transactions hold changes of the schema would do."""
-    return sqlite3.connect(file, BUSY_TIMEOUT, isolation_level=None)
+    return sqlite3.connect(file, timeout=BUSY_TIMEOUT, isolation_level=None)
 
 
 def migrate(file: str, steps: tuple[str, ...] = STEPS) -> None:

@@ -11,6 +11,7 @@ import pytest
 
 from otpy.testing import Cluster, cluster
 from otpy.testing._fork_server import ForkServer
+from otpy.testing._pidfd import pidfd_open
 
 EXIT_TIMEOUT_MS = 20_000  # milliseconds
 HOLDS = """
@@ -49,7 +50,7 @@ def test_nodes_end_with_a_killed_test_also_a_paused_one(
     with program:
         assert program.stdout is not None
         heir, *pids = map(int, program.stdout.readline().split())
-        handles = [os.pidfd_open(pid) for pid in pids]
+        handles = [pidfd_open(pid) for pid in pids]
         assert len(handles) == 4
         program.send_signal(number)
         assert program.wait(10) == -number
@@ -64,7 +65,7 @@ def test_nodes_end_with_a_killed_test_also_a_paused_one(
 def test_nodes_end_when_the_server_that_forked_them_is_killed() -> None:
     forks = ForkServer()
     c = Cluster(2, forks=forks).open()
-    handles = [os.pidfd_open(c.pid(name)) for name in c.nodes]
+    handles = [pidfd_open(c.pid(name)) for name in c.nodes]
     c.pause("b")
     os.kill(forks.pid, signal.SIGKILL)
     assert [ended(handle) for handle in handles] == [True, True]
@@ -81,7 +82,7 @@ def test_the_fork_server_ends_with_a_cluster_whose_network_fails(
     handles = []
 
     def failing(switch: int, nodes: int) -> None:
-        handles.append(os.pidfd_open(switch))
+        handles.append(pidfd_open(switch))
         raise OSError("no bridge")
 
     monkeypatch.setattr(cluster, "check_possible", lambda: None)
