@@ -1,6 +1,7 @@
 """What every test may use. The fixtures of ``otpy.testing.plugin`` come by its entry point."""
 
 import gc
+import os
 import signal
 from functools import cache
 
@@ -31,6 +32,11 @@ def pytest_configure():
 def pytest_collection_modifyitems(items):
     """Run searches last. They keep every core busy, and tests of real nodes have time limits."""
     items.sort(key=is_search)
+
+
+def pytest_runtest_setup(item):
+    if "OTPY_LONG" not in os.environ and item.get_closest_marker("long"):
+        pytest.skip("it takes long: tox -e search")
 
 
 def pytest_collection_finish():

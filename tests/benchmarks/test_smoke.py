@@ -1,10 +1,9 @@
 """Every row of the benchmark still runs, on tiny sizes.
 
-Those that start several programs run only with ``OTPY_ALL_ROWS=1``, as in ``tox -e search``.
+Those that start several programs run only in ``tox -e search``.
 """
 
 import json
-import os
 from dataclasses import replace
 
 import pytest
@@ -16,10 +15,10 @@ from tests.benchmarks.table import Reach, document, figures, head, judge, line
 from tests.released.released import REPOSITORY, unpack_for_tests
 
 SHORT = ("call", "cast", "start", "restart", "tasks", "registry", "stages", "ets", "remote_call")
-ALL = "OTPY_ALL_ROWS" in os.environ
+CASES = [pytest.param(row, marks=() if row.startswith(SHORT) else pytest.mark.long) for row in ROWS]
 
 
-@pytest.mark.parametrize("row", [row for row in ROWS if ALL or row.startswith(SHORT)])
+@pytest.mark.parametrize("row", CASES)
 def test_a_row_measures_otpy_and_says_why_it_skips_a_peer(row: str) -> None:
     made = ROWS[row](TINY)
     measured = [figure for figure in made if figure.value is not None]
@@ -61,7 +60,7 @@ def test_bgs_13_a_call_across_the_border_is_judged_beside_one_between_beam_nodes
     assert judged == dict.fromkeys(("otpy calls Elixir", "Elixir calls otpy"), "<= 2 x BEAM")
 
 
-@pytest.mark.skipif(not ALL, reason="it takes long: tox -e search")
+@pytest.mark.long
 @pytest.mark.skipif(bool(beam.missing()), reason=beam.missing())
 def test_the_beam_answers_every_command() -> None:
     with beam.alone() as node:

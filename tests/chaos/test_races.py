@@ -38,6 +38,8 @@ from otpy import (
 )
 from otpy.testing import eventually
 
+pytestmark = pytest.mark.search
+
 SECONDS = float(os.environ.get("OTPY_RACES_SECONDS", "1"))
 SEED = int(os.environ.get("OTPY_RACES_SEED", random.randrange(10**9)))
 WAIT = 10.0  # seconds after which somebody counts as waiting for ever

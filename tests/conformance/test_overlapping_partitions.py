@@ -15,6 +15,8 @@ from otpy.testing import eventually
 from tests.cluster.conftest import Cluster, cluster
 from tests.conformance.global_helpers import spawn
 
+pytestmark = pytest.mark.search
+
 __all__ = ["cluster"]
 A, B, C, D = (f"{short}@127.0.0.1" for short in "abcd")
 NAMES = ("a@sim", "b@sim", "c@sim", "d@sim")

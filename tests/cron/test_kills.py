@@ -17,6 +17,8 @@ from otpy.cron.ledger import Ledger
 from otpy.cron.urls import open_database
 from tests.cron.workers import EFFECTS_TABLE, ENTRIES
 
+pytestmark = pytest.mark.search
+
 KILLS = int(os.environ.get("OTPY_CRON_KILLS", "5"))
 
 

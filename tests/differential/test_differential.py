@@ -33,6 +33,8 @@ from tests.differential.logs import Entry, canonical
 from tests.machines import dynamic_mistakes
 from tests.machines.mistakes import MISTAKES, DemotionsCount
 
+pytestmark = pytest.mark.search
+
 FIRST = int(os.environ.get("OTPY_DIFFERENTIAL_FIRST", "0"))
 CASES = int(os.environ.get("OTPY_DIFFERENTIAL_CASES", "50"))
 
@@ -179,6 +181,7 @@ def test_a_mistake_of_a_dynamic_supervisor_is_found(
     pytest.fail(f"{broken.__name__} was not found")
 
 
+@pytest.mark.long
 def test_a_difference_is_made_small_and_printed_with_both_logs(
     right: Played, monkeypatch: pytest.MonkeyPatch
 ) -> None:

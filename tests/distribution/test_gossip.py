@@ -150,6 +150,7 @@ def test_a_network_that_is_down_is_logged_once_and_others_are_still_heard(air, c
 
 @pytest.mark.parametrize("way", ["gossip", "directory"])
 @pytest.mark.parametrize("count", [2, 20])
+@pytest.mark.long
 def test_nodes_that_join_at_once_become_a_full_mesh(
     join: Join, air: Gossip, tmp_path: Path, way: str, count: int
 ) -> None:

@@ -53,6 +53,7 @@ def heard() -> Any:
     return gen_server.call("watcher", "heard")
 
 
+@pytest.mark.long
 def test_a_node_that_reads_a_million_small_values_stays_in_its_cluster(cluster: Any) -> None:
     c = cluster(3, net_ticktime=1.0)
     c.start("b", [Store])

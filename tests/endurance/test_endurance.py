@@ -15,6 +15,7 @@ A, B = ("a@127.0.0.1", "b@127.0.0.1")
 
 
 @pytest.mark.timeout(600)  # each disturbance may take a minute on a busy machine
+@pytest.mark.long
 def test_every_subsystem_survives_a_kill_a_split_and_a_pause(tmp_path):
     with Nodes(tmp_path, PACE, seed=1, say=print) as nodes:
         nodes.begin()

@@ -22,7 +22,7 @@ from otpy.terms.errors import CallExit, NotRegistered
 from tests.horde.children import Worker, running, start
 from tests.testing.searches import Search, breaks_within
 
-pytestmark = pytest.mark.usefixtures("quiet_log")
+pytestmark = [pytest.mark.usefixtures("quiet_log"), pytest.mark.search]
 SEEDS = int(os.environ.get("OTPY_HORDE_SEEDS", "30"))
 BATCHES = 10
 

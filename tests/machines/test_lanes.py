@@ -3,10 +3,13 @@
 import os
 from dataclasses import dataclass
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from otpy.machines.interleaving import Entry, LargeMessage, SendQueue
+
+pytestmark = pytest.mark.search
 
 PIECES = 3  # of every large item
 CASES = 400 * int(os.environ.get("OTPY_SEEDS_TIMES", "1"))

@@ -39,6 +39,8 @@ from otpy.terms.pid import Pid
 from tests.machines import lease_mistakes as mistakes
 from tests.machines.leases import CHANGES, LEASE, OFTEN, RESTARTS, TORN, World, play
 
+pytestmark = pytest.mark.search
+
 SEEDS = int(os.environ.get("OTPY_LEASE_SEEDS", "400"))
 BATCHES = 4
 ABC = Quorum.of(("a", "b", "c"))

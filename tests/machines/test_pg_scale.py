@@ -98,6 +98,7 @@ FEW_IN_ONE, MANY_IN_ONE = (1, 5_000), (1, 50_000)
         (deaths, FEW, MANY),
     ],
 )
+@pytest.mark.long
 def test_ten_times_as_many_memberships_cost_about_ten_times_as_much(
     make: Callable[[int, int], Callable[[], None]], few: tuple[int, int], many: tuple[int, int]
 ) -> None:

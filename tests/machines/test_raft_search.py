@@ -11,6 +11,8 @@ import pytest
 from tests.machines import raft_mistakes as mistakes
 from tests.machines.rafts import World
 
+pytestmark = pytest.mark.search
+
 SEEDS = int(os.environ.get("OTPY_RAFT_SEEDS", "2000"))
 BATCHES = 20
 

@@ -11,6 +11,8 @@ from otpy.machines.replicated_map import DELETED, ReplicatedMap
 from otpy.terms.pid import Pid
 from tests.machines.replicated_maps import History
 
+pytestmark = pytest.mark.search
+
 A, B, C = (Pid(1, name, 0, 1) for name in "abc")
 SEEDS = int(os.environ.get("OTPY_MAP_SEEDS", "300"))
 

@@ -12,6 +12,8 @@ from otpy.machines.replication import Exchange
 from otpy.terms.pid import Pid
 from tests.machines.replicas import Network, play
 
+pytestmark = pytest.mark.search
+
 SEEDS = int(os.environ.get("OTPY_MAP_SEEDS", "100"))
 
 

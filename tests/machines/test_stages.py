@@ -8,6 +8,8 @@ from otpy.machines.stages import Dispatcher
 from tests.machines.stage_mistakes import MISTAKES
 from tests.machines.stages import play
 
+pytestmark = pytest.mark.search
+
 HISTORIES = int(os.environ.get("OTPY_STAGES_SEEDS", "10000"))
 BATCHES = 8
 

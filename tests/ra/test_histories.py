@@ -9,6 +9,8 @@ import pytest
 
 from tests.ra.histories import play
 
+pytestmark = pytest.mark.search
+
 ROUNDS = int(os.environ.get("OTPY_RAFT_ROUNDS", "1"))
 
 

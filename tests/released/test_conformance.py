@@ -1,6 +1,6 @@
 """The conformance tests of the released version run unchanged on the current one.
 
-They take minutes, so they run only with ``OTPY_RELEASED_CONFORMANCE=1``, as in ``tox -e search``.
+They take minutes, so they run only in ``tox -e search``.
 """
 
 import os
@@ -36,9 +36,7 @@ LEFT_OUT = [
 ]
 
 
-@pytest.mark.skipif(
-    "OTPY_RELEASED_CONFORMANCE" not in os.environ, reason="it takes minutes: tox -e search"
-)
+@pytest.mark.long
 @pytest.mark.timeout(3600)  # it is a whole run of pytest
 def test_released_conformance_tests_pass_on_the_current_version(tmp_path):
     released = unpack_for_tests(tmp_path, "tests", "docs/departures.md", "pyproject.toml")

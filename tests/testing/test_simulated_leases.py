@@ -131,6 +131,7 @@ def test_a_mistake_about_a_change_of_members_is_found_through_their_users(
 @pytest.mark.parametrize(
     "short", [mistakes.PromisesNoLongerThanTheLease, mistakes.TrustsTheHoldersClock]
 )
+@pytest.mark.long
 def test_a_promise_is_too_short_where_clocks_are_skewed_and_only_there(
     short: type[Granter], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -139,6 +140,7 @@ def test_a_promise_is_too_short_where_clocks_are_skewed_and_only_there(
     assert not breaks_within(40, NOT_SKEWED)
 
 
+@pytest.mark.long
 def test_the_machines_themselves_are_not_taken_for_a_mistake() -> None:
     assert not breaks_within(10, SEARCH)
     assert not breaks_within(10, SKEWED)

@@ -41,7 +41,7 @@ CHUNKS = [
     for first in range(0, share.seeds, CHUNK)
 ]
 
-pytestmark = pytest.mark.usefixtures("quiet_log")
+pytestmark = [pytest.mark.usefixtures("quiet_log"), pytest.mark.search]
 
 
 @pytest.mark.parametrize(("search", "first"), CHUNKS)

@@ -78,7 +78,7 @@ def until_line(child: "subprocess.Popen[str]", words: str) -> str:
         (signal.SIGINT, ("--keep",), "joins", 0),
         (signal.SIGINT, (), "one leader", 130),
         (signal.SIGTERM, ("--keep",), "joins", 143),
-        (signal.SIGTERM, (), "one leader", 143),
+        pytest.param(signal.SIGTERM, (), "one leader", 143, marks=pytest.mark.long),
         (signal.SIGHUP, ("--keep",), "joins", 129),
     ],
 )
