@@ -199,6 +199,10 @@ def default_of(setting: str, file: str) -> Any:
     if setting == "ChildSpec(shutdown=)":  # None, which stands for a time that depends on the type
         return module.ChildSpec("a worker", (print, ())).shutdown_timeout
     owner, _, option = setting.removesuffix("=)").partition("(")
+    if re.search(rf"^{option.upper()}\b.* = ", inspect.getsource(module), re.MULTILINE) and option:
+        return getattr(module, option.upper())
+    imported = getattr(module, option.upper(), None)
+    assert not isinstance(imported, (int, float)), "the value stands in another file"
     path = owner.removeprefix(file.rpartition("/")[2] + ".")
     found = operator.attrgetter(path)(module)
     return inspect.signature(found).parameters[option].default if option else found
