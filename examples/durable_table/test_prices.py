@@ -29,7 +29,7 @@ while True:
 
 
 @pytest.mark.usefixtures("node")
-def test_every_committed_price_is_there_after_kill_9(
+def test_exb_05_every_committed_price_is_there_after_kill_9(
     start_supervised: Callable[..., Any], tmp_path: Path
 ) -> None:
     path = str(tmp_path / "prices.db")

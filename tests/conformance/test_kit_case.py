@@ -134,8 +134,11 @@ class Named(Worker):
 def test_it(start_supervised):
     stays = start_supervised((Named, "stays"), id=1)
     goes = start_supervised((Named, "goes"), id=2, restart="temporary")
-    process.exit(stays, "kill")
-    process.exit(goes, "kill")
+    # The supervisor handles exits in order, so the restart shows that it has dealt with both.
+    for pid in (goes, stays):
+        ref = process.monitor(pid)
+        process.exit(pid, "kill")
+        assert_receive(Down, where=lambda down: down.ref == ref, timeout=30)
     assert eventually(lambda: process.whereis("stays")) != stays
     assert process.whereis("goes") is None
 """,

@@ -11,6 +11,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from otpy import process, self_pid
 from otpy.cron import Entry, MemoryLedger
 from otpy.cron.ledger import Ledger, Turn
 from otpy.terms.errors import BadArgument, StoreError
@@ -227,6 +228,23 @@ def test_cron_19_each_node_claims_what_it_knows():
     assert (len(old.runs), len(new.runs)) == (10, 11)
 
 
+def test_cron_19_a_slot_that_waits_is_left_to_the_node_that_knows_it():
+    slow, other, world = Ran(90.0), Ran(), World()
+    world.start([(MINUTELY, slow, {"name": "slow"})], "a@sim")
+    world.start([(MINUTELY, other, {"name": "other"})], "b@sim")
+    world.let_pass(MINUTE)
+    for _ in range(2):
+        world.ask("run_now", "slow")  # these wait for the run that goes on
+    world.stop("a@sim")
+    before = world.ask("runs", None, 100, node="b@sim")
+    world.let_pass(3 * MINUTE)
+    after = world.ask("runs", None, 100, node="b@sim")
+    waiting = [row for row in before if row.state == "waiting"]
+    assert len(waiting) == 2
+    assert all(row in after for row in waiting)
+    assert len(other.runs) >= 4
+
+
 class Adjusted:
     """The ledger's clock, some seconds beside the true time."""
 
@@ -404,6 +422,21 @@ def test_cron_26_replace_ends_the_old_run_first():
     assert [minute(slot) for slot, _ in replaced] == [1, 2, 3]
     assert replaced[0][1] == "replaced by 2026-01-01T00:02:00Z"
     assert all(began % 60 < 2.5 for _, _, _, began in job.runs)
+
+
+def test_cron_26_replace_begins_no_run_while_the_old_one_lives():
+    world, pids, beside = World(), [], []
+
+    def job():
+        beside.extend(pid for pid in pids if pid in world.sim.nodes[pid.node].procs)
+        pids.append(self_pid())
+        process.sleep(90.0)
+
+    for node in ("a@sim", "b@sim"):
+        world.start([(MINUTELY, job, {"name": "job", "overlap": "replace"})], node)
+    world.let_pass(4 * MINUTE)
+    assert len(pids) == 4
+    assert beside == []
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue", "replace"])

@@ -131,6 +131,9 @@ def test_cons_03_answers_of_the_server(server, name):
     assert server.ask("PUT", f"kv/{name}?acquire={two}", "x") == (200, False)
     assert server.ask("PUT", f"kv/{name}?acquire={UNKNOWN}", "x")[0] == 500
     assert server.ask("PUT", f"session/renew/{UNKNOWN}")[0] == 404
+    store = server.election(name, 1).store("me", now)
+    assert isinstance(store.acquire(None, 5.0), Taken)
+    assert store.renew(UNKNOWN, 5.0) == Lost("key_gone")
 
 
 def test_cons_03_a_refusal_names_the_rights_that_are_enough(strict, name):

@@ -54,7 +54,9 @@ def test_elec_02_the_store_shows_who_holds_the_key(election):
     taken = two.acquire(None, 5.0)
     assert isinstance(taken, Taken)
     assert taken.again > 0
-    assert (one.holder(5.0).candidate, two.holder(5.0).token) == ("one", held.token)
+    for asking in (one, two):
+        holder = asking.holder(5.0)
+        assert (holder.candidate, holder.token) == ("one", held.token)
     before = now()
     assert before <= one.renew(held.session, 5.0) <= now()
 
