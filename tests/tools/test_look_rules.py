@@ -85,6 +85,25 @@ def test_cli_04_wrong_use_is_told_with_what_is_similar(shop, words, told):
     assert told in shop.look(*words, code=2)
 
 
+WITHOUT_QUORUM = """
+from otpy import Global, supervisor
+from store import Stock
+
+name = Global("reminders", quorum=["a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"])
+children = [(Stock, name)]
+"""
+
+
+def test_cli_04_a_name_that_nobody_holds_is_reported_with_its_standbys(alone):
+    (alone.folder / "waiting.py").write_text(WITHOUT_QUORUM)
+    alone.nodes["a"] = Running(alone.folder, "waiting:children", "--name", "a@127.0.0.1")
+    alone.nodes["a"].until(" runs waiting:children")
+    error = alone.look("inspect", "reminders", code=2)
+    assert "did you mean" not in error
+    standby = re.search(r"nobody holds this name now. Standbys: (a\.\d+)", error)[1]
+    assert alone.json("inspect", standby)["items"][0]["doing"] == "standby"
+
+
 def test_cli_03_the_environment_names_a_node(shop, tmp_path):
     address = f"b@127.0.0.1:{shop.eval('b', 'node.router.port')}"
     elsewhere = {"TMPDIR": str(tmp_path)}  # without the directory of this user's nodes

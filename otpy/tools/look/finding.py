@@ -115,7 +115,7 @@ def the_process(cluster: "Cluster", text: str) -> Found:
     if silent:
         raise Trouble(f"no process {clean(text)} was found, but {joined(silent)} did not answer")
     where = "" if node is None else f" on {short.node(node)}"
-    raise Mistake(f"there is no process {clean(text)}{where}{_similar(cluster, text)}")
+    raise Mistake(f"there is no process {clean(text)}{where}{_hint(cluster, text, short)}")
 
 
 def _on_older(cluster: "Cluster", nodes: list[str], text: str) -> list[dict[str, Any]]:
@@ -149,15 +149,18 @@ def _several(text: str, rows: list[dict[str, Any]], short: Short) -> str:
     return "\n".join([head, *listed, *rest])
 
 
-def _similar(cluster: "Cluster", text: str) -> str:
-    """Return names and classes that are similar to a text, as the end of a sentence."""
-    known: dict[str, None] = {}
-    for one in cluster.ask("processes", sort="name", most=MAX_NAMES, rates=False):
-        known.update((row["name"], None) for row in one.get("items", ()) if row["name"])
+def _hint(cluster: "Cluster", text: str, short: Short) -> str:
+    """Return the standbys of a name, or similar names and classes, as the end of a sentence."""
+    answers = cluster.ask("processes", sort="name", most=MAX_NAMES, rates=False)
+    named = [row for one in answers for row in one.get("items", ()) if row["name"]]
+    if standbys := [row for row in named if (row["name"], row["doing"]) == (text, "standby")]:
+        pids = joined([short.pid(row["pid"]) for row in standbys])
+        return f"; nobody holds this name now. Standbys: {pids}"
+    known = dict.fromkeys(row["name"] for row in named)
     for one in cluster.ask("totals"):
         known.update(dict.fromkeys(one.get("classes", ())))
     spelt = {name.rpartition(".")[2].lower(): name for name in reversed(known)}
     spelt |= {name.lower(): name for name in known}
     close = difflib.get_close_matches(text.lower(), list(spelt), 3)
-    found = list(dict.fromkeys(clean(spelt[one]) for one in close))
+    found = list(dict.fromkeys(clean(spelt[one]) for one in close if spelt[one] != text))
     return f"; did you mean {' or '.join(found)}?" if found else ""
