@@ -177,6 +177,12 @@ def start_cluster(
     failed = {node: answer for node, answer in answers.items() if answer != "ok"}
     if failed:
         _delete([node for node in reached if node not in failed], cluster)
+        running = [node for node in failed if asked[node][1] is not None]
+        if running:
+            raise NotDone(
+                f"cluster_not_formed: exists: {cluster!r} already runs on {', '.join(running)}",
+                "start a cluster once, because its members restart with their nodes",
+            )
         why = "; ".join(_why_not_created(node, cluster, answer) for node, answer in failed.items())
         raise NotDone(f"cluster_not_formed: {why}")
     clock = current().node.clock

@@ -26,8 +26,8 @@ class CommandFailed(RaftError):
 class NotDone(RaftError):
     """The request was surely not carried out. ``reason`` says why, or has each member's answer."""
 
-    def __init__(self, reason: object) -> None:
-        super().__init__(f"not done: {reason}")
+    def __init__(self, reason: object, advice: str = "") -> None:
+        super().__init__(f"not done: {reason}; {advice}" if advice else f"not done: {reason}")
         self.reason = reason
 
 

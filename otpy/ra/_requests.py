@@ -207,6 +207,12 @@ def _ask(
     reason: Any = errors or "timeout"
     if unsure and isinstance(request, (Propose, Change, Transfer)):
         raise MaybeDone(reason)
+    if errors == {me.node.name: "noproc"}:
+        raise NotDone(
+            reason,
+            f"no member of {cluster!r} runs on this node. To ask other nodes, give "
+            f"[At({cluster!r}, node), ...] in place of the name",
+        )
     raise NotDone(reason)
 
 
@@ -246,7 +252,10 @@ def store_errors(cluster: str) -> Generator[None, None, None]:
     except RaftError as error:
         text = f"the Raft cluster {cluster!r}: {error}"
         if "noproc" in str(error):
-            text += "; this node has no member: see ra.start_cluster and ra.add_member"
+            text = (
+                f"this node has no member of the Raft cluster {cluster!r} (noproc): "
+                "see ra.start_cluster and ra.add_member"
+            )
         elif "no_quorum" in str(error) or "'timeout'" in str(error):
             text = f"no majority of the Raft cluster {cluster!r} answers"
         raise StoreError(text) from error

@@ -49,7 +49,7 @@ def test_ra_01_02_a_cluster_needs_a_majority_of_its_nodes(nodes):
 
 def test_ra_02_what_was_started_is_deleted_again(nodes):
     nodes.run("b", ra.start_cluster, "counter", Counter, nodes.names("b"))
-    with pytest.raises(ra.NotDone, match="has data of 'counter'"):
+    with pytest.raises(ra.NotDone, match="'counter' already runs on"):
         nodes.counter()
     nodes.run("b", ra.force_delete_server, "counter")
     assert nodes.counter().started == nodes.names()
@@ -73,9 +73,17 @@ def test_ra_02_a_name_that_no_process_can_have_harms_no_other_cluster(nodes):
 def test_ra_03_starting_a_cluster_that_exists_harms_nothing(nodes):
     nodes.counter()
     nodes.add(5)
-    with pytest.raises(ra.NotDone, match="exists"):
+    with pytest.raises(ra.NotDone, match="exists: 'counter' already runs") as refused:
         nodes.counter("ba")
+    assert "delete" not in str(refused.value)
     assert nodes.add(1).reply == 6
+
+
+def test_starting_a_cluster_whose_member_is_stopped_names_the_call_that_starts_it(nodes):
+    nodes.counter("a")
+    nodes.run("a", ra.stop_server, "counter")
+    with pytest.raises(ra.NotDone, match=r"exists: .* ra\.restart_server starts that member"):
+        nodes.counter("a")
 
 
 def test_ra_04_07_a_stopped_member_comes_back_with_its_data(nodes):
@@ -203,6 +211,7 @@ def test_ra_13_members_of_a_list_are_tried_in_turn(nodes):
     with pytest.raises(ra.NotDone) as failed:
         nodes.run("c", ra.process_command, servers[:1], 1)
     assert failed.value.reason == {nodes.name("c"): "noproc"}
+    assert "no member of 'counter' runs on this node" in str(failed.value)
 
 
 def test_ra_15_a_missing_name_and_a_node_that_is_down_are_noticed_at_once(nodes):
