@@ -253,7 +253,7 @@ def store_errors(cluster: str) -> Generator[None, None, None]:
         text = f"the Raft cluster {cluster!r}: {error}"
         if "noproc" in str(error):
             text = (
-                f"this node has no member of the Raft cluster {cluster!r} (noproc): "
+                f"the Raft cluster {cluster!r}: noproc; this node has no member: "
                 "see ra.start_cluster and ra.add_member"
             )
         elif "no_quorum" in str(error) or "'timeout'" in str(error):
