@@ -82,7 +82,7 @@ FRAGILE: Final = {  # servers of Erlang that end at an unknown message, and what
     "pg": "use otpy.beam.pg",
     "global_name_server": "use otpy.beam.global_",
 }
-MAX_NAMES = 1_024  # that are remembered
+MAX_NAMES = 1_024  # names of destinations that are cached
 NOBODY: Final = "\0"  # stands for the empty atom, which is no name of a process
 
 # The number of a call of a BEAM: fields of its reference, the kind of request, and the form of tag.
@@ -239,7 +239,7 @@ class BeamLink:
         ref = Ref(started, caller.node, caller.bits, packed & (1 << _WORD) - 1, packed >> _WORD)
         server = self.asked.pop(ref, None)
         if not signal.ok and _fails(kind, signal):
-            # The caller is notified of it as of the end of its server, which may be alive.
+            # The caller gets the failure as a DOWN of its server, which may be alive.
             target = echoed(server) if server is not None else signal.dead or UNUSED
             return [((MONITOR_EXIT, target, caller, ref, reason_out(value)),)]
         if kind != "call":

@@ -431,14 +431,14 @@ class Names(msgspec.Struct):
         self.peers.pop(peer, None)
         effects = self._forget_peer(peer, ())
         for request in list(self.requests):
-            registration = self.requests.get(request)
-            if registration is None:
+            pending = self.requests.get(request)
+            if pending is None:
                 continue
-            if registration.missing is not None:
+            if pending.missing is not None:
                 effects += self._answered(request, peer, True)
-            elif registration.asked == peer and registration.registration.pid.node == peer:
+            elif pending.asked == peer and pending.registration.pid.node == peer:
                 effects += self._done(request, False)
-            elif registration.asked == peer:
+            elif pending.asked == peer:
                 effects += self._ask_coordinator(request)
         return effects
 
