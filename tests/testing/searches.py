@@ -16,8 +16,11 @@ def at_rest(sim: ClusterSimulation, quiet: float, changed: float = 0.0) -> bool:
     if sim.sched.drawn.aside or any(cut.silent for cut in sim.network.cuts):
         return False
     kinds = ("up", "down", "session", "session_end", "fault")
-    last = max(event.instant for event in sim.history.events if event.kind in kinds)
-    return sim.sched.clock.time - max(last, changed) > quiet
+    now, events = sim.sched.clock.time, sim.history.events
+    instants = [event.instant for event in events if event.kind in kinds]
+    # The end of a fault counts, too, because messages that it has held up travel then.
+    ends = [event.instant + event.detail for event in events if event.kind == "fault"]
+    return now - max(changed, *instants, *(end for end in ends if end <= now)) > quiet
 
 
 @dataclass(frozen=True, slots=True)

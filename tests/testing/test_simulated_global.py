@@ -22,7 +22,7 @@ from tests.machines.global_mistakes import (
     TellsNoWatcher,
 )
 from tests.testing import global_elsewhere
-from tests.testing.global_cluster import SEARCH, holds, start
+from tests.testing.global_cluster import BUSY, SEARCH, holds, start
 from tests.testing.searches import NAMES, Search, breaks_within
 
 pytestmark = pytest.mark.usefixtures("quiet_log")
@@ -170,3 +170,8 @@ def test_a_mistake_about_processes_of_other_nodes_is_found(
 
 def test_the_machine_itself_is_not_taken_for_one_of_those() -> None:
     assert not breaks_within(10, global_elsewhere.ONE_WAY)
+
+
+def test_a_cluster_is_not_at_rest_right_after_a_long_fault():
+    """Seed 1812 looks half a millisecond after a busy node has resumed, while a message travels."""
+    assert BUSY.run([1812]) == 1
