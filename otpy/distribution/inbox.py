@@ -249,7 +249,7 @@ class Large:
             pass
 
     def step(self) -> bool:
-        """Read a few thousand values. Returns whether that was the last step.
+        """Read the values of one step. Returns whether that was the last step.
 
         Raises ``RunsCode`` on a shared thread.
         """
@@ -284,7 +284,7 @@ class Inbox:
     """The incoming signals of one session. It is used only on the I/O thread."""
 
     longest_backlog = 16 << 20  # bytes that may wait; above it, reading keeps up with the input
-    last_steps = 100  # reading steps after the session's end, each of less than a millisecond
+    last_steps = 200  # reading steps after the session's end, each of less than a millisecond
 
     def __init__(self, node: Node, peer: str, wire: Transport, names: Homeward | None) -> None:
         self.node = node

@@ -2,7 +2,7 @@
 
 msgspec decodes a message in one call, during which no other thread runs: up to a second for ten
 million small values. A message that arrived in pieces is therefore read here, by a generator that
-yields after a few thousand values. It is no slower, because it creates the values directly, without
+yields after every ``STEP`` values. It is no slower, because it creates the values directly, without
 the packed lists that ``codec.py`` unpacks.
 
 Only the payload can be large. The other fields of a signal stand before it (``_skip`` passes over
@@ -34,6 +34,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.signals import DownSignal, ExitSignal, ReplySignal, Signal, SpawnSignal
 
 _decode = msgspec.msgpack.Decoder().decode
+STEP = 2048  # values that are read in one step; a small call may wait for several steps
 _KNOWN = 4096  # short texts that are cached, because the same keys occur again and again
 _MANY_ITEMS = 32  # if more items than this are left in an array, runs of numbers are read at once
 
@@ -96,7 +97,7 @@ def reading(
     tag, items, left, made = -1, list[Any](), 1, None
     add = items.append
     while True:
-        steps = iter(range(SLICE))
+        steps = iter(range(STEP))
         for _ in steps:
             first = data[at]
             if first < 0x80 or first >= 0xE0:
@@ -185,7 +186,7 @@ def _numbers(run: re.Match[bytes], size: int, steps: Any) -> list[Any]:
 
 def _spend(steps: Any, count: int) -> None:
     """Shorten the current step by ``count`` values, because the last one took as long as these."""
-    for _ in islice(steps, min(count, SLICE)):
+    for _ in islice(steps, min(count, STEP)):
         pass
 
 
