@@ -111,8 +111,8 @@ class UniqueEntries:
         if owned is None:
             return False
         table = self.table
-        for kept in list(islice(owned, limit)):
-            plain = owned.pop(kept)
+        for _ in range(min(limit, len(owned))):
+            kept, plain = owned.popitem()
             entry = table.get(kept)
             if entry is not None and entry[0] == pid:
                 del table[kept]
