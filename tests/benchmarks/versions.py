@@ -21,6 +21,7 @@ from tests.released.released import REPOSITORY, NoHistory, unpack
 
 TOLERANCE = 1.05  # a figure counts as slower if it is surely more than this many times the old one
 DOUBT = 0.05  # the chance that the true ratio is outside of the printed range
+SIZE_VERDICTS = {"SLOWER": "LARGER", "faster": "smaller"}
 ROUND_TIMEOUT = 900.0  # seconds
 # These programs use only what the benchmarks of all versions have.
 LIST = "from tests.benchmarks.__main__ import ROWS; print(*ROWS)"
@@ -106,11 +107,12 @@ def line(key: Key, found: Comparison) -> str:
     old, new = (shown(statistics.median(rounds), unit) for rounds in (found.old, found.new))
     ratio, (low, high) = statistics.median(found.ratios), found.range
     cells = f"{row:<24} {candidate:<26} {old:>11} {new:>11} {ratio:>6.2f}"
-    return f"{cells}  {low:.2f} to {high:.2f}  {found.verdict}"
+    verdict = SIZE_VERDICTS.get(found.verdict, found.verdict) if unit == "B" else found.verdict
+    return f"{cells}  {low:.2f} to {high:.2f}  {verdict}"
 
 
 def main() -> int:
-    """Print the table; the exit code is 1 if a figure of otpy is slower."""
+    """Print the table; the exit code is 1 if a figure of otpy is slower or larger."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.benchmarks.versions", description=__doc__
     )
