@@ -1,19 +1,18 @@
 """The functions of ``aio`` that are more than a wrapper.
 
 ``call`` and ``receive`` are called most. They avoid the greenlet of ``run_sync``, which would
-double the cost of a ``receive``.
+double the cost of a ``receive``. ``_types.pyi`` has the overloads.
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, NoReturn, TypeVar, overload
+from typing import Any, NoReturn, TypeVar
 
 from otpy.behaviours import gen_server, gen_statem, task
-from otpy.behaviours._requests import Untyped
 from otpy.behaviours._start import entered, entered_server
 from otpy.behaviours._statem_loop import StatemLoop
-from otpy.behaviours.gen_server import GenServer, Request, call_exit
+from otpy.behaviours.gen_server import GenServer, call_exit
 from otpy.behaviours.gen_statem import Actions, GenStatem, Ok
 from otpy.behaviours.results import UNSET
 from otpy.behaviours.task import Task
@@ -40,22 +39,6 @@ D = TypeVar("D")
 T = TypeVar("T")
 
 
-@overload
-async def call(
-    server: Dest,
-    request: Request[gen_server.R],
-    timeout: float | None = 5.0,
-    *,
-    node: Node | None = None,
-) -> gen_server.R: ...
-@overload
-async def call(
-    server: Dest,
-    request: Untyped,
-    timeout: float | None = 5.0,
-    *,
-    node: Node | None = None,
-) -> Any: ...
 async def call(
     server: Dest, request: Any, timeout: float | None = 5.0, *, node: Node | None = None
 ) -> Any:
@@ -131,53 +114,6 @@ async def receive(
         waited = True
 
 
-@overload
-async def multi_call(
-    name: str | type,
-    request: Request[gen_server.R],
-    nodes: list[str] | None = None,
-    timeout: float | None = 5.0,
-    *,
-    node: Node | None = None,
-) -> tuple[list[tuple[str, gen_server.R]], list[str]]: ...
-@overload
-async def multi_call(
-    name: str | type,
-    request: Untyped,
-    nodes: list[str] | None = None,
-    timeout: float | None = 5.0,
-    *,
-    node: Node | None = None,
-) -> tuple[list[tuple[str, Any]], list[str]]: ...
-async def multi_call(
-    name: str | type,
-    request: Any,
-    nodes: list[str] | None = None,
-    timeout: float | None = 5.0,
-    *,
-    node: Node | None = None,
-) -> tuple[list[tuple[str, Any]], list[str]]:
-    """Do as ``gen_server.multi_call``."""
-    async with process(node):
-        return await run_sync(gen_server.multi_call, name, request, nodes, timeout)
-
-
-@overload
-async def call_statem(
-    server: Dest,
-    request: Request[gen_statem.R],
-    timeout: float | None = None,
-    *,
-    node: Node | None = None,
-) -> gen_statem.R: ...
-@overload
-async def call_statem(
-    server: Dest,
-    request: Untyped,
-    timeout: float | None = None,
-    *,
-    node: Node | None = None,
-) -> Any: ...
 async def call_statem(
     server: Dest, request: Any, timeout: float | None = None, *, node: Node | None = None
 ) -> Any:
@@ -192,17 +128,6 @@ async def call_statem(
         raise CallExit(ended.reason, what) from None
 
 
-@overload
-def async_(
-    fn: Callable[..., Coroutine[Any, Any, T]],
-    *args: Any,
-    green: bool = ...,
-    node: Node | None = ...,
-) -> Task[T]: ...
-@overload
-def async_(
-    fn: Callable[..., T], *args: Any, green: bool = ..., node: Node | None = ...
-) -> Task[T]: ...
 def async_(
     fn: Callable[..., Any], *args: Any, green: bool = False, node: Node | None = None
 ) -> Task[Any]:

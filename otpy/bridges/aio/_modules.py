@@ -1,53 +1,138 @@
-"""The modules of ``aio``: ``await aio.pg.join(...)`` is ``pg.join(...)`` in a coroutine.
+"""The names of ``aio``, and the wrapper that each function gets.
 
-Each module wraps those functions of the ``otpy`` module of the same name that wait, and has a few
-others that are used with them. A few classes stand here likewise, for their methods that wait. The
-wrapper of a function determines how it runs:
-
-- ``awaited``: as the task's process, which may be a temporary one;
-- ``linking``: the task becomes a process until it ends, because a link, a monitor, a lock or a
-  result belongs to that process, also one that a user's function or Raft machine makes for it;
-- ``on_node``, ``linking_on_node``, ``calling_node``: the same with the keyword ``node``;
-- ``offloaded``, ``on_thread``: on another thread, because the function, or one that it calls, may
-  block its thread.
-
-To add a function that waits, add a line here. A test fails if that is missing.
+To add a function that waits, add its name to ``MEMBERS``; a test fails if it is missing. Then run
+``python -m tests.typing.aio_stub``, which writes ``__init__.pyi`` for type checkers.
 """
 
 from collections.abc import Callable
+from fnmatch import fnmatchcase
+from functools import partial
 from importlib.machinery import ModuleSpec
+from operator import attrgetter
 from sys import meta_path, modules
-from types import ModuleType
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from types import ModuleType, SimpleNamespace
+from typing import Any, cast
 
 import otpy
 from otpy.bridges.aio import _functions, _run, _stream
-from otpy.bridges.aio._run import (
-    awaited,
-    calling_node,
-    linking,
-    linking_on_node,
-    offloaded,
-    on_node,
-    on_thread,
-)
-from otpy.bridges.aio._stream import streamed
 
-T = TypeVar("T")
+# The functions of each module or class of otpy that wait, and a few that are used with them.
+MEMBERS = {
+    "Cron": "start_link",
+    "Node": "stop wait",
+    "Presence": "start_link",
+    "PubSub": "start_link",
+    "agent": "cast get get_and_update start start_link stop update",
+    "application": "ensure_all_started ensure_started start stop",
+    "beam": "global_ pg",
+    "beam.global_": "del_lock register_name send set_lock unregister_name whereis_name",
+    "beam.pg": "join leave start_link",
+    "consumer_supervisor": "count_children start_link stop which_children",
+    "cron": "backfill entries explain last_run next_runs pause reschedule resume run_now runs",
+    "dynamic_supervisor": """count_children start_child start_link stop terminate_child
+        which_children""",
+    "election": "leader",
+    "erpc": "call multicall receive_response wait_response",
+    "ets": "Table",
+    "ets.Table": "start_link",
+    "gen_server": """call cast enter_loop multi_call receive_response start start_link
+        start_monitor stop wait_response""",
+    "gen_stage": "call from_enumerable start start_link stop sync_subscribe",
+    "gen_statem": """call cast enter_loop receive_response reply start start_link start_monitor
+        stop wait_response""",
+    "global_": """add_member del_lock disconnect members re_register_name register_name
+        remove_member set_lock start sync trans unregister_name""",
+    "horde": "dynamic_supervisor registry",
+    "horde.dynamic_supervisor": """redistribute set_members start_child start_link stop
+        terminate_child wait_for_quorum""",
+    "horde.registry": "start_link stop",
+    "node": "connect disconnect ping spawn spawn_link spawn_monitor start stop view",
+    "partition_supervisor": "count_children resize start_link stop which_children",
+    "pg": "join leave start start_link",
+    "process": "await_coroutine blocking receive sleep",
+    "ra": """add_member aux_command consistent_query delete_cluster force_delete_server
+        force_shrink_to key_metrics leader_query leave_and_delete_server local_query members
+        members_info process_command remove_member replace_member restart_server start
+        start_cluster start_link stop_server transfer_leadership trigger_election""",
+    "registry": "dispatch start_link",
+    "rpc": "block_call call multicall nb_yield yield_",
+    "supervisor": """count_children delete_child get_callback_module get_childspec restart_child
+        start_child start_link stop terminate_child which_children""",
+    "sys": """change_code get_state get_status install log log_to_file no_debug remove
+        replace_state resume statistics suspend terminate trace""",
+    "task": "async_ async_stream await_ await_many completed ignore shutdown yield_ yield_many",
+    "task_supervisor": """async_ async_nolink async_stream async_stream_nolink children start_child
+        start_link stop terminate_child""",
+    "timer": "sleep",
+}
+# The names in ``aio`` itself, each with its path. Those of three modules also have short names.
+NAMES = {
+    **{name: name for name in MEMBERS if "." not in name},
+    **{name: name for name in ("attached", "cluster_ready", "start_node")},
+    **{name: f"node.{name}" for name in MEMBERS["node"].split()},
+    **{name: f"gen_server.{name}" for name in MEMBERS["gen_server"].split()},
+    **{name: f"process.{name}" for name in ("blocking", "receive", "sleep")},
+}
+WRITTEN_OUT: dict[str, Callable[..., Any]] = {
+    "Node.wait": _functions.wait_for_node,
+    "attached": _run.attached,
+    "gen_server.call": _functions.call,
+    "gen_server.enter_loop": _functions.enter_loop,
+    "gen_stage.call": _functions.call,
+    "gen_statem.call": _functions.call_statem,
+    "gen_statem.enter_loop": _functions.enter_statem_loop,
+    "process.blocking": _run.blocking,
+    "process.receive": _functions.receive,
+    "task.async_": _functions.async_,
+    "task.async_stream": _stream.async_stream,
+    "task.completed": _functions.completed,
+}
+# The wrappers of all other functions, each with patterns of paths. The first match counts.
+WRAPPERS: dict[str, tuple[str, Callable[[Any], Any]]] = {
+    "unchanged": ("*.cast *.reply task.ignore", lambda function: function),
+    "streamed": ("*.async_stream*", _stream.streamed),
+    "offloaded": ("election.leader registry.dispatch", _run.offloaded),
+    "on_thread": ("Node.stop global_.start start_node", _run.on_thread),
+    "linking": (
+        "*.async_* *.set_lock *.trans *pg.start_link ra.process_command ra.start_link",
+        partial(_run.awaited, links=True),
+    ),
+    "linking_on_node": (
+        "*_link *_monitor *.from_enumerable",
+        partial(_run.awaited, links=True, takes_node=True),
+    ),
+    "on_node": (
+        "*call agent.start gen_*.start gen_*.stop node.*connect node.ping node.spawn node.view",
+        partial(_run.awaited, takes_node=True),
+    ),
+    "awaited": ("*", _run.awaited),
+}
 
 
-def _module(name: str, functions: T) -> T:
-    """Make a module of ``aio`` with the attributes of ``functions``, so that it needs no file.
+def wrapper_of(path: str) -> str:
+    """Return the name of the wrapper for a function."""
+    return next(
+        name
+        for name, (patterns, _) in WRAPPERS.items()
+        if any(fnmatchcase(path, pattern) for pattern in patterns.split())
+    )
 
-    For type checkers the result is the object itself. Its attributes are set in ``__init__``,
-    because type checkers treat functions in a class body as methods.
-    """
-    text = f"The functions of ``otpy.{name}`` that wait, for coroutines."
-    module = ModuleType(f"{__package__}.{name}", text)
+
+def make(path: str) -> Any:
+    """Make the counterpart of the function, class or module that ``otpy`` has at ``path``."""
+    if path in WRITTEN_OUT:
+        return WRITTEN_OUT[path]
+    original = attrgetter(path)(otpy)
+    if path not in MEMBERS:
+        return WRAPPERS[wrapper_of(path)][1](original)
+    members = {name: make(f"{path}.{name}") for name in MEMBERS[path].split()}
+    if not isinstance(original, ModuleType):
+        return SimpleNamespace(**members)
+    text = f"The functions of ``otpy.{path}`` that wait, for coroutines."
+    module = ModuleType(f"{__package__}.{path}", text)
     # With a ``__path__`` it is a package, so that the modules within it can be imported.
-    vars(module).update(vars(functions), __all__=sorted(vars(functions)), __path__=[])
-    modules[module.__name__] = module
-    return cast("T", module)
+    vars(module).update(members, __all__=[*members], __path__=[])
+    return modules.setdefault(module.__name__, module)
 
 
 class _Importer:
@@ -71,397 +156,3 @@ class _Importer:
 
 
 meta_path.append(_Importer())
-
-
-class _Agent:
-    def __init__(self) -> None:
-        self.cast = otpy.agent.cast
-        self.get = awaited(otpy.agent.get)
-        self.get_and_update = awaited(otpy.agent.get_and_update)
-        self.start = on_node(otpy.agent.start)
-        self.start_link = linking_on_node(otpy.agent.start_link)
-        self.stop = awaited(otpy.agent.stop)
-        self.update = awaited(otpy.agent.update)
-
-
-class _Application:
-    def __init__(self) -> None:
-        self.ensure_all_started = awaited(otpy.application.ensure_all_started)
-        self.ensure_started = awaited(otpy.application.ensure_started)
-        self.start = awaited(otpy.application.start)
-        self.stop = awaited(otpy.application.stop)
-
-
-class _ConsumerSupervisor:
-    def __init__(self) -> None:
-        self.count_children = awaited(otpy.consumer_supervisor.count_children)
-        self.start_link = linking_on_node(otpy.consumer_supervisor.start_link)
-        self.stop = awaited(otpy.consumer_supervisor.stop)
-        self.which_children = awaited(otpy.consumer_supervisor.which_children)
-
-
-class _Cron:
-    def __init__(self) -> None:
-        self.backfill = awaited(otpy.cron.backfill)
-        self.entries = awaited(otpy.cron.entries)
-        self.explain = awaited(otpy.cron.explain)
-        self.last_run = awaited(otpy.cron.last_run)
-        self.next_runs = awaited(otpy.cron.next_runs)
-        self.pause = awaited(otpy.cron.pause)
-        self.reschedule = awaited(otpy.cron.reschedule)
-        self.resume = awaited(otpy.cron.resume)
-        self.run_now = awaited(otpy.cron.run_now)
-        self.runs = awaited(otpy.cron.runs)
-
-
-class _CronClass:
-    def __init__(self) -> None:
-        self.start_link = linking_on_node(otpy.Cron.start_link)
-
-
-class _DynamicSupervisor:
-    def __init__(self) -> None:
-        self.count_children = awaited(otpy.dynamic_supervisor.count_children)
-        self.start_child = awaited(otpy.dynamic_supervisor.start_child)
-        self.start_link = linking_on_node(otpy.dynamic_supervisor.start_link)
-        self.stop = awaited(otpy.dynamic_supervisor.stop)
-        self.terminate_child = awaited(otpy.dynamic_supervisor.terminate_child)
-        self.which_children = awaited(otpy.dynamic_supervisor.which_children)
-
-
-class _Election:
-    def __init__(self) -> None:
-        self.leader = offloaded(otpy.election.leader)
-
-
-class _Erpc:
-    def __init__(self) -> None:
-        self.call = calling_node(otpy.erpc.call)
-        self.multicall = on_node(otpy.erpc.multicall)
-        self.receive_response = awaited(otpy.erpc.receive_response)
-        self.wait_response = awaited(otpy.erpc.wait_response)
-
-
-class _EtsTable:
-    def __init__(self) -> None:
-        self.start_link = linking_on_node(otpy.ets.Table.start_link)
-
-
-class _Ets:
-    def __init__(self) -> None:
-        self.Table = _EtsTable()
-
-
-class _GenServer:
-    def __init__(self) -> None:
-        self.call = _functions.call
-        self.cast = otpy.gen_server.cast
-        self.enter_loop = _functions.enter_loop
-        self.multi_call = _functions.multi_call
-        self.receive_response = awaited(otpy.gen_server.receive_response)
-        self.start = on_node(otpy.gen_server.start)
-        self.start_link = linking_on_node(otpy.gen_server.start_link)
-        self.start_monitor = linking_on_node(otpy.gen_server.start_monitor)
-        self.stop = on_node(otpy.gen_server.stop)
-        self.wait_response = awaited(otpy.gen_server.wait_response)
-
-
-class _GenStage:
-    def __init__(self) -> None:
-        self.call = _functions.call
-        self.from_enumerable = linking_on_node(otpy.gen_stage.from_enumerable)
-        self.start = on_node(otpy.gen_stage.start)
-        self.start_link = linking_on_node(otpy.gen_stage.start_link)
-        self.stop = on_node(otpy.gen_stage.stop)
-        self.sync_subscribe = awaited(otpy.gen_stage.sync_subscribe)
-
-
-class _GenStatem:
-    def __init__(self) -> None:
-        self.call = _functions.call_statem
-        self.cast = otpy.gen_statem.cast
-        self.enter_loop = _functions.enter_statem_loop
-        self.receive_response = awaited(otpy.gen_statem.receive_response)
-        self.reply = otpy.gen_statem.reply
-        self.start = on_node(otpy.gen_statem.start)
-        self.start_link = linking_on_node(otpy.gen_statem.start_link)
-        self.start_monitor = linking_on_node(otpy.gen_statem.start_monitor)
-        self.stop = on_node(otpy.gen_statem.stop)
-        self.wait_response = awaited(otpy.gen_statem.wait_response)
-
-
-class _Global:
-    def __init__(self) -> None:
-        self.add_member = awaited(otpy.global_.add_member)
-        self.del_lock = awaited(otpy.global_.del_lock)
-        self.disconnect = awaited(otpy.global_.disconnect)
-        self.members = awaited(otpy.global_.members)
-        self.re_register_name = awaited(otpy.global_.re_register_name)
-        self.register_name = awaited(otpy.global_.register_name)
-        self.remove_member = awaited(otpy.global_.remove_member)
-        self.set_lock = linking(otpy.global_.set_lock)
-        self.start = on_thread(otpy.global_.start)
-        self.sync = awaited(otpy.global_.sync)
-        self.trans = linking(otpy.global_.trans)
-        self.unregister_name = awaited(otpy.global_.unregister_name)
-
-
-class _HordeRegistry:
-    def __init__(self) -> None:
-        self.start_link = linking_on_node(otpy.horde.registry.start_link)
-        self.stop = awaited(otpy.horde.registry.stop)
-
-
-class _HordeSupervisor:
-    def __init__(self) -> None:
-        self.redistribute = awaited(otpy.horde.dynamic_supervisor.redistribute)
-        self.set_members = awaited(otpy.horde.dynamic_supervisor.set_members)
-        self.start_child = awaited(otpy.horde.dynamic_supervisor.start_child)
-        self.start_link = linking_on_node(otpy.horde.dynamic_supervisor.start_link)
-        self.stop = awaited(otpy.horde.dynamic_supervisor.stop)
-        self.terminate_child = awaited(otpy.horde.dynamic_supervisor.terminate_child)
-        self.wait_for_quorum = awaited(otpy.horde.dynamic_supervisor.wait_for_quorum)
-
-
-class _Horde:
-    def __init__(self) -> None:
-        self.dynamic_supervisor = _module("horde.dynamic_supervisor", _HordeSupervisor())
-        self.registry = _module("horde.registry", _HordeRegistry())
-
-
-class _Node:
-    def __init__(self) -> None:
-        self.connect = on_node(otpy.node.connect)
-        self.disconnect = on_node(otpy.node.disconnect)
-        self.ping = on_node(otpy.node.ping)
-        self.spawn = on_node(otpy.node.spawn)
-        self.spawn_link = linking_on_node(otpy.node.spawn_link)
-        self.spawn_monitor = linking_on_node(otpy.node.spawn_monitor)
-        self.start = awaited(otpy.node.start)
-        self.stop = awaited(otpy.node.stop)
-        self.view = on_node(otpy.node.view)
-
-
-class _NodeClass:
-    def __init__(self) -> None:
-        self.stop = on_thread(otpy.Node.stop)
-        self.wait = _functions.wait_for_node
-
-
-class _PartitionSupervisor:
-    def __init__(self) -> None:
-        self.count_children = awaited(otpy.partition_supervisor.count_children)
-        self.resize = awaited(otpy.partition_supervisor.resize)
-        self.start_link = linking_on_node(otpy.partition_supervisor.start_link)
-        self.stop = awaited(otpy.partition_supervisor.stop)
-        self.which_children = awaited(otpy.partition_supervisor.which_children)
-
-
-class _Pg:
-    def __init__(self) -> None:
-        self.join = awaited(otpy.pg.join)
-        self.leave = awaited(otpy.pg.leave)
-        self.start = awaited(otpy.pg.start)
-        self.start_link = linking(otpy.pg.start_link)
-
-
-class _BeamPg:
-    def __init__(self) -> None:
-        from otpy.cluster import beam_pg  # a module that ``otpy`` itself does not name
-
-        self.join = awaited(beam_pg.join)
-        self.leave = awaited(beam_pg.leave)
-        self.start_link = linking(beam_pg.start_link)
-
-
-class _BeamGlobal:
-    def __init__(self) -> None:
-        from otpy.cluster import beam_global  # a module that ``otpy`` itself does not name
-
-        self.del_lock = awaited(beam_global.del_lock)
-        self.register_name = awaited(beam_global.register_name)
-        self.send = awaited(beam_global.send)
-        self.set_lock = linking(beam_global.set_lock)
-        self.unregister_name = awaited(beam_global.unregister_name)
-        self.whereis_name = awaited(beam_global.whereis_name)
-
-
-class _Beam:
-    def __init__(self) -> None:
-        self.global_ = _module("beam.global_", _BeamGlobal())
-        self.pg = _module("beam.pg", _BeamPg())
-
-
-class _PresenceClass:
-    def __init__(self) -> None:
-        self.start_link = linking_on_node(otpy.Presence.start_link)
-
-
-class _Process:
-    def __init__(self) -> None:
-        self.await_coroutine = awaited(otpy.process.await_coroutine)
-        self.blocking = _run.blocking
-        self.receive = _functions.receive
-        self.sleep = awaited(otpy.process.sleep)
-
-
-class _PubSubClass:
-    def __init__(self) -> None:
-        self.start_link = linking_on_node(otpy.PubSub.start_link)
-
-
-class _Ra:
-    def __init__(self) -> None:
-        self.add_member = awaited(otpy.ra.add_member)
-        self.aux_command = awaited(otpy.ra.aux_command)
-        self.consistent_query = awaited(otpy.ra.consistent_query)
-        self.delete_cluster = awaited(otpy.ra.delete_cluster)
-        self.force_delete_server = awaited(otpy.ra.force_delete_server)
-        self.force_shrink_to = awaited(otpy.ra.force_shrink_to)
-        self.key_metrics = awaited(otpy.ra.key_metrics)
-        self.leader_query = awaited(otpy.ra.leader_query)
-        self.leave_and_delete_server = awaited(otpy.ra.leave_and_delete_server)
-        self.local_query = awaited(otpy.ra.local_query)
-        self.members = awaited(otpy.ra.members)
-        self.members_info = awaited(otpy.ra.members_info)
-        self.process_command = linking(otpy.ra.process_command)
-        self.remove_member = awaited(otpy.ra.remove_member)
-        self.replace_member = awaited(otpy.ra.replace_member)
-        self.restart_server = awaited(otpy.ra.restart_server)
-        self.start = awaited(otpy.ra.start)
-        self.start_cluster = awaited(otpy.ra.start_cluster)
-        self.start_link = linking(otpy.ra.start_link)
-        self.stop_server = awaited(otpy.ra.stop_server)
-        self.transfer_leadership = awaited(otpy.ra.transfer_leadership)
-        self.trigger_election = awaited(otpy.ra.trigger_election)
-
-
-class _Registry:
-    def __init__(self) -> None:
-        self.dispatch = offloaded(otpy.registry.dispatch)
-        self.start_link = linking_on_node(otpy.registry.start_link)
-
-
-class _Rpc:
-    def __init__(self) -> None:
-        self.block_call = calling_node(otpy.rpc.block_call)
-        self.call = calling_node(otpy.rpc.call)
-        self.multicall = on_node(otpy.rpc.multicall)
-        self.nb_yield = awaited(otpy.rpc.nb_yield)
-        self.yield_ = awaited(otpy.rpc.yield_)
-
-
-class _Supervisor:
-    def __init__(self) -> None:
-        self.count_children = awaited(otpy.supervisor.count_children)
-        self.delete_child = awaited(otpy.supervisor.delete_child)
-        self.get_callback_module = awaited(otpy.supervisor.get_callback_module)
-        self.get_childspec = awaited(otpy.supervisor.get_childspec)
-        self.restart_child = awaited(otpy.supervisor.restart_child)
-        self.start_child = awaited(otpy.supervisor.start_child)
-        self.start_link = linking_on_node(otpy.supervisor.start_link)
-        self.stop = awaited(otpy.supervisor.stop)
-        self.terminate_child = awaited(otpy.supervisor.terminate_child)
-        self.which_children = awaited(otpy.supervisor.which_children)
-
-
-class _Sys:
-    def __init__(self) -> None:
-        self.change_code = awaited(otpy.sys.change_code)
-        self.get_state = awaited(otpy.sys.get_state)
-        self.get_status = awaited(otpy.sys.get_status)
-        self.install = awaited(otpy.sys.install)
-        self.log = awaited(otpy.sys.log)
-        self.log_to_file = awaited(otpy.sys.log_to_file)
-        self.no_debug = awaited(otpy.sys.no_debug)
-        self.remove = awaited(otpy.sys.remove)
-        self.replace_state = awaited(otpy.sys.replace_state)
-        self.resume = awaited(otpy.sys.resume)
-        self.statistics = awaited(otpy.sys.statistics)
-        self.suspend = awaited(otpy.sys.suspend)
-        self.terminate = awaited(otpy.sys.terminate)
-        self.trace = awaited(otpy.sys.trace)
-
-
-class _Task:
-    def __init__(self) -> None:
-        self.async_ = _functions.async_
-        self.async_stream = _stream.async_stream
-        self.await_ = awaited(otpy.task.await_)
-        self.await_many = awaited(otpy.task.await_many)
-        self.completed = _functions.completed
-        self.ignore = otpy.task.ignore
-        self.shutdown = awaited(otpy.task.shutdown)
-        self.yield_ = awaited(otpy.task.yield_)
-        self.yield_many = awaited(otpy.task.yield_many)
-
-
-class _TaskSupervisor:
-    def __init__(self) -> None:
-        self.async_ = linking(otpy.task_supervisor.async_)
-        self.async_nolink = linking(otpy.task_supervisor.async_nolink)
-        self.async_stream = streamed(otpy.task_supervisor.async_stream)
-        self.async_stream_nolink = streamed(otpy.task_supervisor.async_stream_nolink)
-        self.children = awaited(otpy.task_supervisor.children)
-        self.start_child = awaited(otpy.task_supervisor.start_child)
-        self.start_link = linking_on_node(otpy.task_supervisor.start_link)
-        self.stop = awaited(otpy.task_supervisor.stop)
-        self.terminate_child = awaited(otpy.task_supervisor.terminate_child)
-
-
-class _Timer:
-    def __init__(self) -> None:
-        self.sleep = awaited(otpy.timer.sleep)
-
-
-Node = _NodeClass()
-agent = _module("agent", _Agent())
-consumer_supervisor = _module("consumer_supervisor", _ConsumerSupervisor())
-dynamic_supervisor = _module("dynamic_supervisor", _DynamicSupervisor())
-erpc = _module("erpc", _Erpc())
-gen_server = _module("gen_server", _GenServer())
-gen_stage = _module("gen_stage", _GenStage())
-gen_statem = _module("gen_statem", _GenStatem())
-node = _module("node", _Node())
-partition_supervisor = _module("partition_supervisor", _PartitionSupervisor())
-process = _module("process", _Process())
-registry = _module("registry", _Registry())
-rpc = _module("rpc", _Rpc())
-supervisor = _module("supervisor", _Supervisor())
-sys = _module("sys", _Sys())
-task = _module("task", _Task())
-task_supervisor = _module("task_supervisor", _TaskSupervisor())
-timer = _module("timer", _Timer())
-
-# These import the whole cluster, so they are made when they are first used.
-MADE_LATER: dict[str, Callable[[], Any]] = {
-    "Cron": _CronClass,
-    "Presence": _PresenceClass,
-    "PubSub": _PubSubClass,
-    "application": lambda: _module("application", _Application()),
-    "beam": lambda: _module("beam", _Beam()),
-    "cron": lambda: _module("cron", _Cron()),
-    "election": lambda: _module("election", _Election()),
-    "cluster_ready": lambda: awaited(otpy.cluster_ready),
-    "ets": lambda: _module("ets", _Ets()),
-    "global_": lambda: _module("global_", _Global()),
-    "horde": lambda: _module("horde", _Horde()),
-    "pg": lambda: _module("pg", _Pg()),
-    "ra": lambda: _module("ra", _Ra()),
-    "start_node": lambda: on_thread(otpy.start_node),
-}
-if TYPE_CHECKING:
-    Cron = _CronClass()
-    Presence = _PresenceClass()
-    PubSub = _PubSubClass()
-    application = _Application()
-    beam = _Beam()
-    cluster_ready = awaited(otpy.cluster_ready)
-    cron = _Cron()
-    election = _Election()
-    ets = _Ets()
-    global_ = _Global()
-    horde = _Horde()
-    pg = _Pg()
-    ra = _Ra()
-    start_node = on_thread(otpy.start_node)

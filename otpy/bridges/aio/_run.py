@@ -11,9 +11,8 @@ from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from contextvars import Token
 from functools import partial, wraps
-from typing import Any, ParamSpec, Protocol, TypeVar, overload
+from typing import Any, ParamSpec, TypeVar
 
-from otpy.behaviours._requests import Within
 from otpy.runtime._current import TASK_PROCESS, check_thread, current_in_task
 from otpy.runtime._default import check_node, surrounding_node
 from otpy.runtime.arguments import check_function
@@ -25,7 +24,6 @@ from otpy.terms.pid import Pid
 
 P = ParamSpec("P")
 R = TypeVar("R")
-R_co = TypeVar("R_co", covariant=True)
 
 
 # The process of a task.
@@ -126,68 +124,13 @@ def receiver() -> TaskProcess:
 # Synchronous functions as coroutine functions.
 
 
-class OnNode(Protocol[P, R_co]):
-    """A coroutine function that also takes ``node=``: the node of the task's process.
+def awaited(fn: Callable[..., Any], *, links: bool = False, takes_node: bool = False) -> Any:
+    """Make a coroutine function of ``fn``, which runs as the task's process.
 
-    Type checkers check the other arguments only in calls without ``node=``, because a ``ParamSpec``
-    cannot be extended by a keyword.
+    With ``links`` the task stays a process until it ends, because a link, a monitor, a lock or a
+    result belongs to that process. ``takes_node`` adds the keyword ``node``, for the node of that
+    process; a parameter ``node`` of ``fn`` is called ``name`` then.
     """
-
-    @overload
-    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R_co]: ...
-    @overload
-    def __call__(
-        self, *args: Any, node: Node | None, **kwargs: Any
-    ) -> Coroutine[Any, Any, R_co]: ...
-
-
-class CallingNode(Protocol):
-    """A coroutine function that calls ``fn`` on the node ``name``; ``node`` is the caller's."""
-
-    async def __call__(
-        self,
-        name: str,
-        fn: Callable[..., Any],
-        *args: Any,
-        timeout: Within = ...,
-        green: bool = ...,
-        node: Node | None = ...,
-    ) -> Any: ...
-
-
-def awaited(fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
-    """Make a coroutine function of ``fn``, which runs as the task's process."""
-    function: Callable[P, Coroutine[Any, Any, R]] = _coroutine_function(fn)
-    return function
-
-
-def linking(fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
-    """Do as ``awaited``, for a function whose links, locks or results belong to the process."""
-    function: Callable[P, Coroutine[Any, Any, R]] = _coroutine_function(fn, persistent=True)
-    return function
-
-
-def on_node(fn: Callable[P, R]) -> OnNode[P, R]:
-    """Do as ``awaited``, and add the keyword ``node``."""
-    function: OnNode[P, R] = _coroutine_function(fn, takes_node=True)
-    return function
-
-
-def linking_on_node(fn: Callable[P, R]) -> OnNode[P, R]:
-    """Do as ``linking``, and add the keyword ``node``."""
-    function: OnNode[P, R] = _coroutine_function(fn, persistent=True, takes_node=True)
-    return function
-
-
-def calling_node(fn: Callable[..., Any]) -> CallingNode:
-    """Do as ``on_node``, and call the function's own parameter ``node`` ``name``."""
-    function: CallingNode = _coroutine_function(fn, takes_node=True)
-    return function
-
-
-def _coroutine_function(
-    fn: Callable[..., Any], *, persistent: bool = False, takes_node: bool = False
-) -> Any:
     signature = inspect.signature(fn)
     renamed = takes_node and "node" in signature.parameters
 
@@ -196,7 +139,7 @@ def _coroutine_function(
         node = kwargs.pop("node", None) if takes_node else None
         if renamed and "name" in kwargs:
             kwargs["node"] = kwargs.pop("name")
-        if persistent:
+        if links:
             persistent_process(node)
         elif node is not None or own_process() is None:
             async with process(node):
