@@ -15,7 +15,7 @@ only, so that no destructor runs when it is freed.
 """
 
 from collections.abc import Container, Iterator, Sequence
-from itertools import count, islice
+from itertools import count, islice, repeat, starmap
 from typing import Any, Protocol
 
 from otpy.machines.patterns import PLAIN, exact, given
@@ -110,18 +110,15 @@ class UniqueEntries:
         owned = self.owned.get(pid)
         if owned is None:
             return False
-        table = self.table
-        for _ in range(min(limit, len(owned))):
-            kept, plain = owned.popitem()
+        table, more = self.table, len(owned) > limit
+        going = starmap(owned.popitem, repeat((), limit)) if more else self.owned.pop(pid).items()
+        for kept, plain in going:
             entry = table.get(kept)
-            if entry is not None and entry[0] == pid:
+            if entry is not None and (entry[0] is pid or entry[0] == pid):  # ``is`` takes less time
                 del table[kept]
             if not plain:
                 dropped.append((kept, entry))
-        if owned:
-            return True
-        del self.owned[pid]
-        return False
+        return more
 
     def has(self, pid: Pid) -> bool:
         """Return whether ``pid`` has a key here."""
