@@ -76,7 +76,7 @@ def test_a_ledger_without_a_majority_says_so(ledger, node):
             raise ra.MaybeDone({node.name: "no_quorum"})
 
 
-def test_a_stop_without_jobs_waits_only_briefly_for_a_ledger_out_of_reach(start, monkeypatch):  # noqa: F811
+def test_a_stop_without_jobs_waits_only_briefly_for_a_ledger_out_of_reach(ledger, monkeypatch):
     timeouts, send = [], ra.process_command
 
     def noted(*given, timeout=None):
@@ -84,8 +84,8 @@ def test_a_stop_without_jobs_waits_only_briefly_for_a_ledger_out_of_reach(start,
         return send(*given, timeout=timeout)
 
     monkeypatch.setattr(ra, "process_command", noted)
-    pid = start((RARELY, print, {"name": "job"}))
-    process.unlink(pid)
+    # Not under a supervisor, whose next ``Cron`` would send requests too.
+    pid = gen_server.start(Cron, {"crontab": [(RARELY, print, {"name": "job"})], "ledger": ledger})
     gen_server.stop(pid)
     assert timeouts[0] > timeouts[-1] == LAST_SECOND
 
