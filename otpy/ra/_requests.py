@@ -25,7 +25,7 @@ from otpy.terms.errors import BadArgument, CallExit, CallTimeout, ReceiveTimeout
 from otpy.terms.messages import Down
 from otpy.terms.names import At, text_of_pid
 from otpy.terms.texts import shown
-from otpy.terms.values import is_list, is_tuple
+from otpy.terms.values import is_list, is_mapping, is_tuple
 
 Server = str | At | Sequence[str | At]
 FIRST_TRY = 0.6  # seconds until another member is asked; each try is twice as long
@@ -251,11 +251,13 @@ def store_errors(cluster: str) -> Generator[None, None, None]:
         yield
     except RaftError as error:
         text = f"the Raft cluster {cluster!r}: {error}"
-        if "noproc" in str(error):
+        reason: Any = getattr(error, "reason", None)
+        reasons = list(reason.values()) if is_mapping(reason) else [reason]
+        if "noproc" in reasons:
             text = (
                 f"the Raft cluster {cluster!r}: noproc; this node has no member: "
                 "see ra.start_cluster and ra.add_member"
             )
-        elif "no_quorum" in str(error) or "'timeout'" in str(error):
+        elif "no_quorum" in reasons or "timeout" in reasons:
             text = f"no majority of the Raft cluster {cluster!r} answers"
         raise StoreError(text) from error

@@ -76,6 +76,12 @@ def test_a_ledger_without_a_majority_says_so(ledger, node):
             raise ra.MaybeDone({node.name: "no_quorum"})
 
 
+def test_the_text_of_a_failed_command_is_not_taken_for_a_reason():
+    with pytest.raises(StoreError, match=r"^the Raft cluster 'cron': KeyError: noproc$"):  # noqa: SIM117
+        with store_errors("cron"):
+            raise ra.CommandFailed("KeyError: noproc")
+
+
 def test_a_stop_without_jobs_waits_only_briefly_for_a_ledger_out_of_reach(ledger, monkeypatch):
     timeouts, send = [], ra.process_command
 
