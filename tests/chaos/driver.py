@@ -79,9 +79,7 @@ class Chaos:
 
     def __exit__(self, *_: object) -> None:
         for incarnation in self.nodes.values():
-            if incarnation.child.poll() is None:
-                incarnation.child.kill()
-            incarnation.child.wait()
+            _end(incarnation.child)
 
     # Nodes.
 
@@ -119,6 +117,8 @@ class Chaos:
         """A command for a node; one that is dead does not hear it."""
         stdin = self.nodes[name].child.stdin
         assert stdin is not None
+        if stdin.closed:
+            return
         with contextlib.suppress(BrokenPipeError):
             stdin.write(command + "\n")
             stdin.flush()
@@ -256,10 +256,18 @@ class Chaos:
         if incarnation.killed:
             return  # it is dead already and comes back soon
         incarnation.killed = True
-        incarnation.child.kill()
-        incarnation.child.wait()  # a zombie would hold its name
+        _end(incarnation.child)
         self.over.append(incarnation)
         self._later(seconds, f"{name} comes back", lambda: self.start(name))
+
+
+def _end(child: "subprocess.Popen[str]") -> None:
+    """Kill a node's OS process, and close its input."""
+    child.kill()
+    child.wait()  # a zombie would hold its name
+    assert child.stdin is not None
+    with contextlib.suppress(BrokenPipeError):  # a command for it may still be in the buffer
+        child.stdin.close()
 
 
 def _ends_of(text: str) -> str:
