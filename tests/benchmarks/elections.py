@@ -38,11 +38,12 @@ def _nodes() -> Generator[list[Node], None, None]:
 @contextmanager
 def _server(name: str) -> Generator[Any, None, None]:
     module = importlib.import_module(f"tests.election.servers.{name}")
-    if module.MISSING is not None:
-        yield str(module.MISSING)
+    if missing := getattr(module, "REAL_MISSING", module.MISSING):
+        yield str(missing)
         return
     with tempfile.TemporaryDirectory() as folder:
-        server = module.Server(Path(folder))
+        # The ``Server`` of Kubernetes is a fake, and faster than the real one.
+        server = getattr(module, "RealServer", module.Server)(Path(folder))
         try:
             yield server
         finally:
