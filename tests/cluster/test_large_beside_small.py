@@ -1,6 +1,5 @@
 """A message of 100 MB between two OS processes is nobody else's delay."""
 
-import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -15,7 +14,6 @@ HERE, FAR = "here@127.0.0.1", "a@127.0.0.1"
 SINK, SMALL = At("sink", FAR), At("small", FAR)
 LARGE = 100_000_000  # bytes
 ROUNDS = 3  # the best one counts: the machine may be slow for a while, a queue is always
-WORST = 0.25  # seconds that a small call may take meanwhile
 MANY = 10  # calls there is time for, if none of them waits until the large message is out
 CALL_TIMEOUT = 60.0
 
@@ -61,28 +59,19 @@ def far(otpy_fork_server: ForkServer) -> Iterator[Cluster]:
         yield c
 
 
-def called() -> float:
-    """Seconds that a small call takes."""
-    began = time.perf_counter()
-    gen_server.call(SMALL, "count", timeout=CALL_TIMEOUT)
-    return time.perf_counter() - began
-
-
-def beside(data: bytes) -> list[float]:
-    """What small calls took, from the one before the message is sent until it has arrived."""
+def calls_beside(data: bytes) -> int:
+    """Send a message; return how many small calls are answered until it has arrived."""
     here = self_pid()
-    took = [called()]
     process.spawn(process.send, SINK, (here, data))
-    while True:
-        took.append(called())
-        arrived = process.info(here, "messages")
-        if arrived != {"messages": []}:
-            assert process.receive(tuple, timeout=0) == ("arrived", LARGE)
-            return took
+    calls = 0
+    while process.info(here, "messages") == {"messages": []}:
+        gen_server.call(SMALL, "count", timeout=CALL_TIMEOUT)
+        calls += 1
+    assert process.receive(tuple, timeout=0) == ("arrived", LARGE)
+    return calls
 
 
 def test_100_mb_on_their_way_do_not_delay_small_calls(far: Cluster) -> None:
+    """The benchmark ``remote_beside`` has the time of the slowest call."""
     data = bytes(LARGE)
-    rounds = [beside(data) for _ in range(ROUNDS)]
-    seen = [(len(took), max(took)) for took in rounds]
-    assert any(calls >= MANY and longest < WORST for calls, longest in seen), seen
+    assert any(calls_beside(data) >= MANY for _ in range(ROUNDS))

@@ -3,7 +3,6 @@
 import errno
 import os
 import socket
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -17,6 +16,7 @@ from otpy.simulation.scheduler import VirtualClock
 from otpy.terms.pid import Creation
 from otpy.testing.assertions import eventually
 from tests.distribution.conftest import Join, meshed
+from tests.work import counted
 
 BROADCAST = "127.255.255.255"
 A, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"
@@ -162,17 +162,21 @@ def test_nodes_that_join_at_once_become_a_full_mesh(
     eventually(lambda: meshed(*nodes), 60.0)
 
 
-def test_a_tick_with_nothing_to_do_is_cheap(air: Gossip) -> None:
-    """Twenty nodes that are heard ten times a second cost less than a tenth of a core each."""
+def steps_of_a_packet(count: int) -> float:
+    """Return the work that a packet takes when ``count`` nodes are heard."""
     key = gossip_key(COOKIE)
     listener = gossip.Gossip(key, Creation(1, A, 1), "127.0.0.1", 1, 10.0)
     others = [
         gossip.Gossip(key, Creation(1, f"n{n}@127.0.0.1", 1), "127.0.0.1", 1, 10.0)
-        for n in range(20)
+        for n in range(count)
     ]
     packets = [other.say() for _ in range(10) for other in others]
-    began = time.thread_time()
-    for packet in packets:
-        listener.receive(packet, 0.0)
-    assert time.thread_time() - began < 0.1
-    assert len(listener.entries(0.0)) == 20
+    with counted(copies=True) as work:
+        for packet in packets:
+            listener.receive(packet, 0.0)
+    assert len(listener.entries(0.0)) == count
+    return work.steps / len(packets)
+
+
+def test_a_packet_costs_no_more_among_many_nodes_than_among_few() -> None:
+    assert steps_of_a_packet(200) < 1.5 * steps_of_a_packet(20)

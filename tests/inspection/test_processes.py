@@ -3,20 +3,22 @@
 import subprocess
 import sys
 import threading
-import time
+from itertools import pairwise
+from unittest.mock import patch
 
 import pytest
 
-from otpy import Node, process
-from otpy.inspection.overview import overview
-from otpy.inspection.processes import SORTS, processes
-from otpy.inspection.tree import tree
-from otpy.runtime.sampling import Sampling
+from otpy import process
+from otpy.inspection.processes import SORTS
 from otpy.testing import eventually
 from tests.inspection import shop
 from tests.inspection.conftest import B
+from tests.inspection.crowd import LOOKS, crowded
+from tests.work import counted
 
 MANY = 100_000
+STEPS_OF_A_PROCESS = 35  # a look takes 2 to 24
+STEPS_OF_A_SLICE = 35_000  # about 2 ms
 
 
 def test_cli_10_what_is_amiss_is_said_in_words(start):
@@ -245,57 +247,18 @@ def test_cli_08_processes_that_end_meanwhile_are_no_error(start):
     churning.join()
 
 
-class Clock:
-    """Measures the CPU time between the pauses of a look."""
-
-    def __init__(self, now):
-        self.now = now
-        self.last = now()
-        self.slices = []
-
-    def pause(self, seconds):
-        self.slices.append(self.now() - self.last)
-        self.last = self.now()
+def slices_of(look, node):
+    """Return the steps of each slice of a look. The benchmark ``look`` has their times."""
+    pauses = [0]
+    with patch.object(process, "sleep", lambda _: pauses.append(work.steps)), counted() as work:
+        look(node)
+    return [end - start for start, end in pairwise([*pauses, work.steps])]
 
 
-@pytest.fixture
-def crowded():
-    """A node with 100,000 idle servers."""
-    with Node("a@127.0.0.1") as node, node.attached():
-        top = shop.dynamic_supervisor.start_link(name="sessions", green=True)
-        assert top in node.procs
-
-        def fill():
-            shop.open_sessions(MANY)
-
-        _, ref = process.spawn_monitor(fill, green=True)
-        process.receive(where=lambda one: getattr(one, "ref", None) == ref)
-        yield node
-
-
-LOOKS = {
-    "by queue": lambda node: processes(node, sort="queued"),
-    "by name": lambda node: processes(node, sort="name"),
-    "filtered": lambda node: processes(node, match="orders"),
-    "overview": overview,
-    "tree": tree,
-}
-
-
-def test_cli_07_and_obet_01_a_look_at_100_000_processes_is_cheap_and_in_slices(
-    crowded, monkeypatch
-):
-    with crowded.attached():
-        crowded.own(Sampling).interval(crowded)  # the first look takes longer
+def test_cli_07_and_obet_01_a_look_at_100_000_processes_is_cheap_and_in_slices():
+    with crowded(MANY) as node:
         for name, look in LOOKS.items():
-            looks = []
-            for _ in range(5):  # other programs can make one expensive, as they use the same caches
-                clock = Clock(time.thread_time)
-                monkeypatch.setattr(process, "sleep", clock.pause)
-                began = time.thread_time()
-                look(crowded)
-                looks.append((time.thread_time() - began, max(clock.slices)))
-            spent, longest = (min(figures) for figures in zip(*looks, strict=True))
-            print(name, f"{spent * 1000:.0f} ms", f"longest {longest * 1000:.1f} ms")
-            assert spent < 0.2  # on an idle machine 0.1; without slices and shortcuts it is over 1
-            assert longest < 0.01
+            slices = slices_of(look, node)
+            assert len(node.procs) > MANY
+            assert sum(slices) < STEPS_OF_A_PROCESS * MANY, name
+            assert max(slices) < STEPS_OF_A_SLICE, name

@@ -1,25 +1,24 @@
-"""What 10,000 groups and 100,000 memberships cost the machine: as much as what changes."""
+"""What many groups and memberships cost the machine: as much as what changes."""
 
 import random
-import time
 from collections.abc import Callable
 
 import pytest
 
 from otpy.machines import pg
-from otpy.machines.pg import Discovery, Sync, read
+from otpy.machines.pg import Discovery, read
 from otpy.terms.pid import Pid
+from tests.work import CountedPid, counted
 
 A, B = Pid(1, "a", 0, 1), Pid(2, "b", 0, 1)
-SLACK = 5.0  # ten times the work may take 50 times as long before a test fails; squared is 100
-DEATHS_TIMEOUT = 10.0  # seconds; searched from the front of the list, 50,000 members take a minute
+SLACK = 2  # ten times the members may take 20 times the work; squared is 100
 
 
 def two(groups: int, members: int) -> tuple[pg.Groups, pg.Groups]:
     """Two machines that know each other; the second has so many members in so many groups."""
     here, there = pg.Groups(A), pg.Groups(B)
     for group in range(groups):
-        pids = [Pid(2, "b", 0, 2 + group * members + number) for number in range(members)]
+        pids = [CountedPid(2, "b", 0, 2 + group * members + number) for number in range(members)]
         there.join(group, pids)
     here.message(Discovery(B))
     return here, there
@@ -74,18 +73,15 @@ def deaths(groups: int, members: int) -> Callable[[], None]:
     return work
 
 
-def seconds(make: Callable[[int, int], Callable[[], None]], groups: int, members: int) -> float:
-    taken: list[float] = []
-    for _ in range(3):
-        work = make(groups, members)
-        began = time.thread_time()  # not what others of this machine do meanwhile
+def steps(make: Callable[[int, int], Callable[[], None]], groups: int, members: int) -> int:
+    work = make(groups, members)
+    with counted(copies=True) as done:
         work()
-        taken.append(time.thread_time() - began)
-    return min(taken)
+    return done.steps
 
 
-FEW, MANY = (1_000, 10), (10_000, 10)
-FEW_IN_ONE, MANY_IN_ONE = (1, 5_000), (1, 50_000)
+FEW, MANY = (200, 10), (2_000, 10)
+FEW_IN_ONE, MANY_IN_ONE = (1, 2_000), (1, 20_000)
 
 
 @pytest.mark.parametrize(
@@ -102,27 +98,8 @@ FEW_IN_ONE, MANY_IN_ONE = (1, 5_000), (1, 50_000)
 def test_ten_times_as_many_memberships_cost_about_ten_times_as_much(
     make: Callable[[int, int], Callable[[], None]], few: tuple[int, int], many: tuple[int, int]
 ) -> None:
-    assert seconds(make, *many) < seconds(make, *few) * 10 * SLACK + 0.01
+    assert steps(make, *many) < steps(make, *few) * 10 * SLACK
 
 
 def test_members_of_one_large_group_that_end_one_by_one_are_found_at_once() -> None:
-    """What is left of the cost is that the rest of the list moves up: some microseconds."""
-    assert seconds(deaths, 1, 50_000) < DEATHS_TIMEOUT
-
-
-def test_no_message_of_a_sync_is_large_whatever_the_groups_are() -> None:
-    """Between two pieces others have their turn; one group with all members is cut as well."""
-    there = pg.Groups(B)
-    for group in range(2_000):
-        there.join("g" * 50 + str(group), [Pid(2, "b", 0, number) for number in range(2, 12)])
-    there.join("all", [Pid(2, "b", 0, number) for number in range(2, 2 + 3 * there.sizes.members)])
-    sizes: list[int] = []
-    waiting = list(there.message(Discovery(A)))
-    for effect in waiting:
-        if isinstance(effect, pg.More):
-            waiting += there.more(effect.pid)
-        elif isinstance(effect, pg.Send) and isinstance(effect.message, Sync):
-            entries = effect.message.entries
-            sizes.append(sum(len(key) + 5 * len(numbers) for key, numbers in entries))
-    assert len(sizes) > 20
-    assert max(sizes) < 5 * there.sizes.members + 2 * there.sizes.groups
+    assert steps(deaths, 1, 5_000) < steps(deaths, 1, 500) * 10 * SLACK

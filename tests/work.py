@@ -1,0 +1,61 @@
+"""Count the work of some code, for tests of how a cost grows. Times would vary with the load."""
+
+import sys
+import tracemalloc
+from contextlib import contextmanager
+
+from msgspec.structs import astuple
+
+from otpy.terms.pid import Pid
+
+BYTES_OF_A_STEP = 256  # copying so many takes about as long as a line of Python
+
+
+class CountedPid(Pid, frozen=True):
+    """A pid whose comparisons are lines of Python, so that a search in a list counts as work."""
+
+    def __eq__(self, other):
+        return isinstance(other, Pid) and astuple(self) == astuple(other)
+
+    def __lt__(self, other):
+        return astuple(self) < astuple(other)
+
+    def __gt__(self, other):
+        return astuple(self) > astuple(other)
+
+    def __hash__(self):
+        return self.number
+
+
+class Work:
+    """The steps of the current thread: lines of Python, and optionally the memory they take."""
+
+    def __init__(self):
+        self.steps = 0
+        self._memory = 0
+
+    def count_line(self, frame, event, arg):
+        self.steps += 1
+        return self.count_line
+
+    def count_line_and_memory(self, frame, event, arg):
+        memory, peak = tracemalloc.get_traced_memory()
+        self.steps += 1 + max(0, peak - self._memory) // BYTES_OF_A_STEP
+        self._memory = memory
+        tracemalloc.reset_peak()
+        return self.count_line_and_memory
+
+
+@contextmanager
+def counted(*, copies=False):
+    """Count the steps of a block. With ``copies``, a copy of a container counts by its size."""
+    work, before = Work(), sys.gettrace()
+    if copies:
+        tracemalloc.start()
+    sys.settrace(work.count_line_and_memory if copies else work.count_line)
+    try:
+        yield work
+    finally:
+        sys.settrace(before)
+        if copies:
+            tracemalloc.stop()
