@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from otpy.machines import pg
-from otpy.machines.pg import Discovery, read
+from otpy.machines.pg import Discovery, Sync, read
 from otpy.terms.pid import Pid
 from tests.work import CountedPid, counted
 
@@ -103,3 +103,21 @@ def test_ten_times_as_many_memberships_cost_about_ten_times_as_much(
 
 def test_members_of_one_large_group_that_end_one_by_one_are_found_at_once() -> None:
     assert steps(deaths, 1, 5_000) < steps(deaths, 1, 500) * 10 * SLACK
+
+
+def test_no_message_of_a_sync_is_large_whatever_the_groups_are() -> None:
+    """Between two pieces others have their turn; one group with all members is cut as well."""
+    there = pg.Groups(B)
+    for group in range(2_000):
+        there.join("g" * 50 + str(group), [Pid(2, "b", 0, number) for number in range(2, 12)])
+    there.join("all", [Pid(2, "b", 0, number) for number in range(2, 2 + 3 * there.sizes.members)])
+    sizes: list[int] = []
+    waiting = list(there.message(Discovery(A)))
+    for effect in waiting:
+        if isinstance(effect, pg.More):
+            waiting += there.more(effect.pid)
+        elif isinstance(effect, pg.Send) and isinstance(effect.message, Sync):
+            entries = effect.message.entries
+            sizes.append(sum(len(key) + 5 * len(numbers) for key, numbers in entries))
+    assert len(sizes) > 20
+    assert max(sizes) < 5 * there.sizes.members + 2 * there.sizes.groups
