@@ -4,6 +4,7 @@ import asyncio
 import importlib
 import inspect
 import operator
+import pickle
 import subprocess
 import sys as python
 from collections.abc import Iterator
@@ -702,6 +703,37 @@ def test_modules_within_modules_are_imported_by_their_public_path(first):
     paths = [path for outer in ("aio", "beam", "horde") for path in modules_in(outer)]
     assert {"aio.gen_server", "aio.pg", "aio.horde.registry", "beam.global_"} <= {*paths}
     subprocess.run([python.executable, "-c", first + PATHS, *reversed(paths)], check=True)
+
+
+FINDS_WITHOUT_IMPORTS = """
+import importlib.util, sys
+import otpy.aio
+before = {*sys.modules}
+assert importlib.util.find_spec("otpy.aio.ra") and importlib.util.find_spec("otpy.bridges.aio.pg")
+assert {*sys.modules} == before
+"""
+MOCKED_AT_FIRST_USE = """
+from unittest.mock import patch
+from otpy import aio, gen_server
+with patch("otpy.gen_server.cast"):
+    aio.call
+assert aio.cast is aio.gen_server.cast is gen_server.cast
+"""
+
+
+def test_the_search_for_a_module_of_aio_imports_nothing():
+    """Python searches under its global import lock, so an import there can deadlock."""
+    subprocess.run([python.executable, "-c", FINDS_WITHOUT_IMPORTS], check=True)
+
+
+def test_a_mock_at_the_first_use_of_aio_does_not_stay_in_it():
+    subprocess.run([python.executable, "-c", MOCKED_AT_FIRST_USE], check=True)
+
+
+@pytest.mark.parametrize("path", ["call", "start", "multi_call", "Node.stop", "beam.pg.join"])
+def test_a_function_of_aio_can_be_pickled(path):
+    function = operator.attrgetter(path)(aio)
+    assert pickle.loads(pickle.dumps(function)) is function
 
 
 def modules_in(path):

@@ -5,6 +5,8 @@ need a line for each function.
 """
 
 import inspect
+import json
+import textwrap
 from collections.abc import Iterator
 from operator import attrgetter
 from pathlib import Path
@@ -59,6 +61,8 @@ def value_of(path: str) -> str:
 def lines() -> Iterator[str]:
     """Yield the lines of the stub."""
     yield HEAD
+    names = textwrap.indent(textwrap.fill(json.dumps(sorted(NAMES))[1:-1], 96), "    ")
+    yield f"__all__ = [\n{names}\n]  # fmt: skip\n"
     for path, members in MEMBERS.items():
         yield f"class {class_of(path)}:\n    def __init__(self) -> None:"
         for name in members.split():

@@ -51,5 +51,5 @@ def test_what_must_check_does_and_every_mistake_is_found(checker: Callable[[], L
     assert found[BAD.name] == wrong
 
 
-def test_the_stub_of_aio_is_up_to_date():
+def test_the_stub_of_aio_is_up_to_date() -> None:
     assert aio_stub.STUB.read_text() == aio_stub.text(), "run python -m tests.typing.aio_stub"

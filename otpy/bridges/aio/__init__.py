@@ -12,18 +12,17 @@ process until it ends. ``async with aio.attached()`` makes it one for a block.
 
 from typing import Any
 
-from otpy.bridges.aio._modules import NAMES, make
+from otpy.bridges.aio._modules import MADE_LATER, NAMES, make
 
 __all__ = [*NAMES]  # pyright: ignore[reportUnsupportedDunderAll]  # type checkers read the stub
 
+for _name, _path in NAMES.items():
+    if _name not in MADE_LATER:
+        _module = _path.rpartition(".")[0]
+        globals()[_name] = getattr(globals()[_module], _name) if _module else make(_name)
+
 
 def __getattr__(name: str) -> Any:
-    # A name is made when it is first used, because some of them import the whole cluster.
-    if name not in NAMES:
+    if name not in MADE_LATER:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    module, _, _ = NAMES[name].rpartition(".")
-    return globals().setdefault(name, getattr(__getattr__(module), name) if module else make(name))
-
-
-def __dir__() -> list[str]:
-    return __all__
+    return globals().setdefault(name, make(name))

@@ -7,6 +7,16 @@ from otpy.bridges.aio import _run as _run
 from otpy.bridges.aio import _stream as _stream
 from otpy.bridges.aio import _types
 
+__all__ = [
+    "Cron", "Node", "Presence", "PubSub", "agent", "application", "attached", "beam", "blocking",
+    "call", "cast", "cluster_ready", "connect", "consumer_supervisor", "cron", "disconnect",
+    "dynamic_supervisor", "election", "enter_loop", "erpc", "ets", "gen_server", "gen_stage",
+    "gen_statem", "global_", "horde", "multi_call", "node", "partition_supervisor", "pg", "ping",
+    "process", "ra", "receive", "receive_response", "registry", "rpc", "sleep", "spawn",
+    "spawn_link", "spawn_monitor", "start", "start_link", "start_monitor", "start_node", "stop",
+    "supervisor", "sys", "task", "task_supervisor", "timer", "view", "wait_response"
+]  # fmt: skip
+
 class _Cron:
     def __init__(self) -> None:
         self.start_link = _types.on_node(otpy.Cron.start_link)

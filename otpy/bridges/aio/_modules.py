@@ -73,6 +73,12 @@ NAMES = {
     **{name: f"gen_server.{name}" for name in MEMBERS["gen_server"].split()},
     **{name: f"process.{name}" for name in ("blocking", "receive", "sleep")},
 }
+MODULES = {path for path in MEMBERS if path.islower()}
+# These import the whole cluster, so they are made when they are first used.
+MADE_LATER = {
+    *("Cron", "Presence", "PubSub", "application", "beam", "cluster_ready", "cron", "election"),
+    *("ets", "global_", "horde", "pg", "ra", "start_node"),
+}
 WRITTEN_OUT: dict[str, Callable[..., Any]] = {
     "Node.wait": _functions.wait_for_node,
     "attached": _run.attached,
@@ -124,35 +130,34 @@ def make(path: str) -> Any:
         return WRITTEN_OUT[path]
     original = attrgetter(path)(otpy)
     if path not in MEMBERS:
-        return WRAPPERS[wrapper_of(path)][1](original)
+        function = WRAPPERS[wrapper_of(path)][1](original)
+        if function is not original:  # pickle looks for a function under these names
+            function.__module__, function.__qualname__ = __package__, path
+        return function
     members = {name: make(f"{path}.{name}") for name in MEMBERS[path].split()}
-    if not isinstance(original, ModuleType):
+    if path not in MODULES:
         return SimpleNamespace(**members)
     text = f"The functions of ``otpy.{path}`` that wait, for coroutines."
     module = ModuleType(f"{__package__}.{path}", text)
     # With a ``__path__`` it is a package, so that the modules within it can be imported.
     vars(module).update(members, __all__=[*members], __path__=[])
-    return modules.setdefault(module.__name__, module)
+    return module
 
 
 class _Importer:
     """The finder and loader for ``import otpy.aio.pg``, because these modules have no file."""
 
     def find_spec(self, name: str, path: object, target: object = None) -> ModuleSpec | None:
-        if name.startswith(("otpy.aio.", f"{__package__}.")) and self._found(name) is not None:
-            return ModuleSpec(name, cast("Any", self))
-        return None
+        # This must not import anything, because Python calls it under its global import lock.
+        package, _, inner = name.partition(".aio.")
+        known = package in ("otpy", "otpy.bridges") and inner in MODULES
+        return ModuleSpec(name, cast("Any", self), is_package=True) if known else None
 
     def create_module(self, spec: ModuleSpec) -> None:
         return None
 
     def exec_module(self, module: ModuleType) -> None:
-        modules[module.__name__] = self._found(module.__name__) or module
-
-    def _found(self, name: str) -> ModuleType | None:
-        parent, _, last = name.rpartition(".")
-        found = getattr(modules.get(parent), last, None)
-        return found if isinstance(found, ModuleType) else None
+        modules[module.__name__] = attrgetter(module.__name__.partition(".aio.")[2])(otpy.aio)
 
 
 meta_path.append(_Importer())
