@@ -119,7 +119,9 @@ def main() -> int:
     parser.add_argument("commit", help="the earlier version")
     parser.add_argument("rows", nargs="*", help="by default all that both versions have")
     parser.add_argument("--rounds", type=int, default=9, help="more of them narrow the range")
+    parser.add_argument("--full", action="store_true", help="full sizes, which vary less")
     options = parser.parse_intermixed_args()
+    plan = "FULL" if options.full else "QUICK"
     slower = False
     with tempfile.TemporaryDirectory(prefix="otpy-bench-") as name:
         try:
@@ -132,7 +134,7 @@ def main() -> int:
             parser.error(f"not both versions have {', '.join(sorted(unknown))}")
         print(f"{'row':<24} {'candidate':<26} {'before':>11} {'now':>11} {'ratio':>6}  range")
         for row in options.rows or rows:
-            for key, found in compare(old, REPOSITORY, row, options.rounds, "QUICK").items():
+            for key, found in compare(old, REPOSITORY, row, options.rounds, plan).items():
                 print(line(key, found), flush=True)
                 slower |= found.verdict == "SLOWER" and "otpy" in key[1]
     return int(slower)
