@@ -533,8 +533,9 @@ class Loop(BehaviourLoop):
         if self.special and (later := self.aside(item, kind)) is not NOW:
             return later
         if kind is Cast:
+            callback = self.handle_cast  # ``self.handle_cast()`` would search for a method first
             try:
-                result: Next[Any] = self.handle_cast(item.request, self.state)
+                result: Next[Any] = callback(item.request, self.state)
             except BaseException as error:  # noqa: BLE001 - ends this process, with a report
                 self.crash(error, item)
             if result is None:
@@ -580,8 +581,9 @@ class Loop(BehaviourLoop):
         proc = self.proc
         from_ = item.from_
         proc.handling = from_
+        callback = self.handle_call  # as in ``handle``
         try:
-            result: CallResult[Any] = self.handle_call(item.request, from_, self.state)
+            result: CallResult[Any] = callback(item.request, from_, self.state)
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
             self.crash(error, item)
         if type(result) is Reply and result.timeout is None:  # as ``_call_done``, in less time
