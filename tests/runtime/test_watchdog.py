@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from otpy import Down, Node, Pid, Ref, gen_server, process, self_pid, supervisor
-from otpy.runtime.interrupt import interrupter
+from otpy.runtime.interrupt import frames_of, interrupter, may_end
 from otpy.runtime.scheduler import GreenProcess
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.testing import eventually
@@ -345,7 +345,9 @@ class Striker:
         sched = self.node.user
         way = interrupter(sched)
         while not self._stop:
-            turn, proc = sched.turn, sched.running
+            turn = sched.turn
+            # Until the dispatch of a turn begins, ``running`` is the process of the turn before.
+            proc = sched.running if may_end(frames_of(sched.thread)) else None
             if proc is None or proc.pid in self.spared or sched.turn != turn:
                 time.sleep(0)
                 continue
