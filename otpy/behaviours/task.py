@@ -22,6 +22,7 @@ from otpy.behaviours.results import Done, Exited
 from otpy.runtime import process
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_function, check_timeout
+from otpy.runtime.process import active_monitor
 from otpy.runtime.process_state import Process
 from otpy.terms.errors import BadArgument, CallExit, CallTimeout, ProcessExit, ReceiveTimeout
 from otpy.terms.messages import Down
@@ -193,7 +194,14 @@ def shutdown(
         down = _receive(_of(watch), None)
     expected = KILLED if brutal else SHUTDOWN
     reason = down.reason
-    if is_word(reason, NOPROC):
+    if is_word(reason, NOPROC) and _is_active(task.ref):
+        # It has just ended, and its reply or the ``Down`` of its own monitor is still on the way.
+        last = _receive(_of(task.ref), None)
+        if type(last) is not Down:
+            process.demonitor(task.ref, flush=True)
+            return Done(last[1])
+        reason = last.reason
+    elif is_word(reason, NOPROC):
         # It had ended before. The task's own monitor has the reason, unless that was taken already.
         reason = _reason_of_down(task.ref)
     process.demonitor(task.ref, flush=True)
@@ -338,6 +346,12 @@ def _result(got: Any, request: tuple[Any, ...]) -> Any:
     if is_word(got.reason, NOCONNECTION):
         raise CallExit(_why(got), request)
     return Exited(got.reason)
+
+
+def _is_active(monitor: Ref) -> bool:
+    me = current()
+    with me.owned:
+        return active_monitor(me, monitor) is not None
 
 
 def _reason_of_down(ref: Ref) -> Any:
