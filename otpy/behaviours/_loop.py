@@ -533,7 +533,7 @@ class Loop(BehaviourLoop):
         if self.special and (later := self.aside(item, kind)) is not NOW:
             return later
         if kind is Cast:
-            callback = self.handle_cast  # ``self.handle_cast()`` would search for a method first
+            callback = self.handle_cast  # calling the local variable avoids a slow method look-up
             try:
                 result: Next[Any] = callback(item.request, self.state)
             except BaseException as error:  # noqa: BLE001 - ends this process, with a report
@@ -581,7 +581,7 @@ class Loop(BehaviourLoop):
         proc = self.proc
         from_ = item.from_
         proc.handling = from_
-        callback = self.handle_call  # as in ``handle``
+        callback = self.handle_call  # calling the local variable avoids a slow method look-up
         try:
             result: CallResult[Any] = callback(item.request, from_, self.state)
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report

@@ -65,7 +65,8 @@ MEMBERS = {
         start_link stop terminate_child""",
     "timer": "sleep",
 }
-# The names in ``aio`` itself, each with its path. Those of three modules also have short names.
+# The names in ``aio`` itself, each with its path. ``aio.call`` is short for
+# ``aio.gen_server.call``. A later entry wins, so ``start`` is that of ``gen_server``.
 NAMES = {
     **{name: name for name in MEMBERS if "." not in name},
     **{name: name for name in ("attached", "cluster_ready", "start_node")},
@@ -73,7 +74,7 @@ NAMES = {
     **{name: f"gen_server.{name}" for name in MEMBERS["gen_server"].split()},
     **{name: f"process.{name}" for name in ("blocking", "receive", "sleep")},
 }
-MODULES = {path for path in MEMBERS if path.islower()}
+MODULES = {path for path in MEMBERS if path.islower()}  # the other paths are classes
 # These import the whole cluster, so they are made when they are first used.
 MADE_LATER = {
     *("Cron", "Presence", "PubSub", "application", "beam", "cluster_ready", "cron", "election"),

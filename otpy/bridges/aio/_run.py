@@ -129,7 +129,7 @@ def awaited(fn: Callable[..., Any], *, links: bool = False, takes_node: bool = F
 
     With ``links`` the task stays a process until it ends, because a link, a monitor, a lock or a
     result belongs to that process. ``takes_node`` adds the keyword ``node``, for the node of that
-    process; a parameter ``node`` of ``fn`` is called ``name`` then.
+    process; if ``fn`` has its own parameter ``node``, that is renamed to ``name``.
     """
     signature = inspect.signature(fn)
     renamed = takes_node and "node" in signature.parameters
