@@ -44,15 +44,28 @@ def test_two_versions_are_compared_in_spite_of_a_few_wild_rounds(factor, verdict
     old = [1.0, 2.0, 3.0] * 7
     noise = [0.3, 4.0, *(0.98 + number / 500 for number in range(19))]
     new = [one * factor * other for one, other in zip(old, noise, strict=True)]
-    assert versions.Comparison(old, new).verdict == verdict
+    found = versions.Comparison()
+    for before, now in zip(old, new, strict=True):
+        found.add({"value": before, "rounds": [before]}, {"value": now, "rounds": [now]})
+    assert found.verdict == verdict
+
+
+def test_a_median_is_compared_turn_by_turn_and_another_figure_as_it_is():
+    found = versions.Comparison()
+    found.add({"value": 2, "rounds": [1, 2, 4]}, {"value": 4, "rounds": [1, 4, 4]})
+    found.add({"value": 4, "rounds": [1, 2, 4]}, {"value": 12, "rounds": [1, 2, 12]})
+    assert found.ratios == [1, 3]
 
 
 def test_each_version_measures_its_own_code(tmp_path):
     unpack_for_tests(tmp_path, "otpy", "tests", "examples")
-    found = versions.compare(tmp_path.resolve(), REPOSITORY, "registry_lookup", 1, "TINY")
+    found = versions.compare(
+        tmp_path.resolve(), REPOSITORY, "registry_lookup", "TINY", rounds=1, seconds=0
+    )
     assert {candidate for _, candidate, _ in found} == {"otpy green", "otpy thread"}
 
 
+@pytest.mark.long
 @pytest.mark.skipif(bool(beam.missing()), reason=beam.missing())
 def test_bgs_13_a_call_across_the_border_is_judged_beside_one_between_beam_nodes() -> None:
     made = border.call(replace(TINY, beam=True))

@@ -1,60 +1,61 @@
 """``python -m tests.benchmarks.versions COMMIT``: the checkout beside an earlier version.
 
-Each version runs its own benchmarks, in a new OS process for each round. Rounds alternate between
-the versions, so that what slows the machine slows both.
+Each version runs its own benchmarks, in a new OS process for each round. Within a round the two
+programs take turns at each candidate, because the speed of a machine changes within seconds.
 """
 
 import argparse
-import json
+import itertools
 import math
 import os
+import re
 import statistics
 import subprocess
 import sys
 import tempfile
+import time
 from collections import defaultdict
-from dataclasses import dataclass
+from contextlib import ExitStack, closing
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from tests.benchmarks.table import Unit, shown
+from tests.benchmarks.worker import Talker
 from tests.released.released import REPOSITORY, NoHistory, unpack
 
 TOLERANCE = 1.05  # a figure counts as slower if it is surely more than this many times the old one
 DOUBT = 0.05  # the chance that the true ratio is outside of the printed range
+TURNS_TIME = 0.5  # seconds for which both versions take turns at one candidate, in one round
 SIZE_VERDICTS = {"SLOWER": "LARGER", "faster": "smaller"}
-ROUND_TIMEOUT = 900.0  # seconds
-# These programs use only what the benchmarks of all versions have.
+END = str(Path(__file__).with_name("versions_end.py"))
 LIST = "from tests.benchmarks.__main__ import ROWS; print(*ROWS)"
-MEASURE = """
-import dataclasses, json, os, sys
-import otpy
-from tests.benchmarks import plan
-from tests.benchmarks.__main__ import ROWS
-
-assert os.path.dirname(os.path.dirname(otpy.__file__)) == os.getcwd(), otpy.__file__
-sys.setswitchinterval(0.0005)
-made = ROWS[sys.argv[1]](dataclasses.replace(getattr(plan, sys.argv[2]), beam=False))
-print(json.dumps([dataclasses.asdict(one) for one in made if one.value]))
-"""
 Key = tuple[str, str, Unit]  # the row and the candidate of a figure, and its unit
+Answer = dict[str, Any]  # one line of ``versions_end.py``, or one of its figures
 
 
 @dataclass(frozen=True)
 class Comparison:
-    """The rounds of one figure in both versions, in pairs."""
+    """One figure in each round: its old value, its new value, and the new one as a multiple."""
 
-    old: list[float]
-    new: list[float]
+    old: list[float] = field(default_factory=list[float])
+    new: list[float] = field(default_factory=list[float])
+    ratios: list[float] = field(default_factory=list[float])
 
-    @property
-    def ratios(self) -> list[float]:
-        """The new figure of each round as a multiple of the old one, in ascending order."""
-        return sorted(new / old for old, new in zip(self.old, self.new, strict=True))
+    def add(self, old: Answer, new: Answer) -> None:
+        """Add the figures of a round. A median is compared turn by turn."""
+        self.old.append(old["value"])
+        self.new.append(new["value"])
+        if all(one["value"] == statistics.median(one["rounds"]) for one in (old, new)):
+            turns = zip(old["rounds"], new["rounds"], strict=False)
+            self.ratios.append(statistics.median(now / before for before, now in turns if before))
+        else:
+            self.ratios.append(new["value"] / old["value"])
 
     @property
     def range(self) -> tuple[float, float]:
         """The bounds of the true ratio by the sign test, which assumes nothing about the noise."""
-        ratios, outside = self.ratios, 0
+        ratios, outside = sorted(self.ratios), 0
         count = len(ratios)
         while 2 * sum(math.comb(count, k) for k in range(outside + 2)) <= DOUBT * 2**count:
             outside += 1
@@ -71,34 +72,71 @@ class Comparison:
         return "faster" if high < 1 else "same"
 
 
-def _run(folder: Path, *program: str) -> str:
-    """Run a program with the version in ``folder``; return its last line."""
-    done = subprocess.run(
-        [sys.executable, "-c", *program],
-        cwd=folder,
-        env={**os.environ, "PYTHONPATH": str(folder), "PYTHONDONTWRITEBYTECODE": ""},
-        capture_output=True,
-        text=True,
-        timeout=ROUND_TIMEOUT,
-        check=False,
-    )
-    if done.returncode:
-        raise RuntimeError(f"the benchmark in {folder} has failed:\n{done.stderr}")
-    return done.stdout.splitlines()[-1]
+def _rows(folder: Path) -> list[str]:
+    """Return the rows of the version in ``folder``."""
+    env = {**os.environ, "PYTHONPATH": str(folder), "PYTHONDONTWRITEBYTECODE": ""}
+    listed = subprocess.check_output([sys.executable, "-c", LIST], cwd=folder, env=env, text=True)
+    return listed.split()
 
 
-def compare(old: Path, new: Path, row: str, rounds: int, plan: str) -> dict[Key, Comparison]:
-    """Measure a row in the versions of two folders; return the figures that both have."""
-    taken: dict[Key, tuple[list[float], list[float]]] = defaultdict(lambda: ([], []))
-    sides = [(0, old), (1, new)]
-    for _ in range(rounds):
-        for side, folder in sides:
-            for one in json.loads(_run(folder, MEASURE, row, plan)):
-                # Other work on the machine only adds time, so the best one varies least.
-                value = min(one["rounds"]) if one["unit"] == "op" else one["value"]
-                taken[one["row"], one["candidate"], one["unit"]][side].append(value)
-        sides.reverse()
-    return {key: Comparison(*both) for key, both in taken.items() if len(both[0]) == len(both[1])}
+def _take_turns(programs: list[Talker], candidate: str) -> None:
+    """Let both programs measure a candidate, in pairs. They alternate in who goes first."""
+    deadline = time.monotonic() + TURNS_TIME
+    for pair in itertools.cycle((programs, programs[::-1])):
+        for program in pair:
+            program.ask(candidate)
+        if time.monotonic() > deadline:
+            return
+
+
+def _round(folders: list[Path], row: str, plan: str) -> list[dict[Key, Answer]]:
+    """Measure a row in a new program for each folder; return the figures of otpy from each."""
+    env = {**os.environ, "PYTHONDONTWRITEBYTECODE": ""}
+    with ExitStack() as stack:
+        commands = [[sys.executable, "-P", END, str(folder), row, plan] for folder in folders]
+        programs = [stack.enter_context(closing(Talker(command, env))) for command in commands]
+        for program in programs:
+            program.ask("ready")  # neither may measure while the other still imports
+        answers: list[Answer] = [{"candidates": []}, {"candidates": []}]
+        while any("candidates" in answer for answer in answers):
+            first, second = (answer.get("candidates", []) for answer in answers)
+            for candidate in first:
+                if candidate in second and "otpy" in candidate:
+                    _take_turns(programs, candidate)
+            answers = [
+                answer if "figures" in answer else program.ask("")
+                for program, answer in zip(programs, answers, strict=True)
+            ]
+    return [
+        {_key(one): one for one in answer["figures"] if "otpy" in one["candidate"]}
+        for answer in answers
+    ]
+
+
+def _key(figure: Answer) -> Key:
+    """Name a figure. "median of 3" loses its count, because the number of turns varies."""
+    return figure["row"], re.sub(r" of \d+$", "", figure["candidate"]), figure["unit"]
+
+
+def compare(
+    old: Path, new: Path, row: str, plan: str, *, rounds: int, seconds: float
+) -> dict[Key, Comparison]:
+    """Measure a row in the versions of two folders; return the figures that both have.
+
+    More than ``rounds`` are taken while a figure is unclear, until ``seconds`` have passed.
+    """
+    found: dict[Key, Comparison] = defaultdict(Comparison)
+    deadline = time.monotonic() + seconds
+    for number in itertools.count():
+        unclear = any(one.verdict == "unclear" for one in found.values())
+        if number >= rounds and (not unclear or time.monotonic() > deadline):
+            break
+        step = -1 if number % 2 else 1
+        before, now = _round([old, new][::step], row, plan)[::step]
+        for key in now:
+            if key in before:
+                found[key].add(before[key], now[key])
+    return found
 
 
 def line(key: Key, found: Comparison) -> str:
@@ -108,17 +146,20 @@ def line(key: Key, found: Comparison) -> str:
     ratio, (low, high) = statistics.median(found.ratios), found.range
     cells = f"{row:<24} {candidate:<26} {old:>11} {new:>11} {ratio:>6.2f}"
     verdict = SIZE_VERDICTS.get(found.verdict, found.verdict) if unit == "B" else found.verdict
-    return f"{cells}  {low:.2f} to {high:.2f}  {verdict}"
+    return f"{cells}  {low:.2f} to {high:.2f} {len(found.ratios):>6}  {verdict}"
 
 
 def main() -> int:
-    """Print the table; the exit code is 1 if a figure of otpy is slower or larger."""
+    """Print the table; the exit code is 1 if a figure is slower or larger."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.benchmarks.versions", description=__doc__
     )
     parser.add_argument("commit", help="the earlier version")
     parser.add_argument("rows", nargs="*", help="by default all that both versions have")
-    parser.add_argument("--rounds", type=int, default=9, help="more of them narrow the range")
+    parser.add_argument("--rounds", type=int, default=6, help="at least so many for each row")
+    parser.add_argument(
+        "--seconds", type=float, default=120, help="for each row, while it is unclear"
+    )
     parser.add_argument("--full", action="store_true", help="full sizes, which vary less")
     options = parser.parse_intermixed_args()
     plan = "FULL" if options.full else "QUICK"
@@ -128,15 +169,17 @@ def main() -> int:
             old = unpack(Path(name).resolve(), "otpy", "tests", "examples", commit=options.commit)
         except NoHistory as error:
             parser.error(str(error))
-        known = _run(old, LIST).split()
-        rows = [row for row in _run(REPOSITORY, LIST).split() if row in known]
+        known = _rows(old)
+        rows = [row for row in _rows(REPOSITORY) if row in known]
         if unknown := set(options.rows) - set(rows):
             parser.error(f"not both versions have {', '.join(sorted(unknown))}")
-        print(f"{'row':<24} {'candidate':<26} {'before':>11} {'now':>11} {'ratio':>6}  range")
+        names = f"{'row':<24} {'candidate':<26} {'before':>11} {'now':>11} {'ratio':>6}"
+        print(f"{names}  {'range':<12} rounds")
         for row in options.rows or rows:
-            for key, found in compare(old, REPOSITORY, row, options.rounds, plan).items():
+            limits = {"rounds": options.rounds, "seconds": options.seconds}
+            for key, found in compare(old, REPOSITORY, row, plan, **limits).items():
                 print(line(key, found), flush=True)
-                slower |= found.verdict == "SLOWER" and "otpy" in key[1]
+                slower |= found.verdict == "SLOWER"
     return int(slower)
 
 

@@ -1,0 +1,49 @@
+"""One version's side of ``versions``: ``python -P versions_end.py FOLDER ROW PLAN``.
+
+It runs a row of the benchmarks in ``FOLDER``, and stops wherever the row alternates between its
+candidates. The first line in is answered once everything is imported. Each later one names a
+candidate to measure once; an empty line lets the row start or go on. Their answers are JSON with
+either the ``candidates`` or the ``figures`` of the finished row.
+
+It uses only what the benchmarks of all versions have.
+"""
+
+import dataclasses
+import json
+import os
+import sys
+from collections.abc import Callable, Mapping
+from importlib import import_module
+from pathlib import Path
+
+
+def alternate(candidates: Mapping[str, Callable[[], float]], rounds: int) -> dict[str, list[float]]:
+    """Measure the candidates that are asked for, in place of ``plan.alternate``."""
+    taken: dict[str, list[float]] = {name: [] for name in candidates}
+    while True:
+        print(json.dumps({"candidates": [*candidates]}), flush=True)
+        name = input()
+        if not name:
+            return {name: taken[name] or [measure()] for name, measure in candidates.items()}
+        taken[name].append(candidates[name]())
+
+
+def main(folder: str, row: str, plan_name: str) -> None:
+    """Run the row with the code in ``folder``."""
+    os.chdir(folder)
+    os.environ["PYTHONPATH"] = folder  # for the programs that the row starts
+    sys.path.insert(0, folder)
+    plans = import_module("tests.benchmarks.plan")
+    vars(plans)["alternate"] = alternate  # before the rows import it
+    rows = import_module("tests.benchmarks.__main__").ROWS
+    assert Path(sys.modules["otpy"].__path__[0]).parent == Path(folder)
+    sys.setswitchinterval(0.0005)
+    input()
+    print(json.dumps("ready"), flush=True)
+    input()
+    made = rows[row](dataclasses.replace(getattr(plans, plan_name), beam=False))
+    print(json.dumps({"figures": [dataclasses.asdict(one) for one in made if one.value]}))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
