@@ -46,7 +46,7 @@ def tls(authority):
     return authority.certificate("py")
 
 
-@pytest.fixture(scope="module", params=["1.2", "1.3"])
+@pytest.fixture(scope="module", params=[pytest.param("1.2", marks=pytest.mark.long), "1.3"])
 def one_elixir(request, epmd, authority, tmp_path_factory):
     """An Elixir node that speaks one version of TLS, and often changes its keys."""
     home = tmp_path_factory.mktemp("tls")

@@ -54,7 +54,7 @@ app = asgi.Lifespan(empty, [(Job, None)], strategy="one_for_one", node=here)
 """
 
 
-@pytest.fixture(params=["a list", "DNS"])
+@pytest.fixture(params=[pytest.param("a list", marks=pytest.mark.long), "DNS"])
 def servers(request, tmp_path):
     (tmp_path / "served.py").write_text(APP)
     with socket.create_server((HOSTS[0], 0)) as probe:

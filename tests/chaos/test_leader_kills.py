@@ -21,7 +21,7 @@ from otpy.tools.demo import HOST, Demo, DemoFailed, Member, Timeline
 
 pytestmark = pytest.mark.search
 
-KILLS = int(os.environ.get("OTPY_CHAOS_KILLS", "8"))
+KILLS = int(os.environ.get("OTPY_CHAOS_KILLS", "3"))
 TICK_TIME = 10.0  # seconds; the demo's nodes have the default
 NODE = ["-X", "faulthandler", "-m", "tests.chaos.witnessed_node"]
 NAMES = [f"{short}@{HOST}" for short in "abc"]

@@ -32,6 +32,7 @@ def test_sessions_hold_while_nodes_are_cut_stalled_and_killed(tmp_path: Path) ->
         assert downs >= SECONDS / 2, chaos.story()  # a busy machine is slow to connect again
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("how", "words"),
     [("stale", "outside a session"), ("lossy", "a gap"), ("twice", "or twice")],

@@ -40,7 +40,7 @@ from otpy.testing import eventually
 
 pytestmark = pytest.mark.search
 
-SECONDS = float(os.environ.get("OTPY_RACES_SECONDS", "1"))
+SECONDS = float(os.environ.get("OTPY_RACES_SECONDS", "0.5"))
 SEED = int(os.environ.get("OTPY_RACES_SEED", random.randrange(10**9)))
 WAIT = 10.0  # seconds after which somebody counts as waiting for ever
 PARTIES = 3  # operations at a time

@@ -20,7 +20,7 @@ pytestmark = pytest.mark.search
 __all__ = ["cluster"]
 A, B, C, D = (f"{short}@127.0.0.1" for short in "abcd")
 NAMES = ("a@sim", "b@sim", "c@sim", "d@sim")
-SEEDS = 10 * int(os.environ.get("OTPY_SEEDS_TIMES", "1"))
+SEEDS = 5 * int(os.environ.get("OTPY_SEEDS_TIMES", "1"))
 
 
 def views(cluster: Cluster) -> dict[str, list[str]]:

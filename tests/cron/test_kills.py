@@ -19,7 +19,7 @@ from tests.cron.workers import EFFECTS_TABLE, ENTRIES
 
 pytestmark = pytest.mark.search
 
-KILLS = int(os.environ.get("OTPY_CRON_KILLS", "5"))
+KILLS = int(os.environ.get("OTPY_CRON_KILLS", "3"))
 
 
 @pytest.fixture

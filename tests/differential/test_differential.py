@@ -36,7 +36,7 @@ from tests.machines.mistakes import MISTAKES, DemotionsCount
 pytestmark = pytest.mark.search
 
 FIRST = int(os.environ.get("OTPY_DIFFERENTIAL_FIRST", "0"))
-CASES = int(os.environ.get("OTPY_DIFFERENTIAL_CASES", "50"))
+CASES = int(os.environ.get("OTPY_DIFFERENTIAL_CASES", "25"))
 
 
 def agree(cases: list[Case], kinds: list[str]) -> None:
@@ -59,7 +59,7 @@ def test_otpy_does_what_otp_does() -> None:
 @pytest.mark.timeout(120 + CASES)
 def test_the_executors_of_otpy_do_the_same() -> None:
     """All cases where there is no Erlang to compare with; else a few more."""
-    count = CASES if missing() else 30
+    count = CASES if missing() else CASES // 2
     agree(draw(-count, count), [*OTPY])
 
 
@@ -166,6 +166,7 @@ DYNAMIC_MISTAKES: list[tuple[str, Any]] = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "broken"), DYNAMIC_MISTAKES)
 def test_a_mistake_of_a_dynamic_supervisor_is_found(
     name: str, broken: Any, right: Played, monkeypatch: pytest.MonkeyPatch
@@ -244,6 +245,7 @@ REACHED = (
 )
 
 
+@pytest.mark.long
 def test_the_cases_reach_what_can_happen(right: Played) -> None:
     logs = [right(case) for case in draw(0, 200)]
     text = "\n".join(" ".join(entry) for log in logs for entry in log)

@@ -28,9 +28,9 @@ MAKERS = {
 STORES = ["etcd", "consul", "postgres", "kubernetes"]
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def servers(tmp_path_factory):
-    """Start each store when a test first needs it; end all of them after the last test."""
+    """Start each store when a test first needs it. Idle ones use CPU, so they end with a module."""
     running = {}
 
     def server(name):

@@ -339,7 +339,7 @@ def test_klease_11_a_pod_needs_no_options(name, tmp_path, monkeypatch):
 # Several API servers.
 
 
-@pytest.fixture(params=["fake", "real"])
+@pytest.fixture(params=["fake", pytest.param("real", marks=pytest.mark.long)])
 def pair(request, tmp_path):
     """Two ways to one cluster: the options for both, and a function that ends the first."""
     if request.param == "real":

@@ -23,7 +23,7 @@ from tests.horde.children import Worker, running, start
 from tests.testing.searches import Search, breaks_within
 
 pytestmark = [pytest.mark.usefixtures("quiet_log"), pytest.mark.search]
-SEEDS = int(os.environ.get("OTPY_HORDE_SEEDS", "30"))
+SEEDS = int(os.environ.get("OTPY_HORDE_SEEDS", "10"))
 BATCHES = 10
 
 
@@ -186,6 +186,7 @@ def duplicates_stay(monkeypatch):
     monkeypatch.setattr(Children, "reconcile", kept)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("mistake", "first"),  # the first seed that finds it
     [

@@ -16,7 +16,6 @@ from tests.inspection.conftest import B
 from tests.inspection.crowd import LOOKS, crowded
 from tests.work import counted
 
-MANY = 100_000
 STEPS_OF_A_PROCESS = 35  # a look takes 2 to 24
 STEPS_OF_A_SLICE = 35_000  # about 2 ms
 
@@ -255,10 +254,11 @@ def slices_of(look, node):
     return [end - start for start, end in pairwise([*pauses, work.steps])]
 
 
-def test_cli_07_and_obet_01_a_look_at_100_000_processes_is_cheap_and_in_slices():
-    with crowded(MANY) as node:
+@pytest.mark.parametrize("many", [20_000, pytest.param(100_000, marks=pytest.mark.long)])
+def test_cli_07_and_obet_01_a_look_at_many_processes_is_cheap_and_in_slices(many):
+    with crowded(many) as node:
         for name, look in LOOKS.items():
             slices = slices_of(look, node)
-            assert len(node.procs) > MANY
-            assert sum(slices) < STEPS_OF_A_PROCESS * MANY, name
+            assert len(node.procs) > many
+            assert sum(slices) < STEPS_OF_A_PROCESS * many, name
             assert max(slices) < STEPS_OF_A_SLICE, name

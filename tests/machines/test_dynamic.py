@@ -248,6 +248,7 @@ def test_a_restart_is_not_dearer_when_there_were_many() -> None:
 # Seeded mistakes: each is found by the same search.
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("broken", MISTAKES)
 def test_a_seeded_mistake_is_found(broken: type[Dynamic]) -> None:
     find(

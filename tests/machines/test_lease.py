@@ -109,6 +109,7 @@ def test_a_seeded_mistake_is_found(broken: type[Any], first: int, options: dict[
         search(first, **role, **options)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "broken", [mistakes.PromisesNoLongerThanTheLease, mistakes.TrustsTheHoldersClock]
 )

@@ -1,5 +1,6 @@
 """The machine of process groups under every order of events a seed gives."""
 
+import os
 from collections import Counter
 from typing import Any
 
@@ -21,7 +22,8 @@ def _small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pg.Groups, "sizes", pg.Sizes(groups=12, members=2))
 
 
-@pytest.mark.parametrize("batch", range(8))
+@pytest.mark.search
+@pytest.mark.parametrize("batch", range(2 * int(os.environ.get("OTPY_SEEDS_TIMES", "1"))))
 def test_all_nodes_agree_at_rest_whatever_happened(batch: int) -> None:
     for seed in range(batch * 100, batch * 100 + 100):
         try:

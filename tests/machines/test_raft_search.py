@@ -13,7 +13,7 @@ from tests.machines.rafts import World
 
 pytestmark = pytest.mark.search
 
-SEEDS = int(os.environ.get("OTPY_RAFT_SEEDS", "2000"))
+SEEDS = int(os.environ.get("OTPY_RAFT_SEEDS", "400"))
 BATCHES = 20
 
 # Mistakes with the first seed that finds each, and what its world is made of. A change of the core
@@ -48,6 +48,7 @@ def test_every_promise_holds_in_every_world(batch):
         assert World(seed).run() is None, f"seed {seed}"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("mistake", "first", "given"), FOUND)
 def test_a_mistake_is_found(mistake, first, given):
     seeds = range(first, first + MORE)

@@ -297,6 +297,7 @@ def test_it_counts_crashes_as_otp_does(limit: int, period: int, waits: list[int]
 # Seeded mistakes: each is found by the same search.
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("broken", MISTAKES)
 def test_a_seeded_mistake_is_found(broken: type[Restarts]) -> None:
     find(

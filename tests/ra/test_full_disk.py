@@ -33,5 +33,6 @@ def test_rbet_06_and_rlog_09_a_full_disk_is_read_freed_and_used_again(tmp_path):
     run("tests.ra.full_disk", tmp_path, [tmp_path])
 
 
+@pytest.mark.long
 def test_rlog_09_histories_are_linearizable_while_disks_are_full(tmp_path):
     run("tests.ra.histories", tmp_path, [tmp_path / name for name in "abc"], "1", "fill")

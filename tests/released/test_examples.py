@@ -38,6 +38,7 @@ def changed(released: Path) -> list[str]:
     return sorted({str(Path(*path.parts[:2])) for path in files if path not in same})
 
 
+@pytest.mark.long
 @pytest.mark.timeout(600)  # it is a whole run of pytest
 def test_released_examples_run_on_the_current_version(released_examples: Path) -> None:
     chosen = changed(released_examples)

@@ -141,6 +141,7 @@ MISTAKES = [
 FOUND_BY: dict[type[g.Names], int] = {TellsNobodyOfDeaths: 28, WaitsForTheDead: 30}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("broken", MISTAKES)
 def test_a_mistake_in_the_machine_is_found_through_its_users(
     broken: type[g.Names], monkeypatch: pytest.MonkeyPatch
@@ -149,10 +150,12 @@ def test_a_mistake_in_the_machine_is_found_through_its_users(
     assert breaks_within(100, SEARCH, FOUND_BY.get(broken, 0))
 
 
+@pytest.mark.long
 def test_the_machine_itself_is_not_taken_for_a_mistake() -> None:
     assert not breaks_within(20, SEARCH)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("broken", "search"),
     [
@@ -168,6 +171,7 @@ def test_a_mistake_about_processes_of_other_nodes_is_found(
     assert breaks_within(50, search)
 
 
+@pytest.mark.long
 def test_the_machine_itself_is_not_taken_for_one_of_those() -> None:
     assert not breaks_within(10, global_elsewhere.ONE_WAY)
 

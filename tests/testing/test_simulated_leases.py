@@ -120,6 +120,7 @@ def test_a_mistake_in_the_machines_is_found_through_their_users(
     assert breaks_within(250, SEARCH, FOUND_BY.get(broken, 0))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("broken", OF_CHANGES)
 def test_a_mistake_about_a_change_of_members_is_found_through_their_users(
     broken: Any, monkeypatch: pytest.MonkeyPatch

@@ -102,6 +102,7 @@ MISTAKES: list[type[pg.Groups]] = [
 FOUND_BY = {pg_mistakes.AddsPieces: 74, pg_mistakes.CountsOnce: 62, pg_mistakes.TellsTooLate: 74}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("broken", MISTAKES)
 def test_a_mistake_in_the_machine_is_found_through_its_users(
     broken: Any, monkeypatch: pytest.MonkeyPatch
@@ -110,5 +111,6 @@ def test_a_mistake_in_the_machine_is_found_through_its_users(
     assert breaks_within(200, pg_cluster.SEARCH, FOUND_BY.get(broken, 0))
 
 
+@pytest.mark.long
 def test_the_machine_itself_is_not_taken_for_a_mistake() -> None:
     assert not breaks_within(20, pg_cluster.SEARCH)

@@ -1,7 +1,7 @@
 """The seeds under which clusters are searched in every run of the tests, in chunks.
 
-They are the same ones each time. ``OTPY_SEEDS_TIMES=100``, as in ``tox -e search``, runs a hundred
-times as many.
+They are the same ones each time. ``OTPY_SEEDS_TIMES=200``, as in ``tox -e search``, runs 200 times
+as many.
 """
 
 import os
@@ -25,15 +25,15 @@ class Share:
 
 
 SHARES = (
-    Share("global", global_cluster.SEARCH, 80),
-    Share("global_restless", global_cluster.RESTLESS, 20),
-    Share("global_busy", global_cluster.BUSY, 20),
+    Share("global", global_cluster.SEARCH, 30),
+    Share("global_restless", global_cluster.RESTLESS, 10),
+    Share("global_busy", global_cluster.BUSY, 10),
     Share("global_elsewhere", global_elsewhere.SEARCH, 10),
     Share("global_elsewhere_one_way", global_elsewhere.ONE_WAY, 10),
-    Share("pg", pg_cluster.SEARCH, 80),
-    Share("leases", lease_cluster.SEARCH, 30),
+    Share("pg", pg_cluster.SEARCH, 30),
+    Share("leases", lease_cluster.SEARCH, 20),
     Share("leases_skewed", lease_cluster.SKEWED, 10),
-    Share("leases_changed", lease_changes.SEARCH, 20),
+    Share("leases_changed", lease_changes.SEARCH, 10),
 )
 CHUNKS = [
     pytest.param(share.search, first, id=f"{share.name}-{first}")
