@@ -17,6 +17,7 @@ from examples.headless_service.pod import options, start
 from otpy import Node, node
 from otpy.testing import eventually
 from tests.distribution.name_server import NAME, NameServer, reply
+from tests.ports import free_port
 
 ROOT = Path(__file__).parents[2]
 BROADCAST = "127.255.255.255"
@@ -65,17 +66,10 @@ class Service:
 Running = Callable[[Service, str], Pod]
 
 
-def free_port(kind: socket.SocketKind, address: str) -> int:
-    with socket.socket(socket.AF_INET, kind) as probe:
-        probe.bind((address, 0))
-        port: int = probe.getsockname()[1]
-        return port
-
-
 @pytest.fixture
 def dns() -> Iterator[Service]:
     """A headless service: its name gives the addresses that are listed."""
-    port = free_port(socket.SOCK_STREAM, ONE)
+    port = free_port()
     listed: list[str] = []
     with NameServer(lambda query: reply(query, listed)) as server:
         where = ["--nameserver", "127.0.0.1", "--nameserver-port", str(server.port)]
@@ -85,7 +79,7 @@ def dns() -> Iterator[Service]:
 @pytest.fixture
 def gossip() -> Service:
     """The air of this machine."""
-    port = free_port(socket.SOCK_DGRAM, BROADCAST)
+    port = free_port()
     return Service(["--gossip", BROADCAST, "--gossip-port", str(port)])
 
 

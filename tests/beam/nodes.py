@@ -17,6 +17,7 @@ from otpy.beam import Beam
 from otpy.cluster.start import open_node
 from otpy.distribution.start import MeshOptions
 from otpy.distribution.transport import Timings
+from tests.ports import free_port
 
 COOKIE = "loopback-only"
 SCRIPT = Path(__file__).with_name("node.exs")
@@ -26,11 +27,6 @@ needs_elixir = pytest.mark.skipif(
     shutil.which("elixir") is None or shutil.which("epmd") is None,
     reason="Elixir and Erlang are not installed",
 )
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as sock:
-        return sock.getsockname()[1]
 
 
 class Epmd:

@@ -26,7 +26,6 @@ from tests.beam.nodes import (
     Elixir,
     Epmd,
     changed_timings,
-    free_port,
     needs_elixir,
     python,
     until,
@@ -34,6 +33,7 @@ from tests.beam.nodes import (
 from tests.beam.peer import TICK, Peer, port_of
 from tests.beam.test_calls import HERE, Counter
 from tests.beam.test_signals import start_there
+from tests.ports import free_port
 
 PY = "py@127.0.0.1"
 pytestmark = needs_elixir

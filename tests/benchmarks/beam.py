@@ -13,6 +13,7 @@ from pathlib import Path
 
 from tests.benchmarks.plan import Plan
 from tests.benchmarks.worker import Talker, at_once
+from tests.ports import free_port
 
 SCRIPT = str(Path(__file__).with_name("beam.exs"))
 LOOPBACK = "-kernel inet_dist_use_interface {127,0,0,1}"
@@ -49,17 +50,10 @@ def alone() -> Generator[Talker, None, None]:
         node.close()
 
 
-def _free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
-
-
 @contextmanager
 def _epmd() -> Generator[dict[str, str], None, None]:
     """An epmd of our own on the loopback interface, gone afterwards; the nodes' environment."""
-    port = _free_port()
+    port = free_port()
     env = {**os.environ, "ERL_EPMD_PORT": str(port), "ERL_EPMD_ADDRESS": "127.0.0.1"}
     command = [shutil.which("epmd") or "epmd"]
     with subprocess.Popen(command, env=env, stderr=subprocess.DEVNULL) as child:

@@ -13,6 +13,7 @@ import pytest
 from otpy import BadArgument, NodeNameTaken, asgi, start_node
 from otpy.testing import eventually
 from tests.distribution.name_server import NameServer, reply
+from tests.ports import free_port
 
 ROOT = Path(__file__).parents[2]
 COOKIE = "the cookie of the web workers"
@@ -57,8 +58,7 @@ app = asgi.Lifespan(empty, [(Job, None)], strategy="one_for_one", node=here)
 @pytest.fixture(params=[pytest.param("a list", marks=pytest.mark.long), "DNS"])
 def servers(request, tmp_path):
     (tmp_path / "served.py").write_text(APP)
-    with socket.create_server((HOSTS[0], 0)) as probe:
-        port = str(probe.getsockname()[1])
+    port = str(free_port())
     started = []
     more = {}
 
@@ -267,8 +267,7 @@ def test_one_worker_warns_if_another_program_has_the_port(caplog):
 
 @pytest.mark.usefixtures("own_directory")
 def test_a_worker_does_not_warn_if_another_worker_has_the_port(caplog):
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    port = free_port()
     start = asgi.worker_node("web", port=port, cookie=COOKIE)
     with start() as first, start() as second:
         assert (first.name, second.name) == ("web@127.0.0.1", f"web-{os.getpid()}@127.0.0.1")
@@ -277,8 +276,7 @@ def test_a_worker_does_not_warn_if_another_worker_has_the_port(caplog):
 
 @pytest.mark.usefixtures("own_directory")
 def test_a_worker_warns_if_a_node_with_another_port_has_its_name(caplog):
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    port = free_port()
     with start_node("web@127.0.0.1", cookie=COOKIE), pytest.raises(NodeNameTaken) as taken:
         start_node("web@127.0.0.1", cookie=COOKIE)
     assert 'node="web"' in str(taken.value), "the error leads a web developer on"

@@ -2,7 +2,6 @@
 
 import os
 import signal
-import socket
 import subprocess
 import sys
 import threading
@@ -27,6 +26,7 @@ from tests.cluster.witnessed import (
     Worker,
     noted,
 )
+from tests.ports import free_port
 
 NAMES = ["a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"]
 
@@ -241,12 +241,6 @@ folder = os.environ["FOLDER"]
 node = start_node(os.environ["NODE"], cookie="c" * 32, directory=folder + "/nodes")
 application = asgi.Lifespan(app, [(Worker, folder)], strategy="one_for_one", node=node)
 """
-
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 def test_a_web_server_that_gets_sigterm_lets_its_job_end_first(tmp_path):

@@ -36,6 +36,7 @@ from otpy.testing import eventually
 from tests.cluster.conftest import COOKIE
 from tests.conformance.remote import tells, where
 from tests.conformance.renamed import NOBODY, A, B, Card, Echo, Nodes, two_nodes
+from tests.ports import free_port
 
 LARGE = 200_000  # characters: more than goes in one piece
 
@@ -351,9 +352,7 @@ def test_node_12_a_coroutine_does_not_wait_for_it(nodes: Nodes) -> None:
 
 def test_node_12_a_node_that_comes_back_is_heard_again(nodes: Nodes) -> None:
     """start/stop distribution at run time: by gossip, where the latest word counts."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.bind(("127.255.255.255", 0))
-        air = Gossip("127.255.255.255", probe.getsockname()[1], interval=0.1, expire_after=1.5)
+    air = Gossip("127.255.255.255", free_port(), interval=0.1, expire_after=1.5)
     with Node("c@127.0.0.1") as other, other.attached():
         node.start("c@127.0.0.1", cookie=COOKIE, discovery=[air])
         assert isinstance(other.router, Mesh)

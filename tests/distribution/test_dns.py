@@ -2,7 +2,6 @@
 
 import itertools
 import logging
-import socket
 import sys
 from typing import Any
 
@@ -20,9 +19,9 @@ from otpy.testing.assertions import eventually
 from tests.distribution.conftest import Join, meshed
 from tests.distribution.fakes import FakeNode
 from tests.distribution.name_server import NAME, NameServer, no_such_name, reply
+from tests.ports import free_port
 
-with socket.create_server(("127.0.0.20", 0)) as probe:
-    PORT: int = probe.getsockname()[1]  # one for all, as in a service: each has its own address
+PORT = free_port()  # one for all, as in a service: each has its own address
 Query = dns.message.QueryMessage
 
 

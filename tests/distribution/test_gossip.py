@@ -16,18 +16,12 @@ from otpy.simulation.scheduler import VirtualClock
 from otpy.terms.pid import Creation
 from otpy.testing.assertions import eventually
 from tests.distribution.conftest import Join, meshed
+from tests.ports import free_port
 from tests.work import counted
 
 BROADCAST = "127.255.255.255"
 A, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"
 COOKIE = "cookie of the tests"
-
-
-def free_port() -> int:
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.bind((BROADCAST, 0))
-        port: int = probe.getsockname()[1]
-        return port
 
 
 @pytest.fixture

@@ -4,7 +4,6 @@ import json
 import re
 import shlex
 import signal
-import socket
 import subprocess
 import sys
 from itertools import pairwise
@@ -15,6 +14,7 @@ import pytest
 from otpy.testing import eventually
 from otpy.tools.run.options import OPTIONS
 from tests.distribution.name_server import NameServer, reply
+from tests.ports import free_port
 from tests.tools.running import Running
 
 PAGE = (Path(__file__).parents[2] / "docs" / "deploy.md").read_text()
@@ -113,11 +113,6 @@ def read(resolver, _file):
 dns.resolver.Resolver.read_resolv_conf = read
 """
 LIMITS = {one.flag: one.default for one in OPTIONS if one.flag in ("--drain", "--shutdown")}
-
-
-def free_port():
-    with socket.create_server((HOST, 0)) as probe:
-        return probe.getsockname()[1]
 
 
 def on_this_host(word):

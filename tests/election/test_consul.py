@@ -13,7 +13,8 @@ from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.election.servers import consul as servers
-from tests.election.servers.programs import certificate, free_ports
+from tests.election.servers.programs import certificate
+from tests.ports import free_ports
 
 now = SystemClock.boottime
 UNKNOWN = "00000000-0000-0000-0000-000000000000"

@@ -20,7 +20,8 @@ from otpy.testing import eventually
 from tests.election.conftest import Recording
 from tests.election.proxy import Proxy
 from tests.election.servers import kubernetes as servers
-from tests.election.servers.programs import Program, certificate, free_ports
+from tests.election.servers.programs import Program, certificate
+from tests.ports import free_ports
 
 now = SystemClock.boottime
 OLD = "1999-12-31T23:59:59.000000Z"

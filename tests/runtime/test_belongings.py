@@ -12,6 +12,7 @@ import pytest
 
 from otpy import BadArgument, Down, Node, NoProcess, Pid, process, self_pid, supervisor, task
 from otpy.testing import Reports, eventually
+from tests.ports import free_port
 
 Ends = Callable[[], None]
 
@@ -146,12 +147,6 @@ def listen(port: int) -> None:
     listening = process.own(socket.create_server(("127.0.0.1", port)))
     while True:
         process.own(listening.accept()[0]).sendall(repr(self_pid()).encode())
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port: int = probe.getsockname()[1]
-        return port
 
 
 def greeting(port: int) -> tuple[socket.socket, str]:

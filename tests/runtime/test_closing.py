@@ -14,16 +14,9 @@ import pytest
 from otpy import Down, Node, NoProcess, Pid, aio, global_, process, self_pid, supervisor, task
 from otpy.terms.signals import ExitSignal
 from otpy.testing import Reports, eventually
+from tests.ports import free_port
 from tests.runtime.halting import Halt
 from tests.runtime.things import Thing, killed, waiting
-
-
-def free_port(kind: socket.SocketKind) -> int:
-    with socket.socket(socket.AF_INET, kind) as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
-
 
 # What a close may do.
 
@@ -167,7 +160,7 @@ def test_a_parked_process_that_is_killed_leaves_its_port_before_anybody_hears(
     node: Node, green: bool
 ) -> None:
     """A datagram socket without SO_REUSEADDR: shutting it down would not do."""
-    port = free_port(socket.SOCK_DGRAM)
+    port = free_port()
     for _ in range(20):
         bound = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         bound.bind(("127.0.0.1", port))

@@ -13,11 +13,11 @@ from otpy.testing import eventually
 from otpy.tools.look import LOOKS
 from otpy.tools.look.command import COMMANDS
 from otpy.tools.look.top import COLUMNS
+from tests.ports import free_port
 from tests.released.conftest import released_home, start_members  # noqa: F401 - fixtures
 from tests.stopping import stop
 from tests.tools.looking import rows
 from tests.tools.running import Running
-from tests.tools.test_run import free_port
 
 
 def test_cli_01_and_obet_03_no_member_counts_a_command(shop):

@@ -14,13 +14,9 @@ import urllib.request
 import pytest
 
 from otpy.testing import eventually
+from tests.ports import free_port
 
 UP = " runs shop:"  # the line of the log when the tree is up
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return probe.getsockname()[1]
 
 
 def get(port, page):

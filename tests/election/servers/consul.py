@@ -8,7 +8,8 @@ import json
 from otpy.election._http import Http, endpoint
 from otpy.election.consul import Consul
 from otpy.terms.errors import StoreError
-from tests.election.servers.programs import Program, find, free_ports
+from tests.election.servers.programs import Program, find
+from tests.ports import free_ports
 
 CONSUL = find("consul", "OTPY_CONSUL")
 MISSING = None if CONSUL else "no consul on the PATH or in the folder OTPY_CONSUL"

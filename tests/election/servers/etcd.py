@@ -3,14 +3,13 @@
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import time
 from base64 import b64encode
-from contextlib import ExitStack
 
 from otpy.election._http import Http, endpoint
 from otpy.election.etcd import Etcd
+from tests.ports import free_ports
 from tests.stopping import stop_group
 
 PROGRAM = shutil.which("etcd")
@@ -20,15 +19,6 @@ CALM = ("--heartbeat-interval", "50", "--election-timeout", "500")  # for severa
 READY = b"serving client traffic"
 # Runs a program that is killed when the standard input ends: when the tests' process has died.
 LEASHED = 'exec 3<&0; (cat <&3 >/dev/null; kill -9 0) & exec "$@" 3<&- </dev/null'
-
-
-def free_ports(count):
-    """Return ports of loopback that nobody uses now."""
-    with ExitStack() as stack:
-        return [
-            stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
-            for _ in range(count)
-        ]
 
 
 class Server:

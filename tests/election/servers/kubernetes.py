@@ -12,7 +12,8 @@ from pathlib import Path
 from otpy.election._http import Http, endpoint
 from otpy.election.kubernetes import KubernetesLease
 from otpy.terms.errors import StoreError
-from tests.election.servers.programs import Program, find, free_ports
+from tests.election.servers.programs import Program, find
+from tests.ports import free_ports
 
 MISSING = None
 FAKE = Path(__file__).with_name("fake_kubernetes.py")

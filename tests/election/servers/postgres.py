@@ -3,7 +3,6 @@
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import time
@@ -13,6 +12,7 @@ from pathlib import Path
 import psycopg
 
 from otpy.election.postgres import Postgres
+from tests.ports import free_port
 from tests.stopping import stop
 
 PROGRAMS = [*sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)]
@@ -26,11 +26,6 @@ SETTINGS = {
     "listen_addresses": "127.0.0.1",
     "wal_writer_delay": "10s",  # a crash then loses what nobody has waited for
 }
-
-
-def free_port():
-    with closing(socket.create_server(("127.0.0.1", 0))) as listening:
-        return listening.getsockname()[1]
 
 
 def run(program, *args):

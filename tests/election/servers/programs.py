@@ -3,7 +3,6 @@
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import time
 
@@ -19,15 +18,6 @@ START = 30  # seconds until a server has to answer; a busy machine needs them
 def find(program, variable):
     """Return the path of a program on the PATH, or in the folder that the variable names."""
     return shutil.which(program, path=os.environ.get(variable)) or shutil.which(program)
-
-
-def free_ports(count):
-    """Return numbers of ports on loopback that nobody listens on."""
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [sock.getsockname()[1] for sock in sockets]
-    for sock in sockets:
-        sock.close()
-    return ports
 
 
 def certificate(directory):
