@@ -17,6 +17,7 @@ import time
 from collections import defaultdict
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -29,7 +30,11 @@ DOUBT = 0.05  # the chance that the true ratio is outside of the printed range
 TURNS_TIME = 0.5  # seconds for which both versions take turns at one candidate, in one round
 SIZE_VERDICTS = {"SLOWER": "LARGER", "faster": "smaller"}
 END = str(Path(__file__).with_name("versions_end.py"))
-LIST = "from tests.benchmarks.__main__ import ROWS; print(*ROWS)"
+LIST = """
+from tests.benchmarks.__main__ import ROWS
+for name, row in ROWS.items():
+    print(name, f"{row.__module__}:{row.__name__}")
+"""
 Key = tuple[str, str, Unit]  # the row and the candidate of a figure, and its unit
 Answer = dict[str, Any]  # one line of ``versions_end.py``, or one of its figures
 
@@ -72,11 +77,12 @@ class Comparison:
         return "faster" if high < 1 else "same"
 
 
-def _rows(folder: Path) -> list[str]:
-    """Return the rows of the version in ``folder``."""
+@cache
+def _rows(folder: Path) -> dict[str, str]:
+    """Return the rows of the version in ``folder``, each with its function."""
     env = {**os.environ, "PYTHONPATH": str(folder), "PYTHONDONTWRITEBYTECODE": ""}
     listed = subprocess.check_output([sys.executable, "-c", LIST], cwd=folder, env=env, text=True)
-    return listed.split()
+    return dict(line.split() for line in listed.splitlines())
 
 
 def _take_turns(programs: list[Talker], candidate: str) -> None:
@@ -93,7 +99,7 @@ def _round(folders: list[Path], row: str, plan: str) -> list[dict[Key, Answer]]:
     """Measure a row in a new program for each folder; return the figures of otpy from each."""
     env = {**os.environ, "PYTHONDONTWRITEBYTECODE": ""}
     with ExitStack() as stack:
-        commands = [[sys.executable, "-P", END, str(folder), row, plan] for folder in folders]
+        commands = [[sys.executable, "-P", END, str(at), _rows(at)[row], plan] for at in folders]
         programs = [stack.enter_context(closing(Talker(command, env))) for command in commands]
         for program in programs:
             program.ask("ready")  # neither may measure while the other still imports
@@ -169,8 +175,7 @@ def main() -> int:
             old = unpack(Path(name).resolve(), "otpy", "tests", "examples", commit=options.commit)
         except NoHistory as error:
             parser.error(str(error))
-        known = _rows(old)
-        rows = [row for row in _rows(REPOSITORY) if row in known]
+        rows = [row for row in _rows(REPOSITORY) if row in _rows(old)]
         if unknown := set(options.rows) - set(rows):
             parser.error(f"not both versions have {', '.join(sorted(unknown))}")
         names = f"{'row':<24} {'candidate':<26} {'before':>11} {'now':>11} {'ratio':>6}"

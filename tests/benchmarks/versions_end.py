@@ -1,4 +1,4 @@
-"""One version's side of ``versions``: ``python -P versions_end.py FOLDER ROW PLAN``.
+"""One version's side of ``versions``: ``python -P versions_end.py FOLDER MODULE:ROW PLAN``.
 
 It runs a row of the benchmarks in ``FOLDER``, and stops wherever the row alternates between its
 candidates. The first line in is answered once everything is imported. Each later one names a
@@ -24,7 +24,7 @@ def alternate(candidates: Mapping[str, Callable[[], float]], rounds: int) -> dic
         print(json.dumps({"candidates": [*candidates]}), flush=True)
         name = input()
         if not name:
-            return {name: taken[name] or [measure()] for name, measure in candidates.items()}
+            return {name: taken[name] or [0.0] for name in candidates}  # 0 is left out later
         taken[name].append(candidates[name]())
 
 
@@ -35,13 +35,15 @@ def main(folder: str, row: str, plan_name: str) -> None:
     sys.path.insert(0, folder)
     plans = import_module("tests.benchmarks.plan")
     vars(plans)["alternate"] = alternate  # before the rows import it
-    rows = import_module("tests.benchmarks.__main__").ROWS
-    assert Path(sys.modules["otpy"].__path__[0]).parent == Path(folder)
+    # Only the module of this row, because a version with more rows would have a larger heap.
+    module, _, function = row.partition(":")
+    measure = getattr(import_module(module), function)
+    assert Path(import_module("otpy").__path__[0]).parent == Path(folder)
     sys.setswitchinterval(0.0005)
     input()
     print(json.dumps("ready"), flush=True)
     input()
-    made = rows[row](dataclasses.replace(getattr(plans, plan_name), beam=False))
+    made = measure(dataclasses.replace(getattr(plans, plan_name), beam=False))
     print(json.dumps({"figures": [dataclasses.asdict(one) for one in made if one.value]}))
 
 
