@@ -10,10 +10,9 @@ from collections.abc import Iterator
 
 import msgspec
 
-from otpy.distribution.transport import MAX_MESSAGE
+from otpy.distribution.transport import FRAGMENT, MAX_MESSAGE
 from otpy.terms.errors import OtpyError
 
-PIECE_SIZE = 32 * 1024  # bytes; a small message waits behind the pieces that libzmq has buffered
 _HEAD = struct.Struct(">cIH")  # "F", number of the message, count of the sizes that follow
 _LATER = 0  # count of sizes in a piece that is not the first
 HEADROOM = 33 << 20  # bytes that must stay free, because other threads need memory, too
@@ -32,14 +31,14 @@ def pieces(number: int, buffers: list[bytes]) -> Iterator[tuple[bytes, memoryvie
     later = _HEAD.pack(b"F", number, _LATER)
     for buffer in buffers:
         view = memoryview(buffer)
-        for start in range(0, len(view), PIECE_SIZE):
-            yield head, view[start : start + PIECE_SIZE]
+        for start in range(0, len(view), FRAGMENT):
+            yield head, view[start : start + FRAGMENT]
             head = later
 
 
 def count(buffers: list[bytes]) -> int:
     """The number of frames that ``pieces`` yields."""
-    return sum(-(-len(buffer) // PIECE_SIZE) for buffer in buffers)
+    return sum(-(-len(buffer) // FRAGMENT) for buffer in buffers)
 
 
 class Growing:
