@@ -594,7 +594,7 @@ def on_b(work: Callable[[], None]) -> Callable[[Cluster], None]:
 
 
 MISHAPS = [
-    *(pytest.param(on_b(work), id=work.__name__) for work in ON_B),
+    *(pytest.param(on_b(work), id=work.__name__, marks=pytest.mark.long) for work in ON_B),
     *(pytest.param(work, id=work.__name__) for work in TO_B),
 ]
 

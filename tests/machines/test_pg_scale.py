@@ -101,6 +101,7 @@ def test_ten_times_as_many_memberships_cost_about_ten_times_as_much(
     assert steps(make, *many) < steps(make, *few) * 10 * SLACK
 
 
+@pytest.mark.long
 def test_members_of_one_large_group_that_end_one_by_one_are_found_at_once() -> None:
     assert steps(deaths, 1, 5_000) < steps(deaths, 1, 500) * 10 * SLACK
 

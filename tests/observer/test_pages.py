@@ -81,6 +81,7 @@ def test_obs_12_markup_in_names_and_states_is_text(opened, two):
     assert "broken" not in opened.run("document.title").replace(shop.MARKUP, "")
 
 
+@pytest.mark.long
 def test_obs_13_the_keyboard_is_enough(opened):
     opened.press("/", "/")
     assert opened.run("document.activeElement.name") == "of"
@@ -94,6 +95,7 @@ def test_obs_13_the_keyboard_is_enough(opened):
     opened.wait_text("Traps exits")
 
 
+@pytest.mark.long
 def test_obs_13_a_telephone_shows_each_page_at_its_width(opened, observer):
     opened.look(390, 844, "dark")
     for name in PAGES:

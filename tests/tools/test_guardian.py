@@ -172,6 +172,7 @@ def test_run_19_a_file_may_be_named_like_a_module_of_python(run, tmp_path):
     assert program.end(signal.SIGTERM) == 0, program.text
 
 
+@pytest.mark.long
 def test_run_19_a_tree_that_gives_up_again_and_again_ends_all_nodes(run):
     program = run("shop:crashing", "--nodes", "2", "--max-restarts", "0")
     assert program.end() == 1
