@@ -31,7 +31,7 @@ def test_no_thread_of_a_stopped_process_runs():
     with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as busy:
         try:
             busy.stdout.readline()
-            for _ in range(10):
+            for _ in range(50):
                 stop(busy.pid)
                 assert states(busy.pid) == {"T"}
                 busy.send_signal(signal.SIGCONT)
