@@ -1,9 +1,11 @@
 """One version's side of ``versions``: ``python -P versions_end.py FOLDER MODULE:ROW PLAN``.
 
 It runs a row of the benchmarks in ``FOLDER``, and stops wherever the row alternates between its
-candidates. The first line in is answered once everything is imported. Each later one names a
-candidate to measure once; an empty line lets the row start or go on. Their answers are JSON with
-either the ``candidates`` or the ``figures`` of the finished row.
+candidates. It answers each line of its input with a line of JSON:
+
+- The first line waits until everything is imported.
+- An empty line runs the row up to its next ``candidates``, or to its ``figures`` at the end.
+- The name of a candidate measures that candidate once.
 
 It uses only what the benchmarks of all versions have.
 """
@@ -24,7 +26,7 @@ def alternate(candidates: Mapping[str, Callable[[], float]], rounds: int) -> dic
         print(json.dumps({"candidates": [*candidates]}), flush=True)
         name = input()
         if not name:
-            return {name: taken[name] or [0.0] for name in candidates}  # 0 is left out later
+            return {name: taken[name] or [0.0] for name in candidates}  # ``main`` drops zeros
         taken[name].append(candidates[name]())
 
 
@@ -35,7 +37,7 @@ def main(folder: str, row: str, plan_name: str) -> None:
     sys.path.insert(0, folder)
     plans = import_module("tests.benchmarks.plan")
     vars(plans)["alternate"] = alternate  # before the rows import it
-    # Only the module of this row, because a version with more rows would have a larger heap.
+    # Import only this row's module, because a version with more rows would have a larger heap.
     module, _, function = row.partition(":")
     measure = getattr(import_module(module), function)
     assert Path(import_module("otpy").__path__[0]).parent == Path(folder)
