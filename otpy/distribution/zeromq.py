@@ -39,6 +39,7 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from math import ceil
 from struct import Struct
 from threading import get_ident
@@ -51,7 +52,7 @@ from zmq.utils import z85
 from otpy.distribution.outbox import Outbox
 from otpy.distribution.refusals import Refusals, plain_host
 from otpy.distribution.serving import Serving
-from otpy.distribution.transport import MAX_FRAME, Handler, OutboxLock, Timings
+from otpy.distribution.transport import FRAGMENT, MAX_FRAME, Handler, OutboxLock, Timings
 from otpy.machines.discovery import tcp
 from otpy.runtime._current import THREAD, ends_caller
 from otpy.runtime.logger import logger
@@ -65,6 +66,7 @@ ONE = (1).to_bytes(8, sys.byteorder)  # the number that a write adds to an event
 RETRY = 0.01  # seconds until a full connection is tried again, in case its event was missed
 FRAMES_PER_TURN = 4  # frames sent on one link before other links have their turn
 PIPE_FRAMES = 16  # frames that libzmq buffers on a link; no other frame can overtake these
+PIPE_PIECES = 4  # how many of these may be pieces of large messages
 SOCKET_BUFFER = 256 * 1024  # bytes that the kernel buffers; nothing can overtake these either
 POLL_INTERVAL = 0.05  # seconds between polls for the answers on a link that is in use
 LAST_FRAMES_TIMEOUT = 0.1  # seconds to read a lost peer's, while others send without a pause
@@ -338,8 +340,19 @@ class ZeroLink:
                 self.socket.send(self.stuck, zmq.NOBLOCK)
             except zmq.Again:
                 return "full"
-            self.stuck = None
+            sent, self.stuck = self.stuck, None
+            if len(sent) > FRAGMENT:
+                self._pad()
         return "more"
+
+    def _pad(self) -> None:
+        """Send ticks behind a piece, so that libzmq buffers only ``PIPE_PIECES`` of them.
+
+        libzmq counts frames and not bytes, and a lower ``PIPE_FRAMES`` slows down each call.
+        """
+        with suppress(zmq.Again):
+            for _ in range(PIPE_FRAMES // PIPE_PIECES - 1):
+                self.socket.send(b"T", NOBLOCK)
 
     def _check_input(self) -> None:
         """Read the socket soon if a send has consumed the event of input. The lock is held."""

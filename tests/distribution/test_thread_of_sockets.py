@@ -15,8 +15,8 @@ from otpy.distribution.frames import unframe
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.outbox import Outbox
 from otpy.distribution.routing import Routing
-from otpy.distribution.transport import Timings
-from otpy.distribution.zeromq import EVENTS, POLLIN, Wire
+from otpy.distribution.transport import FRAGMENT, Timings
+from otpy.distribution.zeromq import EVENTS, PIPE_FRAMES, PIPE_PIECES, POLLIN, Wire
 from otpy.runtime._current import current
 from otpy.runtime.scheduler import Scheduler
 from otpy.terms.signals import Message
@@ -245,6 +245,33 @@ def test_a_message_in_several_parts_is_dropped_and_those_around_it_are_heard() -
         peer.close(0)
         wire.router.close(0)
         wire.router = own
+        wire.close_all()
+
+
+@pytest.mark.parametrize(
+    ("size", "kind", "buffered"), [(100 * FRAGMENT, b"F", PIPE_PIECES), (1, b"D", PIPE_FRAMES)]
+)
+def test_libzmq_buffers_fewer_pieces_than_small_frames(size, kind, buffered):
+    """A small message cannot overtake the frames that libzmq has taken."""
+    clock = Steps()
+    wire = Wire(bytes(range(32)), Scheduler("of a test", clock), clock, Heard(), 10.0, Timings())
+    peer = wire.context.socket(zmq.ROUTER)
+    peer.rcvhwm = 1
+    peer.bind("inproc://peer")
+    link = wire.connect("inproc://peer", threading.Lock())
+    try:
+        link.release()
+        for _ in range(2 * PIPE_FRAMES):
+            link.outbox.add(None, At("server", B), [bytes(size)])
+            link.push()
+        assert link.stuck
+        kinds = []
+        while peer.poll(0):
+            kinds.append(peer.recv_multipart()[1][:1])
+        assert kinds.count(kind) == buffered + 1  # the peer buffers one
+        assert set(kinds) <= {kind, b"T"}
+    finally:
+        peer.close(0)
         wire.close_all()
 
 
