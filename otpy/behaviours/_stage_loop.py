@@ -31,7 +31,7 @@ import msgspec
 from otpy.behaviours._loop import NOW, Loop, OwnItem
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply
 from otpy.machines.stages import (
-    BUFFER,
+    BUFFER_SIZE,
     NO_LIMIT,
     DemandDispatcher,
     Dispatcher,
@@ -236,7 +236,7 @@ class Producer(Ok[S], Generic[S]):
     """
 
     dispatcher: Dispatcher | None = None
-    buffer_size: float = BUFFER
+    buffer_size: float = BUFFER_SIZE
     buffer_keep: Keep = "last"
     demand: DemandMode = "forward"
 

@@ -17,7 +17,7 @@ from otpy.runtime.node import Node
 from otpy.runtime.ports import SystemClock
 
 PROCESSES = Path("/proc")
-POLL = 0.05  # seconds between two polls of the new workers
+POLL_INTERVAL = 0.05  # seconds between two polls of the new workers
 # What ``/proc/PID/stat`` has after the name of the program.
 STATE, PARENT, STARTED = 0, 1, 19
 ENDED = b"ZX"  # of the states
@@ -45,7 +45,7 @@ class Successors:
         while self._connected() <= self._peers and time.monotonic() < until:
             if not any(map(_runs, self._starting or ())):
                 return
-            await asyncio.sleep(POLL)
+            await asyncio.sleep(POLL_INTERVAL)
 
     def _connected(self) -> set[str]:
         router = self._node.router

@@ -45,8 +45,8 @@ from otpy.terms.texts import shown
 
 LOG = logger("otpy.beam")
 SERVER: Final = "beam_names"
-CHECKS = 8  # in ``net_ticktime``, at least
-SILENCE = 0.5  # of ``net_ticktime``, after which a BEAM node may have dropped this one
+CHECKS_PER_TICKTIME = 8  # in ``net_ticktime``, at least
+SILENCE_SHARE = 0.5  # of ``net_ticktime``, after which a BEAM node may have dropped this one
 RETRY_PAUSE = 0.1  # seconds between two attempts
 ANSWER_TIMEOUT = 5.0  # seconds for a BEAM node to answer a question
 ALONE: Final = "this node is connected with no BEAM node; call node.connect first"
@@ -278,9 +278,9 @@ class State:
     def tick(self) -> None:
         """Look for silent nodes, apply for names that were given up, and check the others."""
         tick = self.beams.tick
-        interval = min(self.beams.mesh.timings.beam_check_interval, tick / CHECKS)
+        interval = min(self.beams.mesh.timings.beam_check_interval, tick / CHECKS_PER_TICKTIME)
         process.send_after(self.me.pid, Tick(), interval)
-        for monitored in self.beams.silent(tick * SILENCE):
+        for monitored in self.beams.silent(tick * SILENCE_SHARE):
             self.do(self.names.lost(monitored))
         self.do(self.names.tick())
         held = [(face, one.name) for face, one in self.names.faces.items() if one.held]

@@ -41,10 +41,10 @@ Name = str | type
 TAG = "pubsub"  # the first part of each message between servers
 GROUP = "servers"  # the group of ``pg`` that the servers join, in a scope of their pubsub
 SUBSCRIBERS_AT_ONCE = 1000  # that get a message, or are removed, before other processes run
-BACKLOG = 64 * 1024 * 1024  # bytes of messages that may wait for one node
+MAX_BACKLOG = 64 * 1024 * 1024  # bytes of messages that may wait for one node
 MESSAGE_OVERHEAD = 500  # bytes of memory that a waiting message takes besides its content
 MISSED_INTERVAL = 1.0  # seconds between two events about messages that were not sent
-REJOIN = 0.01  # seconds until the scope of ``pg`` may have been restarted
+REJOIN_DELAY = 0.01  # seconds until the scope of ``pg`` may have been restarted
 JOIN = ("$join",)  # a message to the server: join the scope
 ENDED = ("$ended",)  # a message to the server: subscribers have ended
 MISSED = ("$missed",)  # a message to the server: messages were not sent
@@ -72,7 +72,7 @@ class PubSubTable:
         self.subscriptions = Subscriptions()
         self.ended = Ended(server, ENDED)
         self.backlogs: dict[str, Backlog] = {}  # by node, if something waits for it
-        self.backlog_limit = BACKLOG  # bytes of each of them
+        self.backlog_limit = MAX_BACKLOG  # bytes of each of them
         self.missed: dict[str, int] = {}  # how many messages were not sent, by node
         self.reporting = False  # True while ``MISSED`` is in the server's mailbox, or due
 
@@ -220,7 +220,7 @@ class PubSubServer(InternalServer[PubSubTable]):
             case (str("pubsub"), body) if (broadcast := read(body)) is not None:
                 self._pass_on(state, broadcast)
             case Down():
-                process.send_after(state.server, JOIN, REJOIN)
+                process.send_after(state.server, JOIN, REJOIN_DELAY)
             case (str("$join"),):
                 self._join(state)
             case (str("$ended"),):

@@ -18,11 +18,11 @@ from otpy.runtime._current import check_may_wait
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 
-TIMEOUT = 30.0  # seconds; the ledger may be slow
+CALL_TIMEOUT = 30.0  # seconds; the ledger may be slow
 
 
 def _ask(cron: Any, *request: Any) -> Any:
-    answer = gen_server.call(cron, request, TIMEOUT)
+    answer = gen_server.call(cron, request, CALL_TIMEOUT)
     if isinstance(answer, Exception):
         raise answer
     return answer

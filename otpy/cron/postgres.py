@@ -19,14 +19,14 @@ from otpy.terms.values import INFINITE
 if TYPE_CHECKING:
     from otpy.election._postgres_connection import Connection
 
-TIMEOUT = 5.0  # seconds that each request may take
-LOCK = 0x6F747079  # "otpy": the number of the advisory lock
+REQUEST_TIMEOUT = 5.0  # seconds that each request may take
+LOCK_NUMBER = 0x6F747079  # "otpy": the number of the advisory lock
 # A slot that a crash of the server could set back to "waiting" would run twice.
 BEGIN = f"""
 SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
 SET LOCAL synchronous_commit = on;
-SET LOCAL statement_timeout = '{TIMEOUT:g}s';
-SELECT pg_advisory_xact_lock({LOCK});
+SET LOCAL statement_timeout = '{REQUEST_TIMEOUT:g}s';
+SELECT pg_advisory_xact_lock({LOCK_NUMBER});
 """
 
 
@@ -104,7 +104,7 @@ class PostgresDatabase(Database):
                 else:
                     connection.until = INFINITE  # the user's statements may take any time
                 yield PostgresTransaction(connection)
-                connection.until = time.monotonic() + TIMEOUT
+                connection.until = time.monotonic() + REQUEST_TIMEOUT
         except BaseException as error:
             if connection.pgconn.transaction_status != psycopg.pq.TransactionStatus.IDLE:
                 self._connections.close()
@@ -115,10 +115,10 @@ class PostgresDatabase(Database):
     def _connected(self) -> "Connection":
         """Return a connection that works, and compare the clocks."""
         ask = "SELECT extract(epoch FROM clock_timestamp())::float8"
-        (((server,),),) = self._connections.ask(ask, {}, TIMEOUT)
+        (((server,),),) = self._connections.ask(ask, {}, REQUEST_TIMEOUT)
         self._ahead = server - time.monotonic()
-        connection = self._connections.connected(time.monotonic() + TIMEOUT)
-        connection.until = time.monotonic() + TIMEOUT
+        connection = self._connections.connected(time.monotonic() + REQUEST_TIMEOUT)
+        connection.until = time.monotonic() + REQUEST_TIMEOUT
         return connection
 
     def now(self) -> datetime:

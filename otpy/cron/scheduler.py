@@ -76,17 +76,17 @@ TICK = "tick"
 STOPPED = "its node stopped"
 
 # Seconds.
-POLL = 1.0  # between two polls for what other nodes have written
-RETRY = 1.0  # between two attempts to use a ledger that does not answer
+POLL_INTERVAL = 1.0  # between two polls for what other nodes have written
+RETRY_INTERVAL = 1.0  # between two attempts to use a ledger that does not answer
 CLAIM_TIME = 15.0  # after which another node takes over the slots of one that is silent
-KEEP = 30 * 86_400.0  # for which rows of slots that have ended are kept
-PRUNE = 86_400.0  # between two removals of old rows
-SHUTDOWN = 30.0  # for which jobs may go on when the process is shut down
+KEEP_ROWS_TIME = 30 * 86_400.0  # for which rows of slots that have ended are kept
+PRUNE_INTERVAL = 86_400.0  # between two removals of old rows
+SHUTDOWN_TIMEOUT = 30.0  # for which jobs may go on when the process is shut down
 LAST_SECOND = 1.0  # of these, kept for the ledger
-BACKOFF = 15.0  # until the next attempt, if the back-off function of an entry fails
+FALLBACK_BACKOFF = 15.0  # until the next attempt, if the back-off function of an entry fails
 SET_BACK = timedelta(seconds=1)  # by which a clock goes back before that is taken for a change
 
-QUEUE = 100  # jobs that run at once on a node in a queue without a limit of its own
+DEFAULT_QUEUE_LIMIT = 100  # jobs that run at once on a node in a queue without a limit of its own
 MAX_SLOTS = 10_000  # of one request
 MAX_ROWS = 1_000_000  # of one request
 MAX_REASON_LENGTH = 500  # characters of a reason in the ledger
@@ -167,7 +167,7 @@ class Cron(GenServer["Scheduler"]):
         return ChildSpec(
             id=("cron", options.get("name", NAME)),
             start=(cls.start_link, (_Quiet(options),)),
-            shutdown=options.get("shutdown", SHUTDOWN),
+            shutdown=options.get("shutdown", SHUTDOWN_TIMEOUT),
         )
 
     @classmethod
@@ -250,10 +250,10 @@ class Scheduler:
         self.terms = {name: one.entry.terms for name, one in self.planned.items()}
         limits = options.get("queues", {})
         queues = {one.queue for one in self.terms.values()}
-        self.queues = {queue: limits.get(queue, QUEUE) for queue in queues}
-        self.poll_time = options.get("poll", POLL)
-        self.keep = options.get("keep", KEEP)
-        self.shutdown = options.get("shutdown", SHUTDOWN)
+        self.queues = {queue: limits.get(queue, DEFAULT_QUEUE_LIMIT) for queue in queues}
+        self.poll_time = options.get("poll", POLL_INTERVAL)
+        self.keep = options.get("keep", KEEP_ROWS_TIME)
+        self.shutdown = options.get("shutdown", SHUTDOWN_TIMEOUT)
         claim_time = options.get("claim_time", CLAIM_TIME)
         self.renewal = claim_time / 3
         self.database: Database = ledger_of(options, planned)
@@ -325,7 +325,7 @@ class Scheduler:
     def seconds_until_due(self) -> float:
         """Return the seconds until something is due."""
         if self.silent:
-            return min(RETRY, self.poll_time)
+            return min(RETRY_INTERVAL, self.poll_time)
         left = min(self.next_poll, self.next_renewal) - self.node.clock.now()
         times = [self.heap[0][0]] if self.heap else []
         if self.next_delayed is not None:
@@ -394,7 +394,7 @@ class Scheduler:
         if renews:
             self.next_renewal = clock + self.renewal
         if prunes:
-            self.next_prune = clock + PRUNE
+            self.next_prune = clock + PRUNE_INTERVAL
         self.apply(changed)
         for one in due:
             if one.at is not None:
@@ -532,7 +532,7 @@ class Scheduler:
             pid, ref = spawn(self.body(entry), entry.job, slot, link=True, monitor=True)
         except StartError as error:  # the system has no more threads
             LOG.warning("%s: %s has to wait: %s", self.node.name, claim.id, error)
-            again = self.database.now() + timedelta(seconds=RETRY)
+            again = self.database.now() + timedelta(seconds=RETRY_INTERVAL)
             self.ends.append(End(claim, "waiting", str(error), again))
             self.wake()
             return
@@ -601,8 +601,8 @@ class Scheduler:
             seconds: object = job.planned.entry.pause_after(job.claim.attempt)
         except Exception:
             LOG.exception("%s: the back-off of %s failed", self.node.name, job.claim.name)
-            return BACKOFF
-        return min(seconds, YEAR) if is_seconds(seconds) else BACKOFF
+            return FALLBACK_BACKOFF
+        return min(seconds, YEAR) if is_seconds(seconds) else FALLBACK_BACKOFF
 
     def end(self) -> None:
         """Let the jobs finish, and hand on those that cannot."""

@@ -17,7 +17,7 @@ from otpy.runtime._current import current_or_none
 from otpy.runtime.marks import may_use_files
 from otpy.terms.errors import StoreError, StoreRefused
 
-APPLICATION = 0x6F747079  # "otpy", which marks the file; see PRAGMA application_id
+APPLICATION_ID = 0x6F747079  # "otpy", which marks the file; see PRAGMA application_id
 LASTING = (  # errors that do not pass by themselves
     sqlite3.SQLITE_CANTOPEN,
     sqlite3.SQLITE_CORRUPT,
@@ -72,14 +72,14 @@ class SqliteDatabase(Database):
         with self.transaction() as made:
             ((application,),) = made.rows("PRAGMA application_id")
             ((version,),) = made.rows("PRAGMA user_version")
-            if application == APPLICATION and version > FORMAT:
+            if application == APPLICATION_ID and version > FORMAT:
                 raise StoreRefused(
                     f"{self.path}: a later version of otpy wrote this ledger (format {version})"
                 )
             for statement in SCHEMA:
                 made.change(statement)
             if application == 0 and version == 0:  # else the file also serves something else
-                made.change(f"PRAGMA application_id = {APPLICATION}")
+                made.change(f"PRAGMA application_id = {APPLICATION_ID}")
                 made.change(f"PRAGMA user_version = {FORMAT}")
 
     def _connect(self) -> sqlite3.Connection:

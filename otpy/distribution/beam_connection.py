@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 from otpy.distribution.routing import origin_of
 from otpy.distribution.tls import TlsSocket
 from otpy.distribution.transport import BUSY_LIMIT
-from otpy.machines.beam_fragments import HEADER, PIECE, PIECES, Assembly, cut
+from otpy.machines.beam_fragments import FRAGMENT_BYTES, HEADER, PIECES, Assembly, cut
 from otpy.machines.beam_frames import Frames
 from otpy.machines.beam_handshake import FLAGS, PUBLISHED, Peer
 from otpy.machines.beam_link import DEMONITOR, UNLINK, BeamLink, Frame
@@ -37,14 +37,14 @@ LOG = logger("otpy.beam")
 SIZE: Final = Struct(">I")  # of a frame, before it
 TICK: Final = b"\0\0\0\0"  # a frame of no bytes
 READ_SIZE = 64 * 1024  # bytes that are read at once; for more, each read would map new memory
-BATCH = 256 * 1024  # bytes of short messages that are written at once
+BATCH_BYTES = 256 * 1024  # bytes of short messages that are written at once
 LARGE_FRAME = 64 * 1024  # bytes of a frame that another thread decodes
 SKIPPED_HEAD = 4096  # bytes of a frame over the limit that are read, to name its sender in the log
 MONITOR_PAUSE = 0.001  # seconds for which a monitor is held back: see rule 3 of ``beam_link``
-BURST = 0.0005  # seconds in which signals of one scheduler leave together
-LINGER = 0.05  # seconds for which the end of a monitor waits to be sent
+BURST_TIME = 0.0005  # seconds in which signals of one scheduler leave together
+DEMONITOR_DELAY = 0.05  # seconds for which the end of a monitor waits to be sent
 MAX_COUNTED_BYTES = BUSY_LIMIT + 1  # bytes of one message that count, so that it ends no connection
-OVERLOAD = 64 * BUSY_LIMIT  # bytes that may wait for a node before the connection ends
+OVERLOAD_BYTES = 64 * BUSY_LIMIT  # bytes that may wait for a node before the connection ends
 
 Data = bytes | bytearray
 State = Literal["opening", "up", "over"]
@@ -128,11 +128,11 @@ class BeamConnection:
 
     def _enqueue(self, data: Data, signal: Signal | None) -> None:
         sender, held = None, False
-        if signal is not None and (self._order.lanes or len(data) > PIECE):
+        if signal is not None and (self._order.lanes or len(data) > FRAGMENT_BYTES):
             sender = getattr(signal, "sender", None)
             if sender is None:
                 sender = origin_of(signal)
-            elif len(data) > PIECE and self._cuts:
+            elif len(data) > FRAGMENT_BYTES and self._cuts:
                 held = True
                 self._hold(sender)
         self._queue.append((data, signal, sender))
@@ -160,7 +160,7 @@ class BeamConnection:
         sched, proc = THREAD.sched, THREAD.proc
         if sched is None or proc is None or not (sched.ready or proc.mailbox):
             return False
-        return self.node.clock.now() - self._flushed < BURST
+        return self.node.clock.now() - self._flushed < BURST_TIME
 
     def _send_late(self) -> None:
         self._late = False
@@ -212,7 +212,7 @@ class BeamConnection:
 
     def _queued(self) -> Data:
         """Take as much from the queue as should be written at once."""
-        if self._order or (self._cuts and len(self._queue[0][0]) > PIECE):
+        if self._order or (self._cuts and len(self._queue[0][0]) > FRAGMENT_BYTES):
             return self._by_turns()
         data, signal, _ = self._queue.popleft()
         if self._adapts:
@@ -221,7 +221,12 @@ class BeamConnection:
             self._waiting = 0
             return data
         parts, size = [data], len(data)
-        while not self._adapts and self._queue and size < BATCH and len(self._queue[0][0]) <= PIECE:
+        while (
+            not self._adapts
+            and self._queue
+            and size < BATCH_BYTES
+            and len(self._queue[0][0]) <= FRAGMENT_BYTES
+        ):
             data, _, _ = self._queue.popleft()
             parts.append(data)
             size += len(data)
@@ -239,7 +244,7 @@ class BeamConnection:
                 order.queue.append(data)
                 continue
             dest = getattr(signal, "dest", None)
-            long = len(data) > PIECE
+            long = len(data) > FRAGMENT_BYTES
             item = Long(sender, cut(data, next(self._numbers))) if long else data
             order.add(Entry(item, sender, dest, type(dest) is Pid, long))
         self._waiting = 0
@@ -308,7 +313,7 @@ class BeamConnection:
         if self.state != "over":
             self.beams.mesh.routing.busy(self.name)
             self.beams.sockets.soon(self._relieve)  # all may have been sent in the meantime
-        if self._waiting > OVERLOAD:  # otpy's own processes never wait
+        if self._waiting > OVERLOAD_BYTES:  # otpy's own processes never wait
             self.beams.sockets.soon(lambda: self.end("overloaded"))
 
     # On the I/O thread: sending.
@@ -338,7 +343,7 @@ class BeamConnection:
         self._queue.append((data, None, None))
         if not self._lingering:
             self._lingering = True
-            self.beams.sockets.later(LINGER, self._end_monitors)
+            self.beams.sockets.later(DEMONITOR_DELAY, self._end_monitors)
 
     def _end_monitors(self) -> None:
         self._lingering = False

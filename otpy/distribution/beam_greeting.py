@@ -20,7 +20,7 @@ from otpy.machines.beam_handshake import (
     Refused,
     Step,
 )
-from otpy.machines.beam_release import NEWEST, Question
+from otpy.machines.beam_release import NEWEST_RELEASE, Question
 
 if TYPE_CHECKING:
     from otpy.distribution.beam import Beams
@@ -134,7 +134,8 @@ class Greeting:
         except OSError:
             data = b""
         if not data and self._question is not None:
-            self._begin(NEWEST)  # for the other node it was up: what it has sent is delivered
+            # For the other node the connection was up, so what it has sent is delivered.
+            self._begin(NEWEST_RELEASE)
             return
         if not data:
             self._fail(self.side.closed())
@@ -185,7 +186,7 @@ class Greeting:
             self._fail("has closed the connection after the handshake")
             return
         timeout = self.beams.mesh.timings.beam_release_timeout
-        self.beams.sockets.later(timeout, lambda: self._begin(NEWEST))
+        self.beams.sockets.later(timeout, lambda: self._begin(NEWEST_RELEASE))
         self._read_frames()
 
     def _read_frames(self) -> None:

@@ -34,8 +34,9 @@ from otpy.terms.texts import shown, text_of
 from otpy.terms.values import is_tuple, type_of
 
 MAX_DEPTH = 200
-APART = 64 * 1024  # bytes: from this length on, bytes objects can be sent beside their container
-SLICE = 4096  # items that are encoded or read in one step, during which nothing else runs
+# From this length on, bytes objects can be sent beside their container.
+MIN_SEPARATE_BYTES = 64 * 1024
+ITEMS_PER_STEP = 4096  # items that are encoded or read in one step, during which nothing else runs
 LONG_TEXT = 4096  # characters or bytes: from this length on, a str or bytes object is encoded alone
 SCALARS = (str, int, float, bool, bytes, type(None))
 _SMALL = 2**63
@@ -144,7 +145,7 @@ class Packing:
             return
         if depth > MAX_DEPTH:
             raise _Unfit(f"nested deeper than {MAX_DEPTH}, or in a circle")
-        if len(self.items) >= SLICE:
+        if len(self.items) >= ITEMS_PER_STEP:
             self.flush()
         _PACKERS.get(kind, _put_other)(self, value, depth + 1)
 
@@ -153,7 +154,7 @@ class Packing:
         self.items.append(_OPENINGS[tag][count] if count < 15 else _opening(tag, count))
 
     def _put_long(self, value: str | bytes) -> None:
-        if type(value) is bytes and len(value) >= APART and self.apart:
+        if type(value) is bytes and len(value) >= MIN_SEPARATE_BYTES and self.apart:
             if self.parts is None:
                 self.parts = []
             self.open(PART, 1)
@@ -203,9 +204,9 @@ def _sequence(tag: int) -> Callable[..., None]:
             first, value = 0, value[:]  # a copy, because another thread may change a list
             count = len(value)
             waiting.append(openings[count] if count < 15 else _opening(tag, count))
-            if count > SLICE:
-                for first in range(0, count, SLICE):
-                    put(out, value[first : first + SLICE], depth, first)
+            if count > ITEMS_PER_STEP:
+                for first in range(0, count, ITEMS_PER_STEP):
+                    put(out, value[first : first + ITEMS_PER_STEP], depth, first)
                     out.flush()
                 return
         number = 0
@@ -236,15 +237,17 @@ def _unordered(tag: int) -> Callable[[Packing, Any, int], None]:
         out.parts = out.parts or []
         try:
             runs = [
-                sorted([_member(out, item, depth) for item in members[first : first + SLICE]])
-                for first in range(0, len(members), SLICE)
+                sorted(
+                    [_member(out, item, depth) for item in members[first : first + ITEMS_PER_STEP]]
+                )
+                for first in range(0, len(members), ITEMS_PER_STEP)
             ]
         except _Unfit as error:
             error.path.append("{}")
             raise
         for number, member in enumerate(heapq.merge(*runs) if len(runs) > 1 else chain(*runs), 1):
             out.items.append(msgspec.Raw(member))
-            if not number % SLICE:
+            if not number % ITEMS_PER_STEP:
                 out.flush()
 
     return put
@@ -273,7 +276,7 @@ def _put_dict(out: Packing, value: dict[Any, Any], depth: int) -> None:
                 add(item)
             else:
                 out.put(item, depth)
-            if not number % SLICE:
+            if not number % ITEMS_PER_STEP:
                 out.flush()
     except _Unfit as error:
         named = shown(key, 40) if type(key) in PLAIN else f"a {type(key).__name__}"
@@ -700,12 +703,12 @@ def why_unreadable(error: BaseException) -> str:
 
 
 __all__ = [
-    "APART",
     "BUILDERS",
+    "ITEMS_PER_STEP",
+    "MIN_SEPARATE_BYTES",
     "PLAIN",
     "READER",
     "SIMPLE",
-    "SLICE",
     "DecodeError",
     "Packing",
     "RunsCode",

@@ -33,7 +33,8 @@ from otpy.runtime.arguments import checked_path
 from otpy.terms.errors import NodeError, NodeNameTaken
 
 LONGEST_FILE_NAME = 200  # characters of a file's name; a longer node name is hashed
-SETTLED = 1.0  # seconds after which another change gives the directory another modification time
+# Seconds after which another change gives the directory another modification time.
+MTIME_RESOLUTION = 1.0
 LOCKED = "\n"  # follows an entry whose file is locked
 NO_LOCKS = (errno.ENOLCK, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
 
@@ -195,7 +196,7 @@ class Directory:
             read = [self._read(file) for file in sorted(self.path.glob("*.json"))]
             self._files = [held for held in read if held is not None]
             # Another change at nearly the same instant may not change the modification time.
-            settled = abs(time.time() - changed / 1e9) > SETTLED
+            settled = abs(time.time() - changed / 1e9) > MTIME_RESOLUTION
             self._read_at = changed if settled else None
         found = [
             held.entry if held.runs() else self._alive(held.file)  # a new node may have the name

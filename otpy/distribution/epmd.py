@@ -13,7 +13,7 @@ from collections.abc import Callable
 from otpy.machines import epmd
 from otpy.terms.errors import NodeError, NodeNameTaken
 
-TIMEOUT = 5.0  # seconds for each connection
+CONNECTION_TIMEOUT = 5.0  # seconds for each connection
 DEFAULT_PORT = 4369
 MAX_ANSWER_BYTES = 2048  # bytes of an answer
 LOCAL = "127.0.0.1"  # where a node registers
@@ -40,7 +40,7 @@ def is_loopback(address: str) -> bool:
 
 def connect(address: Address) -> socket.socket:
     """Open a TCP connection."""
-    return socket.create_connection(address, TIMEOUT)
+    return socket.create_connection(address, CONNECTION_TIMEOUT)
 
 
 class Places:

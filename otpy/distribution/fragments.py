@@ -10,12 +10,12 @@ from collections.abc import Iterator
 
 import msgspec
 
-from otpy.distribution.transport import FRAGMENT, MAX_MESSAGE
+from otpy.distribution.transport import MAX_MESSAGE, PIECE_BYTES
 from otpy.terms.errors import OtpyError
 
 _HEAD = struct.Struct(">cIH")  # "F", number of the message, count of the sizes that follow
 _LATER = 0  # count of sizes in a piece that is not the first
-HEADROOM = 33 << 20  # bytes that must stay free, because other threads need memory, too
+MIN_FREE_MEMORY = 33 << 20  # bytes that must stay free, because other threads need memory, too
 KEPT_ENDING = 2048  # last bytes kept of a message that does not fit into memory
 JOINED_AT_ONCE = 1 << 20  # bytes that are joined in one step
 
@@ -31,14 +31,14 @@ def pieces(number: int, buffers: list[bytes]) -> Iterator[tuple[bytes, memoryvie
     later = _HEAD.pack(b"F", number, _LATER)
     for buffer in buffers:
         view = memoryview(buffer)
-        for start in range(0, len(view), FRAGMENT):
-            yield head, view[start : start + FRAGMENT]
+        for start in range(0, len(view), PIECE_BYTES):
+            yield head, view[start : start + PIECE_BYTES]
             head = later
 
 
 def count(buffers: list[bytes]) -> int:
     """The number of frames that ``pieces`` yields."""
-    return sum(-(-len(buffer) // FRAGMENT) for buffer in buffers)
+    return sum(-(-len(buffer) // PIECE_BYTES) for buffer in buffers)
 
 
 class Growing:
@@ -164,6 +164,6 @@ class Assembly:
             raise FragmentError(f"a message of {sum(sizes)} bytes; at most {MAX_MESSAGE}")
         try:
             self.growing[number] = [Growing(size) for size in sizes]
-            Growing(HEADROOM)
+            Growing(MIN_FREE_MEMORY)
         except MemoryError:
             self.growing[number] = [Passing(size) for size in sizes]

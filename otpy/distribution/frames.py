@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from otpy.distribution.codec import (
-    APART,
+    MIN_SEPARATE_BYTES,
     PLAIN,
     SIMPLE,
     Packing,
@@ -112,7 +112,11 @@ def _encode_signal(
             return [write(signal)]
         payload = getattr(signal, name)
         plain = type_of(payload)
-        if plain in SIMPLE and outward is None and not (plain in LENGTHY and len(payload) >= APART):
+        if (
+            plain in SIMPLE
+            and outward is None
+            and not (plain in LENGTHY and len(payload) >= MIN_SEPARATE_BYTES)
+        ):
             try:
                 data = write(signal)
                 return [bytes((data[0] - 1,)) + data[1:-1] if untraced else data]
@@ -139,7 +143,7 @@ def encode_small(signal: CallSignal | ReplySignal) -> bytes | None:
     call = type(signal) is CallSignal
     payload: Any = getattr(signal, "request" if call else "value")
     if type(payload) in LENGTHY:
-        if len(payload) >= APART:
+        if len(payload) >= MIN_SEPARATE_BYTES:
             return None
     elif type(payload) not in PLAIN:
         return None

@@ -34,7 +34,7 @@ from otpy.distribution.codec import (
     why_unreadable,
     with_parts,
 )
-from otpy.distribution.fragments import HEADROOM, Assembly, FragmentError, Growing, Whole
+from otpy.distribution.fragments import MIN_FREE_MEMORY, Assembly, FragmentError, Growing, Whole
 from otpy.distribution.frames import PAYLOAD, Stream, carries_unreadable, open_signal, read_frame
 from otpy.distribution.reading import reading, signal_around
 from otpy.distribution.transport import Transport
@@ -256,7 +256,7 @@ class Large:
         if self.steps is None:
             return True
         try:
-            Growing(HEADROOM)
+            Growing(MIN_FREE_MEMORY)
             with with_parts(self.parts):
                 self.at = next(self.steps)
             return False

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 LOG = logger("otpy.mesh")
-GATHER = 0.05  # seconds in which changes are gathered before a V frame
+GATHER_TIME = 0.05  # seconds in which changes are gathered before a V frame
 OVERLAPPING = "overlapping_partitions"  # the reason with which such a session is ended
 
 
@@ -129,7 +129,7 @@ class Membership:
     def _changed(self) -> None:
         if self.settle is not None and not self.report_due:
             self.report_due = True
-            self.wire.later(GATHER, self._send_reachable)
+            self.wire.later(GATHER_TIME, self._send_reachable)
 
     def _send_reachable(self) -> None:
         self.report_due = False

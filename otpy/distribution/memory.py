@@ -30,7 +30,7 @@ from otpy.terms.pid import Creation
 
 LOG = logger("otpy.mesh")
 Job = Callable[[], None]
-TICK = 0.25  # seconds between polls of the directory
+POLL_INTERVAL = 0.25  # seconds between polls of the directory
 STOP_TIMEOUT = 2.0  # seconds that a stop waits for the network's thread, as over ZeroMQ
 Way = tuple[str, str]  # the path from one node to another
 
@@ -241,7 +241,7 @@ class NetworkFinding:
 
         def poll() -> None:
             if self.polling:
-                wire.later(TICK, poll)
+                wire.later(POLL_INTERVAL, poll)
                 on_found(self.network.all())
 
         wire.soon(poll)

@@ -13,10 +13,10 @@ from typing import Literal
 from otpy.distribution.fragments import count, pieces
 from otpy.distribution.frames import encode_run, frame, run_head
 from otpy.distribution.transport import (
-    BATCH,
     BATCH_BYTES,
+    BATCH_MESSAGES,
     BUSY_LIMIT,
-    FRAGMENT,
+    PIECE_BYTES,
     OutboxLock,
 )
 from otpy.machines.interleaving import Entry, LargeMessage, SendQueue
@@ -24,7 +24,7 @@ from otpy.runtime.counts import Traffic
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 
-OVERLOAD = 8 * BUSY_LIMIT  # bytes
+OVERLOAD_BYTES = 8 * BUSY_LIMIT  # bytes
 MESSAGE_OVERHEAD = 24  # bytes that a message adds to the size of its run beside its own length
 Dest = Pid | At | Ref
 Pressure = Literal["busy", "free", "overloaded"]
@@ -85,9 +85,9 @@ class Outbox:
 
     ``on_pressure`` is called with the lock held: with "busy" when more than ``BUSY_LIMIT`` bytes
     wait, with "free" when less than half of that is left, and with "overloaded" when more than
-    ``OVERLOAD`` bytes wait. Large messages do not count. Instead, ``on_pressure`` is called with
-    the sender of a large message, "busy" when it is queued and "free" when it has been sent, so
-    that a process does not pile them up.
+    ``OVERLOAD_BYTES`` bytes wait. Large messages do not count. Instead, ``on_pressure`` is called
+    with the sender of a large message, "busy" when it is queued and "free" when it has been sent,
+    so that a process does not pile them up.
     """
 
     def __init__(self, lock: OutboxLock) -> None:
@@ -114,7 +114,7 @@ class Outbox:
         """
         self.close_run()
         data = buffers[0]
-        if len(buffers) > 1 or len(data) > FRAGMENT:
+        if len(buffers) > 1 or len(data) > PIECE_BYTES:
             large = Large(next(self._numbers) & 0xFFFFFFFF, sender, buffers)
             self._add(large, sender or origin, dest, True)
             if sender is not None:
@@ -161,7 +161,7 @@ class Outbox:
         if not self.full:
             self.full = True
             self.on_pressure("busy", None)
-        elif self.size > OVERLOAD:
+        elif self.size > OVERLOAD_BYTES:
             self.on_pressure("overloaded", None)
 
     def _sent(self, size: int) -> None:
@@ -192,7 +192,7 @@ class Outbox:
 
     def _take(self, taken: list[bytes | Run]) -> None:
         items, size = self.items, 0
-        while items.queue and len(taken) < BATCH:
+        while items.queue and len(taken) < BATCH_MESSAGES:
             item = items.queue[0]
             assert not isinstance(item, Large)
             size += _size(item)

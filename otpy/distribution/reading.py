@@ -2,8 +2,8 @@
 
 msgspec decodes a message in one call, during which no other thread runs: up to a second for ten
 million small values. A message that arrived in pieces is therefore read here, by a generator that
-yields after every ``STEP`` values. It is no slower, because it creates the values directly, without
-the packed lists that ``codec.py`` unpacks.
+yields after every ``VALUES_PER_STEP`` values. It is no slower, because it creates the values
+directly, without the packed lists that ``codec.py`` unpacks.
 
 Only the payload can be large. The other fields of a signal stand before it (``_skip`` passes over
 them) and after it (``_fields_behind`` finds them at the end of the bytes).
@@ -22,10 +22,10 @@ from otpy.distribution.codec import (
     BUILDERS,
     DICT,
     FROZENSET,
+    ITEMS_PER_STEP,
     PID,
     REF,
     SET,
-    SLICE,
     DecodeError,
     array_head,
 )
@@ -34,7 +34,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.signals import DownSignal, ExitSignal, ReplySignal, Signal, SpawnSignal
 
 _decode = msgspec.msgpack.Decoder().decode
-STEP = 2048  # values that are read in one step; a small call may wait for several steps
+VALUES_PER_STEP = 2048  # values that are read in one step; a small call may wait for several steps
 _KNOWN = 4096  # short texts that are cached, because the same keys occur again and again
 _MANY_ITEMS = 32  # if more items than this are left in an array, runs of numbers are read at once
 
@@ -97,7 +97,7 @@ def reading(
     tag, items, left, made = -1, list[Any](), 1, None
     add = items.append
     while True:
-        steps = iter(range(STEP))
+        steps = iter(range(VALUES_PER_STEP))
         for _ in steps:
             first = data[at]
             if first < 0x80 or first >= 0xE0:
@@ -172,7 +172,7 @@ def reading(
                 add = items.append
                 add(value)
                 left -= 1
-            if len(items) >= SLICE and tag in _GROWING:
+            if len(items) >= ITEMS_PER_STEP and tag in _GROWING:
                 made = _grown(tag, items, made)
         yield at
 
@@ -186,7 +186,7 @@ def _numbers(run: re.Match[bytes], size: int, steps: Any) -> list[Any]:
 
 def _spend(steps: Any, count: int) -> None:
     """Shorten the current step by ``count`` values, because the last one took as long as these."""
-    for _ in islice(steps, min(count, STEP)):
+    for _ in islice(steps, min(count, VALUES_PER_STEP)):
         pass
 
 

@@ -27,7 +27,8 @@ from otpy.terms.signals import CastSignal, Message, Signal
 if TYPE_CHECKING:
     from otpy.distribution.mesh import Mesh
 
-PLACE = 2  # index of the node's name in a packed pid or reference, after the tag and ``started``
+# Index of the node's name in a packed pid or reference, after the tag and ``started``.
+NAME_INDEX = 2
 
 
 class Renamer:
@@ -85,9 +86,9 @@ class Renamer:
         left: list[list[Any]] = [packed]
         while left:
             items = left.pop()
-            if len(items) > PLACE + 1 and (items[0] == PID or items[0] == REF):
-                if self._ours(items[PLACE], items[PLACE - 1], items[PLACE + 1]):
-                    items[PLACE] = self.original.node
+            if len(items) > NAME_INDEX + 1 and (items[0] == PID or items[0] == REF):
+                if self._ours(items[NAME_INDEX], items[NAME_INDEX - 1], items[NAME_INDEX + 1]):
+                    items[NAME_INDEX] = self.original.node
             else:
                 nested: list[Any] = [item for item in items if type(item) is list]
                 left.extend(nested)

@@ -12,7 +12,7 @@ from functools import partial
 from threading import get_ident
 from typing import TYPE_CHECKING, Any
 
-from otpy.distribution.codec import APART, SIMPLE, encode_apart, write
+from otpy.distribution.codec import MIN_SEPARATE_BYTES, SIMPLE, encode_apart, write
 from otpy.distribution.frames import (
     Stream,
     encode_run,
@@ -21,7 +21,7 @@ from otpy.distribution.frames import (
     run_head,
 )
 from otpy.distribution.outbox import MESSAGE_OVERHEAD, Pressure, closed_run
-from otpy.distribution.transport import FRAGMENT, MAX_MESSAGE, Link
+from otpy.distribution.transport import MAX_MESSAGE, PIECE_BYTES, Link
 from otpy.runtime._current import THREAD, current_or_none
 from otpy.runtime.ports import Congested
 from otpy.runtime.signal_handlers import MAIN_THREAD, may_interrupt
@@ -188,15 +188,17 @@ class Routing:
         """
         data = None
         try:
-            if type(body) in SIMPLE and not (type(body) is bytes and len(body) >= APART):
+            if type(body) in SIMPLE and not (
+                type(body) is bytes and len(body) >= MIN_SEPARATE_BYTES
+            ):
                 data = write(body)
         except (OverflowError, UnicodeEncodeError):
             pass  # an int of more than 64 bits, or text that cannot be sent
-        if data is None or len(data) > FRAGMENT:
+        if data is None or len(data) > PIECE_BYTES:
             session = self._session_of(dest.node, sender)
             buffers = encode_apart(body)  # other processes may run meanwhile, and sessions end
             data = buffers[0]
-            if len(buffers) > 1 or len(data) > FRAGMENT:
+            if len(buffers) > 1 or len(data) > PIECE_BYTES:
                 self._send_large(sender, dest, cast, body, checked(buffers), session)
                 return
         with self.lock:
@@ -237,7 +239,7 @@ class Routing:
         link = self.up.get(dest.node)
         if (
             link is None
-            or len(data) >= APART
+            or len(data) >= MIN_SEPARATE_BYTES
             or self.unnotified
             or THREAD.deferred_sends is not None
             or not link.send_first(write(Stream(sender, dest, False, [data])))

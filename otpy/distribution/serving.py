@@ -8,9 +8,10 @@ gets the messages waits at the sockets itself:
 - The host serves them at first, and whenever the guest is busy or nothing arrives.
 - The guest takes over when messages wake it in quick succession. A call from one green process to
   another on a different node then changes no thread on either side.
-- The guest gives the sockets back when nothing has arrived for ``QUIET`` seconds, or when a message
-  wakes the host.
-- The host takes them back when a green process has kept the guest busy for ``UNSERVED`` seconds.
+- The guest gives the sockets back when nothing has arrived for ``GUEST_IDLE_TIMEOUT`` seconds, or
+  when a message wakes the host.
+- The host takes them back when a green process has kept the guest busy for ``MAX_UNSERVED_TIME``
+  seconds.
 """
 
 import threading
@@ -19,8 +20,8 @@ from typing import Any, Protocol
 from otpy.runtime._current import THREAD
 from otpy.runtime.scheduler import Poller, Scheduler, WakeupPoller
 
-QUIET = 0.01  # seconds without a message until the guest gives the sockets back
-UNSERVED = 0.002  # seconds for which a busy guest may leave the sockets unserved
+GUEST_IDLE_TIMEOUT = 0.01  # seconds without a message until the guest gives the sockets back
+MAX_UNSERVED_TIME = 0.002  # seconds for which a busy guest may leave the sockets unserved
 
 
 class Sockets(Protocol):
@@ -109,7 +110,7 @@ class Seat:
         serving = self.serving
         if serving.reading and serving.server is not self and serving.is_here():
             now = self.sched.now()
-            if self is serving.host or now - self._woken < QUIET:
+            if self is serving.host or now - self._woken < GUEST_IDLE_TIMEOUT:
                 serving.wanted = self
             self._woken = now
         try:
@@ -169,8 +170,10 @@ class Seat:
     def _serve_as_guest(self, seconds: float) -> bool:
         """Serve the sockets, and give them back if nothing arrives. Return False if not served."""
         serving = self.serving
-        served = self.serve(QUIET if seconds < 0.0 else min(seconds, QUIET))
-        if served and self.sched.now() - self._woken > QUIET:
+        served = self.serve(
+            GUEST_IDLE_TIMEOUT if seconds < 0.0 else min(seconds, GUEST_IDLE_TIMEOUT)
+        )
+        if served and self.sched.now() - self._woken > GUEST_IDLE_TIMEOUT:
             serving.wanted = serving.host
             serving.host.sched.wakeup()
         return served
@@ -180,7 +183,7 @@ class Seat:
         serving = self.serving
         until = float("inf") if seconds < 0.0 else self.sched.now() + seconds
         turns = -1
-        while not self._wakeup_lock.acquire(timeout=UNSERVED):
+        while not self._wakeup_lock.acquire(timeout=MAX_UNSERVED_TIME):
             if self.sched.now() >= until:
                 return
             if not serving.lock.locked():

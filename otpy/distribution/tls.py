@@ -19,7 +19,7 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 
 CLIENT_RENEGOTIATION = 1 << 8  # SSL_OP_ALLOW_CLIENT_RENEGOTIATION of OpenSSL 3
-PIECE = 256 * 1024  # bytes that are encrypted at once
+ENCRYPT_BYTES = 256 * 1024  # bytes that are encrypted at once
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,7 +130,7 @@ class TlsSocket(ssl.SSLSocket):
         """Send the beginning of the data, and return its length."""
         try:
             with self.lock:
-                return super().send(memoryview(data)[:PIECE], flags)
+                return super().send(memoryview(data)[:ENCRYPT_BYTES], flags)
         except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
             raise BlockingIOError from None
 

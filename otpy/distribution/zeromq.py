@@ -52,7 +52,7 @@ from zmq.utils import z85
 from otpy.distribution.outbox import Outbox
 from otpy.distribution.refusals import Refusals, plain_host
 from otpy.distribution.serving import Serving
-from otpy.distribution.transport import FRAGMENT, MAX_FRAME, Handler, OutboxLock, Timings
+from otpy.distribution.transport import MAX_FRAME, PIECE_BYTES, Handler, OutboxLock, Timings
 from otpy.machines.discovery import tcp
 from otpy.runtime._current import THREAD, ends_caller
 from otpy.runtime.logger import logger
@@ -63,14 +63,15 @@ from otpy.terms.errors import AddressInUse, NodeError
 
 LOG = logger("otpy.mesh")
 ONE = (1).to_bytes(8, sys.byteorder)  # the number that a write adds to an eventfd
-RETRY = 0.01  # seconds until a full connection is tried again, in case its event was missed
+# Seconds until a full connection is tried again, in case its event was missed.
+RETRY_INTERVAL = 0.01
 FRAMES_PER_TURN = 4  # frames sent on one link before other links have their turn
 PIPE_FRAMES = 16  # frames that libzmq buffers on a link; no other frame can overtake these
 PIPE_PIECES = 4  # how many of these may be pieces of large messages
 SOCKET_BUFFER = 256 * 1024  # bytes that the kernel buffers; nothing can overtake these either
 POLL_INTERVAL = 0.05  # seconds between polls for the answers on a link that is in use
 LAST_FRAMES_TIMEOUT = 0.1  # seconds to read a lost peer's, while others send without a pause
-TURN = 0.005  # seconds of reading from the ROUTER before other sockets have their turn
+READ_TURN_TIME = 0.005  # seconds of reading from the ROUTER before other sockets have their turn
 MONITOR_EVENT = Struct("=Hi")  # the number of an event, and its value
 # pyzmq's own enums are slow to compute with.
 EVENTS, POLLIN = int(zmq.EVENTS), int(zmq.POLLIN)
@@ -323,7 +324,7 @@ class ZeroLink:
         self.wire.poll_more(self)
         if not self.retrying:
             self.retrying = True
-            self.wire.later(RETRY, self._again)
+            self.wire.later(RETRY_INTERVAL, self._again)
 
     def _again(self) -> None:
         self.retrying = False
@@ -341,7 +342,7 @@ class ZeroLink:
             except zmq.Again:
                 return "full"
             sent, self.stuck = self.stuck, None
-            if len(sent) > FRAGMENT:
+            if len(sent) > PIECE_BYTES:
                 self._pad()
         return "more"
 
@@ -671,7 +672,7 @@ class Wire:
                 link.push()
 
     def read_router(self) -> bool:
-        """Deliver incoming frames for about ``TURN`` seconds. Return whether none is left."""
+        """Deliver incoming frames for about ``READ_TURN_TIME``. Return whether none is left."""
         router, until = self.router, 0.0
         while True:
             try:
@@ -690,7 +691,7 @@ class Wire:
             if not more:
                 return True
             now = self.clock.now()
-            until = until or now + TURN
+            until = until or now + READ_TURN_TIME
             if now > until:
                 self.unread.append(self.read_router)
                 return False

@@ -51,7 +51,7 @@ WATCH_LEASES = 12  # ttls of one wait of the lookout, which costs a request in s
 WATCH_TIMEOUT = 60.0  # seconds of one wait in an election without a ttl
 # Seconds after the end for which connections to the store stay open. To close them is work for the
 # server and this host, at the moment in which the next leader asks for the key.
-LINGER = 0.1
+LINGER_TIME = 0.1
 FOREVER = float("inf")
 
 
@@ -298,9 +298,9 @@ class Elector:
         finally:
             self.node.own(Elections).electors.pop(self.leader, None)
         if self.lookout is not None:
-            timer.kill_after(LINGER, self.lookout)
+            timer.kill_after(LINGER_TIME, self.lookout)
         if self.clerk is not None:
-            timer.kill_after(LINGER, self.clerk[0])
+            timer.kill_after(LINGER_TIME, self.clerk[0])
 
     def start_lookout(self) -> None:
         """Start the lookout, and end the one before it."""

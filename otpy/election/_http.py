@@ -21,7 +21,7 @@ from otpy.terms.errors import BadArgument, StoreError
 from otpy.terms.texts import shown
 from otpy.terms.values import INFINITE
 
-PIECE = 65_536  # bytes read at once
+READ_BYTES = 65_536  # bytes read at once
 LARGEST_ANSWER = 16 << 20  # bytes of an answer; the answers of an election are far smaller
 
 
@@ -219,7 +219,7 @@ class Http:
                 rest = b""
                 while True:
                     _limit(connection, min(until, time.monotonic() + silence))
-                    piece = response.read1(PIECE)
+                    piece = response.read1(READ_BYTES)
                     if not piece:
                         if rest:
                             yield rest
@@ -291,7 +291,7 @@ def _read(
     size = 0
     while True:
         _limit(connection, until)
-        piece = response.read1(PIECE)
+        piece = response.read1(READ_BYTES)
         if not piece:
             response.close()  # else the connection takes no further request
             return b"".join(pieces)

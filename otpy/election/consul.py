@@ -45,16 +45,16 @@ from otpy.election.store import (
     Watch,
     check_ttl,
 )
-from otpy.machines.election import DEADLINES
+from otpy.machines.election import DEADLINES_PER_TTL
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.texts import shown
 
 PORT = 8500
 LEAST_TTL = 10.0  # seconds of a ttl that a server accepts unless its ``session_ttl_min`` is lower
-FLAGS = 0x2DDCCBC058A50C18  # of a key that is a lock, in Consul's own client
+LOCK_FLAGS = 0x2DDCCBC058A50C18  # of a key that is a lock, in Consul's own client
 DELAYED_RETRY = 0.2  # of the ttl until the next attempt at a free key that may not be locked yet
-JITTER = 16  # Consul makes a wait longer by up to this part of it
-TRUST = 1.5  # ttls for which a waiting candidate relies on what its watch has seen
+JITTER_DIVISOR = 16  # Consul makes a wait longer by up to this part of it
+WATCH_TRUST_TTLS = 1.5  # ttls for which a waiting candidate relies on what its watch has seen
 
 VARIABLES = {
     "endpoints": "CONSUL_HTTP_ADDR",
@@ -179,7 +179,7 @@ class Api:
     def lock(self, session: str, candidate: str, until: float) -> Key | None:
         """Take the key and read it, in one transaction; return None if it cannot be had."""
         value = b64encode(candidate.encode()).decode()
-        lock = {"Verb": "lock", "Key": self.name, "Value": value, "Flags": FLAGS}
+        lock = {"Verb": "lock", "Key": self.name, "Value": value, "Flags": LOCK_FLAGS}
         read = {"Verb": "get", "Key": self.name}
         steps = [{"KV": {**step, **self._in_namespace()}} for step in (lock, read)]
         steps[0]["KV"]["Session"] = session
@@ -283,7 +283,7 @@ class ConsulWatch(Watch):
         until = self.now() + seconds
         while (left := until - self.now()) > 0:
             pause = 0.0 if not self._index else left if self._leads else min(left, self.ttl)
-            limit = self.now() + pause * (1 + 1 / JITTER) + self.ttl / DEADLINES
+            limit = self.now() + pause * (1 + 1 / JITTER_DIVISOR) + self.ttl / DEADLINES_PER_TTL
             try:
                 key, index = self.api.wait_for_key(self._index, pause, limit)
             except StoreError:
@@ -298,7 +298,7 @@ class ConsulWatch(Watch):
                 if before is not None:
                     return True
                 continue
-            self.seen.holder = (key.candidate, self.now() + self.ttl * TRUST)
+            self.seen.holder = (key.candidate, self.now() + self.ttl * WATCH_TRUST_TTLS)
             if before and key.session != before and not self._leads:
                 return True
         return False

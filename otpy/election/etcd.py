@@ -46,7 +46,7 @@ from otpy.election.store import (
     Watch,
     check_ttl,
 )
-from otpy.machines.election import DEADLINES
+from otpy.machines.election import DEADLINES_PER_TTL
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.texts import shown
 
@@ -501,7 +501,7 @@ class EtcdWatch(Watch):
         create = {"key": key, "range_end": end, "filters": ["NOPUT"], "start_revision": self.since}
         covered = 0
         for message in self.gateway.messages(
-            "/v3/watch", {"create_request": create}, seconds, self.ttl / DEADLINES
+            "/v3/watch", {"create_request": create}, seconds, self.ttl / DEADLINES_PER_TTL
         ):
             result = message.get("result", {})
             events = result.get("events")

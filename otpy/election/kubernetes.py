@@ -42,17 +42,18 @@ from otpy.election.store import (
     Watch,
     check_ttl,
 )
-from otpy.machines.election import DEADLINES
+from otpy.machines.election import DEADLINES_PER_TTL
 from otpy.runtime import process
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.texts import shown
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")  # what each pod finds there
-DURATION = 15  # seconds, as for Kubernetes' own controllers
+LEASE_DURATION = 15  # seconds, as for Kubernetes' own controllers
 TOKEN = "otpy/token"  # the annotation
 TOKEN_AGE = 50.0  # seconds after which a token is read again; Kubernetes replaces it at times
-POLLS = 7.5  # requests within one ttl of a candidate that may not watch: each 2 s of 15
-SILENCE = 2.0  # ttls without a renewal or a new holder after which another server is watched
+POLLS_PER_TTL = 7.5  # requests within one ttl of a candidate that may not watch: each 2 s of 15
+# The number of ttls without a renewal or a new holder after which another server is watched.
+MAX_SILENT_TTLS = 2.0
 NAMES = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 LONGEST_NAME = 253  # characters
 RIGHTS = "the rights get, create and update (and better also watch) on leases"
@@ -108,7 +109,7 @@ class KubernetesLease(StoreElection):
     ca: str | None = None
     cert: str | None = None
     key: str | None = None
-    ttl: int = DURATION
+    ttl: int = LEASE_DURATION
     seen: Records = field(default_factory=Records, init=False, repr=False, compare=False)
     _account: ClassVar[Path] = ACCOUNT  # the folder of the service account
 
@@ -352,8 +353,8 @@ class KubernetesWatch(Watch):
         self.candidate = candidate
         self.now = now
         self._ttl = election.ttl
-        self._limit = election.ttl / DEADLINES
-        self._pause = election.ttl / POLLS
+        self._limit = election.ttl / DEADLINES_PER_TTL
+        self._pause = election.ttl / POLLS_PER_TTL
         self._may_watch = True
         self._after: str | None = None  # the version after which changes are new; None: read first
         self._term: tuple[Any, ...] | None = None  # the last one seen
@@ -380,7 +381,7 @@ class KubernetesWatch(Watch):
             f"{self.api.leases}?watch=1&fieldSelector=metadata.name%3D{self.api.name}"
             f"&timeoutSeconds={math.ceil(left)}&resourceVersion={self._after}"
         )
-        limits = {"first": self._limit, "silence": self._ttl * SILENCE}
+        limits = {"first": self._limit, "silence": self._ttl * MAX_SILENT_TTLS}
         lines = self.api.http.lines("GET", path, left, None, self.api.headers(), **limits)
         status = int(next(lines, b"0"))
         for line in lines:

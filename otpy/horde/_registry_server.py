@@ -21,7 +21,7 @@ from otpy.horde import _listing
 from otpy.horde._replica import Replica, let_others_run
 from otpy.machines.horde_registry import Conflict, Names, Registered, Undecided, Unregistered
 from otpy.machines.patterns import PLAIN
-from otpy.machines.replica_messages import BLOCK
+from otpy.machines.replica_messages import BLOCK_ROWS
 from otpy.machines.replicated_map import Key
 from otpy.runtime import process
 from otpy.runtime._current import current
@@ -189,11 +189,11 @@ class RegistryServer(InternalServer[State]):
                 keys = registry.replica.handle(message)
                 if keys is None:
                     return super().handle_info(message, state)
-                for first in range(0, len(keys), BLOCK):
+                for first in range(0, len(keys), BLOCK_ROWS):
                     if first:
                         let_others_run()
                     with registry.replica.lock:
-                        registry.names.changed(keys[first : first + BLOCK])
+                        registry.names.changed(keys[first : first + BLOCK_ROWS])
                 self._clean(message, state)
         self._settle(state)
         return None

@@ -15,7 +15,7 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NOCONNECTION, is_word
 
 TAG = "horde"  # the first part of each message between replicas
-TICK = 1.0  # seconds between two exchanges of vectors
+EXCHANGE_INTERVAL = 1.0  # seconds between two exchanges of vectors
 
 
 class Replica:
@@ -37,7 +37,7 @@ class Replica:
         """Look for the peers, and begin to exchange vectors at intervals."""
         for up in self.me.node.connections.watch(self.me):
             self.do(self.exchange.node_up(up.node))
-        process.send_after(self.me.pid, TICK_MESSAGE, TICK)
+        process.send_after(self.me.pid, TICK_MESSAGE, EXCHANGE_INTERVAL)
 
     def handle(self, message: Any) -> list[Key] | None:
         """Handle a message to the server; return the keys that may have changed.
@@ -52,7 +52,7 @@ class Replica:
                 with self.lock:
                     effects = self.exchange.tick(now)
                 self.do(effects)
-                process.send_after(self.me.pid, TICK_MESSAGE, TICK)
+                process.send_after(self.me.pid, TICK_MESSAGE, EXCHANGE_INTERVAL)
             case Down(ref, _, reason) if ref in self.watched:
                 pid = self.watched.pop(ref)
                 with self.lock:

@@ -48,7 +48,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 from otpy.terms.values import is_seconds, is_tuple, is_whole
 
-TIMEOUT = 30.0  # seconds
+CALL_TIMEOUT = 30.0  # seconds
 RUN = ("assigned", "running")  # states of children that count as the load of a node
 Status = Literal["alive", "shutting_down", "dead"]
 
@@ -135,7 +135,7 @@ def _start_child(options: dict[str, Any]) -> Pid:
 
 
 def start_child(
-    horde: Name, child: Any, *, node: str | None = None, timeout: float | None = TIMEOUT
+    horde: Name, child: Any, *, node: str | None = None, timeout: float | None = CALL_TIMEOUT
 ) -> Pid | None:
     """Start a child and return its pid, or None if it started no process.
 
@@ -220,7 +220,7 @@ def _chosen(found: Horde, spec: ChildSpec, encoded: bytes, unable: list[str]) ->
     return str(node)
 
 
-def terminate_child(horde: Name, pid: Pid, *, timeout: float | None = TIMEOUT) -> None:
+def terminate_child(horde: Name, pid: Pid, *, timeout: float | None = CALL_TIMEOUT) -> None:
     """Stop a child for good, on whatever node it runs.
 
     Raises ``ChildError`` ("not_found", or "shutting_down" if this node's supervisor stops), or
@@ -293,7 +293,7 @@ def set_members(horde: Name, nodes: list[str] | tuple[str, ...] | None) -> None:
     gen_server.call(find(me.node, horde).pid, ("set_members", listed), timeout=None)
 
 
-def wait_for_quorum(horde: Name, timeout: float | None = TIMEOUT) -> None:
+def wait_for_quorum(horde: Name, timeout: float | None = CALL_TIMEOUT) -> None:
     """Return when children may run on this node. Raises ``CallTimeout``."""
     me = current_for_blocking("horde.dynamic_supervisor.wait_for_quorum")
     gen_server.call(find(me.node, horde).pid, ("wait_for_quorum",), timeout=timeout)

@@ -37,7 +37,7 @@ from otpy.terms.plain import reason_text
 from otpy.terms.reasons import KILL, is_word
 from otpy.terms.values import is_tuple
 
-TIMEOUT = 5.0  # seconds
+ANSWER_TIMEOUT = 5.0  # seconds
 CONNECT_TIMEOUT = 2.0  # seconds for a search for the nodes
 MEET_EVERY = 1.0  # seconds between two such searches, while questions are asked
 Answer = dict[str, Any]
@@ -46,7 +46,9 @@ Answer = dict[str, Any]
 class Cluster:
     """The nodes that ``node`` sees, or those that are named, and the nodes that these see."""
 
-    def __init__(self, node: Node, names: Iterable[str] = (), timeout: float = TIMEOUT) -> None:
+    def __init__(
+        self, node: Node, names: Iterable[str] = (), timeout: float = ANSWER_TIMEOUT
+    ) -> None:
         self.node = node
         self.timeout = timeout
         self.known: dict[str, None] = dict.fromkeys(names)  # all members, as far as is known
@@ -220,7 +222,7 @@ def inspecting(
     discovery: Sequence[Strategy | Opens] | None = None,
     host: str | None = None,
     network: Network | None = None,
-    timeout: float = TIMEOUT,
+    timeout: float = ANSWER_TIMEOUT,
 ) -> Generator[Cluster, None, None]:
     """Run a hidden node for the block, connected to ``names`` or to all that discovery finds.
 

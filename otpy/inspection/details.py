@@ -28,7 +28,7 @@ MAX_LINKS = 50
 MAX_TABLES = 50
 MAX_TEXT = 4_000  # characters of a state
 MAX_EVENTS = 20
-ATTEMPTS = 10  # to read a queue that changes meanwhile
+READ_ATTEMPTS = 10  # to read a queue that changes meanwhile
 ASKED = "sys get_status"  # how ``_messages`` calls a question for the state
 POLL_INTERVAL = 0.02  # seconds between two checks whether an earlier question was answered
 
@@ -114,7 +114,7 @@ def _target(target: Any) -> str | None:
 
 def _messages(proc: Process) -> dict[str, int] | None:
     """Return how many messages of each kind wait; None if the queue changes too fast."""
-    for _ in range(ATTEMPTS):
+    for _ in range(READ_ATTEMPTS):
         try:
             waiting = list(islice(proc.mailbox, MAX_MESSAGES))
         except RuntimeError:

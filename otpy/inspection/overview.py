@@ -16,7 +16,7 @@ from otpy.terms.texts import shown
 PROCESSES_AT_ONCE = 4_000  # processes that are read in one go, in less than a millisecond
 SHORTEST_PERIOD = 1.0  # seconds over which CPU time is measured
 HOUR = 3600.0  # seconds
-RECENT = 600.0  # seconds for which an event is something amiss
+RECENT_TIME = 600.0  # seconds for which an event is something amiss
 UNANSWERED_PERIOD = 60.0  # seconds for which a call without an answer is something amiss
 MAX_WARNINGS = 20  # warnings of one kind
 MAX_LED_NAMES = 50  # names that a node leads
@@ -69,7 +69,7 @@ def _lost(node: Node) -> dict[str, dict[str, Any]]:
     return {
         name: one
         for name, one in found.items()
-        if one["at"] > now - RECENT
+        if one["at"] > now - RECENT_TIME
         and one["reason"] not in ORDERLY
         and not node.connections.sees(name)
     }
@@ -177,7 +177,7 @@ def _events(node: Node) -> Iterator[dict[str, Any]]:
     now = node.clock.wall()
     for event, text in AMISS.items():
         for kept in node.events.kept.since(event=event)[-MAX_WARNINGS:]:
-            if kept.at > now - RECENT:
+            if kept.at > now - RECENT_TIME:
                 warning = f"{text.format_map(kept.data)}, {now - kept.at:.0f} s ago"
                 yield {"kind": event, "pid": None, "name": None, "class": None, "text": warning}
 

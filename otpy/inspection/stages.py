@@ -11,7 +11,7 @@ from otpy.runtime.process_state import Process
 from otpy.terms.pid import Pid
 from otpy.terms.plain import pid_text
 
-ATTEMPTS = 10  # to read tables that change meanwhile
+READ_ATTEMPTS = 10  # to read tables that change meanwhile
 MAX_STAGES = 100  # that the search for the one that all wait for passes
 MAX_SUBSCRIPTIONS = 50
 
@@ -21,7 +21,7 @@ def stage(node: Node, proc: Process) -> dict[str, Any] | None:
     loop = proc.server
     if not isinstance(loop, StageLoop):
         return None
-    for _ in range(ATTEMPTS):
+    for _ in range(READ_ATTEMPTS):
         try:
             return _stage(node, proc, loop)
         except RuntimeError:  # a table changed while it was read

@@ -23,7 +23,7 @@ HEADER: Final = b"\x83D\0"  # begins a frame that is not cut, without a table of
 FIRST: Final = b"\x83E"
 LATER: Final = b"\x83F"
 PIECES: Final = (FIRST, LATER)
-PIECE = 64 * 1024  # bytes of a frame in one fragment
+FRAGMENT_BYTES = 64 * 1024  # bytes of a frame in one fragment
 MAX_PAUSES = 4  # intervals in a row without a fragment, after which a frame is given up
 _PLACE = Struct(">QQ")
 _SIZE = Struct(">I")
@@ -39,7 +39,7 @@ def cut(frames: bytes | bytearray, number: int) -> Iterator[bytes | bytearray]:
     while at < len(frames):
         start = at + _SIZE.size
         end = start + int(_SIZE.unpack_from(frames, at)[0])
-        if end - start <= PIECE or not frames.startswith(_CUT, start):
+        if end - start <= FRAGMENT_BYTES or not frames.startswith(_CUT, start):
             yield frames[at:end]
         else:
             yield from _fragments(memoryview(frames)[start + len(HEADER) : end], number)
@@ -47,11 +47,11 @@ def cut(frames: bytes | bytearray, number: int) -> Iterator[bytes | bytearray]:
 
 
 def _fragments(content: memoryview, number: int) -> Iterator[bytes]:
-    count = -(-len(content) // PIECE)
+    count = -(-len(content) // FRAGMENT_BYTES)
     for index in range(count):
         place = _PLACE.pack(number, count - index)
         head = LATER + place if index else FIRST + place + b"\0"
-        part = content[index * PIECE : (index + 1) * PIECE]
+        part = content[index * FRAGMENT_BYTES : (index + 1) * FRAGMENT_BYTES]
         yield b"".join((_SIZE.pack(len(head) + len(part)), head, part))
 
 

@@ -11,7 +11,7 @@ The requests of such calls differ by the same reference and by what follows it.
 from struct import Struct
 from typing import Any, Final
 
-from otpy.machines.beam_fragments import HEADER, PIECE
+from otpy.machines.beam_fragments import FRAGMENT_BYTES, HEADER
 from otpy.machines.beam_link import (
     ALIAS,
     ALIAS_SEND,
@@ -82,7 +82,8 @@ class Frames:
             if size > self._largest:
                 raise NotSendable("message", f"{size} bytes; at most {self._largest} can be sent")
             SIZE.pack_into(out, place, size)
-        return bytes(out) if len(out) <= PIECE else out  # a copy of a long one would take too long
+        # A copy of a long frame would take too long.
+        return bytes(out) if len(out) <= FRAGMENT_BYTES else out
 
     def passed_through(self, frames: bytes | bytearray) -> bytes:
         """Return packed frames as they are for a node that knows no fragments."""

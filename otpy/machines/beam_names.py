@@ -33,7 +33,8 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL, KILLED, NOCONNECTION, NORMAL, is_word
 
 MAX_FAILED_CHECKS: Final = 5  # checks in a row that find a node without the name
-RIVAL: Final = 3  # doubts for which a check counts that finds another process with the name
+# A check that finds another process with the name counts as this many doubts.
+DOUBTS_PER_RIVAL: Final = 3
 
 
 class Name(GroupName):
@@ -188,7 +189,7 @@ class BeamNames:
         claim = self.faces.get(face)
         if claim is None or not claim.held:
             return []
-        claim.doubts = 0 if result else claim.doubts + (RIVAL if result is False else 1)
+        claim.doubts = 0 if result else claim.doubts + (DOUBTS_PER_RIVAL if result is False else 1)
         return self._lose(claim) if claim.doubts >= MAX_FAILED_CHECKS else []
 
     def face_ended(self, face: Pid, reason: Any) -> Effects:

@@ -20,7 +20,7 @@ from otpy.terms.etf import ImproperList
 from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid, Ref
 
-NEWEST: Final = 1000  # stands for the release of a node that does not report it
+NEWEST_RELEASE: Final = 1000  # stands for the release of a node that does not report it
 REX: Final = Atom("rex")
 
 
@@ -47,7 +47,7 @@ class Question:
         """Return the release that a frame reports; None if the frame is about something else."""
         match control, body:
             case (int() as kind, _, _, Ref() as ref, _), _ if kind == MONITOR_EXIT:
-                return NEWEST if ref == self._ref else None
+                return NEWEST_RELEASE if ref == self._ref else None
             case _, (ImproperList(_, Ref() as ref) | (Ref() as ref), value) if ref == self._ref:
                 return _number(value)
             case _:
@@ -59,4 +59,4 @@ def _number(value: Any) -> int:
     try:
         return int(bytes(value))
     except (TypeError, ValueError):
-        return NEWEST
+        return NEWEST_RELEASE

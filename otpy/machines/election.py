@@ -24,9 +24,9 @@ candidate has in the store. Where the store cannot lose a holder, the ttl is inf
 from dataclasses import dataclass
 from typing import Any, Literal
 
-DRIFT = 0.02  # of the ttl: how much faster the store's clock may run than this one
-RENEWALS = 5  # requests within one ttl while all goes well
-DEADLINES = 3  # of requests that fit into one ttl
+MAX_DRIFT = 0.02  # of the ttl: how much faster the store's clock may run than this one
+RENEWALS_PER_TTL = 5  # requests within one ttl while all goes well
+DEADLINES_PER_TTL = 3  # of requests that fit into one ttl
 FIRST_PAUSE = 0.1  # seconds after the first failed attempt to be elected; doubled each time
 LAST_PAUSE = 5.0  # seconds between attempts while the store does not answer
 RESIGNED_PAUSE = 1.0  # seconds in which another candidate can be elected
@@ -90,7 +90,7 @@ class Candidate:
     @property
     def lasts(self) -> float:
         """The length of a term after a renewal."""
-        return self.ttl * (1 - DRIFT)
+        return self.ttl * (1 - MAX_DRIFT)
 
     @property
     def wake(self) -> float:
@@ -101,7 +101,7 @@ class Candidate:
         """Return the request that is due now, or None."""
         if now < self.due:
             return None
-        limit = self.ttl / DEADLINES
+        limit = self.ttl / DEADLINES_PER_TTL
         if self.state == "following":
             return Ask("acquire", self.session, limit)
         if self.state == "leading" and self.term is not None:
@@ -121,7 +121,7 @@ class Candidate:
             return []
         self.state = "leading"
         self.term = Term(token, sent + self.lasts)
-        self.due = sent + self.ttl / RENEWALS
+        self.due = sent + self.ttl / RENEWALS_PER_TTL
         return [Elected(self.term)]
 
     def refused(self, again: float, session: Any, now: float) -> None:
@@ -140,7 +140,7 @@ class Candidate:
             return self._end("expired")
         self.failures = 0
         term.until = max(term.until, sent + self.lasts)
-        self.due = max(now, sent + self.ttl / RENEWALS)
+        self.due = max(now, sent + self.ttl / RENEWALS_PER_TTL)
         return []
 
     def lost(self, why: Why, now: float) -> list[Effect]:
@@ -160,7 +160,7 @@ class Candidate:
         self.failures += 1
         if self.state == "leading":
             # Another endpoint may answer at once. After that the store may need a moment.
-            wait = 0.0 if self.failures == 1 else min(self.ttl / (4 * RENEWALS), LAST_PAUSE)
+            wait = 0.0 if self.failures == 1 else min(self.ttl / (4 * RENEWALS_PER_TTL), LAST_PAUSE)
             self.due = now + wait * (0.5 + draw)
             return self.tick(now)
         wait = min(self.ttl, LAST_PAUSE, FIRST_PAUSE * 2.0 ** min(self.failures, 10))

@@ -22,7 +22,7 @@ from otpy.machines.discovery import Entry, wrong
 from otpy.terms.pid import Creation
 
 MARK = b"otpy gossip 1\n"
-MAC = 32  # bytes
+MAC_BYTES = 32  # bytes
 MAX_PACKET = 1024  # bytes; a name and a host have at most 255 each
 MAX_NODES = 1000  # nodes that are remembered
 
@@ -101,7 +101,7 @@ class Gossip(msgspec.Struct):
     def _read(self, datagram: bytes) -> Packet | None:
         if len(datagram) > MAX_PACKET or not datagram.startswith(MARK):
             return None
-        mac, data = datagram[len(MARK) : len(MARK) + MAC], datagram[len(MARK) + MAC :]
+        mac, data = datagram[len(MARK) : len(MARK) + MAC_BYTES], datagram[len(MARK) + MAC_BYTES :]
         keys = (self.key, *self.others)
         if not any(hmac.compare_digest(mac, self._mac(data, key)) for key in keys):
             return None

@@ -68,8 +68,8 @@ from otpy.terms.pid import Pid
 
 WAITING, ASKING, HOLDING, ENDED = "waiting", "asking", "holding", "ended"
 # Fractions of the lease time.
-RENEW = 1 / 4  # between two renewals; also the timeout of an attempt
-MARGIN = 1 / 10  # left when the holder steps down
+RENEW_SHARE = 1 / 4  # between two renewals; also the timeout of an attempt
+MARGIN_SHARE = 1 / 10  # left when the holder steps down
 FIRST_WAIT, LAST_WAIT = 1 / 100, 1 / 5  # limits of the random wait between two attempts
 OVER = float("-inf")
 
@@ -233,13 +233,13 @@ class Candidate:
 
     def _attempt(self, now: float) -> Effects:
         if len(self.reachable()) < self.quorum.majority:
-            self.wake = now + self.lease * RENEW
+            self.wake = now + self.lease * RENEW_SHARE
             return [Refusals({})]
         self.highest = self.token = self.first = max(self.highest, self.token) + 1
         self.state = ASKING
         self.granted, self.refused = {}, {}
         effects = self._ask(now)
-        self.wake = now + self.lease * RENEW
+        self.wake = now + self.lease * RENEW_SHARE
         return effects
 
     def _ask(self, now: float) -> Effects:
@@ -344,10 +344,12 @@ class Candidate:
     # Holding.
 
     def _over(self, now: float) -> bool:
-        return now >= self.until - self.lease * MARGIN
+        return now >= self.until - self.lease * MARGIN_SHARE
 
     def _set_wake(self) -> None:
-        self.wake = min(self.asked + self.lease * RENEW, self.until - self.lease * MARGIN)
+        self.wake = min(
+            self.asked + self.lease * RENEW_SHARE, self.until - self.lease * MARGIN_SHARE
+        )
 
     def _renew(self, now: float) -> Effects:
         effects = self._ask(now)

@@ -20,7 +20,7 @@ from otpy.machines.replicated_map import DELETED, Changes, Key, Vector, Version,
 from otpy.terms.pid import Pid
 from otpy.terms.values import is_tuple
 
-BLOCK = 4096  # rows: msgspec handles so many in about 2 ms, in which no other thread runs
+BLOCK_ROWS = 4096  # rows: msgspec handles so many in about 2 ms, in which no other thread runs
 BlockKey = str | int | tuple[bytes] | None  # a tuple has an encoded value
 BlockValue = str | int | float | bool | tuple[bytes] | None
 KEYS = frozenset[type]((str, type(None)))
@@ -164,7 +164,7 @@ def packing(pid: Pid, changes: Changes, answer: bool) -> Generator[None, None, U
     nodes: dict[tuple[int, str, int], tuple[int, Pid]] = {}
     rows = _rows(changes.entries, index, nodes, others)
     blocks: list[bytes] = []
-    while block := list(islice(rows, BLOCK)):
+    while block := list(islice(rows, BLOCK_ROWS)):
         if blocks:
             yield
         blocks.append(_encode(list(zip(*block, strict=True))))

@@ -25,7 +25,7 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import is_whole
 
-BUFFER = 10_000  # events that a producer, or each partition, buffers by default
+BUFFER_SIZE = 10_000  # events that a producer, or each partition, buffers by default
 NO_LIMIT = float("inf")
 Send = tuple[Any, list[Any], bool]  # the subscriber's key, its events, True if each comes alone
 Keep = Literal["first", "last"]
@@ -213,7 +213,7 @@ class Dispatcher:
 
     def __init__(self) -> None:
         self.subscribers: dict[Any, Subscriber] = {}
-        self.limit: float = BUFFER
+        self.limit: float = BUFFER_SIZE
         self.keep: Keep = "last"
         self.owed = 0
         self.failed: list[tuple[list[Any], Any]] = []  # events that were given up, and why

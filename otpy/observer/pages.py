@@ -22,12 +22,12 @@ Query = Mapping[str, str]
 Data = dict[str, Any]
 Page = Callable[[ClusterPoller, Query, bool], Data]
 
-ROWS = 100  # processes, names or events on a page
-BUSIEST = 6  # processes on the first page
+ROWS_PER_PAGE = 100  # processes, names or events on a page
+BUSIEST_SHOWN = 6  # processes on the first page
 LATEST_EVENTS = 7  # events on the first page
 HOUR = 3600.0  # seconds
 SHORTEST_GRAPH = 300.0  # seconds that a graph shows at least
-POINTS = 120  # of a graph
+GRAPH_POINTS = 120  # of a graph
 STATE = ("status", "state", "state_error", "dictionary", "log")  # what a process itself reports
 LAST = "~"  # sorts after every time
 OPEN_BRANCHES = 30  # of a tree that are open at the same time
@@ -36,7 +36,7 @@ OPEN_BRANCHES = 30  # of a tree that are open at the same time
 def cluster(poller: ClusterPoller, query: Query, first: bool) -> Data:
     """Return what is amiss, the nodes with their last hour, who leads, and the last events."""
     rows = poller.nodes()
-    busiest = begin(lambda: _processes(poller, {}, BUSIEST, first))
+    busiest = begin(lambda: _processes(poller, {}, BUSIEST_SHOWN, first))
     asked = begin(lambda: poller.ask("names", costly=True, match="", kind=None))
     history, events = begin(poller.history), begin(poller.events)
     branches = tree(poller, query, first)
@@ -49,7 +49,7 @@ def cluster(poller: ClusterPoller, query: Query, first: bool) -> Data:
         "rows": [_node_row(row, history.result().get(row["node"], []), now, span) for row in rows],
         "graph_seconds": span,
         "busiest": busiest.result(),
-        "leaders": [one for one in names if one["leads"]][:ROWS],
+        "leaders": [one for one in names if one["leads"]][:ROWS_PER_PAGE],
         "events": [story(one) for one in list(news(events.result()))[:LATEST_EVENTS]],
         "tree": branches,
     }
@@ -72,11 +72,11 @@ def _node_row(row: Data, history: list[list[Any]], now: float, span: float) -> D
 def _graph(history: list[list[Any]], key: str, now: float, span: float) -> list[float | None]:
     """Return the past of a figure: the greatest value in each part of the time."""
     column = Record._fields.index(key)
-    points: list[float | None] = [None] * POINTS
+    points: list[float | None] = [None] * GRAPH_POINTS
     for record in history:
-        point = int((record[0] - now + span) / span * POINTS)
+        point = int((record[0] - now + span) / span * GRAPH_POINTS)
         value = record[column]
-        if 0 <= point < POINTS and value is not None:
+        if 0 <= point < GRAPH_POINTS and value is not None:
             points[point] = max(value, points[point] or 0)
     return [None if one is None else round(one, 3) for one in points]
 
@@ -86,7 +86,7 @@ def _graph(history: list[list[Any]], key: str, now: float, span: float) -> list[
 
 def processes(poller: ClusterPoller, query: Query, first: bool) -> Data:
     """Return the first hundred processes of all nodes or one, sorted and filtered there."""
-    return _processes(poller, query, ROWS, first)
+    return _processes(poller, query, ROWS_PER_PAGE, first)
 
 
 def _processes(poller: ClusterPoller, query: Query, most: int, first: bool) -> Data:
@@ -197,7 +197,7 @@ def names(poller: ClusterPoller, query: Query, first: bool) -> Data:
     jobs = {one["node"]: sum(i["kind"] == "cron" for i in one.get("items", ())) for one in answers}
     total = max((one.get("total", 0) - jobs[one["node"]] for one in answers), default=0)
     return {
-        "items": found[:ROWS],
+        "items": found[:ROWS_PER_PAGE],
         "total": max(total, len(found)),
         "answered": [one["node"] for one in answers if one["error"] is None],
         "failed": _failed(answers),
@@ -218,7 +218,7 @@ def events(poller: ClusterPoller, query: Query, first: bool) -> Data:
             if match in text.lower():
                 found.append(described)
     kinds = sorted({one["event"] for one in kept})
-    return {"items": found[:ROWS], "total": len(found), "kinds": kinds}
+    return {"items": found[:ROWS_PER_PAGE], "total": len(found), "kinds": kinds}
 
 
 def cron(poller: ClusterPoller, query: Query, first: bool) -> Data:
@@ -234,7 +234,7 @@ def cron(poller: ClusterPoller, query: Query, first: bool) -> Data:
     runs = [one for one in poller.events() if one["event"] in ("cron_ran", "cron_skipped")]
     return {
         "items": sorted(items.values(), key=lambda one: one["next"] or LAST),
-        "runs": [story(one) for one in runs[:ROWS]],
+        "runs": [story(one) for one in runs[:ROWS_PER_PAGE]],
         "failed": _failed(answers),
     }
 

@@ -23,10 +23,10 @@ from otpy.inspection.cluster import Answer, Cluster
 from otpy.observer.threads import begin
 
 POLL_INTERVAL = 2.0  # seconds between two polls of a page
-FRESH = 0.9 * POLL_INTERVAL  # seconds for which an answer serves other pages
+MAX_ANSWER_AGE = 0.9 * POLL_INTERVAL  # seconds for which an answer serves other pages
 ANSWER_KEPT_TIME = 30.0  # seconds after which an answer is forgotten
 NODE_TIMEOUT = 3.0  # seconds for the question whether a node answers
-TIMEOUT = 5.0  # seconds for all other questions
+ANSWER_TIMEOUT = 5.0  # seconds for all other questions
 LOST_NODE_TIME = 600.0  # seconds after which a lost node is no longer shown
 COST_FACTOR = 10  # a costly question is asked again after this many times its duration
 HISTORY_EVERY = 10.0  # seconds between two records of a node
@@ -149,13 +149,15 @@ class ClusterPoller:
         asked = tuple(self.present() if of is None else of)
 
         def answers() -> list[Answer]:
-            return self.cluster.ask(question, asked, TIMEOUT, **options)
+            return self.cluster.ask(question, asked, ANSWER_TIMEOUT, **options)
 
         key = (question, asked, tuple(sorted(options.items())))
         found: list[Answer] = self._shared(key, answers, COST_FACTOR if costly else 0)
         return found
 
-    def _shared(self, key: Any, ask: Callable[[], Any], share: int = 0, age: float = FRESH) -> Any:
+    def _shared(
+        self, key: Any, ask: Callable[[], Any], share: int = 0, age: float = MAX_ANSWER_AGE
+    ) -> Any:
         """Return what ``ask`` returns, or what it returned a moment ago."""
         now = time.monotonic()
         with self._lock:
@@ -237,7 +239,7 @@ class ClusterPoller:
         if probe is not None and not probe.done():
             return
         cluster = self.cluster
-        self._probes[name] = probe = begin(lambda: cluster.ask("node", [name], TIMEOUT))
+        self._probes[name] = probe = begin(lambda: cluster.ask("node", [name], ANSWER_TIMEOUT))
         probe.add_done_callback(self._probed)
 
     def _probed(self, probe: "Future[list[Answer]]") -> None:
@@ -273,7 +275,7 @@ class ClusterPoller:
     def _read_history(self) -> dict[str, list[list[Any]]]:
         present = self.present()
         since = min((self._latest(name) for name in present), default=0.0)
-        for one in self.cluster.ask("history", present, TIMEOUT, since=since):
+        for one in self.cluster.ask("history", present, ANSWER_TIMEOUT, since=since):
             latest = self._latest(one["node"])
             kept = self._history.setdefault(one["node"], deque(maxlen=KEPT_RECORDS))
             kept.extend(row for row in one.get("rows", ()) if row[0] > latest)
@@ -293,7 +295,7 @@ class ClusterPoller:
         kept = {name: self._events.setdefault(name, Events()) for name in self.present()}
         # Their numbers differ, so each node has a question of its own.
         asked = [
-            begin(partial(cluster.ask, "events", [name], TIMEOUT, since=one.latest))
+            begin(partial(cluster.ask, "events", [name], ANSWER_TIMEOUT, since=one.latest))
             for name, one in kept.items()
         ]
         for future in asked:

@@ -16,7 +16,7 @@ from otpy.observer.headers import SAFE
 
 T = TypeVar("T")
 POLL_INTERVAL = 0.2  # seconds between two polls of the server
-RETRY = 2_000  # milliseconds after which a browser connects again
+RECONNECT_MILLISECONDS = 2_000  # milliseconds after which a browser connects again
 
 
 class Stopping(Exception):
@@ -47,7 +47,7 @@ def message(data: Any) -> str:
 
 
 async def _until_stopped(messages: AsyncIterator[str]) -> AsyncIterator[str]:
-    yield f"retry: {RETRY}\n\n"
+    yield f"retry: {RECONNECT_MILLISECONDS}\n\n"
     try:
         async for one in messages:
             yield one

@@ -69,7 +69,7 @@ from otpy.terms.texts import shown, text_of
 from otpy.terms.values import is_whole
 
 LOG = logger("otpy.ra")
-TICK = 1.0  # seconds between two calls of a machine's ``tick``
+TICK_INTERVAL = 1.0  # seconds between two calls of a machine's ``tick``
 ANSWERS_AT_ONCE = 64  # commands whose answers leave together
 ANSWER_DELAY = 0.005  # seconds after which answers wait for no further command
 SLOW_COMMAND = 0.1  # seconds from which on the metrics name a command or query
@@ -777,7 +777,7 @@ class Applying:
         needed = own.handle_aux is not base.handle_aux or (self.leads and own.tick is not base.tick)
         if needed and not self.ticks:
             self.ticks = True
-            process.send_after(current().pid, "tick", TICK)
+            process.send_after(current().pid, "tick", TICK_INTERVAL)
 
     def tick(self) -> None:
         """Call the machine's ``tick`` on the leader, and ``handle_aux`` on every member."""

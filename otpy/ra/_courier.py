@@ -18,7 +18,7 @@ from otpy.behaviours import gen_server
 from otpy.behaviours._start import TIMED_OUT, await_reply
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok
-from otpy.distribution.codec import APART, decode
+from otpy.distribution.codec import MIN_SEPARATE_BYTES, decode
 from otpy.machines.raft_messages import pack
 from otpy.ra._applier import read_answers
 from otpy.ra._member import Carried, Parcel, Propose
@@ -75,7 +75,7 @@ class Couriers:
             len(self.asking) > MANY_CALLERS
             and not self.starting
             and not request.reply_from
-            and len(request.body) < APART  # or the others would wait for its pieces
+            and len(request.body) < MIN_SEPARATE_BYTES  # or the others would wait for its pieces
             and not node.is_here(target)
             and not (node.connections.busy and node.connections.is_busy(me, target.node))
             and TRACING.tracer is None  # a stream has no spans

@@ -19,7 +19,7 @@ from otpy.election.store import (
     Taken,
     check_ttl,
 )
-from otpy.machines.election import DRIFT
+from otpy.machines.election import MAX_DRIFT
 from otpy.machines.replicated import Machine, Meta
 from otpy.ra._member import Ask
 from otpy.ra._requests import ask, members_of, propose, query, store_errors
@@ -119,7 +119,7 @@ class RaftStore(Store[Session]):
     def acquire(
         self, session: Session | None, timeout: float
     ) -> Acquired[Session] | Taken[Session]:
-        sent, expiry_timeout = self.now(), self.election.ttl * (1 + DRIFT)
+        sent, expiry_timeout = self.now(), self.election.ttl * (1 + MAX_DRIFT)
         seen = session or Session()
         expired = seen.key if sent - seen.since >= expiry_timeout else None
         key: Key = self._command(("take", self.election.name, self.candidate, expired), timeout)

@@ -84,7 +84,7 @@ from otpy.terms.reasons import SHUTDOWN
 LOG = logger("otpy.ra")
 MAX_COMMANDS_PER_STEP = 1000  # that enter the log while the member does nothing else
 KNOCK_INTERVAL = 1.0  # seconds between messages to a node that is not connected
-BURST = 128  # commands after which a leader checks whether a heartbeat is due
+BURST_COMMANDS = 128  # commands after which a leader checks whether a heartbeat is due
 MAX_GATHERED_ENTRIES = 256  # committed entries that a follower gathers, unless a query waits
 
 
@@ -784,7 +784,7 @@ class MemberState:
             self.flush()
         elif not before:
             process.send(self.me.pid, "flush")
-        burst = len(self.batch) // BURST > before // BURST
+        burst = len(self.batch) // BURST_COMMANDS > before // BURST_COMMANDS
         if burst and self.node.clock.now() >= self.raft.wake_at:
             self.tick()
 

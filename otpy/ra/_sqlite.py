@@ -41,19 +41,19 @@ from otpy.machines.raft_state import Stored, Write
 from otpy.ra._checkpoints import CheckpointFiles
 from otpy.ra._errors import DamagedData, DiskFull, RaftStoreError
 from otpy.ra._reserve import Reserve
-from otpy.ra._store import TRIM, Birth, Found, Store
+from otpy.ra._store import TRIM_ENTRIES, Birth, Found, Store
 from otpy.runtime.logger import logger
 from otpy.terms.texts import shown
 
 LOG = logger("otpy.ra")
 FILE = "raft.db"
-APPLICATION = 0x4F545059  # "OTPY", which SQLite writes into the first hundred bytes of the file
+APPLICATION_ID = 0x4F545059  # "OTPY", which SQLite writes into the first hundred bytes of the file
 FORMAT = 2
-ROUND = 4 << 20  # bytes of the write-ahead log before a checkpoint
+CHECKPOINT_BYTES = 4 << 20  # bytes of the write-ahead log before a checkpoint
 PAGE, HEADER, FRAME = 4096, 32, 24  # bytes of a page, and of the heads of the log and its frames
 RUN = 3  # the kind of a row that is a run, above the kinds of entries; it has their number as term
 LONGEST_RUN = 256 << 10  # bytes of a run with several entries
-ENTRY = 40  # bytes that an entry takes beside its data, at most
+ENTRY_OVERHEAD = 40  # bytes that an entry takes beside its data, at most
 INDEX_BITS = 40  # bits of an entry's key for its index; the bits above are the member's number
 TABLES = """
 CREATE TABLE node(name TEXT NOT NULL);
@@ -106,7 +106,7 @@ def runs(entries: Sequence[Entry]) -> Iterator[tuple[int, Sequence[Entry]]]:
 class SqliteStore(Store):
     """A store in a folder of this machine. ``round_bytes`` is the length of a round."""
 
-    def __init__(self, folder: Path, round_bytes: int = ROUND) -> None:
+    def __init__(self, folder: Path, round_bytes: int = CHECKPOINT_BYTES) -> None:
         self.round_bytes = round_bytes
         self.folder = folder.absolute()
         self.path = self.folder / FILE
@@ -168,7 +168,7 @@ class SqliteStore(Store):
                 f"{self.path} has the format {version}; this release of otpy reads up to {FORMAT}: "
                 "install the newer release again"
             )
-        if kind not in (0, APPLICATION):
+        if kind not in (0, APPLICATION_ID):
             raise RaftStoreError(f"{self.path} is a database of another program")
         db.execute("PRAGMA journal_mode=WAL")
         db.execute("PRAGMA synchronous=FULL")
@@ -228,7 +228,7 @@ class SqliteStore(Store):
             for table in TABLES.split(";")[:-1]:
                 db.execute(table)
             db.execute("INSERT INTO node VALUES(?)", (node,))
-            db.execute(f"PRAGMA application_id={APPLICATION}")
+            db.execute(f"PRAGMA application_id={APPLICATION_ID}")
             db.execute(f"PRAGMA user_version={FORMAT}")
         file = os.open(self.folder, os.O_RDONLY)
         try:
@@ -386,7 +386,7 @@ class SqliteStore(Store):
     def write(self, batch: Sequence[tuple[str, Write]]) -> None:
         weight = 2 * PAGE
         for _, write in batch:
-            weight += weight_of(write.entries) + ENTRY * len(write.entries)
+            weight += weight_of(write.entries) + ENTRY_OVERHEAD * len(write.entries)
         if len(batch) > 1 or not (batch and self._append(*batch[0], weight)):
             self._write_all(batch, weight)
 
@@ -504,7 +504,7 @@ class SqliteStore(Store):
         (oldest,) = db.execute(query, (start, needed)).fetchone()
         if oldest is None:
             return True
-        end = min(needed, oldest + TRIM)
+        end = min(needed, oldest + TRIM_ENTRIES)
         db.execute("DELETE FROM entries WHERE key >= ? AND key < ?", (oldest, end))
         return end == needed
 

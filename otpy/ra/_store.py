@@ -15,7 +15,7 @@ from otpy.machines.raft_state import Stored, Write
 from otpy.ra._checkpoints import Checkpoints, CheckpointsInMemory
 from otpy.ra._errors import DamagedData, DiskFull, RaftStoreError
 
-TRIM = 200  # entries before a snapshot that are removed with one write
+TRIM_ENTRIES = 200  # entries before a snapshot that are removed with one write
 
 
 @dataclass(frozen=True, slots=True)

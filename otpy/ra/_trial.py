@@ -15,7 +15,7 @@ from otpy.machines.replicated import (
 )
 from otpy.ra._errors import CommandFailed
 
-TIME = 1_000_000_000.0  # when the first command comes; each further one comes a second later
+START_TIME = 1_000_000_000.0  # when the first command comes; each further one comes a second later
 
 
 class Step(NamedTuple):
@@ -44,7 +44,7 @@ def try_out(machine: type[Machine[Any]], commands: Iterable[Any], config: Any = 
                 kind, value = "timeout", (name, replicated.timers.get(name))
             case _:
                 pass
-        entry = Command(TIME + index, encode(value, "command"), kind=kind)
+        entry = Command(START_TIME + index, encode(value, "command"), kind=kind)
         outcome = replicated.apply(index, 1, entry)
         reply = outcome.reply
         if isinstance(reply, Failure):

@@ -16,7 +16,7 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.values import is_exactly
 
 PLAIN = frozenset((int, float, bool, str, bytes, type(None), Pid, Ref))  # without a destructor
-IDLE = 0.2  # seconds after which an idle thread ends
+IDLE_TIMEOUT = 0.2  # seconds after which an idle thread ends
 LET_GO = 0.01  # seconds in which the functions that dropped a value return, with their references
 LET_GO_AT_END = 0.001  # the same when the node has stopped, so that its threads end soon
 HOLD_LIMIT = 1.0  # seconds for which a destructor may hold up the objects behind it
@@ -26,7 +26,12 @@ class Disposal:
     """The objects of one node that wait to be freed."""
 
     def __init__(
-        self, name: str, simulated: bool, *, idle: float = IDLE, hold_limit: float = HOLD_LIMIT
+        self,
+        name: str,
+        simulated: bool,
+        *,
+        idle: float = IDLE_TIMEOUT,
+        hold_limit: float = HOLD_LIMIT,
     ) -> None:
         self._name = name
         self._simulated = simulated  # a simulation has one thread, so it frees objects at once

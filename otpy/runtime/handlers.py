@@ -21,7 +21,7 @@ from otpy.runtime.offload import wait_until
 if TYPE_CHECKING:
     from otpy.runtime.tasks import TaskProcess
 
-IDLE = 1.0  # seconds after which an idle thread ends
+IDLE_TIMEOUT = 1.0  # seconds after which an idle thread ends
 HANDLERS_TIMEOUT = 1.0  # seconds for which a process waits for handlers
 MAX_QUEUED_CALLS = 10_000  # calls queued behind a handler that hangs; further ones are dropped
 
@@ -91,7 +91,7 @@ class Aside:
     def _work(self, block: bool) -> None:
         while True:
             try:
-                fn = self._calls.get(block, IDLE)
+                fn = self._calls.get(block, IDLE_TIMEOUT)
             except queue.Empty:
                 return
             if fn is None:

@@ -23,7 +23,7 @@ EXIT_TIMEOUT = 2.0  # seconds for which the program's exit waits for handlers
 LOCK_TIMEOUT = 0.2  # seconds for which it then waits for each handler's lock
 _NAMES: set[str] = set()  # of otpy's loggers
 PLAIN = frozenset((int, float, bool, type(None), Pid, Ref))  # types of arguments logged unchanged
-FRAMES = 3  # stack level of the caller: two frames are the logger's own
+STACK_LEVEL = 3  # stack level of the caller: two frames are the logger's own
 MAX_TEXT = 100_000  # characters of a str that is logged as it is
 _FAILED = logging.NullHandler()  # its ``handleError`` reports on stderr
 ASIDE = Aside("otpy-log")
@@ -109,7 +109,7 @@ class Logger:
         info = None if error is None else (type(error), error, error.__traceback__)
         logger = self._logger
         args = tuple(arg if _is_plain(arg) else Shown(arg) for arg in args)
-        file, line, function, _ = logger.findCaller(False, FRAMES)
+        file, line, function, _ = logger.findCaller(False, STACK_LEVEL)
         where = (logger.name, level, file, line, message, args, info)
         try:
             record = logger.makeRecord(*where, function, extra)

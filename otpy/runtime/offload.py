@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 # The elastic pool behind ``blocking``: threads start on demand and end when idle.
 
-IDLE = 10.0  # seconds after which an idle thread ends
+IDLE_TIMEOUT = 10.0  # seconds after which an idle thread ends
 T = TypeVar("T")
 Done = Callable[[Callable[[], T]], None]  # takes a function that returns the value or raises
 Starter = Callable[[Done[T]], None]
@@ -67,7 +67,7 @@ class Pool:
         del first  # its data can be freed while the thread waits
         while True:
             try:
-                job = self._jobs.get(timeout=IDLE)
+                job = self._jobs.get(timeout=IDLE_TIMEOUT)
             except queue.Empty:
                 with self._lock:
                     if self._idle > 0:

@@ -37,11 +37,11 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.process")
 FIRST_PAUSE = 0.1  # seconds until the next check of a reported orphan's CPU clock
-SUCCESSION = 5.0  # seconds to look for a successor before the report is made without one
+SUCCESSOR_TIMEOUT = 5.0  # seconds to look for a successor before the report is made without one
 LAST_SUCCESSION = 0.5  # the same, on a node that is about to disconnect
-POLL = 0.01  # seconds between attempts to find a successor in that case
+POLL_INTERVAL = 0.01  # seconds between attempts to find a successor in that case
 LONGEST_PAUSE = 1.0  # seconds, at most, between checks of an orphan that stays blocked
-ATTEMPTS = 50  # to find a thread where it can be interrupted, in one check
+MAX_ATTEMPTS = 50  # to find a thread where it can be interrupted, in one check
 
 
 class _Case:
@@ -114,7 +114,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
                 if proc is None or not case.names or case.cpu is not None:
                     continue
                 while not (found := self._successors(proc, case)) and time.monotonic() < until:
-                    time.sleep(POLL)
+                    time.sleep(POLL_INTERVAL)
                 self._report(proc, self._node.clock.now() - case.died, case.names, found)
                 self._cases.pop(pid, None)
 
@@ -152,7 +152,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
         cpu = cpu_seconds(proc)
         if case.cpu is None:
             successors = self._successors(proc, case)
-            if case.names and not successors and now - case.died < SUCCESSION:
+            if case.names and not successors and now - case.died < SUCCESSOR_TIMEOUT:
                 return
             self._report(proc, now - case.died, case.names, successors)
             if cpu is None or _forbids(proc):
@@ -170,7 +170,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
         package = package_of_process(proc)
         ended_by = orphan_interrupter(proc)
         try:
-            for _ in range(ATTEMPTS):
+            for _ in range(MAX_ATTEMPTS):
                 if ended_by.interrupt(proc.turn, package, proc.reason):
                     self._interrupted(proc)
                     return

@@ -39,10 +39,10 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
 LOG = logger("otpy.scheduler")
-BUDGET = 100  # messages per dispatch, at most
-SLICE = 0.001  # seconds per dispatch, at most
+DISPATCH_MESSAGES = 100  # messages per dispatch, at most
+DISPATCH_TIME = 0.001  # seconds per dispatch, at most
 POLL_EVERY = 64  # dispatches between two polls for timers and posted work; a power of two
-POOL = 64  # greenlets kept for reuse
+MAX_IDLE_GREENLETS = 64  # greenlets kept for reuse
 MAX_DEADLINES = 1_000  # kept before those of dead processes are looked for
 FOREVER = float("inf")
 _SIGNAL_TYPES = frozenset((*get_args(Signal), NodeGone, Leave))
@@ -175,14 +175,14 @@ class GreenProcess(Process):
     @expects_exit
     def serve(self, server: BehaviourLoop) -> None:
         mailbox, now = self.mailbox, self.node.clock.now
-        budget = BUDGET
+        budget = DISPATCH_MESSAGES
         while self.alive:
             if mailbox:
                 server.handle(mailbox.popleft())
                 self.handled += 1
                 budget -= 1
                 if not budget:
-                    budget = BUDGET
+                    budget = DISPATCH_MESSAGES
                     self.yield_now()
                 continue
             idle = server.idle_timeout
@@ -427,7 +427,7 @@ class Scheduler:
             body = proc.body
             here.proc = self.running = proc
             if body is not None:
-                if len(free) < POOL:
+                if len(free) < MAX_IDLE_GREENLETS:
                     free.append(me)
                     # A parked frame that refers to its own greenlet is a cycle that is never freed.
                     me = None
@@ -474,7 +474,7 @@ class Scheduler:
             proc.started = True
             server.begin()
         mailbox = proc.mailbox
-        budget = BUDGET
+        budget = DISPATCH_MESSAGES
         until = 0.0
         try:
             while mailbox and proc.alive:
@@ -482,12 +482,12 @@ class Scheduler:
                 server.handle(mailbox.popleft())
                 if not budget & 15:
                     now = self.now()
-                    until = until or now + SLICE
+                    until = until or now + DISPATCH_TIME
                     if not budget or now > until:
                         self.ready.append(proc)
                         return True
         finally:
-            proc.handled += BUDGET - budget
+            proc.handled += DISPATCH_MESSAGES - budget
         if not proc.alive:
             return False
         idle = server.idle_timeout

@@ -3,10 +3,11 @@
 A green process that blocks or computes delays all others on its scheduler, and the signals to
 itself. One thread of the node checks each scheduler's ``turn``, which changes with every dispatch.
 
-- Unchanged for ``HELD`` seconds: the watchdog logs one warning on the logger ``otpy.scheduler`` and
-  emits the telemetry event ``scheduler_held``, then ``scheduler_released`` when the process lets
-  go. Each check adds the time since the last one, but at most twice the planned interval. So time
-  in which the machine is suspended, or another thread keeps the GIL, hardly counts.
+- Unchanged for ``HELD_REPORT_DELAY`` seconds: the watchdog logs one warning on the logger
+  ``otpy.scheduler`` and emits the telemetry event ``scheduler_held``, then ``scheduler_released``
+  when the process lets go. Each check adds the time since the last one, but at most twice the
+  planned interval. So time in which the machine is suspended, or another thread keeps the GIL,
+  hardly counts.
 - Unchanged for ``green_limit`` seconds: the process is interrupted in its own Python code, by the
   rules of ``interrupt.py`` that make this safe, and exits with ``("green_limit", seconds)``. If it
   catches the exception, it is interrupted again as long as it holds the scheduler. C code that does
@@ -43,7 +44,7 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.scheduler")
 CHECK_INTERVAL = 0.01  # seconds between checks
-HELD = 0.05  # seconds after which a held scheduler is reported
+HELD_REPORT_DELAY = 0.05  # seconds after which a held scheduler is reported
 IDLE_INTERVAL = 1.0  # seconds between checks while all schedulers sleep, in case a wakeup is missed
 
 
@@ -190,7 +191,7 @@ class Watchdog:
             watch.begin(turn, now)
             return CHECK_INTERVAL if moved or not sched.sleeping else 0.0
         watch.held += min(passed, 2 * CHECK_INTERVAL)
-        if watch.held > HELD and watch.named is None:
+        if watch.held > HELD_REPORT_DELAY and watch.named is None:
             self._name(watch, proc, now)
         if watch.held <= watch.limit or watch.named is None:
             return CHECK_INTERVAL

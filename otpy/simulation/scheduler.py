@@ -24,7 +24,7 @@ from otpy.simulation.sandbox import Sandbox
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.texts import shown
 
-WORK = 1e-6  # virtual seconds that a dispatch takes while some process is always ready
+DISPATCH_TIME = 1e-6  # virtual seconds that a dispatch takes while some process is always ready
 
 
 class VirtualClock:
@@ -156,7 +156,7 @@ class SimulatedScheduler(Scheduler):
     def poll(self) -> None:
         if self.ready:
             # Time advances although processes are ready, or a busy loop would stop it.
-            self.clock.time += POLL_EVERY * WORK
+            self.clock.time += POLL_EVERY * DISPATCH_TIME
         super().poll()
 
     def dispatch(self, proc: GreenProcess | LoopCallbacks) -> None:

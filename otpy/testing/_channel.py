@@ -11,8 +11,8 @@ from typing import Any
 
 from otpy.distribution.codec import decode, encode
 
-HEAD = 4  # bytes, the length of what follows
-CHUNK = 1 << 16  # bytes that are read at once
+HEAD_BYTES = 4  # bytes, the length of what follows
+READ_BYTES = 1 << 16  # bytes that are read at once
 SEND_TIMEOUT = 10.0  # seconds that the other side may take to make room
 
 
@@ -29,7 +29,7 @@ class Channel:
         """Send a frame. Raises ``OSError`` if the other end reads no more, and ``NotSendable``."""
         data = encode(fields)
         with self._sending:
-            self.sock.sendall(len(data).to_bytes(HEAD, "big") + data)
+            self.sock.sendall(len(data).to_bytes(HEAD_BYTES, "big") + data)
 
     def receive(self, timeout: float | None = None) -> Any:
         """Return the fields of the next frame, or None after ``timeout`` seconds.
@@ -42,7 +42,7 @@ class Channel:
             if not self._readable(left):
                 return None
             try:
-                data = self.sock.recv(CHUNK)
+                data = self.sock.recv(READ_BYTES)
             except ConnectionResetError:
                 data = b""  # the other process ended without reading all frames
             if not data:
@@ -56,12 +56,12 @@ class Channel:
         return bool(poll.poll(None if timeout is None else timeout * 1000))
 
     def _whole(self) -> bytes | None:
-        if len(self._buffer) < HEAD:
+        if len(self._buffer) < HEAD_BYTES:
             return None
-        end = HEAD + int.from_bytes(self._buffer[:HEAD], "big")
+        end = HEAD_BYTES + int.from_bytes(self._buffer[:HEAD_BYTES], "big")
         if len(self._buffer) < end:
             return None
-        frame = bytes(self._buffer[HEAD:end])
+        frame = bytes(self._buffer[HEAD_BYTES:end])
         del self._buffer[:end]
         return frame
 

@@ -9,10 +9,10 @@ from otpy import node as nodes
 from otpy.beam import Atom
 from otpy.machines.beam_fragments import (
     FIRST,
+    FRAGMENT_BYTES,
     HEADER,
     LATER,
     MAX_PAUSES,
-    PIECE,
     PIECES,
     Assembly,
     cut,
@@ -48,11 +48,14 @@ def joined(assembly, frames):
             yield whole
 
 
-@pytest.mark.parametrize("size", [1, PIECE - 30, PIECE, PIECE + 1, 5 * PIECE, 1_000_001])
+@pytest.mark.parametrize(
+    "size",
+    [1, FRAGMENT_BYTES - 30, FRAGMENT_BYTES, FRAGMENT_BYTES + 1, 5 * FRAGMENT_BYTES, 1_000_001],
+)
 def test_dist_13_fragments_are_joined_again(size):
     packed = Frames(codec()).pack([((1, TO[2], TO[2]),), (TO, "x" * size)])
     pieces = list(cut(packed, 5))
-    assert all(len(piece) < PIECE + 50 for piece in pieces)
+    assert all(len(piece) < FRAGMENT_BYTES + 50 for piece in pieces)
     assert list(joined(Assembly(1 << 30), contents(b"".join(pieces)))) == contents(packed)
 
 

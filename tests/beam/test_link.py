@@ -15,7 +15,7 @@ from otpy.machines.beam_link import (
     Answer,
     BeamLink,
 )
-from otpy.machines.beam_release import NEWEST, Question
+from otpy.machines.beam_release import NEWEST_RELEASE, Question
 from otpy.terms.etf import ImproperList
 from otpy.terms.pid import Creation, Pid, Ref
 from otpy.terms.signals import (
@@ -141,6 +141,6 @@ def test_the_release_is_learned_from_the_answer_only():
     _, (_, (_, (_, tag), _)) = question.frames()
     assert question.answered((SEND, UNUSED, ME), "hello") is None
     assert question.answered((SEND, UNUSED, ME), (tag, [50, 56])) == 28
-    assert question.answered((SEND, UNUSED, ME), (tag, "?")) == NEWEST
+    assert question.answered((SEND, UNUSED, ME), (tag, "?")) == NEWEST_RELEASE
     (_, me, _, ref), *_ = question.frames()[0]
-    assert question.answered((MONITOR_EXIT, Atom("rex"), me, ref, "noproc"), None) == NEWEST
+    assert question.answered((MONITOR_EXIT, Atom("rex"), me, ref, "noproc"), None) == NEWEST_RELEASE

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from otpy.machines.lease import LAST_WAIT, RENEW
+from otpy.machines.lease import LAST_WAIT, RENEW_SHARE
 from otpy.machines.lease_granter import EPSILON
 from otpy.testing import Cluster
 from tests.cluster import lease_witness
@@ -15,7 +15,7 @@ from tests.cluster.lease_witness import NAMES, Term, Witness, first_term, now
 LEASE = 2.0
 SLACK = 1.5  # seconds that a busy machine may add
 # A promise by the slowest clock, one attempt that finds it in place, and a random wait.
-CEILING = LEASE * ((1 + EPSILON) / (1 - EPSILON) ** 2 + RENEW + LAST_WAIT) + SLACK
+CEILING = LEASE * ((1 + EPSILON) / (1 - EPSILON) ** 2 + RENEW_SHARE + LAST_WAIT) + SLACK
 
 
 @pytest.fixture

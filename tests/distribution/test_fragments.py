@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from otpy.distribution.fragments import Assembly, FragmentError, count, pieces
-from otpy.distribution.transport import FRAGMENT, MAX_MESSAGE
+from otpy.distribution.transport import MAX_MESSAGE, PIECE_BYTES
 
 HEAD = struct.Struct(">cIH")
 
@@ -22,7 +22,7 @@ def first(number: int, *sizes: int, piece: bytes = b"x") -> memoryview:
     return memoryview(head + piece)
 
 
-sizes = st.sampled_from([1, 7, FRAGMENT - 1, FRAGMENT, FRAGMENT + 1, 3 * FRAGMENT + 5])
+sizes = st.sampled_from([1, 7, PIECE_BYTES - 1, PIECE_BYTES, PIECE_BYTES + 1, 3 * PIECE_BYTES + 5])
 
 
 @given(st.lists(sizes, min_size=1, max_size=4), st.randoms(use_true_random=False))

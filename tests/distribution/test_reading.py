@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.distribution.codec import SLICE, encode, with_parts
+from otpy.distribution.codec import ITEMS_PER_STEP, encode, with_parts
 from otpy.distribution.frames import encode_run, encode_signal, encode_signal_apart, run_head
 from otpy.distribution.reading import reading, signal_around
 from otpy.terms.names import At
@@ -54,7 +54,7 @@ def test_a_value_read_in_steps_is_the_value_that_was_sent(value: Any) -> None:
     assert encode(back) == encode(value)
 
 
-MANY = 3 * SLICE + 5
+MANY = 3 * ITEMS_PER_STEP + 5
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ MANY = 3 * SLICE + 5
         set(range(8 * MANY)),
         frozenset(str(number) for number in range(MANY)),
         {(number, Access.READ | Access.WRITE) for number in range(MANY)},
-        [PID, REF, 1 << 80, dt.date(2026, 1, 2), bytearray(b"x")] * SLICE,
+        [PID, REF, 1 << 80, dt.date(2026, 1, 2), bytearray(b"x")] * ITEMS_PER_STEP,
     ],
     ids=["dicts", "tuples", "numbers", "texts", "set", "frozenset", "tuples in a set", "terms"],
 )

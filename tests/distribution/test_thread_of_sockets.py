@@ -15,7 +15,7 @@ from otpy.distribution.frames import unframe
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.outbox import Outbox
 from otpy.distribution.routing import Routing
-from otpy.distribution.transport import FRAGMENT, Timings
+from otpy.distribution.transport import PIECE_BYTES, Timings
 from otpy.distribution.zeromq import EVENTS, PIPE_FRAMES, PIPE_PIECES, POLLIN, Wire
 from otpy.runtime._current import current
 from otpy.runtime.scheduler import Scheduler
@@ -249,7 +249,7 @@ def test_a_message_in_several_parts_is_dropped_and_those_around_it_are_heard() -
 
 
 @pytest.mark.parametrize(
-    ("size", "kind", "buffered"), [(100 * FRAGMENT, b"F", PIPE_PIECES), (1, b"D", PIPE_FRAMES)]
+    ("size", "kind", "buffered"), [(100 * PIECE_BYTES, b"F", PIPE_PIECES), (1, b"D", PIPE_FRAMES)]
 )
 def test_libzmq_buffers_fewer_pieces_than_small_frames(size, kind, buffered):
     """A small message cannot overtake the frames that libzmq has taken."""

@@ -15,8 +15,8 @@ from otpy.machines.raft_state import Write
 from otpy.ra import _sqlite
 from otpy.ra._disk import Disk, WriteRequest
 from otpy.ra._errors import DamagedData, DiskFull, RaftStoreError
-from otpy.ra._sqlite import FILE, ROUND, TRIM, SqliteStore
-from otpy.ra._store import Birth, MemoryStore
+from otpy.ra._sqlite import CHECKPOINT_BYTES, FILE, SqliteStore
+from otpy.ra._store import TRIM_ENTRIES, Birth, MemoryStore
 
 ABC = Membership(("a", "b", "c"))
 BIRTH = Birth("bank", "uid", b"machine", ABC)
@@ -168,7 +168,7 @@ def test_rlog_02_what_waits_while_the_disk_syncs_is_one_step():
 @pytest.fixture
 def disk(tmp_path, request):
     """An open store. A test may give the bytes of its rounds as the parameter."""
-    made = SqliteStore(tmp_path / "data", getattr(request, "param", ROUND))
+    made = SqliteStore(tmp_path / "data", getattr(request, "param", CHECKPOINT_BYTES))
     made.open("a@h")
     made.create(BIRTH)
     yield made
@@ -344,8 +344,8 @@ def test_rlog_16_old_entries_are_removed_step_by_step_and_their_space_is_used(di
     count, sizes = 0, []
     for _ in range(8):
         for _ in range(10):
-            disk.write([("bank", write(count + 1, entries(TRIM // 2)))])
-            count += TRIM // 2
+            disk.write([("bank", write(count + 1, entries(TRIM_ENTRIES // 2)))])
+            count += TRIM_ENTRIES // 2
         one = Snapshot(count, 1, ABC, b"state")
         disk.write([("bank", write(count + 1, (), snapshot=one))])
         disk._db.execute("PRAGMA wal_checkpoint(TRUNCATE)")

@@ -18,7 +18,7 @@ LOG = logger("otpy.discovery")
 # The number and the seconds of waits for datagrams in the first call of ``found``, because other
 # nodes answer a new one at their next tick.
 LISTENS, LISTEN = 6, 0.1
-READS = 2000  # datagrams read in one go, so that a flood does not block the thread forever
+READS_PER_TURN = 2000  # datagrams read in one go, so that a flood does not block the thread forever
 MAX_HOPS = 255
 
 
@@ -124,7 +124,7 @@ class OpenGossip:
 
     def _receive(self, seconds: float) -> None:
         until = self.clock.now() + seconds
-        for _ in range(READS):
+        for _ in range(READS_PER_TURN):
             self.socket.settimeout(max(0.0, until - self.clock.now()))
             try:
                 # One byte more than allowed, so that a longer datagram is recognized.

@@ -24,7 +24,7 @@ from otpy.terms.pid import Creation
 from otpy.terms.texts import shown
 
 LOG = logger("otpy.discovery")
-TICK = 0.25  # seconds between rounds of calls
+POLL_INTERVAL = 0.25  # seconds between rounds of calls
 LOOKUP_TIMEOUT = 1.0  # seconds that a stopping node waits for a call that is running
 
 
@@ -129,7 +129,7 @@ class DiscoveryThread:
                 found = merged(asked.last for asked in self._asked)
                 wire.soon(partial(on_found, found))
                 self._polled.set()
-                self._ending.wait(TICK)
+                self._ending.wait(POLL_INTERVAL)
         if self._leaving:
             self._each(lambda finder: finder.leave())
 

@@ -21,7 +21,7 @@ COMMANDS: dict[str, Any] = {
     "trace": trace,
     "eval": eval,
 }
-TIMEOUT = 5.0  # seconds
+DEFAULT_TIMEOUT = 5.0  # seconds
 EPILOG = """\
 Without --node the cluster of this machine and user is meant. The cookie comes from
 OTPY_COOKIE, from the file OTPY_COOKIE_FILE, or from ~/.otpy/cookie.
@@ -56,7 +56,7 @@ def parser_of(name: str) -> argparse.ArgumentParser:
         "--timeout",
         metavar="S",
         type=seconds,
-        default=TIMEOUT,
+        default=DEFAULT_TIMEOUT,
         help="how long to wait for a node (5)",
     )
     parser.add_argument(

@@ -16,8 +16,8 @@ from otpy.inspection.overview import leads
 from otpy.runtime.node import Node
 from otpy.tools.run.line import Line
 
-SILENCE = 10.0  # seconds without a sign of life of the kernel scheduler until /livez fails
-INTERVAL = 1.0  # seconds between two questions to the scheduler
+LIVENESS_TIMEOUT = 10.0  # seconds without a sign of life of the kernel scheduler until /livez fails
+PROBE_INTERVAL = 1.0  # seconds between two questions to the scheduler
 SHOWN_NAMES = 10  # names in the status for systemd
 TEXT = "text/plain; charset=utf-8"
 
@@ -26,7 +26,11 @@ class Health:
     """The state of the program. ``reason`` says why it is not ready; it is empty when it is."""
 
     def __init__(
-        self, line: Line, min_nodes: int, silence: float = SILENCE, interval: float = INTERVAL
+        self,
+        line: Line,
+        min_nodes: int,
+        silence: float = LIVENESS_TIMEOUT,
+        interval: float = PROBE_INTERVAL,
     ) -> None:
         """``silence`` and ``interval`` are in seconds, and others than the defaults for tests."""
         self.line = line

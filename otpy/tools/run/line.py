@@ -21,7 +21,8 @@ REPORTED = (*STOPS, signal.SIGQUIT, signal.SIGUSR1)  # signals that the program 
 # that, even while the interpreter is locked. macOS has no real-time signals.
 STACKS: int = getattr(signal, "SIGRTMAX", signal.SIGXCPU)
 PR_SET_PDEATHSIG = 1
-POLL = 1.0  # seconds between checks for the guardian, where the kernel does not report its end
+# Seconds between checks for the guardian, where the kernel does not report its end.
+POLL_INTERVAL = 1.0
 
 
 class Line:
@@ -111,5 +112,5 @@ def _end_with(guardian: int) -> None:
 
 def _watch(guardian: int) -> None:
     while os.getppid() == guardian:
-        time.sleep(POLL)
+        time.sleep(POLL_INTERVAL)
     os._exit(128 + signal.SIGKILL)

@@ -55,7 +55,7 @@ OTHERS_TIME = 2.0  # seconds that a child which hangs in its ``init`` leaves the
 EXIT_TIME = 0.5  # seconds after --shutdown in which the interpreter must have ended
 # Seconds for which the main thread waits at once. A signal that reaches another thread, or comes
 # just before the wait, does not end it, and Python calls signal handlers only on the main thread.
-POLL = 0.5  # seconds
+POLL_INTERVAL = 0.5  # seconds
 LOG_TIMEOUT = 1.0  # seconds for log handlers at the end
 TEXT_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 LOG = logging.getLogger("otpy.run")
@@ -235,7 +235,7 @@ class Program:
     def _wait(self) -> int:
         while True:
             try:
-                event, what = self.events.get(timeout=POLL)
+                event, what = self.events.get(timeout=POLL_INTERVAL)
             except queue.Empty:
                 continue
             match event:
