@@ -323,10 +323,10 @@ class BehaviourLoop:
         except BaseException as error:  # noqa: BLE001 - the starter gets any failure of init
             self._init_failed(error)
         if self.is_async and is_awaitable(result):
-            return self._init_later(result)
+            return self._init_async(result)
         return self.init_done(result)
 
-    async def _init_later(self, result: Any) -> None:
+    async def _init_async(self, result: Any) -> None:
         try:
             result = await result
         except BaseException as error:  # noqa: BLE001 - the starter gets any failure of init
@@ -435,10 +435,10 @@ class BehaviourLoop:
         except BaseException as failed:  # noqa: BLE001 - replaces the reason, as in OTP
             reason, error = self._terminate_failed(failed)
         if self.is_async and is_awaitable(last):
-            raise LastWork(self._stop_later(last, reason, item, then, error)) from None
+            raise LastWork(self._stop_async(last, reason, item, then, error)) from None
         self._exit(reason, item, then, error)
 
-    async def _stop_later(
+    async def _stop_async(
         self,
         last: Awaitable[Any],
         reason: Any,
@@ -601,10 +601,10 @@ class Loop(BehaviourLoop):
                 return self.go_on(result.continue_)
             return None
         if self.is_async and is_awaitable(result):
-            return self._call_later(result, item)
+            return self._call_async(result, item)
         return self._call_done(result, item)
 
-    async def _call_later(self, result: Any, item: Call) -> None:
+    async def _call_async(self, result: Any, item: Call) -> None:
         try:
             result = await result
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
@@ -670,10 +670,10 @@ class Loop(BehaviourLoop):
 
     def _returned(self, result: Any, item: Any) -> Any:
         if self.is_async and is_awaitable(result):
-            return self._run_later(result, item)
+            return self._run_async(result, item)
         return self._done(result, item)
 
-    async def _run_later(self, result: Any, item: Any) -> None:
+    async def _run_async(self, result: Any, item: Any) -> None:
         try:
             result = await result
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report

@@ -130,12 +130,12 @@ def begin(loop: "BehaviourLoop") -> Any:
     service, key = service_of(loop.proc, loop.name)
     standby = Standby(loop.proc, service, key, loop.restart)
     if is_task(loop.proc) and getattr(service, "waits", True):
-        return _begin_later(loop, loop.proc, standby)
+        return _begin_async(loop, loop.proc, standby)
     return _begun(loop, standby, standby.register())
 
 
-async def _begin_later(loop: "BehaviourLoop", proc: "TaskProcess", standby: Standby) -> None:
-    await _finished(_begun(loop, standby, await _register_later(proc, standby)))
+async def _begin_async(loop: "BehaviourLoop", proc: "TaskProcess", standby: Standby) -> None:
+    await _finished(_begun(loop, standby, await _register_async(proc, standby)))
 
 
 def _begun(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
@@ -153,7 +153,7 @@ def _begun(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
     return None
 
 
-async def _register_later(proc: "TaskProcess", standby: Standby) -> bool:
+async def _register_async(proc: "TaskProcess", standby: Standby) -> bool:
     """Register in a separate process, because a name service blocks and a task must not."""
     from otpy.runtime.tasks import run_sync
 
@@ -201,12 +201,12 @@ def _try(loop: "BehaviourLoop", standby: Standby, why: Any) -> Any:
         loop.stop(NORMAL, None)
     standby.ref = loop.proc.node.new_ref(loop.proc.pid.number)
     if is_task(loop.proc):
-        return _try_later(loop, loop.proc, standby)
+        return _try_async(loop, loop.proc, standby)
     return _tried(loop, standby, standby.register())
 
 
-async def _try_later(loop: "BehaviourLoop", proc: "TaskProcess", standby: Standby) -> None:
-    await _finished(_tried(loop, standby, await _register_later(proc, standby)))
+async def _try_async(loop: "BehaviourLoop", proc: "TaskProcess", standby: Standby) -> None:
+    await _finished(_tried(loop, standby, await _register_async(proc, standby)))
 
 
 def _tried(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:

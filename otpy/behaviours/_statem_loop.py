@@ -172,11 +172,11 @@ class StatemLoop(BehaviourLoop):
                 return None
             result = self._call(event)
             if self.is_async and inspect.isawaitable(result):
-                return self._perform_later(result, event)
+                return self._perform_async(result, event)
             effects = self._returned(result)
         return None
 
-    async def _perform_later(self, result: Any, event: Event) -> None:
+    async def _perform_async(self, result: Any, event: Event) -> None:
         while True:
             try:
                 if inspect.isawaitable(result):

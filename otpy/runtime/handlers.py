@@ -141,7 +141,7 @@ class Aside:
     def wait(self) -> None:
         """Wait, as the current process, until its handler calls are done or a handler hangs.
 
-        Returns at once where handlers are called directly. An async process uses ``wait_later``.
+        Returns at once where handlers are called directly. An async process uses ``wait_async``.
         Raises ``ProcessExit`` if the process is ended meanwhile.
         """
         me = THREAD.proc
@@ -149,7 +149,7 @@ class Aside:
             return
         wait_until(me, self._put, me.node.clock.now() + HANDLERS_TIMEOUT)
 
-    async def wait_later(self, me: "TaskProcess") -> None:
+    async def wait_async(self, me: "TaskProcess") -> None:
         """Do what ``wait`` does, as the last step of an async process."""
         if not shares_thread() or self._quiet or self.hangs:
             return

@@ -237,7 +237,7 @@ class TaskProcess(LockedProcess):
                 self.raise_dead()
             if self.server is not None:
                 await await_step(self.server.begin)
-                await self.serve_later(self.server)
+                await self.serve_async(self.server)
             elif self.fn is not None:
                 await self.fn(*self.args)
         except GeneratorExit:
@@ -254,7 +254,7 @@ class TaskProcess(LockedProcess):
         try:
             if self.node.resources.table:
                 await self.node.resources.task_over(self)
-            await ASIDE.wait_later(self)  # a report is logged before the end is announced
+            await ASIDE.wait_async(self)  # a report is logged before the end is announced
         finally:
             self.task = None
             TASK_PROCESS.set(None)
@@ -285,7 +285,7 @@ class TaskProcess(LockedProcess):
         if self.node.resources.table:
             self.node.resources.task_ended(self)
 
-    async def serve_later(self, server: BehaviourLoop) -> None:
+    async def serve_async(self, server: BehaviourLoop) -> None:
         """Do what ``serve`` does in the other executors."""
         clock = self.node.clock
         while self.alive:

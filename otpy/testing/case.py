@@ -222,7 +222,7 @@ class Case:
         self._check_caller("start_link_supervised")
         started = self.start_supervised(child, **overrides)
         if running_loop() is not None:
-            return _linked_later(started)
+            return _linked_async(started)
         process.link(started)
         return started
 
@@ -328,7 +328,7 @@ class Case:
             )
 
 
-async def _linked_later(started: Awaitable[Pid]) -> Pid:
+async def _linked_async(started: Awaitable[Pid]) -> Pid:
     pid = await started
     process.link(pid)
     return pid

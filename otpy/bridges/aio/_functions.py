@@ -174,7 +174,7 @@ async def enter_loop(
     loop = entered_server(me, module, state, name, timeout)
     if continue_ is not UNSET:
         await await_step(loop.go_on, continue_)
-    await me.serve_later(loop)
+    await me.serve_async(loop)
     me.raise_dead()
 
 
@@ -187,7 +187,7 @@ async def enter_statem_loop(
     loop = entered(me, StatemLoop, module, name)
     loop.is_async = True  # a later callback module may have coroutines
     await await_step(loop.enter, Ok(state, data, actions))
-    await me.serve_later(loop)
+    await me.serve_async(loop)
     me.raise_dead()
 
 
