@@ -1,4 +1,4 @@
-"""The message loop that all behaviours share, and the one of a GenServer.
+"""The message loop that all behaviours share.
 
 Rules:
 
@@ -14,23 +14,11 @@ import logging
 import sys
 from collections import deque
 from collections.abc import Awaitable, Callable
-from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
+from typing import Any, ClassVar, NoReturn
 
 from otpy.behaviours import _standby, _sys_protocol
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._sys_protocol import Debug
-from otpy.behaviours.results import (
-    UNSET,
-    CallResult,
-    Ignore,
-    InitResult,
-    Next,
-    NoReply,
-    Ok,
-    Reply,
-    Stop,
-)
 from otpy.machines.supervision import is_demotion
 from otpy.runtime._current import is_cancelled
 from otpy.runtime.delivery import answer
@@ -42,9 +30,6 @@ from otpy.runtime.process_state import (
     LastWork,
     Process,
     System,
-    Timed,
-    TracedCall,
-    TracedCast,
     failed_call,
 )
 from otpy.runtime.reports import (
@@ -59,23 +44,18 @@ from otpy.runtime.reports import (
     with_report,
 )
 from otpy.runtime.scheduler import TimedOut
-from otpy.runtime.traces import handled
 from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import NotSendable, ProcessExit
-from otpy.terms.messages import Exit, Timeout
+from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import KILLED, NORMAL, Crash, is_shutdown, is_word
+from otpy.terms.reasons import KILLED, Crash, is_shutdown, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import is_seconds, is_tuple, type_of
-
-if TYPE_CHECKING:
-    from otpy.behaviours.gen_server import GenServer
+from otpy.terms.values import is_tuple
 
 LOGS = {
     "gen_server_terminate": logger("otpy.gen_server"),
     "gen_statem_terminate": logger("otpy.gen_statem"),
 }
-TIMEOUT = Timeout()
 NOW = object()
 
 
@@ -209,10 +189,6 @@ def _message(item: Any) -> Any:
     if isinstance(item, Cast):
         return ("$gen_cast", item.request)
     return "timeout" if isinstance(item, TimedOut) else item
-
-
-def _has_valid_timeout(result: "Ok[Any] | Reply[Any] | NoReply[Any]") -> bool:
-    return result.timeout is None or is_seconds(result.timeout)
 
 
 class BehaviourLoop:
@@ -477,234 +453,3 @@ class BehaviourLoop:
                 reason = reason_of(failed)
                 report_termination(self, reason, failed, item)
         raise ProcessExit(reason) from None
-
-
-class Loop(BehaviourLoop):
-    """The loop of one GenServer."""
-
-    __slots__ = ("fitted", "handle_call", "handle_cast", "state")
-
-    def __init__(
-        self,
-        module: "GenServer[Any]",
-        arg: Any,
-        parent: Pid | None,
-        starter: From | None,
-        name: Any,
-    ) -> None:
-        BehaviourLoop.__init__(self, module, arg, parent, starter, name)  # faster than ``super()``
-        self.state: Any = None
-
-    def run(self, module: CallbackModule) -> None:
-        own: Any = module
-        self.module = own
-        self.handle_call, self.handle_cast = own.handle_call, own.handle_cast
-        self.fitted: Callable[[Any], Any] | None = None
-        typed = sys.modules.get("otpy.behaviours._typed_requests")  # loaded with ``otpy.beam``
-        if typed is not None and typed.wants_any(type(own)):
-            self.handle_call = typed.typed_call(own.handle_call, self._misfit)
-            self.handle_cast = typed.typed_cast(own.handle_cast)
-            wanted = typed.wanted_by(own.handle_info)
-            self.fitted = None if wanted is None else partial(typed.fitted, wanted=wanted)
-
-    def get_state(self) -> Any:
-        return self.state
-
-    def replace_state(self, state: Any) -> None:
-        self.state = state
-
-    def run_terminate(self, reason: Any) -> Any:
-        return self.module.terminate(reason, self.state)
-
-    def init_done(self, result: InitResult[Any]) -> Any:
-        if isinstance(result, Ok) and (result.timeout is None or is_seconds(result.timeout)):
-            self.state = result.state
-            self.answer_starter(True, self.proc.pid)
-            return self._after(result)
-        if isinstance(result, Ignore):
-            self.quit(NORMAL, result)
-        if isinstance(result, Stop):
-            self.quit(result.reason, result.reason)
-        self.quit(("bad_return_value", result), ("bad_return_value", result))
-
-    def handle(self, item: Any) -> Any:
-        """Handle one item of the mailbox."""
-        kind = type_of(item)
-        if self.special and (later := self.aside(item, kind)) is not NOW:
-            return later
-        if kind is Cast:
-            callback = self.handle_cast  # calling the local variable avoids a slow method look-up
-            try:
-                result: Next[Any] = callback(item.request, self.state)
-            except BaseException as error:  # noqa: BLE001 - ends this process, with a report
-                self.crash(error, item)
-            if result is None:
-                self.idle_timeout = None
-                return None
-            # The usual result, in less time than ``_returned`` needs.
-            if type(result) is NoReply and result.continue_ is UNSET and result.timeout is None:
-                if result.state is not UNSET:
-                    self.state = result.state
-                self.idle_timeout = None
-                return None
-            return self._returned(result, item)
-        if kind is Call:
-            return self._call(item)
-        if kind is System:
-            _sys_protocol.handle(self, item)
-            self.mark()
-            return None
-        if kind is TimedOut:
-            self.idle_timeout = None
-            return self._run(self.module.handle_info, TIMEOUT, item)
-        if kind is TracedCall or kind is TracedCast or kind is Timed:
-            return self._traced(item)
-        if kind is Exit and self.of_parent(item):
-            self.stop(item.reason, item)
-        message = item if self.fitted is None else self.fitted(item)
-        return self._run(self.module.handle_info, message, item)
-
-    def _traced(self, item: TracedCall | TracedCast | Timed) -> Any:
-        """Handle an item that belongs to a trace."""
-        if isinstance(item, TracedCall):
-            work = partial(self._call, item)
-        elif isinstance(item, TracedCast):
-            work = partial(self._run, self.handle_cast, item.request, item)
-        else:
-            message = item.message
-            if self.fitted is not None:
-                message = self.fitted(message)
-            work = partial(self._run, self.module.handle_info, message, item.message)
-        return handled(self.proc, item, item.trace, work)
-
-    def _call(self, item: Call) -> Any:
-        proc = self.proc
-        from_ = item.from_
-        proc.handling = from_
-        callback = self.handle_call  # calling the local variable avoids a slow method look-up
-        try:
-            result: CallResult[Any] = callback(item.request, from_, self.state)
-        except BaseException as error:  # noqa: BLE001 - ends this process, with a report
-            self.crash(error, item)
-        if type(result) is Reply and result.timeout is None:  # as ``_call_done``, in less time
-            if result.state is not UNSET:
-                self.state = result.state
-            self.idle_timeout = None
-            if self.debug is not None:
-                self.debug.answered(from_, result.reply)
-            try:
-                answer(proc, from_, True, result.reply)
-            except NotSendable as error:
-                self._unanswered(error, item)
-            proc.handling = None
-            if result.continue_ is not UNSET:
-                return self.go_on(result.continue_)
-            return None
-        if self.is_async and is_awaitable(result):
-            return self._call_async(result, item)
-        return self._call_done(result, item)
-
-    async def _call_async(self, result: Any, item: Call) -> None:
-        try:
-            result = await result
-        except BaseException as error:  # noqa: BLE001 - ends this process, with a report
-            self.crash(error, item)
-        again = self._call_done(result, item)
-        if again is not None:
-            await again
-
-    def _call_done(self, result: CallResult[Any], item: Call) -> Any:
-        proc = self.proc
-        from_ = item.from_
-        if not isinstance(result, Stop) and not (
-            isinstance(result, (Reply, NoReply)) and _has_valid_timeout(result)
-        ):
-            self.bad_return(result, item)
-        if isinstance(result, Reply):
-            if self.debug is not None:
-                self.debug.answered(from_, result.reply)
-            try:
-                answer(proc, from_, True, result.reply)
-            except NotSendable as error:
-                self._unanswered(error, item)
-            proc.handling = None
-        elif isinstance(result, NoReply):
-            if proc.handling is from_:  # else the callback itself called ``reply``
-                self.defer(from_)
-        elif isinstance(result, Stop):
-            if result.state is not UNSET:
-                self.state = result.state
-            if result.reply is not UNSET:
-                self.stop(result.reason, item, lambda: self._last_answer(from_, result.reply))
-            self.stop(result.reason, item)
-        return self._after(result)
-
-    def _misfit(self, from_: From, reason: Any) -> None:
-        """Fail a call whose request does not fit the annotation of ``handle_call``."""
-        answer(self.proc, from_, False, reason)
-        self.proc.handling = None
-
-    def _last_answer(self, from_: From, value: Any) -> None:
-        if self.debug is not None:
-            self.debug.answered(from_, value)
-        answer(self.proc, from_, True, value)
-        self.proc.handling = None
-
-    def _unanswered(self, error: NotSendable, item: Call) -> None:
-        """Fail the call, because its reply cannot be sent to the caller's node.
-
-        That is the server's mistake, so it crashes too, unless its class sets
-        ``survives_bad_reply``.
-        """
-        if self.module.survives_bad_reply:
-            answer(self.proc, item.from_, False, ("not_sendable", str(error)))
-            return
-        self.crash(error, item)
-
-    def _run(self, callback: Callable[[Any, Any], Any], message: Any, item: Any) -> Any:
-        try:
-            result = callback(message, self.state)
-        except BaseException as error:  # noqa: BLE001 - ends this process, with a report
-            self.crash(error, item)
-        return self._returned(result, item)
-
-    def _returned(self, result: Any, item: Any) -> Any:
-        if self.is_async and is_awaitable(result):
-            return self._run_async(result, item)
-        return self._done(result, item)
-
-    async def _run_async(self, result: Any, item: Any) -> None:
-        try:
-            result = await result
-        except BaseException as error:  # noqa: BLE001 - ends this process, with a report
-            self.crash(error, item)
-        again = self._done(result, item)
-        if again is not None:
-            await again
-
-    def _done(self, result: Next[Any], item: Any) -> Any:
-        if type(item) is Exit and not isinstance(result, Stop):
-            _standby.warn_if_name_lost(self, item)
-        if result is None:
-            self.idle_timeout = None
-            return None
-        if isinstance(result, NoReply) and _has_valid_timeout(result):
-            return self._after(result)
-        if isinstance(result, Stop) and result.reply is UNSET:
-            if result.state is not UNSET:
-                self.state = result.state
-            self.stop(result.reason, item)
-        self.bad_return(result, item)
-
-    def _after(self, result: Any) -> Any:
-        if result.state is not UNSET:
-            self.state = result.state
-        self.idle_timeout = result.timeout
-        if result.continue_ is not UNSET:
-            return self.go_on(result.continue_)
-        return None
-
-    def go_on(self, arg: Any) -> Any:
-        """Call ``handle_continue(arg)``, as ``continue_=arg`` asks."""
-        self.proc.leave()
-        return self._run(self.module.handle_continue, arg, Continued(("continue", arg)))

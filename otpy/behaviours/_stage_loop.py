@@ -28,7 +28,8 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypeVar, get_arg
 
 import msgspec
 
-from otpy.behaviours._loop import NOW, Loop, OwnItem
+from otpy.behaviours._loop import NOW, OwnItem
+from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply
 from otpy.machines.stages import (
     BUFFER_SIZE,

@@ -5,7 +5,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from otpy.behaviours._callback_module import CallbackModule
-from otpy.behaviours._loop import BehaviourLoop, Loop
+from otpy.behaviours._loop import BehaviourLoop
+from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.results import UNSET, Ignore
 from otpy.runtime import process
 from otpy.runtime._current import current_for_blocking

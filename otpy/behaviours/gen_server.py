@@ -9,7 +9,6 @@ from contextlib import AbstractContextManager
 from typing import Any, ClassVar, Generic, TypeVar, overload
 
 from otpy.behaviours._callback_module import CallbackModule, CodeChangeRefused, successor
-from otpy.behaviours._loop import Loop
 from otpy.behaviours._requests import (
     KINDS,
     PendingResponse,
@@ -29,6 +28,7 @@ from otpy.behaviours._requests import (
     send_request,
     wait_response,
 )
+from otpy.behaviours._server_loop import Loop
 from otpy.behaviours._start import TIMED_OUT, await_reply, enter_loop, forget_call, start_and_wait
 from otpy.behaviours.results import CallResult, InitResult, Next, Ok, Stop
 from otpy.runtime._current import THREAD, current, current_for_blocking

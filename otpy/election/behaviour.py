@@ -11,7 +11,8 @@ import inspect
 from collections.abc import Iterable
 from typing import Any, ClassVar, Generic, TypeVar, Unpack, cast
 
-from otpy.behaviours._loop import NOW, Loop
+from otpy.behaviours._loop import NOW
+from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import ChildOptions
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import UNSET, Next, NoReply

@@ -19,7 +19,8 @@ from operator import itemgetter
 from typing import Any, Generic, TypeVar, overload
 
 from otpy.behaviours import gen_server, supervisor
-from otpy.behaviours._loop import NOW, Loop
+from otpy.behaviours._loop import NOW
+from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import ChildSpec, check_may_start, keywords, of_class
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import InitResult, Next, Ok
