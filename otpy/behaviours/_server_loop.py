@@ -20,6 +20,7 @@ from otpy.behaviours.results import (
     Stop,
 )
 from otpy.runtime.delivery import answer
+from otpy.runtime.marks import handles_message
 from otpy.runtime.process_state import (
     Call,
     Cast,
@@ -96,6 +97,7 @@ class Loop(BehaviourLoop):
             self.quit(result.reason, result.reason)
         self.quit(("bad_return_value", result), ("bad_return_value", result))
 
+    @handles_message
     def handle(self, item: Any) -> Any:
         """Handle one item of the mailbox."""
         kind = type_of(item)

@@ -43,6 +43,7 @@ from otpy.machines.stages import (
 from otpy.runtime import process
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
+from otpy.runtime.marks import handles_message
 from otpy.runtime.names import where
 from otpy.runtime.process_state import ANY, RUNNING, Call, Cast, From, Process
 from otpy.terms.errors import BadArgument
@@ -560,6 +561,7 @@ class StageLoop(Loop):
                     self.proc.put(Cast(SubscribeTo(producer, options)))
         return super().init_done(result)
 
+    @handles_message
     def handle(self, item: Any) -> Any:
         """Handle one item of the mailbox."""
         kind = type_of(item)

@@ -28,6 +28,7 @@ from otpy.machines.statem import (
     Terminate,
 )
 from otpy.machines.statem_types import Event
+from otpy.runtime.marks import handles_message
 from otpy.runtime.process_state import Call, Cast, From, System, Timed, TracedCall, TracedCast
 from otpy.runtime.traces import handled
 from otpy.terms.errors import BadArgument, NotSendable
@@ -125,6 +126,7 @@ class StatemLoop(BehaviourLoop):
 
     # One item.
 
+    @handles_message
     def handle(self, item: Any) -> Any:
         kind = type_of(item)
         if self.special and (later := self.aside(item, kind)) is not NOW:

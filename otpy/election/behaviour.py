@@ -36,6 +36,7 @@ from otpy.election.store import StoreElection
 from otpy.runtime import process
 from otpy.runtime._current import check_may_wait, current
 from otpy.runtime.arguments import check_flag, check_seconds
+from otpy.runtime.marks import handles_message
 from otpy.runtime.names import where
 from otpy.runtime.process import Dest
 from otpy.terms.errors import BadArgument, NoProcess
@@ -71,6 +72,7 @@ class LeaderLoop(Loop):
         if self.starter is not None:
             self.defer(self.starter)
 
+    @handles_message
     def handle(self, item: Any) -> Any:
         """Handle one item of the mailbox."""
         kind = type_of(item)

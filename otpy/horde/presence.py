@@ -29,6 +29,7 @@ from otpy.horde._presence_server import Changed, PresenceServer, Tracker, Tracke
 from otpy.horde._registry_server import checked_scalar, loaded, stored
 from otpy.runtime import process
 from otpy.runtime._current import current
+from otpy.runtime.marks import handles_message
 from otpy.runtime.node import Node
 from otpy.terms.errors import AlreadyRegistered, BadArgument, NotRegistered
 from otpy.terms.names import local_key
@@ -76,6 +77,7 @@ class PresenceLoop(Loop):
         if wait:
             process.send_after(self.proc.pid, ATTACH, wait)
 
+    @handles_message
     def handle(self, item: Any) -> Any:
         """Handle one item of the mailbox."""
         if item is ATTACH:

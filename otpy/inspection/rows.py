@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.interrupt import callback_of, frames_of, is_own, package_of
+from otpy.runtime.marks import handles_message
 from otpy.runtime.node import Node
 from otpy.runtime.places import frames
 from otpy.runtime.process_state import ANY, Call, Cast, Process
@@ -101,8 +102,8 @@ def _is_frame_of_loop(frame: FrameType) -> bool:
 def _in_hand(stack: Iterable[FrameType]) -> Any:
     """Return the message that a behaviour handles, from the variables of its loop, or None."""
     for frame in stack:
-        if frame.f_code.co_name == "handle" and frame.f_code.co_filename.startswith(OTPY):
-            return frame.f_locals.get("item")
+        if handles_message.is_on(frame):
+            return frame.f_locals.get(frame.f_code.co_varnames[1])
     return None
 
 

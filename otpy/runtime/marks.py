@@ -1,4 +1,4 @@
-"""Marks on otpy's own functions, for safety rules that inspect the call stack.
+"""Marks on otpy's own functions, for rules that inspect the call stack.
 
 A rule that listed functions by name would break silently when one is renamed or moved. So each
 function is marked where it is defined. A mark records the function's code object and returns the
@@ -48,3 +48,5 @@ begins_process = Mark()
 runs_processes = Mark()
 # The function may use files in a simulation.
 may_use_files = Mark()
+# The function is a method of a behaviour's loop, and its argument is the message being handled.
+handles_message = Mark()

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+import otpy
 from otpy import (
     Down,
     GenServer,
@@ -31,6 +32,7 @@ from otpy import (
     task_supervisor,
 )
 from otpy import sys as otpy_sys
+from otpy.behaviours._statem_loop import StatemLoop
 from otpy.distribution import beam_functions
 from otpy.runtime import marks
 from otpy.runtime.interrupt import may_end, outwards
@@ -196,3 +198,9 @@ def test_a_simulation_lets_otpy_use_the_files_that_were_asked_for(
     file.write_text('[tool.otpy.applications.shop]\ndescription = "sells"\n')
     assert Simulation(1).run(use, file) in ("written", "read")
     assert ("which" in file.read_text()) == (use is traced_to_a_file)
+
+
+def test_each_loop_of_a_behaviour_marks_where_it_handles_a_message():
+    """``otpy top`` finds the message of a running callback in that frame."""
+    loops = {GenServer.loop, otpy.Leader.loop, otpy.GenStage.loop, otpy.Presence.loop, StatemLoop}
+    assert {id(loop.handle.__code__) for loop in loops} == marks.handles_message.functions.keys()
