@@ -1,4 +1,7 @@
-"""Finding the user's code in the stacks that ``faulthandler`` writes."""
+"""Finding the user's code in the stacks that ``faulthandler`` writes.
+
+The guardian imports this file. It repeats some paths of ``runtime``, so that it loads none of that.
+"""
 
 import os
 import re
