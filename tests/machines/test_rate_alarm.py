@@ -1,4 +1,4 @@
-"""What happens too often: counted in a window that slides, told once for each of its lengths."""
+"""The alarm counts events in a sliding window, and reports at most once per window."""
 
 from hypothesis import given
 from hypothesis import strategies as st

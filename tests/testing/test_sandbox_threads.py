@@ -183,9 +183,9 @@ def test_threads_of_processes_that_have_ended_are_forgotten() -> None:
         for _ in range(1000):
             _, ref = process.spawn_monitor(who)
             assert process.receive().ref == ref
-        fence = here()
-        assert fence is not None
-        return len(fence.threads)
+        sandbox = here()
+        assert sandbox is not None
+        return len(sandbox.threads)
 
     assert Simulation(1).run(body) < 100
 

@@ -1,4 +1,4 @@
-"""The fence of a simulation: what is its own there, and what is refused (DESIGN §8)."""
+"""The sandbox of a simulation: what it replaces, and what it rejects."""
 
 import datetime
 import os
@@ -332,7 +332,7 @@ def test_a_lock_that_outlives_its_simulation_is_a_real_one() -> None:
 
 
 def opens_a_file() -> None:
-    Path("/tmp/otpy-fence").write_text("no")
+    Path("/tmp/otpy-sandbox").write_text("no")
 
 
 def reads_a_file() -> None:
@@ -370,8 +370,8 @@ def forks() -> None:
 @pytest.mark.parametrize(
     ("asks", "what"),
     [
-        (opens_a_file, r"open of '/tmp/otpy-fence'"),
-        (reads_a_file, r"open of .*test_fence\.py"),
+        (opens_a_file, r"open of '/tmp/otpy-sandbox'"),
+        (reads_a_file, r"open of .*test_sandbox\.py"),
         (lists_files, r"os\.listdir of '/'"),
         (opens_a_socket, "a socket"),
         (asks_dns, r"socket\.getaddrinfo of 'localhost'"),

@@ -1,4 +1,4 @@
-"""What waits for a peer: nothing overtakes what it must not, and nobody waits for a stranger."""
+"""The queue for a peer keeps the required order, and lets unrelated messages overtake."""
 
 import os
 from dataclasses import dataclass
