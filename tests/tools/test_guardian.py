@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from otpy.testing import eventually
-from otpy.tools.run.guardian import FAULTS, FORWARDED
+from otpy.tools.run.guardian import FAULTS, FORWARDED, StopRequests
 from otpy.tools.run.stacks import places
 
 UP = " runs shop:"  # the line of the log when a tree is up
@@ -83,6 +83,25 @@ def test_run_05_a_signal_to_every_process_counts_once(run, nodes):
     os.killpg(program.child.pid, signal.SIGINT)
     assert program.end() == 0, program.text
     assert "ends one" in program.text
+
+
+@pytest.mark.parametrize(
+    ("second", "after", "count"),
+    [(signal.SIGTERM, 0.001, 1), (signal.SIGTERM, 0.3, 2), (signal.SIGINT, 0.001, 2)],
+)
+def test_run_05_the_two_signals_of_the_command_timeout_count_once(second, after, count):
+    requests = StopRequests()
+    requests.add(signal.SIGTERM, 100.0)
+    requests.add(second, 100.0 + after)
+    assert requests.count == count
+
+
+def test_run_07_the_same_signal_again_ends_at_once_and_is_logged(run):
+    program = run("shop:unstoppable", "--shutdown", "60")
+    program.until(UP)
+    eventually(lambda: program.child.terminate() or program.child.poll(), 30.0)
+    assert program.end() == 128 + signal.SIGTERM
+    assert program.lines[-1] == "otpy run: killed at once because of SIGTERM, the second signal"
 
 
 def test_run_05_a_signal_may_go_to_the_program_itself(run):

@@ -37,6 +37,24 @@ RESTART_PAUSE = 1.0  # seconds until a node that died is started again
 RECOVERY_TIME = 5.0  # seconds; a node whose tree was up for less has not recovered
 MAX_RESTARTS = 3  # of a node that does not recover
 MAX_REPORT_BYTES = 1 << 16  # bytes of one report
+REPEAT_TIME = 0.25  # seconds in which the same signal again is no second request to stop
+
+
+class StopRequests:
+    """The number of requests to stop that one process has received.
+
+    ``timeout`` sends its signal to the process and then to the group, which is one request.
+    """
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._last, self._at = 0, 0.0
+
+    def add(self, number: int, now: float) -> None:
+        """Count a signal, unless it repeats the last one at once."""
+        if number != self._last or now - self._at >= REPEAT_TIME:
+            self.count += 1
+            self._last, self._at = number, now
 
 
 class Member:
@@ -54,7 +72,7 @@ class Member:
         """Note a new process, with the socket for its reports and the pipe for its stacks."""
         self.pid, self.channel, self.stacks = pid, channel, stacks
         self.due = None
-        self.heard = 0  # signals that reached it, by its own account
+        self.heard = StopRequests()  # signals that reached it, by its own account
         self.passed = 0  # signals that the guardian sent to it
         self.budget: float | None = None  # seconds for its stop; None until it handles signals
         self.deadline = float("inf")  # of its stop
@@ -89,7 +107,7 @@ class Guardian:
         self.members = [Member(1)]
         self.notifier = Notifier(os.environ)
         self.agreed: dict[str, set[int]] = {}  # the nodes that have reported a state to systemd
-        self.asked = 0  # signals that reached the guardian and ask for a stop
+        self.asked = StopRequests()  # signals that reached the guardian
         self.last: int = signal.SIGTERM  # the latest signal that asked for a stop
         self.stopping = False
         self.inbox, self.outbox = socket.socketpair()
@@ -190,7 +208,7 @@ class Guardian:
                 case "notify":
                     self._notify(member, value.splitlines())
                 case _ if report[0] in STOPS:
-                    member.heard += 1
+                    member.heard.add(report[0], time.monotonic())
                     self.last = report[0]
                 case _ if report[0] == signal.SIGQUIT:
                     self._end_all(report[0])
@@ -225,7 +243,7 @@ class Guardian:
             return
         for number in numbers:
             if number in STOPS:
-                self.asked += 1
+                self.asked.add(number, time.monotonic())
                 self.last = number
             elif number == signal.SIGQUIT:
                 self._end_all(number)
@@ -285,7 +303,7 @@ class Guardian:
     def _decide(self) -> None:
         """Stop the programs, or end those that should have ended."""
         running = [member for member in self.members if member.pid]
-        asked = max([self.asked, *(member.heard - member.passed for member in running)])
+        asked = max([self.asked.count, *(one.heard.count - one.passed for one in running)])
         if asked > 1:
             self._end_all(self.last)
         elif asked and not self.stopping:
@@ -311,7 +329,7 @@ class Guardian:
                 continue
             if member.deadline == float("inf"):
                 member.deadline = time.monotonic() + member.budget
-            if not member.heard:
+            if not member.heard.count:
                 member.passed += 1
                 os.kill(member.pid, number)
 
@@ -322,6 +340,8 @@ class Guardian:
             member.due = None
             if member.pid and member.verdict is None:
                 member.end(128 + number)
+                second = "" if number == signal.SIGQUIT else ", the second signal"
+                member.last = f"killed at once because of {name_of(number)}{second}"
 
     def _stacks(self, member: Member) -> str:
         """Return the stacks of a program's threads, as ``faulthandler`` writes them."""
