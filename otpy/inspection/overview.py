@@ -18,6 +18,8 @@ SHORTEST_PERIOD = 1.0  # seconds over which CPU time is measured
 HOUR = 3600.0  # seconds
 RECENT_TIME = 600.0  # seconds for which an event is something amiss
 UNANSWERED_PERIOD = 60.0  # seconds for which a call without an answer is something amiss
+CRASH_LOOP_PERIOD = 60.0  # seconds
+CRASH_LOOP_COUNT = 3  # crashes of one child within that period that are something amiss
 MAX_WARNINGS = 20  # warnings of one kind
 MAX_LED_NAMES = 50  # names that a node leads
 ORDERLY = ("bye", "stopped")  # reasons of a disconnection that the other node has asked for
@@ -27,7 +29,7 @@ AMISS = {
     "name_conflict": "{lost} lost the name {name}, which {kept} had, too",
     "renewal_failed": "the store of {election} does not answer its leader: {reason}",
     "child_refused": "{supervisor} has given up {child}: {reason}",
-    "peer_overloaded": "{peer} takes too little, so its session was ended",
+    "peer_overloaded": "{peer} reads too slowly, so its session was ended",
     "handler_detached": "the telemetry handler {id} raised {error} and was detached",
 }
 
@@ -100,6 +102,7 @@ def overview(node: Node) -> dict[str, Any]:
             *_held(node),
             *_queues(node, long),
             *_unanswered(node),
+            *_crash_loops(node),
             *_orphans(node),
             *_events(node),
         ],
@@ -166,6 +169,27 @@ def _unanswered(node: Node) -> Iterator[dict[str, Any]]:
         ago = now - calls[-1].at
         text = f"{which} to {server} got no answer in time, the last {ago:.0f} s ago"
         yield {"kind": "call_timed_out", "pid": None, "name": None, "class": None, "text": text}
+
+
+def _crash_loops(node: Node) -> Iterator[dict[str, Any]]:
+    """Yield the children that crash and are restarted again and again."""
+    now, kept = node.clock.wall(), node.events.kept
+    crashed = {one.data["pid"] for one in kept.since(event="process_crashed")}
+    ends: dict[tuple[str, str], list[KeptEvent]] = {
+        _child(one): [] for one in kept.since(event="child_started") if one.data["restart"]
+    }
+    for one in kept.since(event="child_ended"):
+        if _child(one) in ends and one.at > now - CRASH_LOOP_PERIOD and one.data["pid"] in crashed:
+            ends[_child(one)].append(one)
+    loops = [(child, found) for (_, child), found in ends.items() if len(found) >= CRASH_LOOP_COUNT]
+    for child, found in loops[:MAX_WARNINGS]:
+        text = f"{child} crashed {len(found)} times in the last minute: {found[-1].data['reason']}"
+        yield {"kind": "crash_loop", "pid": None, "name": None, "class": None, "text": text}
+
+
+def _child(kept: KeptEvent) -> tuple[str, str]:
+    """Return the supervisor and the child of an event. A dynamic child is known by its class."""
+    return kept.data["supervisor"], str(kept.data["child"])
 
 
 def _orphans(node: Node) -> Iterator[dict[str, Any]]:

@@ -4,8 +4,20 @@ import threading
 
 import pytest
 
-from otpy import CallTimeout, GenServer, Node, NoReply, Ok, gen_server
-from otpy.inspection.overview import UNANSWERED_PERIOD, overview
+from otpy import (
+    CallExit,
+    CallTimeout,
+    GenServer,
+    Node,
+    NoReply,
+    Ok,
+    Stop,
+    dynamic_supervisor,
+    gen_server,
+    supervisor,
+)
+from otpy.inspection.overview import CRASH_LOOP_PERIOD, UNANSWERED_PERIOD, overview
+from otpy.testing import eventually
 
 
 class Blocked(GenServer):
@@ -34,3 +46,46 @@ def test_a_server_that_leaves_its_callers_waiting_is_amiss_for_a_minute(monkeypa
         wall = node.clock.wall
         monkeypatch.setattr(node.clock, "wall", lambda: wall() + UNANSWERED_PERIOD)
         assert overview(node)["warnings"] == []
+
+
+class Ending(GenServer):
+    def init(self, arg):
+        return Ok(arg)
+
+    def handle_call(self, request, from_, state):
+        return Stop("normal") if request == "stop" else state[request]
+
+
+def end(pid, request):
+    with pytest.raises(CallExit):
+        gen_server.call(pid, request)
+
+
+def end_and_wait_for_restart(tree, request):
+    pid = supervisor.which_children(tree)[0].pid
+    end(pid, request)
+    eventually(lambda: supervisor.which_children(tree)[0].pid != pid)
+
+
+def test_a_child_that_crashes_again_and_again_is_amiss_for_a_minute(node, monkeypatch):
+    child = supervisor.child_spec((Ending, {}), id="rates")
+    tree = supervisor.start_link([child], strategy="one_for_one", max_restarts=100)
+    for request in ("stop", "stop", "stop", "eur", "eur"):
+        end_and_wait_for_restart(tree, request)
+    assert overview(node)["warnings"] == []
+    end_and_wait_for_restart(tree, "usd")
+    (warning,) = eventually(lambda: overview(node)["warnings"])
+    assert warning["kind"] == "crash_loop"
+    assert warning["text"] == "rates crashed 3 times in the last minute: KeyError: 'usd'"
+    wall = node.clock.wall
+    monkeypatch.setattr(node.clock, "wall", lambda: wall() + CRASH_LOOP_PERIOD)
+    assert overview(node)["warnings"] == []
+
+
+def test_crashes_of_temporary_children_are_no_crash_loop(node):
+    tree = dynamic_supervisor.start_link()
+    child = supervisor.child_spec((Ending, {}), restart="temporary")
+    for _ in range(4):
+        end(dynamic_supervisor.start_child(tree, child), "eur")
+    eventually(lambda: len(node.events.kept.since(event="child_ended")) == 4)
+    assert overview(node)["warnings"] == []
