@@ -17,6 +17,7 @@ EXTENTS = {  # of kinds that nobody leads: the figure for how much there is, and
 }
 PARTS = frozenset(("table", "pubsub"))  # kinds of which each node has a part of its own
 ASCENDING = frozenset(("name", "class", "pid"))  # columns of processes that begin with the smallest
+LEAST_SHOWN_BUSY = 0.005  # a smaller share of the time is shown as 0%
 
 
 def merged_processes(
@@ -31,10 +32,20 @@ def merged_processes(
     return rows[:most]
 
 
+def busy_rank(busy: float, queued: int) -> tuple[float, int, float]:
+    """Return the rank of a process by its work.
+
+    Among processes that show 0%, one that is stuck with a queue comes before those that idle.
+    """
+    return (busy if busy >= LEAST_SHOWN_BUSY else 0.0, queued, busy)
+
+
 def _rank(row: dict[str, Any], sort: str) -> tuple[Any, ...]:
     value = row[sort]
     if sort == "pid":
         return (row["node"], int(value.rpartition(".")[2]))
+    if sort == "busy_ratio" and value is not None:
+        return (False, *(-part for part in busy_rank(value, row["queued"])))
     known = value if value is None or sort in ASCENDING else -value
     return (value is None, known, -row["queued"])
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from otpy.inspection.finding import is_of_class, number_of
-from otpy.inspection.merging import ASCENDING
+from otpy.inspection.merging import ASCENDING, busy_rank
 from otpy.inspection.rows import READ_PAUSE, in_parts, living, restarts, row
 from otpy.runtime import process
 from otpy.runtime.node import Node
@@ -38,8 +38,11 @@ def _keys(node: Node, interval: Interval | None) -> dict[str, Key]:
             names[id(kind)] = "" if kind is None else class_name(kind)
         return names[id(kind)]
 
+    def by_busy(proc: Process) -> tuple[float, int, float]:
+        return busy_rank(active.get(proc.pid, IDLE).busy or 0.0, len(proc.mailbox))
+
     return {
-        "busy_ratio": lambda proc: active.get(proc.pid, IDLE).busy or 0.0,
+        "busy_ratio": by_busy,
         "messages_per_second": lambda proc: active.get(proc.pid, IDLE).handled,
         "queued": lambda proc: len(proc.mailbox),
         "queued_change": lambda proc: active.get(proc.pid, IDLE).change,

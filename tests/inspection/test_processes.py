@@ -9,6 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from otpy import process
+from otpy.inspection.merging import merged_processes
 from otpy.inspection.processes import SORTS
 from otpy.testing import eventually
 from tests.inspection import shop
@@ -50,6 +51,15 @@ def test_cli_12_the_busiest_process_comes_first(start):
     assert row["line"].startswith("tests/inspection/shop.py:")
     assert row["line"].endswith(" sell")
     looked.nodes.call("b", shop.let_go)
+
+
+def test_cli_12_a_stuck_process_comes_before_those_that_hardly_work():
+    rows = [(0.0, 0), (0.001, 0), (0.0, 375), (None, 9), (0.2, 0)]
+    items = [{"busy_ratio": busy, "queued": queued} for busy, queued in rows]
+    merged = merged_processes([{"node": B, "items": items}], "busy_ratio")
+    assert [(row["busy_ratio"], row["queued"]) for row in merged] == [
+        *((0.2, 0), (0.0, 375), (0.001, 0), (0.0, 0), (None, 9))
+    ]
 
 
 FIRST = {  # of each column that begins with the greatest value
