@@ -45,10 +45,13 @@ def leases(service: "GlobalNames", own: bool) -> Iterator[dict[str, Any]]:
         token = pids.get(holder) if candidacy is None else candidacy.token
         seconds = None if candidacy is None or candidacy.since is None else now - candidacy.since
         yield item(node, Global(name), "lease", holder, seconds=seconds, token=token)
-    wanted = dict.fromkeys(name for name, _ in list(found.candidacies))
-    for name in wanted:
+    wanted = {name: one.candidate for (name, _), one in found.candidacies.copy().items()}
+    for name, candidate in wanted.items():
         if not own and found.whereis(name) is None:
-            yield item(node, Global(name), "lease", election=True)
+            needed, connected = candidate.quorum.majority, len(candidate.reachable())
+            yield item(
+                node, Global(name), "lease", election=True, needed=needed, connected=connected
+            )
 
 
 def pubsubs(node: Node, found: "PubSubs", own: bool) -> Iterator[dict[str, Any]]:

@@ -2,10 +2,12 @@
 
 import json
 from datetime import datetime
+from functools import partial
 
 import pytest
 
 from otpy import (
+    ChildSpec,
     Cron,
     GenServer,
     Global,
@@ -25,6 +27,7 @@ from otpy import (
     ra,
     self_pid,
     start_mesh,
+    supervisor,
 )
 from otpy.cron import MemoryLedger
 from otpy.distribution.memory import Network
@@ -32,9 +35,11 @@ from otpy.election import Memory, MemoryServer
 from otpy.ets import Table
 from otpy.horde import dynamic_supervisor, registry
 from otpy.inspection.details import details
+from otpy.inspection.merging import merged_names
 from otpy.inspection.names import names
 from otpy.inspection.overview import overview
 from otpy.testing import eventually
+from otpy.tools.look.names import _disputed
 from tests.ra.machines import Counter
 
 NAME = "a@127.0.0.1"
@@ -199,6 +204,14 @@ def test_cli_14_a_lease_has_its_fencing_token(node):
     start_lease()
     (item,) = names(node, kind="lease")["items"]
     assert item["token"] == global_.lease("invoices").token > 0
+
+
+def test_cli_14_a_lease_without_a_majority_says_what_it_lacks(node):
+    name = Global("billing", quorum=[NAME, "b@127.0.0.1", "c@127.0.0.1"])
+    start = partial(gen_server.start_link, Job, None, name=name)
+    supervisor.start_link([ChildSpec("billing", (start, ()))], strategy="one_for_one")
+    items = merged_names([{"node": NAME, **names(node, kind="lease")}])
+    assert _disputed(items) == ["Nobody leads billing: its quorum needs 2 nodes, and has 1."]
 
 
 def test_cli_14_a_cron_entry_has_its_next_slot(node):

@@ -67,12 +67,17 @@ def _extent(one: dict[str, Any]) -> str:
 
 def _disputed(items: list[dict[str, Any]]) -> list[str]:
     """Return a sentence for each name that has not exactly one holder."""
+    short_of_quorum = {
+        one["name"]: f": its quorum needs {one['needed']} nodes, and has {one['connected']}"
+        for one in items
+        if one.get("connected", 0) < one.get("needed", 0)
+    }
     return [
         f"{clean(name)} has {len(holders)} holders."
         if len(holders) > 1
         else f"{clean(name)} has a holder that not all nodes know."
         if holders
-        else f"Nobody leads {clean(name)}."
+        else f"Nobody leads {clean(name)}{short_of_quorum.get(name, '')}."
         for name, holders in disputed(items)
     ]
 
