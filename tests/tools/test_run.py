@@ -202,7 +202,7 @@ def test_the_last_line_names_the_process_that_held_the_stop_up(run):
     program.until("begins after", UP)
     assert program.end(signal.SIGTERM) == 4
     assert re.search(
-        r"killed after 3 s: \S+ \(shop\.Patient\.init\), for which 1 more waited$",
+        r"killed after 3 s: \S+ \(shop\.Patient\), for which 1 more waited$",
         program.lines[-1],
     )
     assert "terminating" not in program.text, "a killed process is no news"
@@ -227,7 +227,7 @@ def test_run_08_a_child_that_hangs_in_its_init_leaves_the_others_time_to_stop(ru
     program.until("starts it")
     assert program.end(signal.SIGTERM) == 4
     assert "ends first" in program.text
-    assert program.lines[-1].endswith("(shop.Slow.init), which was still starting")
+    assert program.lines[-1].endswith("(shop.Slow), which was still starting")
 
 
 def test_run_08_a_log_handler_that_hangs_does_not_keep_it_from_stopping(run, tmp_path):

@@ -34,7 +34,7 @@ class Causes(logging.Handler):
             self.gave_up = True
         elif label == "shutdown_error" and is_word(reason, KILLED):
             proc = self.node.orphans.get(report["pid"]) if self.node is not None else None
-            runs = f" ({initial_call(proc)})" if proc is not None else ""
+            runs = f" ({_code_of(proc)})" if proc is not None else ""
             limit = f"{report['shutdown']:g} s, its own limit"
             self.killed[report["pid"]] = f"{_shown_child(report['child'])}{runs} after {limit}"
         elif "child" in report:
@@ -85,7 +85,12 @@ def shown_error(error: BaseException) -> str:
 def shown_process(proc: Process) -> str:
     """Return the name or pid of a process, and what it runs."""
     name = name_of(proc)
-    return f"{shown(name) if name is not None else repr(proc.pid)} ({initial_call(proc)})"
+    return f"{shown(name) if name is not None else repr(proc.pid)} ({_code_of(proc)})"
+
+
+def _code_of(proc: Process) -> str:
+    """Return the class or function of a process. ``Mailer.init`` would read as where it hangs."""
+    return str(initial_call(proc)).removesuffix(".init")
 
 
 def awaited(node: Node, supervisor: Pid) -> Process | None:
