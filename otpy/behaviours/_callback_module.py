@@ -5,12 +5,14 @@ from typing import Any, ClassVar, Literal, Unpack, get_args
 
 from otpy.behaviours.child_spec import ChildOptions, ChildSpec, check, keyed, of_class
 from otpy.runtime.arguments import check_flag
+from otpy.runtime.logger import logger
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import BadArgument, BadChildSpec, OtpyError
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of
 
 OPTIONS = ("green", "restart", "shutdown", "significant", "id")
+LEAST_LIKENESS = 0.8  # of a name to ``start_link``, by difflib, for a warning
 Interrupt = Literal["once", "never"]
 
 # ``sys.change_code``: another class takes over the state of a suspended process.
@@ -46,6 +48,18 @@ def successor(
     return new
 
 
+def _warn_of_misspelt_start_link(cls: type) -> None:
+    """Warn of ``startlink``: a supervisor would start the class without its name, on every node."""
+    names = [name for name, value in vars(cls).items() if isinstance(value, classmethod)]
+    names = [name for name in names if name.startswith("s")]
+    if names:
+        from difflib import get_close_matches  # few classes get here
+
+        for name in get_close_matches("start_link", names, 1, LEAST_LIKENESS):
+            text = "class %s has %s, but a supervisor calls start_link; is the name misspelt?"
+            logger("otpy.supervisor").warning(text, cls.__qualname__, name)
+
+
 class ChildClass:
     """A class that can be a supervisor's child; its class options set the child specification."""
 
@@ -61,6 +75,8 @@ class ChildClass:
                 f"class {cls.__name__} got the option {shown(unknown[0])}; expected "
                 f"{', '.join(most)} or {last}"
             )
+        if "start_link" not in vars(cls):
+            _warn_of_misspelt_start_link(cls)
         cls.child_options = {**cls.child_options, **options}
         made: dict[str, Any] = {"id": cls, "start": (cls.start_link, ()), **cls.child_options}
         try:
