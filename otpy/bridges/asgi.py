@@ -64,7 +64,7 @@ from otpy.terms.errors import (
 from otpy.terms.messages import Exit
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import KILL, SHUTDOWN
+from otpy.terms.reasons import KILL, SHUTDOWN, is_word
 from otpy.terms.texts import shown, text_of
 
 LOG = logger("otpy.asgi")
@@ -80,8 +80,17 @@ Children = list[Any] | tuple[Any, ...] | type[plain.Supervisor]
 
 def end_server(reason: Any) -> None:
     """Stop the server by SIGTERM: the default ``on_end``, for a tree that ends by itself."""
-    LOG.critical("the supervision tree ended: %s; the server stops", shown_reason(reason))
+    LOG.critical("the supervision tree ended: %s; the server stops", _cause(reason))
     os.kill(os.getpid(), signal.SIGTERM)
+
+
+def _cause(reason: Any) -> str:
+    """Describe the end of a tree. One that gave up has only the reason "shutdown"."""
+    me = current_in_task()
+    kept = [] if me is None else me.node.events.kept.since(event="supervisor_gave_up")
+    if kept and is_word(reason, SHUTDOWN):
+        return "it gave up after {restarts} restarts of {child}: {reason}".format_map(kept[-1].data)
+    return shown_reason(reason)
 
 
 class Flags(plain.FlagOptions, total=False):

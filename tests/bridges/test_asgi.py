@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import signal
 import threading
 import time
 from collections.abc import Callable, Coroutine, MutableMapping
@@ -19,7 +20,7 @@ from otpy import (
     process,
     supervisor,
 )
-from otpy.testing import Reports, capture_log
+from otpy.testing import Reports, capture_log, eventually
 from tests.bridges.asgi_parts import AsyncPart, Part, on_loop
 
 Scope = MutableMapping[str, Any]
@@ -96,6 +97,22 @@ def test_a_tree_that_ends_by_itself_is_told() -> None:
 
     on_loop(body)
     assert ended == ["shutdown"]
+
+
+def test_the_last_line_of_a_tree_that_gave_up_names_the_child(capture_reports):
+    async def body():
+        over = asyncio.Event()
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, over.set)
+        child = supervisor.child_spec((Part, None), id="mailer")
+        async with asgi.running([child], strategy="one_for_one", max_restarts=1):
+            for _ in range(2):
+                await aio.blocking(eventually, lambda: process.whereis(Part))
+                await aio.stop(Part, "boom")
+            await asyncio.wait_for(over.wait(), 10)
+
+    on_loop(body)
+    ended = "the supervision tree ended: it gave up after 1 restarts of mailer: boom"
+    assert f"{ended}; the server stops" in capture_reports.texts
 
 
 def test_a_tree_that_ends_before_the_loop_goes_on_tells_why() -> None:
