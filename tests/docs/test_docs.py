@@ -153,6 +153,11 @@ def test_forked_workers_of_the_documentation_call_a_job_beside_them(
             assert where is not None
             eventually(lambda: answer_of(where) == (200, "7"), 30.0)
             assert {answer_of(where) for _ in range(20)} == {(200, "7")}, "both workers answer"
+            server.terminate()
+            server.wait(30)
+            command = [sys.executable, "-c", otpy, "ls"]
+            listed = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+            assert listed.returncode == 0, listed.stdout
         finally:
             server.terminate()
             beside.terminate()
