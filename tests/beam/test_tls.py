@@ -96,7 +96,7 @@ def test_bsec_02_a_certificate_of_another_authority_is_refused(
         assert nodes.ping(elixir.name) == "pang"
     with python(epmd, beam={"tls": tls}) as node, node.attached():
         caplog.clear()
-        other = Elixir(epmd, "other", tmp_path, *erlang_options(theirs, tmp_path))
+        other = Elixir(epmd, "other", tmp_path, *erlang_options(both, tmp_path))
         assert other.run(f'Node.ping(:"{PY}")') == ":pang"
         assert nodes.ping(other.name) == "pang"
         assert "the node other@127.0.0.1 shows a certificate that is not accepted" in caplog.text

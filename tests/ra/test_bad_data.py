@@ -122,7 +122,8 @@ def test_rbet_07_a_file_that_is_no_database_is_named_with_the_way_on(nodes):
     nodes.add(5)
     stop(nodes, "c")
     nodes.store_path("c", FILE).write_bytes(b"\0" * 8192)
-    with pytest.raises(StartError, match=r"raft.db cannot be opened.*Move .* away and start ra"):
+    way_on = r"Move .* away and start ra.*replace_member\('CLUSTER', 'c@"
+    with pytest.raises(StartError, match=f"raft.db cannot be opened.*{way_on}"):
         nodes.start("c")
     (nodes.folder / "c").rename(nodes.folder / "away")
     nodes.start("c")

@@ -65,7 +65,7 @@ def test_rlog_02_one_step_writes_for_all_clusters(store):
     assert found == {"bank": 1, "shop": 2}
 
 
-def test_rlog_11_a_truncation_and_what_replaces_the_entries_are_one_step(store):
+def test_new_entries_replace_all_from_their_index_on(store):
     store.write([("bank", write(1, entries(5)))])
     store.write([("bank", write(3, entries(1, 2, b"new"), 2))])
     assert list(stored(store).entries) == [*entries(2), *entries(1, 2, b"new")]

@@ -100,7 +100,8 @@ def test_run_07_the_same_signal_again_ends_at_once_and_is_logged(run):
     program = run("shop:unstoppable", "--shutdown", "60")
     program.until(UP)
     eventually(lambda: program.child.terminate() or program.child.poll(), 30.0)
-    assert program.end() == 128 + signal.SIGTERM
+    # A further signal may end the guardian while it exits, which a shell shows as the same code.
+    assert program.end() in (128 + signal.SIGTERM, -signal.SIGTERM)
     assert program.lines[-1] == "otpy run: killed at once because of SIGTERM, the second signal"
 
 
