@@ -111,7 +111,7 @@ def test_the_last_line_of_a_tree_that_gave_up_names_the_child(capture_reports):
             await asyncio.wait_for(over.wait(), 10)
 
     on_loop(body)
-    ended = "the supervision tree ended: it gave up after 1 restarts of mailer: boom"
+    ended = "the supervision tree ended: it gave up after 2 restarts of mailer: boom"
     assert f"{ended}; the server stops" in capture_reports.texts
 
 
