@@ -146,12 +146,14 @@ def test_tmr_05_intervals_repeat_and_do_not_drift(run: Runner) -> None:
         began = process.monotonic_time()
         tref = timer.send_interval(0.01, "tick")
         table = current().node.timers
+        dues = []
         for number in range(1, 11):
             assert process.receive(timeout=5) == "tick"
-            due = table.armed[tref.ref].when - began
-            # the next is a whole number of periods from the start, late as this one may be
-            assert due == pytest.approx(round(due / 0.01) * 0.01, abs=0.002)
-            assert due > number * 0.01
+            dues.append(table.armed[tref.ref].when)
+            assert dues[-1] - began > number * 0.01
+        # They are whole periods apart, however late each tick was.
+        periods = [(due - dues[0]) / 0.01 for due in dues]
+        assert periods == pytest.approx([round(one) for one in periods], abs=0.0001)
         timer.cancel(tref)
         assert armed() == 0
 
