@@ -196,11 +196,16 @@ def note_end(child: Child, reason: Any) -> None:
     """Remember why a child has ended by itself, and emit ``child_ended``."""
     me = current()
     node = me.node
-    often = child.is_one_of_many and is_shutdown(reason)
+    orderly = is_shutdown(reason)
+    if orderly:
+        child.crashes = 0
+    often = child.is_one_of_many and orderly
     if often and not node.events.handlers.get("child_ended"):
         return
     text = reason_text(reason)
     child.ends = (*child.ends[1 - KEPT_ENDS :], (node.clock.wall(), text))
+    if not orderly:
+        child.crashes += 1  # after ``ends``, which other threads read by this number
     parts = (*_parts(me, child, child.pid), text, node.clock.now() - child.since)
     if often:
         node.events.emit_unkept("child_ended", _ended(*parts))

@@ -19,13 +19,13 @@ HOUR = 3600.0  # seconds
 RECENT_TIME = 600.0  # seconds for which an event is something amiss
 UNANSWERED_PERIOD = 60.0  # seconds for which a call without an answer is something amiss
 CRASH_LOOP_PERIOD = 60.0  # seconds
-CRASH_LOOP_COUNT = 3  # crashes of one child within that period that are something amiss
+CRASH_LOOP_COUNT = 3  # crashes of one child in a row within that period that are something amiss
 MAX_WARNINGS = 20  # warnings of one kind
 MAX_LED_NAMES = 50  # names that a node leads
 ORDERLY = ("bye", "stopped")  # reasons of a disconnection that the other node has asked for
 # Events that say that something is amiss for a while, and the text about them.
 AMISS = {
-    "supervisor_gave_up": "{supervisor} gave up after {restarts} restarts of {child}: {reason}",
+    "supervisor_gave_up": "{supervisor} gave up because {child} ended too often: {reason}",
     "name_conflict": "{lost} lost the name {name}, which {kept} had, too",
     "renewal_failed": "the store of {election} does not answer its leader: {reason}",
     "child_refused": "{supervisor} has given up {child}: {reason}",
@@ -102,7 +102,7 @@ def overview(node: Node) -> dict[str, Any]:
             *_held(node),
             *_queues(node, long),
             *_unanswered(node),
-            *_crash_loops(node),
+            *islice(_crash_loops(node), MAX_WARNINGS),
             *_orphans(node),
             *_events(node),
         ],
@@ -173,23 +173,12 @@ def _unanswered(node: Node) -> Iterator[dict[str, Any]]:
 
 def _crash_loops(node: Node) -> Iterator[dict[str, Any]]:
     """Yield the children that crash and are restarted again and again."""
-    now, kept = node.clock.wall(), node.events.kept
-    crashed = {one.data["pid"] for one in kept.since(event="process_crashed")}
-    ends: dict[tuple[str, str], list[KeptEvent]] = {
-        _child(one): [] for one in kept.since(event="child_started") if one.data["restart"]
-    }
-    for one in kept.since(event="child_ended"):
-        if _child(one) in ends and one.at > now - CRASH_LOOP_PERIOD and one.data["pid"] in crashed:
-            ends[_child(one)].append(one)
-    loops = [(child, found) for (_, child), found in ends.items() if len(found) >= CRASH_LOOP_COUNT]
-    for child, found in loops[:MAX_WARNINGS]:
-        text = f"{child} crashed {len(found)} times in the last minute: {found[-1].data['reason']}"
-        yield {"kind": "crash_loop", "pid": None, "name": None, "class": None, "text": text}
-
-
-def _child(kept: KeptEvent) -> tuple[str, str]:
-    """Return the supervisor and the child of an event. A dynamic child is known by its class."""
-    return kept.data["supervisor"], str(kept.data["child"])
+    since = node.clock.wall() - CRASH_LOOP_PERIOD
+    for pid, child in node.counts.restarted.copy().items():
+        if child.crashes >= CRASH_LOOP_COUNT and child.ends[-CRASH_LOOP_COUNT][0] > since:
+            text = f"keeps crashing: {child.ends[-1][1]}"
+            if (proc := node.procs.get(pid)) is not None:
+                yield _warning("crash_loop", proc, text)
 
 
 def _orphans(node: Node) -> Iterator[dict[str, Any]]:

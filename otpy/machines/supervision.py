@@ -53,11 +53,12 @@ class Child(msgspec.Struct, eq=False):
     restarting: bool = False
     spec: Any = None
     key: Any = None  # its key in ``children``
-    # For inspection: how often it was started, when it was last, its latest ends, and
-    # whether it has so many siblings that its start is nothing special.
+    # For inspection: how often it was started, when it was last, its latest ends, how many in
+    # a row were crashes, and whether it has so many siblings that its start is nothing special.
     starts: int = 0
     since: float = 0.0
     ends: tuple[tuple[float, str], ...] = ()
+    crashes: int = 0
     is_one_of_many: bool = False
 
     def __post_init__(self) -> None:

@@ -14,6 +14,7 @@ from otpy import (
     Stop,
     dynamic_supervisor,
     gen_server,
+    process,
     supervisor,
 )
 from otpy.inspection.overview import CRASH_LOOP_PERIOD, UNANSWERED_PERIOD, overview
@@ -57,6 +58,9 @@ class Ending(GenServer):
 
 
 def end(pid, request):
+    if request == "kill":
+        process.exit(pid, "kill")
+        return
     with pytest.raises(CallExit):
         gen_server.call(pid, request)
 
@@ -70,22 +74,21 @@ def end_and_wait_for_restart(tree, request):
 def test_a_child_that_crashes_again_and_again_is_amiss_for_a_minute(node, monkeypatch):
     child = supervisor.child_spec((Ending, {}), id="rates")
     tree = supervisor.start_link([child], strategy="one_for_one", max_restarts=100)
-    for request in ("stop", "stop", "stop", "eur", "eur"):
+    for request in ("eur", "stop", "stop", "stop", "eur", "kill"):
         end_and_wait_for_restart(tree, request)
     assert overview(node)["warnings"] == []
     end_and_wait_for_restart(tree, "usd")
     (warning,) = eventually(lambda: overview(node)["warnings"])
-    assert warning["kind"] == "crash_loop"
-    assert warning["text"] == "rates crashed 3 times in the last minute: KeyError: 'usd'"
+    assert (warning["kind"], warning["text"]) == ("crash_loop", "keeps crashing: KeyError: 'usd'")
+    assert warning["pid"].endswith(f".{supervisor.which_children(tree)[0].pid.number}")
     wall = node.clock.wall
     monkeypatch.setattr(node.clock, "wall", lambda: wall() + CRASH_LOOP_PERIOD)
     assert overview(node)["warnings"] == []
 
 
-def test_crashes_of_temporary_children_are_no_crash_loop(node):
-    tree = dynamic_supervisor.start_link()
-    child = supervisor.child_spec((Ending, {}), restart="temporary")
-    for _ in range(4):
-        end(dynamic_supervisor.start_child(tree, child), "eur")
-    eventually(lambda: len(node.events.kept.since(event="child_ended")) == 4)
+def test_one_crash_each_of_several_children_is_no_crash_loop(node):
+    tree = dynamic_supervisor.start_link(max_restarts=100)
+    for pid in [dynamic_supervisor.start_child(tree, (Ending, {})) for _ in range(4)]:
+        end(pid, "eur")
+    eventually(lambda: len(node.counts.restarted) == 4)
     assert overview(node)["warnings"] == []
