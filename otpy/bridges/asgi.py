@@ -70,6 +70,7 @@ from otpy.terms.texts import shown, text_of
 LOG = logger("otpy.asgi")
 LEAST_STEP_TIME = 0.1  # seconds for each later step when earlier ones have used up the time
 TAKEOVER_PAUSE = 0.3  # seconds in which the signal that stops all workers reaches the last one
+CAUSE_AGE = 10.0  # seconds for which a supervisor that gave up may explain the end of the tree
 SUCCESSOR_SHARE = 0.5  # of the time to stop, for the wait for a worker that is starting
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
@@ -85,11 +86,18 @@ def end_server(reason: Any) -> None:
 
 
 def _cause(reason: Any) -> str:
-    """Describe the end of a tree. One that gave up has only the reason "shutdown"."""
+    """Describe the end of a tree, with the child over which a supervisor has just given up.
+
+    The exit reason of a supervisor that gives up is only "shutdown".
+    """
     me = current_in_task()
-    kept = [] if me is None else me.node.events.kept.since(event="supervisor_gave_up")
-    if kept and is_word(reason, SHUTDOWN):
-        return "it gave up after {restarts} restarts of {child}: {reason}".format_map(kept[-1].data)
+    if me is not None and is_word(reason, SHUTDOWN):
+        since = me.node.clock.wall() - CAUSE_AGE
+        for kept in reversed(me.node.events.kept.since(event="supervisor_gave_up")):
+            if kept.at > since and kept.data["reason"] != SHUTDOWN:
+                return "{supervisor} gave up because {child} ended too often: {reason}".format_map(
+                    kept.data
+                )
     return shown_reason(reason)
 
 

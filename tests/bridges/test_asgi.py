@@ -15,12 +15,13 @@ from otpy import (
     BadArgument,
     Down,
     StartError,
+    Supervisor,
     aio,
     asgi,
     process,
     supervisor,
 )
-from otpy.testing import Reports, capture_log, eventually
+from otpy.testing import Reports, capture_log
 from tests.bridges.asgi_parts import AsyncPart, Part, on_loop
 
 Scope = MutableMapping[str, Any]
@@ -99,20 +100,31 @@ def test_a_tree_that_ends_by_itself_is_told() -> None:
     assert ended == ["shutdown"]
 
 
-def test_the_last_line_of_a_tree_that_gave_up_names_the_child(capture_reports):
+class Mail(Supervisor):
+    def init(self, arg):
+        child = supervisor.child_spec((Part, None), id="mailer")
+        return supervisor.init([child], strategy="one_for_one", max_restarts=0)
+
+
+def test_the_last_line_of_a_tree_that_gave_up_names_the_innermost_child(
+    capture_reports, monkeypatch
+):
     async def body():
         over = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, over.set)
-        child = supervisor.child_spec((Part, None), id="mailer")
-        async with asgi.running([child], strategy="one_for_one", max_restarts=1):
-            for _ in range(2):
-                await aio.blocking(eventually, lambda: process.whereis(Part))
-                await aio.stop(Part, "boom")
+        async with asgi.running([(Mail, None)], strategy="one_for_one", max_restarts=0) as node:
+            await aio.stop(Part, "boom")
+            await asyncio.wait_for(over.wait(), 10)
+            over.clear()
+            wall = node.clock.wall
+            monkeypatch.setattr(node.clock, "wall", lambda: wall() + 60)
+            asgi.end_server("shutdown")
             await asyncio.wait_for(over.wait(), 10)
 
     on_loop(body)
-    ended = "the supervision tree ended: it gave up after 2 restarts of mailer: boom"
-    assert f"{ended}; the server stops" in capture_reports.texts
+    first, later = (text for text in capture_reports.texts if "tree ended" in text)
+    assert first.endswith("Mail gave up because mailer ended too often: boom; the server stops")
+    assert "mailer" not in later
 
 
 def test_a_tree_that_ends_before_the_loop_goes_on_tells_why() -> None:
