@@ -12,7 +12,6 @@ from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of
 
 OPTIONS = ("green", "restart", "shutdown", "significant", "id")
-LEAST_LIKENESS = 0.8  # of a name to ``start_link``, by difflib, for a warning
 Interrupt = Literal["once", "never"]
 
 # ``sys.change_code``: another class takes over the state of a suspended process.
@@ -50,14 +49,20 @@ def successor(
 
 def _warn_of_misspelt_start_link(cls: type) -> None:
     """Warn of ``startlink``: a supervisor would start the class without its name, on every node."""
-    names = [name for name, value in vars(cls).items() if isinstance(value, classmethod)]
-    names = [name for name in names if name.startswith("s")]
-    if names:
-        from difflib import get_close_matches  # few classes get here
-
-        for name in get_close_matches("start_link", names, 1, LEAST_LIKENESS):
+    owner = next(base for base in cls.__mro__ if "start_link" in vars(base))
+    if owner is cls or not owner.__module__.startswith("otpy."):
+        return
+    for name, value in vars(cls).items():
+        if isinstance(value, classmethod) and _is_slip(name.replace("_", "").lower()):
             text = "class %s has %s, but a supervisor calls start_link; is the name misspelt?"
             logger("otpy.supervisor").warning(text, cls.__qualname__, name)
+
+
+def _is_slip(letters: str) -> bool:
+    """Return whether these are the letters of ``start_link`` in any order, less one at most."""
+    right = "startlink"
+    slips = (right[:at] + right[at + 1 :] for at in range(len(right) + 1))
+    return sorted(letters) in map(sorted, slips)
 
 
 class ChildClass:
@@ -75,8 +80,7 @@ class ChildClass:
                 f"class {cls.__name__} got the option {shown(unknown[0])}; expected "
                 f"{', '.join(most)} or {last}"
             )
-        if "start_link" not in vars(cls):
-            _warn_of_misspelt_start_link(cls)
+        _warn_of_misspelt_start_link(cls)
         cls.child_options = {**cls.child_options, **options}
         made: dict[str, Any] = {"id": cls, "start": (cls.start_link, ()), **cls.child_options}
         try:

@@ -5,8 +5,8 @@ import pytest
 from otpy import GenServer
 
 
-def define(*names):
-    type("Job", (GenServer,), {name: classmethod(lambda cls, arg: None) for name in names})
+def define(*names, base=GenServer):
+    return type("Job", (base,), {name: classmethod(lambda cls, arg: None) for name in names})
 
 
 @pytest.mark.parametrize("name", ["startlink", "startLink", "start_lnk", "strat_link"])
@@ -17,10 +17,11 @@ def test_a_misspelt_start_link_is_logged(name, caplog):
     ]
 
 
-@pytest.mark.parametrize(
-    "names",
-    [("start",), ("start_child",), ("start_monitor",), ("stop",), ("start_link", "start_linked")],
-)
-def test_other_methods_are_not(names, caplog):
-    define(*names)
+def test_other_methods_are_not(caplog):
+    define("start", "start_child", "start_sink", "start_line", "start_linked", "start_link_for")
+    assert caplog.messages == []
+
+
+def test_a_class_with_a_start_link_of_the_user_is_not(caplog):
+    define("startlink", base=define("start_link", "startlink"))
     assert caplog.messages == []
