@@ -32,7 +32,7 @@ from otpy.terms.signals import Signal
 LOG = logger("otpy.mesh")
 # Fractions of net_ticktime: between ticks, between checks of the sessions, and of silence. The
 # second check in a row that finds such silence ends the session, so within 14/16 of net_ticktime.
-TICK, CHECK, SILENCE = 1 / 4, 1 / 16, 3 / 4
+TICK_SHARE, CHECK_SHARE, SILENCE_SHARE = 1 / 4, 1 / 16, 3 / 4
 
 
 def _result(begin: Callable[[Callable[[bool], None]], None], timeout: float) -> bool:
@@ -243,23 +243,23 @@ class Mesh:
         self.wire.start(self.node.name)
 
     def _ticks(self) -> None:
-        self.wire.later(self.tick * TICK, self._ticks)
+        self.wire.later(self.tick * TICK_SHARE, self._ticks)
         for connection in self.connected.values():
             connection.control(b"T")
 
     def _check_silence(self) -> None:
-        self.wire.later(self.tick * CHECK, self._check_silence)
+        self.wire.later(self.tick * CHECK_SHARE, self._check_silence)
         self._report_pause()
         now = self.node.clock.now()
         for connection in list(self.connected.values()):
-            connection.check_silence(now, self.tick * SILENCE)
+            connection.check_silence(now, self.tick * SILENCE_SHARE)
 
     def _report_pause(self) -> None:
         """Log that this node did not run for so long that the others have taken it for dead."""
         now = self.node.clock.boottime()
-        paused = now - self.checked_at - self.tick * CHECK
+        paused = now - self.checked_at - self.tick * CHECK_SHARE
         self.checked_at = now
-        if paused > self.tick * SILENCE:
+        if paused > self.tick * SILENCE_SHARE:
             LOG.warning(
                 "%s: this program did not run for %.0f s, because it or its host was suspended or "
                 "blocked; other nodes may have taken over its work",

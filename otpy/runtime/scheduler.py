@@ -39,8 +39,8 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
 LOG = logger("otpy.scheduler")
-DISPATCH_MESSAGES = 100  # messages per dispatch, at most
-DISPATCH_TIME = 0.001  # seconds per dispatch, at most
+MAX_DISPATCH_MESSAGES = 100  # messages per dispatch
+MAX_DISPATCH_TIME = 0.001  # seconds per dispatch
 POLL_EVERY = 64  # dispatches between two polls for timers and posted work; a power of two
 MAX_IDLE_GREENLETS = 64  # greenlets kept for reuse
 MAX_DEADLINES = 1_000  # kept before those of dead processes are looked for
@@ -175,14 +175,14 @@ class GreenProcess(Process):
     @expects_exit
     def serve(self, server: BehaviourLoop) -> None:
         mailbox, now = self.mailbox, self.node.clock.now
-        budget = DISPATCH_MESSAGES
+        budget = MAX_DISPATCH_MESSAGES
         while self.alive:
             if mailbox:
                 server.handle(mailbox.popleft())
                 self.handled += 1
                 budget -= 1
                 if not budget:
-                    budget = DISPATCH_MESSAGES
+                    budget = MAX_DISPATCH_MESSAGES
                     self.yield_now()
                 continue
             idle = server.idle_timeout
@@ -474,7 +474,7 @@ class Scheduler:
             proc.started = True
             server.begin()
         mailbox = proc.mailbox
-        budget = DISPATCH_MESSAGES
+        budget = MAX_DISPATCH_MESSAGES
         until = 0.0
         try:
             while mailbox and proc.alive:
@@ -482,12 +482,12 @@ class Scheduler:
                 server.handle(mailbox.popleft())
                 if not budget & 15:
                     now = self.now()
-                    until = until or now + DISPATCH_TIME
+                    until = until or now + MAX_DISPATCH_TIME
                     if not budget or now > until:
                         self.ready.append(proc)
                         return True
         finally:
-            proc.handled += DISPATCH_MESSAGES - budget
+            proc.handled += MAX_DISPATCH_MESSAGES - budget
         if not proc.alive:
             return False
         idle = server.idle_timeout

@@ -336,12 +336,13 @@ class Guardian:
     def _end_all(self, number: int) -> None:
         """End all programs at once, because of a signal."""
         self.stopping = True
+        second = "" if number == signal.SIGQUIT else ", the second signal"
+        last = f"killed at once because of {name_of(number)}{second}"
         for member in self.members:
             member.due = None
             if member.pid and member.verdict is None:
                 member.end(128 + number)
-                second = "" if number == signal.SIGQUIT else ", the second signal"
-                member.last = f"killed at once because of {name_of(number)}{second}"
+                member.last, last = last, ""  # one line for all nodes
 
     def _stacks(self, member: Member) -> str:
         """Return the stacks of a program's threads, as ``faulthandler`` writes them."""
