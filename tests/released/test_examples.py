@@ -45,7 +45,9 @@ def test_released_examples_run_on_the_current_version(released_examples: Path) -
     if not chosen:
         pytest.skip("no example has changed since the release")
     current = Path(otpy.__file__).parents[1]
-    kept = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
+    # With the seeds of a search, their simulations would exceed the released time limit.
+    dropped = ("PYTEST_", "OTPY_SEEDS_TIMES")
+    kept = {key: value for key, value in os.environ.items() if not key.startswith(dropped)}
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-q", *chosen, "--deselect", HASTY],
         cwd=released_examples,
