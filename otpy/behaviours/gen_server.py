@@ -400,8 +400,9 @@ def cast(server: Dest, request: Any) -> None:
     """Send a request without an answer; a missing server is not an error."""
     # As in ``call``, the usual cases are written out. ``_traced_cast`` is the same in short.
     me = THREAD.proc
-    if me is None or me.sched is None:
+    if me is None or (sched := me.sched) is None:
         me = current()
+        sched = me.sched
     node = me.node
     if TRACING.tracer is not None:
         span = TRACING.tracer.cast(me, server, request)
@@ -411,7 +412,6 @@ def cast(server: Dest, request: Any) -> None:
     if type(server) is Pid:
         target = node.procs.get(server)
         if target is not None:
-            sched = me.sched
             if sched is not None and target.sched is sched:
                 target.mailbox.append(Cast(request))
                 if target.waiting == ANY:
@@ -424,7 +424,7 @@ def cast(server: Dest, request: Any) -> None:
                 node.delivery.put(me, target, Cast(request))
         elif server.node != node.name and server.node != node.original_identity.node:
             router = node.router
-            if me.sched is not None and router is not None and not node.connections.busy:
+            if sched is not None and router is not None and not node.connections.busy:
                 router.stream(me.pid, server, True, request)
             else:
                 node.delivery.stream(me, server, True, request)

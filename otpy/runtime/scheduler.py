@@ -41,6 +41,9 @@ if TYPE_CHECKING:
 LOG = logger("otpy.scheduler")
 MAX_DISPATCH_MESSAGES = 100  # messages per dispatch
 MAX_DISPATCH_TIME = 0.001  # seconds per dispatch
+CLOCK_CHECK_MESSAGES = 16  # messages between two readings of the clock in a dispatch
+# The rest of the budget at the first reading. The last one is at 0.
+FIRST_CLOCK_CHECK = (MAX_DISPATCH_MESSAGES - 1) // CLOCK_CHECK_MESSAGES * CLOCK_CHECK_MESSAGES
 POLL_EVERY = 64  # dispatches between two polls for timers and posted work; a power of two
 MAX_IDLE_GREENLETS = 64  # greenlets kept for reuse
 MAX_DEADLINES = 1_000  # kept before those of dead processes are looked for
@@ -475,12 +478,13 @@ class Scheduler:
             server.begin()
         mailbox = proc.mailbox
         budget = MAX_DISPATCH_MESSAGES
-        until = 0.0
+        check, until = FIRST_CLOCK_CHECK, 0.0
         try:
             while mailbox and proc.alive:
                 budget -= 1
                 server.handle(mailbox.popleft())
-                if not budget & 15:
+                if budget == check:  # a comparison is faster than ``budget % 16``
+                    check -= CLOCK_CHECK_MESSAGES
                     now = self.now()
                     until = until or now + MAX_DISPATCH_TIME
                     if not budget or now > until:
