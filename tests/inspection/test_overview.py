@@ -71,19 +71,24 @@ def end_and_wait_for_restart(tree, request):
     eventually(lambda: supervisor.which_children(tree)[0].pid != pid)
 
 
+def crash_loops(node):
+    """Return the warnings of that kind; the thread of a killed child may be an orphan meanwhile."""
+    return [one for one in overview(node)["warnings"] if one["kind"] == "crash_loop"]
+
+
 def test_a_child_that_crashes_again_and_again_is_amiss_for_a_minute(node, monkeypatch):
     child = supervisor.child_spec((Ending, {}), id="rates")
     tree = supervisor.start_link([child], strategy="one_for_one", max_restarts=100)
     for request in ("eur", "stop", "stop", "stop", "eur", "kill"):
         end_and_wait_for_restart(tree, request)
-    assert overview(node)["warnings"] == []
+    assert crash_loops(node) == []
     end_and_wait_for_restart(tree, "usd")
-    (warning,) = eventually(lambda: overview(node)["warnings"])
+    (warning,) = eventually(lambda: crash_loops(node))
     assert (warning["kind"], warning["text"]) == ("crash_loop", "keeps crashing: KeyError: 'usd'")
     assert warning["pid"].endswith(f".{supervisor.which_children(tree)[0].pid.number}")
     wall = node.clock.wall
     monkeypatch.setattr(node.clock, "wall", lambda: wall() + CRASH_LOOP_PERIOD)
-    assert overview(node)["warnings"] == []
+    assert crash_loops(node) == []
 
 
 def test_one_crash_each_of_several_children_is_no_crash_loop(node):
@@ -91,4 +96,4 @@ def test_one_crash_each_of_several_children_is_no_crash_loop(node):
     for pid in [dynamic_supervisor.start_child(tree, (Ending, {})) for _ in range(4)]:
         end(pid, "eur")
     eventually(lambda: len(node.counts.restarted) == 4)
-    assert overview(node)["warnings"] == []
+    assert crash_loops(node) == []
