@@ -203,13 +203,15 @@ class StatemLoop(BehaviourLoop):
 
     def _do(self, effects: list[Effect], cause: Event | None) -> Event | None:
         """Perform the effects that ``cause`` had; return the event for the next callback."""
+        now: float | None = None  # one reading for all timers, or a later one could overtake
         for effect in effects:
             if isinstance(effect, Invoke):
                 return effect.event
             if isinstance(effect, Answer):
                 self._answer(effect.reply, cause)
             elif isinstance(effect, StartTimer):
-                self._start_timer(effect)
+                now = self._now() if now is None else now
+                self._start_timer(effect, now)
             elif isinstance(effect, CancelTimer):
                 ref = self.timers.pop(effect.number, None)
                 if ref is not None:
@@ -240,10 +242,10 @@ class StatemLoop(BehaviourLoop):
         except NotSendable as error:
             self.crash(error, cause)
 
-    def _start_timer(self, timer: StartTimer) -> None:
+    def _start_timer(self, timer: StartTimer, now: float) -> None:
         node, pid = self.proc.node, self.proc.pid
         message = TimeIsUp(timer.type, timer.number)
-        if timer.at <= self._now():  # without a timer, so that later messages come after it
+        if timer.at <= now:  # without a timer, so that later messages come after it
             self.proc.put(message)
             return
         self.timers[timer.number] = ref = node.new_ref(pid.number)

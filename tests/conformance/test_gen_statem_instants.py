@@ -1,10 +1,12 @@
 """``gen_statem`` (STATEM): time-outs at instants, and those that end together."""
 
+from itertools import count
 from typing import Any
 
 import pytest
 
 from otpy import Down, gen_statem, process
+from otpy.behaviours._statem_loop import StatemLoop
 from otpy.behaviours.gen_statem import (
     Action,
     CancelTimeout,
@@ -98,3 +100,10 @@ def test_statem_10_timers_of_one_list_that_end_together_come_in_reverse(run: Run
         gen_statem.stop(pid)
 
     run(body)
+
+
+def test_statem_10_timers_keep_their_order_if_their_time_passes_while_they_start(run, monkeypatch):
+    """timeout order of start: also on a machine that is slow between two of them."""
+    now, readings = StatemLoop._now, count()
+    monkeypatch.setattr(StatemLoop, "_now", lambda loop: now(loop) + next(readings) * 0.6 * SHORT)
+    test_statem_10_timers_of_one_list_that_end_together_come_in_reverse(run)
