@@ -2,6 +2,7 @@
 
 import pytest
 
+from otpy.testing import eventually
 from tests.tools.looking import Shop, Terminal, environment_in
 from tests.tools.prepared import Prepared
 from tests.tools.running import Running
@@ -30,14 +31,24 @@ def prepared(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def shop(tmp_path_factory, prepared):
-    """Three nodes that run a shop. Tests may crash and block the orders of ``b``."""
+def shared_shop(tmp_path_factory, prepared):
     found = Shop(tmp_path_factory.mktemp("shop"), prepared)
     try:
         found.start("a", "b", "c")
         yield found
     finally:
         found.close()
+
+
+@pytest.fixture
+def shop(shared_shop):
+    """Three nodes that run a shop, shared by the tests of a module in any order.
+
+    A test must leave no warning and no crash behind, because a later test would see them.
+    """
+    yield shared_shop
+    nodes = eventually(lambda: shared_shop.json("ls"))["items"]
+    assert not any(one["crashes_last_hour"] for one in nodes), "use the fixture alone for a crash"
 
 
 @pytest.fixture

@@ -26,23 +26,25 @@ def test_cli_10_ls_shows_the_nodes_and_what_is_amiss(shop):
         shop.release()
 
 
-def test_cli_11_tree_shows_each_child_and_why_it_was_restarted(shop):
-    shop.crash()
-    told = shop.look("tree", "b")
+def test_cli_11_tree_shows_each_child_and_why_it_was_restarted(alone):
+    alone.start("a", "b")
+    alone.crash()
+    told = alone.look("tree", "b")
     assert re.search(r"└─ store.Main +\.\d+ +one_for_one, at most 100 restarts in 5 s", told)
     assert re.search(r"├─ store.Orders +\.\d+ +waiting; restarted.* s ago: KeyError: 'sku'", told)
     assert re.search(r"└─ store.Sessions +\.\d+ +30 × store.Session; .*one_for_one", told)
-    assert "leads CacheWarmer for" in shop.look("tree")
-    assert shop.look("tree", "b", "--all").count("store.Session ") == 30
-    assert "store.Orders" not in shop.look("tree", "b", "--depth", "1")
-    assert shop.look("tree", "store.Sessions").count("30 × store.Session") == 3
+    assert "leads CacheWarmer for" in alone.look("tree")
+    assert alone.look("tree", "b", "--all").count("store.Session ") == 30
+    assert "store.Orders" not in alone.look("tree", "b", "--depth", "1")
+    assert alone.look("tree", "store.Sessions").count("30 × store.Session") == 2
 
 
-def test_cli_13_inspect_shows_all_about_a_process(shop):
-    old = shop.crash()
-    shop.block(3)
+def test_cli_13_inspect_shows_all_about_a_process(alone):
+    alone.start("b")
+    old = alone.crash()
+    alone.block(3)
     try:
-        told = shop.look("inspect", "orders")
+        told = alone.look("inspect", "orders")
         assert re.match(r'b\.\d+ store.Orders "orders"  thread, running handle_cast Buy', told)
         assert re.search(r"^stack .*store.py:\d+ handle_cast", told, re.MULTILINE)
         assert re.search(r"^queue +2 +2 Cast Buy", told, re.MULTILINE)
@@ -50,8 +52,8 @@ def test_cli_13_inspect_shows_all_about_a_process(shop):
         assert re.search(r"^state +did not answer within 1 s", told, re.MULTILINE)
         assert re.search(r"^links +b\.\d+ \(supervisor\)", told, re.MULTILINE)
     finally:
-        shop.release()
-    dead = shop.look("inspect", old, code=1)
+        alone.release()
+    dead = alone.look("inspect", old, code=1)
     assert re.match(rf"{old} store.Orders .*has ended", dead)
     assert re.search(r"^crashed +\d+ s ago: KeyError: 'sku'", dead, re.MULTILINE)
     assert re.search(r"^in +handle_call Buy\(sku='bad', n=1\)", dead, re.MULTILINE)
@@ -130,9 +132,10 @@ def test_cli_16_eval_prints_the_value_or_the_traceback(shop):
     shop.nodes["b"].until("evaluates \"store.CACHE['x']\"")
 
 
-def test_cli_17_events_come_in_order_with_their_reasons(shop):
-    shop.crash()
-    told = shop.look("events", "child_ended").splitlines()
+def test_cli_17_events_come_in_order_with_their_reasons(alone):
+    alone.start("a", "b")
+    alone.crash()
+    told = alone.look("events", "child_ended").splitlines()
     assert re.search(r"b  child_ended  pid=b\.\d+ class=store.Orders .*reason=\"KeyError", told[-1])
-    found = [one["at"] for one in shop.json("events")["items"]]
+    found = [one["at"] for one in alone.json("events")["items"]]
     assert found == sorted(found)

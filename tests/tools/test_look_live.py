@@ -19,10 +19,11 @@ from tests.stopping import stop
 from tests.tools.looking import CALL, HOME, Terminal
 
 
-def test_cli_08_a_process_that_ends_meanwhile_is_no_error(shop):
-    with shop.begin("trace", "orders") as command:
-        shop.until_traced()
-        shop.crash()
+def test_cli_08_a_process_that_ends_meanwhile_is_no_error(alone):
+    alone.start("b")
+    with alone.begin("trace", "orders") as command:
+        alone.until_traced()
+        alone.crash()
         out, err = command.communicate()
     assert "call   Buy(sku='bad', n=1)" in out
     assert "the process has ended: KeyError: 'sku'" in err

@@ -205,11 +205,12 @@ def test_cli_06_and_obet_08_a_terminal_gets_a_list_that_fits_and_says_so(shop, t
     assert "--all" not in piped[-1]
 
 
-def test_cli_06_a_closed_pipe_is_no_error(shop):
-    with shop.begin("events", "--json", "-f") as command:
+def test_cli_06_a_closed_pipe_is_no_error(alone):
+    alone.start("b")
+    with alone.begin("events", "--json", "-f") as command:
         command.stdout.readline()
         command.stdout.close()
-        shop.crash()  # it writes the next event, and finds nobody who reads
+        alone.crash()  # it writes the next event, and finds nobody who reads
         assert command.wait(60) == 141
         assert command.stderr.read() == ""
 
