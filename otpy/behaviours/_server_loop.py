@@ -172,17 +172,8 @@ class Loop(BehaviourLoop):
                 return self.go_on(result.continue_)
             return None
         if self.is_async and is_awaitable(result):
-            return self._call_async(result, item)
+            return self._awaited(result, item, self._call_done)
         return self._call_done(result, item)
-
-    async def _call_async(self, result: Any, item: Call) -> None:
-        try:
-            result = await result
-        except BaseException as error:  # noqa: BLE001 - ends this process, with a report
-            self.crash(error, item)
-        again = self._call_done(result, item)
-        if again is not None:
-            await again
 
     def _call_done(self, result: CallResult[Any], item: Call) -> Any:
         proc = self.proc
@@ -241,15 +232,16 @@ class Loop(BehaviourLoop):
 
     def _returned(self, result: Any, item: Any) -> Any:
         if self.is_async and is_awaitable(result):
-            return self._run_async(result, item)
+            return self._awaited(result, item, self._done)
         return self._done(result, item)
 
-    async def _run_async(self, result: Any, item: Any) -> None:
+    async def _awaited(self, result: Any, item: Any, done: Callable[[Any, Any], Any]) -> None:
+        """Await the result of an async callback, and give it to ``done``."""
         try:
             result = await result
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
             self.crash(error, item)
-        again = self._done(result, item)
+        again = done(result, item)
         if again is not None:
             await again
 
