@@ -10,7 +10,7 @@ from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._start import await_end
 from otpy.behaviours.child_spec import ChildSpec, Modules
 from otpy.behaviours.results import Ignore
-from otpy.machines.supervision import Child, is_demotion
+from otpy.machines.supervision import Child, Dynamic, Restarts, is_demotion
 from otpy.runtime import process
 from otpy.runtime._current import current, current_for_blocking, ends_caller
 from otpy.runtime.logger import logger
@@ -220,17 +220,19 @@ def _ended(
     return {**about, "reason": reason, "alive_seconds": seconds}
 
 
-def note_surrender(child: Child, restarts: int, seconds: float) -> None:
-    """Emit ``supervisor_gave_up``, because of a child that was restarted too often."""
+def note_surrender(child: Child, ended: Pid | None, state: Restarts | Dynamic) -> None:
+    """Emit ``supervisor_gave_up``. ``ended`` is the child's pid, or None after a failed restart."""
     me = current()
     about = about_child(me, child)
     me.node.events.emit(
         "supervisor_gave_up",
         supervisor=about["supervisor"],
         child=about["child"],
+        pid=pid_text(me.pid),
+        child_pid=None if ended is None else pid_text(ended),
         reason=child.ends[-1][1] if child.ends else None,
-        restarts=restarts,
-        seconds=seconds,
+        restarts=len(state.recent) - 1,  # the last one was refused
+        seconds=state.max_seconds,
     )
 
 

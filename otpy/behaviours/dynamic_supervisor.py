@@ -168,16 +168,18 @@ class Driver(InternalServer[Dynamic]):
                 note_end(child, reason)
                 if ended_badly(child, reason):
                     self._report(child, "child_terminated", reason, "terminated")
-                return self._perform(state.exited(pid, reason, _now()), state, child)
+                return self._perform(state.exited(pid, reason, _now()), state, child, pid)
             case (str("$retry"), Pid() as pid):
                 child = state.children.get(pid)
                 if child is None or not child.restarting:
                     return None
-                return self._perform(state.retry(child, _now()), state, child)
+                return self._perform(state.retry(child, _now()), state, child, None)
             case _:
                 return super().handle_info(message, state)
 
-    def _perform(self, steps: list[DynamicStep], state: Dynamic, cause: Child) -> Any:
+    def _perform(
+        self, steps: list[DynamicStep], state: Dynamic, cause: Child, ended: Pid | None
+    ) -> Any:
         for step in steps:
             match step:
                 case StartChild(child):
@@ -189,7 +191,7 @@ class Driver(InternalServer[Dynamic]):
                     self._report(child, "start_error", _why(value), "failed to start")
                     process.send(process.self_pid(), ("$retry", child.pid))
                 case Shutdown(why):
-                    note_surrender(cause, len(state.recent), state.max_seconds)
+                    note_surrender(cause, ended, state)
                     self._report(cause, "shutdown", why, "caused shutdown")
                     return Stop(SHUTDOWN)
         return None

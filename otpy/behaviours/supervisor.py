@@ -286,16 +286,16 @@ class Driver(InternalServer[Restarts]):
                 note_end(child, reason)
                 if ended_badly(child, reason):
                     report(child, "child_terminated", reason, "terminated")
-                return self._perform(state.exited(pid, reason, _now()), state, child)
+                return self._perform(state.exited(pid, reason, _now()), state, child, pid)
             case (str("$retry"), child_id):
                 child = safe_get(state.children, child_id)
                 if child is None or not child.restarting:
                     return None
-                return self._perform(state.retry(child, _now()), state, child)
+                return self._perform(state.retry(child, _now()), state, child, None)
             case _:
                 return super().handle_info(message, state)
 
-    def _perform(self, steps: list[Step], state: Restarts, cause: Child) -> Any:
+    def _perform(self, steps: list[Step], state: Restarts, cause: Child, ended: Pid | None) -> Any:
         for number, step in enumerate(steps):
             match step:
                 case StopChild(child):
@@ -317,7 +317,7 @@ class Driver(InternalServer[Restarts]):
                     return None
                 case Shutdown(why):
                     if why == "reached_max_restart_intensity":
-                        note_surrender(cause, len(state.recent), state.max_seconds)
+                        note_surrender(cause, ended, state)
                         report(cause, "shutdown", why, "caused shutdown")
                     return Stop(SHUTDOWN)
         return None

@@ -41,6 +41,7 @@ from contextlib import (
     contextmanager,
     suppress,
 )
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, Unpack
 
@@ -49,6 +50,7 @@ from otpy.behaviours._withdrawal import withdraw
 from otpy.bridges._successors import Successors
 from otpy.bridges._worker_node import Starter, worker_node
 from otpy.bridges.aio import _run, receive, supervisor
+from otpy.inspection.overview import why_gave_up
 from otpy.runtime import process
 from otpy.runtime._current import TASK_PROCESS, current_in_task
 from otpy.runtime._default import check_node, default_or_none, set_default_node
@@ -64,14 +66,15 @@ from otpy.terms.errors import (
 from otpy.terms.messages import Exit
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import KILL, SHUTDOWN, is_word
+from otpy.terms.reasons import KILL, SHUTDOWN
 from otpy.terms.texts import shown, text_of
 
 LOG = logger("otpy.asgi")
 LEAST_STEP_TIME = 0.1  # seconds for each later step when earlier ones have used up the time
 TAKEOVER_PAUSE = 0.3  # seconds in which the signal that stops all workers reaches the last one
-CAUSE_AGE = 10.0  # seconds for which a supervisor that gave up may explain the end of the tree
 SUCCESSOR_SHARE = 0.5  # of the time to stop, for the wait for a worker that is starting
+# For ``on_end``: why the tree gave up. Its exit reason is only "shutdown".
+_CAUSE: ContextVar[str | None] = ContextVar("otpy_asgi_cause", default=None)
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
@@ -81,24 +84,9 @@ Children = list[Any] | tuple[Any, ...] | type[plain.Supervisor]
 
 def end_server(reason: Any) -> None:
     """Stop the server by SIGTERM: the default ``on_end``, for a tree that ends by itself."""
-    LOG.critical("the supervision tree ended: %s; the server stops", _cause(reason))
+    cause = _CAUSE.get() or shown_reason(reason)
+    LOG.critical("the supervision tree ended: %s; the server stops", cause)
     os.kill(os.getpid(), signal.SIGTERM)
-
-
-def _cause(reason: Any) -> str:
-    """Describe the end of a tree, with the child over which a supervisor has just given up.
-
-    The exit reason of a supervisor that gives up is only "shutdown".
-    """
-    me = current_in_task()
-    if me is not None and is_word(reason, SHUTDOWN):
-        since = me.node.clock.wall() - CAUSE_AGE
-        for kept in reversed(me.node.events.kept.since(event="supervisor_gave_up")):
-            if kept.at > since and kept.data["reason"] != SHUTDOWN:
-                return "{supervisor} gave up because {child} ended too often: {reason}".format_map(
-                    kept.data
-                )
-    return shown_reason(reason)
 
 
 class Flags(plain.FlagOptions, total=False):
@@ -376,6 +364,7 @@ async def _keep(
         finally:
             # The tree is stopped in order, not by the end of this process.
             process.unlink(top_supervisor)
+        _CAUSE.set(why_gave_up(node, top_supervisor))
         on_end(end.reason)
 
 

@@ -10,6 +10,7 @@ from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import name_of
 from otpy.runtime.vitals import LONG_QUEUE, NOTICED_QUEUE
+from otpy.terms.pid import Pid
 from otpy.terms.plain import name_text, pid_text
 from otpy.terms.texts import shown
 
@@ -193,6 +194,18 @@ def _events(node: Node) -> Iterator[dict[str, Any]]:
             if kept.at > now - RECENT_TIME:
                 warning = f"{text.format_map(kept.data)}, {now - kept.at:.0f} s ago"
                 yield {"kind": event, "pid": None, "name": None, "class": None, "text": warning}
+
+
+def why_gave_up(node: Node, supervisor: Pid) -> str | None:
+    """Name the innermost child that made a supervisor give up. Return None if it did not."""
+    events = node.events.kept.since(event="supervisor_gave_up")
+    by_pid = {kept.data.get("pid"): kept.data for kept in events}
+    data = by_pid.get(pid_text(supervisor))
+    if data is None:
+        return None
+    while data["child_pid"] is not None and data["child_pid"] in by_pid:
+        data = by_pid[data["child_pid"]]
+    return AMISS["supervisor_gave_up"].format_map(data)
 
 
 def _held(node: Node) -> Iterator[dict[str, Any]]:

@@ -86,7 +86,12 @@ EVENTS: dict[str, Event] = {
     ),
     "supervisor_gave_up": Event(
         meaning="A supervisor ends, because its children were restarted too often",
-        metadata={**SUPERVISED, "reason": "the exit reason of the child"},
+        metadata={
+            **SUPERVISED,
+            "pid": "the supervisor's process",
+            "child_pid": "the process that ended last, or None if its restart failed",
+            "reason": "the exit reason of the child",
+        },
         measures={"restarts": "restarts in the period", "seconds": "length of the period"},
         metrics=("otpy_supervisor_gave_up_total{supervisor}",),
     ),

@@ -106,25 +106,48 @@ class Mail(Supervisor):
         return supervisor.init([child], strategy="one_for_one", max_restarts=0)
 
 
-def test_the_last_line_of_a_tree_that_gave_up_names_the_innermost_child(
-    capture_reports, monkeypatch
-):
+def last_line(reports, children, harm):
+    """Run a tree that ``harm`` ends, and return the line that says so."""
+
     async def body():
         over = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, over.set)
-        async with asgi.running([(Mail, None)], strategy="one_for_one", max_restarts=0) as node:
-            await aio.stop(Part, "boom")
-            await asyncio.wait_for(over.wait(), 10)
-            over.clear()
-            wall = node.clock.wall
-            monkeypatch.setattr(node.clock, "wall", lambda: wall() + 60)
-            asgi.end_server("shutdown")
+        async with asgi.running(children, strategy="one_for_one", max_restarts=0, name="top"):
+            await harm()
             await asyncio.wait_for(over.wait(), 10)
 
     on_loop(body)
-    first, later = (text for text in capture_reports.texts if "tree ended" in text)
-    assert first.endswith("Mail gave up because mailer ended too often: boom; the server stops")
-    assert "mailer" not in later
+    (line,) = (text for text in reports.texts if "tree ended" in text)
+    return line
+
+
+def test_the_last_line_of_a_tree_that_gave_up_names_the_innermost_child(capture_reports):
+    line = last_line(capture_reports, [(Mail, None)], lambda: aio.stop(Part, "boom"))
+    assert line.endswith("Mail gave up because mailer ended too often: boom; the server stops")
+
+
+@pytest.mark.parametrize(
+    ("stopped", "told"),
+    [
+        ("top", "ended: (stop) 'shutdown'; the server stops"),
+        (AsyncPart, "ended: top gave up because part ended too often: shutdown; the server stops"),
+    ],
+)
+def test_the_last_line_names_no_supervisor_whose_end_the_tree_survived(
+    capture_reports, stopped, told
+):
+    async def harm():
+        rows = await aio.supervisor.which_children("top")
+        mail = process.monitor(next(row.pid for row in rows if row.id == "mail"))
+        await aio.stop(Part, "boom")
+        await aio.receive(Down, where=lambda down: down.ref == mail)
+        await aio.stop(stopped, "shutdown")
+
+    specs = [
+        supervisor.child_spec((Mail, None), id="mail", restart="temporary"),
+        supervisor.child_spec((AsyncPart, None), id="part"),
+    ]
+    assert last_line(capture_reports, specs, harm).endswith(told)
 
 
 def test_a_tree_that_ends_before_the_loop_goes_on_tells_why() -> None:

@@ -33,6 +33,7 @@ from otpy.gen_stage import Emit, Producer
 from otpy.horde import dynamic_supervisor as horde
 from otpy.runtime import vitals
 from otpy.simulation.cluster import ClusterSimulation
+from otpy.terms.plain import pid_text
 from otpy.testing import eventually
 from tests.cluster.conftest import cluster
 from tests.cluster.test_busy_peer import FAR, far, flood, freeze
@@ -119,7 +120,8 @@ def test_tel_01_the_events_of_a_supervisor(node):
     assert ended["reason"].startswith("otpy.terms.errors") or ":" in ended["reason"]
     assert (crashed["class"], crashed["callback"]) == (name, "handle_cast")
     assert crashed["message"] == "'no such cast'"
-    assert (gave_up["restarts"], gave_up["reason"]) == (1, ended["reason"])
+    assert (gave_up["restarts"], gave_up["reason"]) == (0, ended["reason"])
+    assert (gave_up["pid"], gave_up["child_pid"]) == (pid_text(top), ended["pid"])
 
 
 @emits("stage_buffer_full")
