@@ -7,6 +7,7 @@ from copy import copy
 from typing import Any
 
 from otpy.cluster.start import start_node
+from otpy.distribution.cookie import cookie_of
 from otpy.distribution.directory import user_directories
 from otpy.distribution.discovery import Dns, LocalDirectory
 from otpy.runtime.logger import logger
@@ -26,6 +27,7 @@ def worker_node(
     *,
     port: int = 0,
     discovery: Sequence[Any] = (),
+    cookie: str | None = None,
     **options: Any,
 ) -> Starter:
     """Return a function that starts the node of one worker process.
@@ -36,8 +38,11 @@ def worker_node(
     use the same name and port. The first worker of a host gets them, and the others get names with
     their process ids. The workers of one host always find each other. ``discovery`` says how to
     find other hosts: ``[Static(["web@10.0.0.5:9100", "web@10.0.0.6:9100"])]``. If another program
-    has the port, a warning is logged, because other hosts may not find the workers then. The other
-    options are those of ``start_node``, which also says what is raised.
+    has the port, a warning is logged, because other hosts may not find the workers then.
+
+    Without ``cookie`` the node has the one that ``otpy run`` would take: from ``OTPY_COOKIE``, the
+    file ``OTPY_COOKIE_FILE``, or the user's file. The other options are those of ``start_node``,
+    which also says what is raised.
     """
     short, _, host = name.partition("@")
     host = host or "127.0.0.1"
@@ -48,7 +53,8 @@ def worker_node(
     strategies = [LocalDirectory(), *(_seeking(short, one) for one in discovery)]
 
     def start(name: str, port: int = 0) -> Node:
-        return start_node(name, port=port, discovery=strategies, **options)
+        secret = cookie_of(os.environ) if cookie is None else cookie
+        return start_node(name, port=port, discovery=strategies, cookie=secret, **options)
 
     def begin() -> Node:
         own = f"{short}-{os.getpid()}@{host}"

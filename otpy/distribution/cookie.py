@@ -13,11 +13,13 @@ import ipaddress
 import os
 import secrets
 import unicodedata
+from collections.abc import Mapping
 from functools import lru_cache
 from pathlib import Path
 
 from otpy.terms.errors import BadArgument, NodeError, WeakCookie
 
+COOKIE_VARIABLES = ("OTPY_COOKIE", "OTPY_COOKIE_FILE")
 MIN_LENGTH = 20  # characters
 MARK = "\ufeff"  # the byte-order mark that editors put before a text
 _CURVE, _GOSSIP = b"otpy curve key 1", b"otpy gossip key 1"
@@ -94,6 +96,23 @@ def stored_cookie(path: Path | None = None) -> str:
     except OSError as error:
         raise NodeError(f"{path} cannot be used ({error.strerror}); give cookie=") from error
     return _text(path, data)
+
+
+def cookie_of(environment: Mapping[str, str]) -> str | None:
+    """Return the cookie of the environment, None if it has none. Raises ``BadArgument``."""
+    source = next((name for name in COOKIE_VARIABLES if name in environment), None)
+    if source is None:
+        return None
+    given = environment[source]
+    try:
+        if source == "OTPY_COOKIE_FILE":
+            return cookie_in(Path(given))
+        check_cookie(given)
+        return given
+    except OSError as error:
+        raise BadArgument(f"{source}={given}: {error.strerror}") from None
+    except (BadArgument, NodeError) as error:
+        raise BadArgument(f"{source}: {error}") from None
 
 
 def cookie_in(path: Path) -> str:

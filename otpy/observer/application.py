@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
@@ -14,6 +15,7 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp
 
+from otpy.distribution.cookie import cookie_of
 from otpy.distribution.discovery import Opens, Strategy
 from otpy.inspection.cluster import Cluster, inspecting
 from otpy.observer import actions, pages
@@ -63,12 +65,14 @@ def app(
     ``node`` is the node of this program, or a function that returns it. Without it the observer
     connects as a hidden node when the first page is opened. The other options are those of
     ``start_node``, and ``nodes`` names members to connect to. Without any, the cluster of this
-    machine and user is meant.
+    machine and user is meant. Without ``cookie`` it takes the one that ``otpy run`` would take.
 
     Raises ``BadArgument``.
     """
     if not callable(access):
         raise BadArgument(f"access={shown(access)}; expected a function of the ASGI scope")
+    if node is None and cookie is None:
+        cookie = cookie_of(os.environ)
 
     def connect() -> AbstractContextManager[Cluster]:
         if node is None:

@@ -7,10 +7,11 @@ import sys
 from importlib.util import find_spec
 from typing import Any
 
+from otpy.distribution.cookie import cookie_of
 from otpy.terms.errors import BadArgument, OtpyError
 from otpy.tools.look.mistakes import MISUSED, REFUSED, UNREACHED, WRONG_COOKIE
 from otpy.tools.look.reaching import places_of
-from otpy.tools.run.options import NODE_VARIABLE, cookie_of
+from otpy.tools.run.options import NODE_VARIABLE
 
 INSTALL = "otpy observer needs two more packages: pip install 'otpy-actors[observer]'"
 EPILOG = """\

@@ -251,6 +251,23 @@ def own_directory(tmp_path, monkeypatch):
     """Let nodes of this test find only each other."""
     for name in ("HOME", "TMPDIR", "XDG_RUNTIME_DIR"):
         monkeypatch.setenv(name, str(tmp_path))
+    monkeypatch.setattr("tempfile.tempdir", None)  # or the former TMPDIR stays in use
+
+
+@pytest.mark.usefixtures("own_directory")
+@pytest.mark.parametrize("source", ["OTPY_COOKIE", "OTPY_COOKIE_FILE", "argument"])
+def test_a_worker_takes_the_cookie_that_otpy_run_would_take(source, tmp_path, monkeypatch):
+    (tmp_path / "secret").write_text(COOKIE)
+    variable, value = {
+        "OTPY_COOKIE": ("OTPY_COOKIE", COOKIE),
+        "OTPY_COOKIE_FILE": ("OTPY_COOKIE_FILE", str(tmp_path / "secret")),
+        "argument": ("OTPY_COOKIE", "the argument wins"),
+    }[source]
+    monkeypatch.delenv("OTPY_COOKIE", raising=False)
+    monkeypatch.setenv(variable, value)
+    start = asgi.worker_node("web", cookie=COOKIE if source == "argument" else None)
+    with start_node("job@127.0.0.1", cookie=COOKIE) as job, start() as worker:
+        eventually(lambda: job.connections.sees(worker.name))
 
 
 @pytest.mark.usefixtures("own_directory")

@@ -52,6 +52,7 @@ def home(tmp_path, monkeypatch):
     home.mkdir()
     for name in ("HOME", "TMPDIR", "XDG_RUNTIME_DIR"):
         monkeypatch.setenv(name, str(home))
+    monkeypatch.setattr("tempfile.tempdir", None)  # or the former TMPDIR stays in use
     return home
 
 

@@ -53,7 +53,7 @@ def test_an_example_of_the_documentation_runs(text: str, own_cluster: dict[str, 
 def test_blocks_that_continue_a_web_application_run_behind_it(page, own_cluster):
     """No web server runs the application, so its node does not start."""
     parts = re.findall(r"```python (?:uvicorn|continued)\n(.*?)```", page.read_text(), re.DOTALL)
-    env = {**own_cluster, "HOST_IP": "127.0.0.1", "COOKIE": "the cookie of the documentation"}
+    env = {**own_cluster, "HOST_IP": "127.0.0.1"}
     test_an_example_of_the_documentation_runs("\n".join(parts), env)
 
 
@@ -134,7 +134,7 @@ def test_forked_workers_of_the_documentation_call_a_job_beside_them(
 ) -> None:
     (tmp_path / "worker.py").write_text(JOB)
     (tmp_path / "app.py").write_text(text)
-    env = {**own_cluster, "PYTHONPATH": f"{ROOT}{os.pathsep}{tmp_path}"}
+    env = {**own_cluster, "PYTHONPATH": f"{ROOT}{os.pathsep}{tmp_path}", "OTPY_COOKIE": "deployed"}
     otpy = "import sys; from otpy.tools.cli import main; sys.exit(main())"
     job = [sys.executable, "-c", otpy, "run", "worker:children"]
     web = [sys.executable, "-m", "gunicorn", "app:app", "--preload", "-w", "2", "--threads", "2"]

@@ -50,6 +50,13 @@ def first(answer):
         return json.loads(line[6:])
 
 
+def test_the_mounted_observer_takes_the_cookie_of_the_environment(serve, two, monkeypatch):
+    monkeypatch.setenv("OTPY_COOKIE", two.cookie)
+    port = serve(web.make(directory=two.directory))
+    data = first(request(port, "/ops/live/cluster", "read"))
+    assert data["nodes"] == [{"node": one, "silent_since": None} for one in two.nodes]
+
+
 def test_obs_03_access_decides_what_a_visitor_may(serve, two):
     port = serve(web.make(cookie=two.cookie, directory=two.directory))
     assert request(port, "/ops/", "none").status == 403

@@ -2,9 +2,10 @@
 
 import pytest
 
+from otpy.distribution.cookie import cookie_of
 from otpy.distribution.discovery import Dns, Gossip, LocalDirectory, Static
 from otpy.terms.errors import BadArgument
-from otpy.tools.run.options import cookie_of, misspelt, node_arguments, parse, strategy_of
+from otpy.tools.run.options import misspelt, node_arguments, parse, strategy_of
 
 
 def parsed(*words, **environment):

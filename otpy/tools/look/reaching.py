@@ -7,13 +7,14 @@ from collections.abc import Generator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
+from otpy.distribution.cookie import cookie_of
 from otpy.distribution.discovery import Static
 from otpy.distribution.mesh import Mesh
 from otpy.inspection.cluster import Cluster, inspecting
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import is_node_name
 from otpy.tools.look.mistakes import REFUSED, WRONG_COOKIE, Mistake, Unreached
-from otpy.tools.run.options import NODE_VARIABLE, cookie_of, users_cookie
+from otpy.tools.run.options import NODE_VARIABLE, users_cookie
 
 POLL_INTERVAL = 0.02  # seconds between two checks whether a node is connected
 OTHERS = re.compile(r"look-\d+-[0-9a-f]{6}@")  # the hidden nodes of other commands

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from otpy.behaviours.supervisor import STRATEGIES
-from otpy.distribution.cookie import check_cookie, cookie_in, stored_cookie
+from otpy.distribution.cookie import COOKIE_VARIABLES, cookie_of, stored_cookie
 from otpy.distribution.discovery import Dns, Gossip, LocalDirectory, Static
 from otpy.distribution.start import MeshOptions
 from otpy.machines.discovery import MAX_PORT
@@ -259,7 +259,6 @@ OPTIONS = (
     Option("--log-format", "FORMAT", "text (the default) or json", one_of(FORMATS), "text"),
     Option("--nodes", "N", "run so many OS processes as nodes of one cluster (1)", whole(1), 1),
 )
-COOKIES = ("OTPY_COOKIE", "OTPY_COOKIE_FILE")
 NODE_VARIABLE = "OTPY_NODE"  # of the commands that look at a cluster
 # Kubernetes sets such variables for a service called "otpy": OTPY_PORT=tcp://10.0.0.1:80.
 SERVICE_URL = re.compile(r"(tcp|udp|sctp)://")
@@ -327,7 +326,7 @@ def _unknown(word: str) -> str:
 
 def misspelt(environment: Mapping[str, str]) -> list[str]:
     """Return a warning for each variable whose name is almost that of an option's."""
-    known = [*(option.variable for option in OPTIONS), *COOKIES, NODE_VARIABLE]
+    known = [*(option.variable for option in OPTIONS), *COOKIE_VARIABLES, NODE_VARIABLE]
     names = [name.removeprefix("OTPY_") for name in known]
     found: list[str] = []
     for variable, value in sorted(environment.items()):
@@ -399,23 +398,6 @@ def own_address(short: str) -> str:
     raise BadArgument(
         f"the address by which other hosts reach this one is not known: give --name {short}@ADDRESS"
     )
-
-
-def cookie_of(environment: Mapping[str, str]) -> str | None:
-    """Return the cookie of the environment, None if it has none. Raises ``BadArgument``."""
-    source = next((name for name in COOKIES if name in environment), None)
-    if source is None:
-        return None
-    given = environment[source]
-    try:
-        if source == "OTPY_COOKIE_FILE":
-            return cookie_in(Path(given))
-        check_cookie(given)
-        return given
-    except OSError as error:
-        raise BadArgument(f"{source}={given}: {error.strerror}") from None
-    except (BadArgument, NodeError) as error:
-        raise BadArgument(f"{source}: {error}") from None
 
 
 def users_cookie() -> str:
