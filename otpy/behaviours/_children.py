@@ -220,17 +220,24 @@ def _ended(
     return {**about, "reason": reason, "alive_seconds": seconds}
 
 
+def note_failed_restart(child: Child, failure: Any) -> None:
+    """Remember why a child could not start again, for ``note_surrender``."""
+    reason = failure.reason if isinstance(failure, StartCrash) else failure
+    child.start_failure = reason_text(str(StartError(reason)))
+
+
 def note_surrender(child: Child, ended: Pid | None, state: Restarts | Dynamic) -> None:
     """Emit ``supervisor_gave_up``. ``ended`` is the child's pid, or None after a failed restart."""
     me = current()
     about = about_child(me, child)
+    last_end = child.ends[-1][1] if child.ends else None
     me.node.events.emit(
         "supervisor_gave_up",
         supervisor=about["supervisor"],
         child=about["child"],
         pid=pid_text(me.pid),
         child_pid=None if ended is None else pid_text(ended),
-        reason=child.ends[-1][1] if child.ends else None,
+        reason=child.start_failure if ended is None else last_end,
         restarts=len(state.recent) - 1,  # the last one was refused
         seconds=state.max_seconds,
     )

@@ -26,6 +26,7 @@ from otpy.behaviours._children import (
     child_info,
     ended_badly,
     note_end,
+    note_failed_restart,
     note_surrender,
     report,
     start,
@@ -187,6 +188,7 @@ class Driver(InternalServer[Dynamic]):
                     if ok:
                         state.started(child, value[0])
                         continue
+                    note_failed_restart(child, value)
                     state.failed(child)
                     self._report(child, "start_error", _why(value), "failed to start")
                     process.send(process.self_pid(), ("$retry", child.pid))

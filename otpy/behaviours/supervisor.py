@@ -25,6 +25,7 @@ from otpy.behaviours._children import (
     child_info,
     ended_badly,
     note_end,
+    note_failed_restart,
     note_surrender,
     progress,
     report,
@@ -312,6 +313,7 @@ class Driver(InternalServer[Restarts]):
                         for later in steps[number + 1 :]
                         if isinstance(later, StartChild)
                     ]
+                    note_failed_restart(child, value)
                     state.failed(child, rest)
                     process.send(process.self_pid(), ("$retry", child.key))
                     return None

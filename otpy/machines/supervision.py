@@ -60,6 +60,7 @@ class Child(msgspec.Struct, eq=False):
     ends: tuple[tuple[float, str], ...] = ()
     crashes: int = 0
     is_one_of_many: bool = False
+    start_failure: str | None = None  # why its latest failed restart has failed
 
     def __post_init__(self) -> None:
         self.key = guarded(self.id)

@@ -90,7 +90,7 @@ EVENTS: dict[str, Event] = {
             **SUPERVISED,
             "pid": "the supervisor's process",
             "child_pid": "the process that ended last, or None if its restart failed",
-            "reason": "the exit reason of the child",
+            "reason": "the exit reason of the child, or why its restart failed",
         },
         measures={"restarts": "restarts in the period", "seconds": "length of the period"},
         metrics=("otpy_supervisor_gave_up_total{supervisor}",),

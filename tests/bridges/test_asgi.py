@@ -106,13 +106,14 @@ class Mail(Supervisor):
         return supervisor.init([child], strategy="one_for_one", max_restarts=0)
 
 
-def last_line(reports, children, harm):
+def last_line(reports, children, harm, max_restarts=0):
     """Run a tree that ``harm`` ends, and return the line that says so."""
 
     async def body():
         over = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, over.set)
-        async with asgi.running(children, strategy="one_for_one", max_restarts=0, name="top"):
+        flags = {"strategy": "one_for_one", "max_restarts": max_restarts, "name": "top"}
+        async with asgi.running(children, **flags):
             await harm()
             await asyncio.wait_for(over.wait(), 10)
 
@@ -124,6 +125,18 @@ def last_line(reports, children, harm):
 def test_the_last_line_of_a_tree_that_gave_up_names_the_innermost_child(capture_reports):
     line = last_line(capture_reports, [(Mail, None)], lambda: aio.stop(Part, "boom"))
     assert line.endswith("Mail gave up because mailer ended too often: boom; the server stops")
+
+
+def test_the_last_line_says_why_an_inner_child_cannot_start_again(capture_reports, monkeypatch):
+    def refuse(self, arg):
+        raise ConnectionError("database away")
+
+    async def harm():
+        monkeypatch.setattr(Part, "init", refuse)
+        await aio.stop(Part, "boom")
+
+    line = last_line(capture_reports, [(Mail, None)], harm, max_restarts=3)
+    assert "(ConnectionError) database away, in the start of child 'mailer'" in line
 
 
 @pytest.mark.parametrize(

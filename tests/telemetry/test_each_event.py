@@ -15,6 +15,7 @@ from otpy import (
     Ok,
     PubSub,
     Reply,
+    dynamic_supervisor,
     gen_server,
     gen_stage,
     global_,
@@ -122,6 +123,29 @@ def test_tel_01_the_events_of_a_supervisor(node):
     assert crashed["message"] == "'no such cast'"
     assert (gave_up["restarts"], gave_up["reason"]) == (0, ended["reason"])
     assert (gave_up["pid"], gave_up["child_pid"]) == (pid_text(top), ended["pid"])
+
+
+@pytest.mark.parametrize("dynamic", [False, True])
+@pytest.mark.parametrize("restarts", [0, 2])
+def test_a_supervisor_gives_up_over_the_last_end_or_failed_restart(
+    node, monkeypatch, dynamic, restarts
+):
+    seen = Seen(node)
+    process.flag(trap_exit=True)
+    if dynamic:
+        top = dynamic_supervisor.start_link(max_restarts=restarts)
+        child = dynamic_supervisor.start_child(top, (Fragile, None))
+    else:
+        top = supervisor.start_link(
+            [(Fragile, None)], strategy="one_for_one", max_restarts=restarts
+        )
+        child = supervisor.which_children(top)[0].pid
+    monkeypatch.setattr(Fragile, "init", lambda self, arg: 1 / 0)
+    process.exit(child, "boom")
+    (gave_up,) = seen.check("supervisor_gave_up")
+    assert (gave_up["pid"], gave_up["restarts"]) == (pid_text(top), restarts)
+    assert gave_up["child_pid"] == (None if restarts else pid_text(child))
+    assert ("ZeroDivisionError" if restarts else "boom") in gave_up["reason"]
 
 
 @emits("stage_buffer_full")
