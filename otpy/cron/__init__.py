@@ -15,14 +15,20 @@ from otpy.cron.scheduler import NAME, Cron, Slot, SlotLost
 from otpy.cron.sqlite import MemoryDatabase as MemoryLedger
 from otpy.machines.cron_ledger import RaftLedger
 from otpy.runtime._current import check_may_wait
-from otpy.terms.errors import BadArgument
+from otpy.terms.errors import BadArgument, CallExit
+from otpy.terms.reasons import NOPROC, is_word
 from otpy.terms.texts import shown
 
 CALL_TIMEOUT = 30.0  # seconds; the ledger may be slow
 
 
 def _ask(cron: Any, *request: Any) -> Any:
-    answer = gen_server.call(cron, request, CALL_TIMEOUT)
+    try:
+        answer = gen_server.call(cron, request, CALL_TIMEOUT)
+    except CallExit as error:
+        if is_word(error.reason, NOPROC):
+            error.add_note("This node runs no such Cron. Call the function on one that does.")
+        raise
     if isinstance(answer, Exception):
         raise answer
     return answer

@@ -133,7 +133,10 @@ def _list(target: str) -> int:
         planned = read_crontab(options["crontab"])
         with closing(_database(options, planned)) as database:
             now = database.now()
-            rows, last = _stored(database) if database.exists() else ({}, {})
+            exists = database.exists()
+            rows, last = _stored(database) if exists else ({}, {})
+        if not exists:
+            print(f"otpy cron: no node has run this crontab{_where(database)}", file=sys.stderr)
         for name, entry in planned.items():
             row = rows.get(name)
             one = entry if row is None else entry.at(row.schedule)
@@ -203,9 +206,16 @@ def _run(target: str, name: str, slot: str | None) -> int:
                 if nodes and not turn.request([due]):
                     raise BadArgument(f"{name} has run at {due.slot}, or runs now")
         if not nodes:
-            ledger = f" in {database.path}" if isinstance(database, DefaultDatabase) else ""
-            raise NoTarget(f"no node runs this crontab now{ledger}; start one: otpy run {target}")
+            where = _where(database)
+            raise NoTarget(f"no node runs this crontab now{where}; start one: otpy run {target}")
         return _await(Ledger(database), due)
+
+
+def _where(database: Database) -> str:
+    """Name the default ledger, which is not that of a service with another home directory."""
+    if not isinstance(database, DefaultDatabase):
+        return ""
+    return f" in {database.path} (a service of another user or host has its own ledger)"
 
 
 def _slot(planned: Planned, text: str) -> Due:

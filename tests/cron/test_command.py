@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from otpy import cron, process
+from otpy import CallExit, cron, process
 from otpy.cron import Cron
 from otpy.testing import eventually
 from otpy.tools import cron as cron_command
@@ -35,6 +35,7 @@ def nested():
 raft = [(Cron, {"crontab": CRONTAB, "ledger": "raft://jobs"})]
 broken = [(Cron, {"crontab": [("61 * * * *", good)], "ledger": "sqlite:///cron.db"})]
 without = []
+default = [(Cron, {"crontab": CRONTAB})]
 waiting = [(Cron, {"crontab": [("0 0 29 2 *", slow)], "ledger": "sqlite:///cron.db"})]
 """
 
@@ -66,13 +67,26 @@ def otpy(capsys):
 
 @pytest.mark.parametrize("target", ["children", "Tree", "nested"])
 def test_list_shows_each_entry_before_the_ledger_exists(otpy, shop, tmp_path, target):
-    code, (head, good, report) = otpy("list", f"cron_shop:{target}")
-    assert code == 0
+    code, (head, good, report, remark) = otpy("list", f"cron_shop:{target}")
+    assert (code, remark) == (0, "otpy cron: no node has run this crontab")
     assert head.split() == ["ENTRY", "SCHEDULE", "NEXT", "RUN", "LAST", "RUN"]
     assert good.startswith("cron_shop:good  0 0 29 2 *")
     assert "Tue 2028-02-29 00:00:00+0000  never" in good
     assert "0 9 * * 1-5 Europe/Berlin" in report
     assert not (tmp_path / "cron.db").exists()
+
+
+@pytest.mark.parametrize("words", [["list"], ["run", "report"]])
+def test_a_missing_default_ledger_is_named(otpy, shop, tmp_path, monkeypatch, words):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    _, lines = otpy(words[0], "cron_shop:default", *words[1:])
+    assert f" in {tmp_path}/.otpy/cron/" in lines[-1]
+    assert "another user or host has its own ledger" in lines[-1]
+
+
+def test_a_node_without_cron_says_that_it_has_none(node):
+    with pytest.raises(CallExit, match="This node runs no such Cron"):
+        cron.last_run("report")
 
 
 def test_run_and_list_beside_a_node(otpy, shop, start_supervised):
