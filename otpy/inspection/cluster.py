@@ -76,9 +76,6 @@ class Cluster:
             self.met = time.monotonic()
             threading.Thread(target=_meet_meanwhile, args=(self,), daemon=True).start()
         with self.node.attached():
-            if self.met is not None and time.monotonic() - self.met >= MEET_EVERY:
-                self.met = time.monotonic()
-                process.spawn(_meet, self, CONNECT_TIMEOUT)  # so that this question need not wait
             asking = Asking(question, options)
             deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
             if of is None:
