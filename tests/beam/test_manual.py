@@ -53,7 +53,8 @@ def test_the_first_program_of_the_manual_runs(epmd, tmp_path):
     page = (DOCS / "beam.md").read_text()
     ((_, program), (_, text)) = re.findall(r"```(python|elixir) program\n(.*?)```", page, re.DOTALL)
     elixir = Elixir(epmd, "first", tmp_path, cookie="secret")
-    env = dict(os.environ, ERL_EPMD_PORT=str(epmd.port), XDG_RUNTIME_DIR=str(tmp_path))
+    own = dict.fromkeys(("TMPDIR", "XDG_RUNTIME_DIR"), str(tmp_path))
+    env = dict(os.environ, ERL_EPMD_PORT=str(epmd.port), **own)
     with subprocess.Popen([sys.executable, "-c", program], env=env) as counter:
         try:
             until(lambda: elixir.run(':sys.get_state({:counter, :"py@127.0.0.1"})') == "0")
