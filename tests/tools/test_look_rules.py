@@ -141,6 +141,19 @@ def test_cli_10_and_obet_06_a_node_that_died_is_amiss_until_it_is_back(alone):
     eventually(lambda: "b@" not in alone.look("ls"))
 
 
+def test_cli_04_a_node_that_only_others_find_is_not_reported_as_down(alone):
+    port = free_port()
+    address = f"b@127.0.0.1:{port}"
+    static = ("--discovery", f"static:{address}")
+    for name, words in (("b", ("--port", str(port))), ("a", ("--discovery", "local"))):
+        named = ("--name", f"{name}@127.0.0.1", *static, *words)
+        alone.nodes[name] = Running(alone.folder, "store:Main", *named)
+        alone.nodes[name].until(" runs store:Main")
+    told = eventually(lambda: alone.look("ls", code=1))
+    assert "! b: cannot be reached from here, but other nodes see it; try --node" in told
+    assert len(rows(eventually(lambda: alone.look("ls", "--node", address)))) == 2
+
+
 def test_cli_04_a_node_with_another_cookie_is_a_row_that_says_so(alone):
     alone.start("a")
     alone.nodes["b"] = other = Running(

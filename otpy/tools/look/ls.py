@@ -42,7 +42,7 @@ def warnings_of(answers: list[dict[str, Any]]) -> list[dict[str, Any]]:
     found = [{"node": one["node"], **warning} for one in answers for warning in one["warnings"]]
     for one in answers:
         if one["error"]:
-            found.append(_warning(one["node"], "silent", unanswered(one["error"])))
+            found.append(_warning(one["node"], "silent", _why_silent(one, answers)))
     for node, one in lost(answers).items():
         text = f"was lost {ago(one['at'])}: {one['reason']}"
         found.append(_warning(node, "node_lost", text))
@@ -51,6 +51,14 @@ def warnings_of(answers: list[dict[str, Any]]) -> list[dict[str, Any]]:
     for name in unled(answers):
         found.append(_warning(None, "no_leader", f"nobody leads {name}"))
     return found
+
+
+def _why_silent(one: dict[str, Any], answers: list[dict[str, Any]]) -> str:
+    """Say why a node has not answered. One that others see may only be unknown to discovery."""
+    seen = any(one["node"] in (other["sees"] or ()) for other in answers)
+    if seen and one["error"] == "noconnection":
+        return "cannot be reached from here, but other nodes see it; try --node NAME@HOST:PORT"
+    return unanswered(one["error"])
 
 
 def _warning(node: str | None, kind: str, text: str) -> dict[str, Any]:
