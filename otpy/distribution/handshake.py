@@ -20,7 +20,7 @@ something new adds a word for it to ``UNDERSTOOD``, and sends it only to nodes f
 ``Mesh.understands`` returns True for that word.
 """
 
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import msgspec
 
@@ -68,6 +68,10 @@ class Ack(msgspec.Struct, frozen=True, array_like=True):
     bits: int
 
 
+_decode_list = msgspec.msgpack.Decoder(list[Any]).decode
+_decode_hello = msgspec.msgpack.Decoder(Hello).decode
+
+
 def hello(
     me: Creation, address: str, wanted: str, hidden: bool = False, inspects: bool = False
 ) -> bytes:
@@ -81,10 +85,10 @@ def read_hello(data: bytes, me: str, barred_start: int | None = None) -> Hello |
     """Decode an H frame at node ``me``. A node that started at ``barred_start`` is refused."""
     try:
         # The version and the name stand first in the hello of every version.
-        version, name, *_ = msgspec.msgpack.decode(data, type=list[Any])
+        version, name, *_ = _decode_list(data)
         if version != PROTOCOL:
             return Refusal(str(name), f"{me} speaks protocol {PROTOCOL}, {name} speaks {version}")
-        heard = msgspec.msgpack.decode(data, type=Hello)
+        heard = _decode_hello(data)
     except Exception as error:  # noqa: BLE001 - bytes from the network may raise anything
         return Refusal("a stranger with the right cookie", f"no proper hello: {error}")
     if heard.wanted != me:
@@ -143,9 +147,14 @@ def answer(number: int, view: NodeView) -> bytes:
     return b"W" + msgspec.msgpack.encode(words)
 
 
+_KINDS: tuple[Any, ...] = (Ack, Goodbye, Members, Reachable, Answer, int)
+_DECODERS: dict[Any, Any] = {kind: msgspec.msgpack.Decoder(kind) for kind in _KINDS}
+
+
 def read(data: bytes, kind: type[T]) -> T | str:
     """Decode a frame without its first byte, or return the reason why it cannot be read."""
+    decoder = _DECODERS[kind]
     try:
-        return msgspec.msgpack.decode(data, type=kind)
+        return cast("T", decoder.decode(data))
     except Exception as error:  # noqa: BLE001 - bytes from the network may raise anything
         return f"{type(error).__name__}: {error}"  # deep nesting is a RecursionError

@@ -74,10 +74,10 @@ _END = 2048  # bytes that are enough for all fields after a payload
 _TRACE = 57  # bytes of a ``traceparent``, with the two that say how long it is
 _NIL = b"\xc0"
 _BEHIND: dict[type[Any], tuple[Any, int]] = {
-    ReplySignal: (tuple[Pid | None], 1),
-    DownSignal: (tuple[Pid | None], 1),
-    ExitSignal: (tuple[bool], 1),
-    SpawnSignal: (tuple[bool, bool, str], 3),
+    ReplySignal: (msgspec.msgpack.Decoder(tuple[Pid | None]), 1),
+    DownSignal: (msgspec.msgpack.Decoder(tuple[Pid | None]), 1),
+    ExitSignal: (msgspec.msgpack.Decoder(tuple[bool]), 1),
+    SpawnSignal: (msgspec.msgpack.Decoder(tuple[bool, bool, str]), 3),
 }
 _BEGINNINGS = (0x95, 0xC0, 0xC2, 0xC3)  # first bytes of a pid, None, False and True
 
@@ -269,11 +269,11 @@ def _fields_behind(kind: type[Any], end: bytes) -> bytes:
     """
     if kind not in _BEHIND:
         return b""
-    shape, count = _BEHIND[kind]
+    decoder, count = _BEHIND[kind]
     for at in range(len(end)):
         if end[at] in _BEGINNINGS:
             try:
-                msgspec.msgpack.decode(array_head(count) + end[at:], type=shape)
+                decoder.decode(array_head(count) + end[at:])
             except (ValueError, msgspec.MsgspecError):  # ValueErrors only since 0.20
                 continue
             return end[at:]

@@ -41,6 +41,7 @@ from typing import Any, NamedTuple, assert_never, get_args
 
 import msgspec
 
+from otpy.machines.conversion import converter
 from otpy.machines.node_messages import NodeMessage, by_tag, from_tuple
 from otpy.terms.names import NO_NODE
 from otpy.terms.pid import Pid, Ref
@@ -184,6 +185,7 @@ Message = (
     | Resolved
 )
 KINDS = by_tag(get_args(Message | Again))
+_as_registration = converter(Registration)
 
 
 def read(message: Any) -> Message | Again | None:
@@ -201,7 +203,7 @@ def read(message: Any) -> Message | Again | None:
 def registration_of(parts: Any) -> Registration | None:
     """Return the arguments of a registration, checked, or None if they are not valid."""
     try:
-        registration = msgspec.convert(parts, Registration)
+        registration = _as_registration(parts)
     except msgspec.ValidationError:
         return None
     return registration if registration == parts and is_hashable(registration.name) else None

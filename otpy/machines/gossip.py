@@ -40,6 +40,9 @@ class Packet(msgspec.Struct, frozen=True, array_like=True):
     hidden: bool = False
 
 
+_decode = msgspec.msgpack.Decoder(Packet).decode
+
+
 class LastPacket(msgspec.Struct):
     """The latest packet of a node, and when it arrived."""
 
@@ -106,7 +109,7 @@ class Gossip(msgspec.Struct):
         if not any(hmac.compare_digest(mac, self._mac(data, key)) for key in keys):
             return None
         try:
-            packet = msgspec.msgpack.decode(data, type=Packet)
+            packet = _decode(data)
         except msgspec.MsgspecError:
             return None  # authentic, but of another version
         return packet if wrong(_entry(packet)) is None else None

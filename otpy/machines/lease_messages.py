@@ -14,10 +14,11 @@ The instant ``sent`` is by the candidate's clock. The granter only returns it to
 no node compares its clock with another's.
 """
 
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any, NamedTuple, get_args
 
 import msgspec
 
+from otpy.machines.conversion import converter
 from otpy.terms.pid import Pid
 from otpy.terms.values import is_hashable, is_tuple
 
@@ -149,16 +150,20 @@ class Accepted(NamedTuple):
 
 ToGranter = Ask | Release | Propose
 ToCandidate = Granted | Refused | Free | Accepted
+_CONVERTERS = {kind: converter(kind) for kind in get_args(ToGranter | ToCandidate)}
 
 
 def read(message: Any) -> ToGranter | ToCandidate | None:
     """Return a message with its parts checked, or None if it is not valid."""
     if not isinstance(message, ToGranter | ToCandidate) or not is_hashable(message.name):
         return None
+    convert = _CONVERTERS.get(type(message))
+    if convert is None:  # a subclass
+        return None
     # As plain tuples, because ``convert`` does not look into a value that has its class already.
     plain = [tuple(part) if isinstance(part, Quorum | Pending) else part for part in message]
     try:
-        typed = msgspec.convert(plain, type(message))
+        typed = convert(plain)
     except msgspec.ValidationError:
         return None
     return message if all(map(_is_valid, message[1:], typed[1:])) else None

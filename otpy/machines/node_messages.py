@@ -4,11 +4,13 @@ A message travels as the tuple of its tag and its fields. The nodes of a cluster
 releases, so neither the tag nor the fields of a message may change.
 """
 
+from collections.abc import Callable
 from typing import Any, TypeVar
 
 import msgspec
 from msgspec.structs import astuple
 
+from otpy.machines.conversion import converter
 from otpy.terms.values import is_tuple
 
 
@@ -25,23 +27,23 @@ class NodeMessage(
 M = TypeVar("M", bound=NodeMessage)
 
 
-def by_tag(kinds: tuple[type[M], ...]) -> dict[Any, type[M]]:
-    """Return a table of message classes for ``from_tuple``."""
-    return {kind.__struct_config__.tag: kind for kind in kinds}
+def by_tag(kinds: tuple[type[M], ...]) -> dict[Any, Callable[[Any], M]]:
+    """Return the table of these classes for ``from_tuple``. Call this at a module's top level."""
+    return {kind.__struct_config__.tag: converter(kind) for kind in kinds}
 
 
-def from_tuple(message: Any, kinds: dict[Any, type[M]]) -> M | None:
+def from_tuple(message: Any, kinds: dict[Any, Callable[[Any], M]]) -> M | None:
     """Return the message that travelled as this tuple, or None if it fits none of the classes.
 
     Values in fields of the type ``Any`` are neither checked nor copied.
     """
     if not is_tuple(message) or not message or type(message[0]) is not str:
         return None
-    kind = kinds.get(message[0])
-    if kind is None:
+    convert = kinds.get(message[0])
+    if convert is None:
         return None
     try:
-        typed = msgspec.convert(message, kind)
+        typed = convert(message)
     except msgspec.ValidationError:
         return None
     # ``convert`` also accepts a list in place of a tuple, and a tuple in place of a pid.

@@ -334,7 +334,7 @@ def test_a_message_travels_as_the_tuple_that_released_nodes_know() -> None:
         assert message.to_tuple() == travelled
         assert repr(message.to_tuple()) == repr(travelled), "a class of its own would travel, too"
         assert g.read(travelled) == message
-    assert {type(message) for message, _ in TRAVELS} == set(g.KINDS.values())
+    assert {message.to_tuple()[0] for message, _ in TRAVELS} == g.KINDS.keys()
 
 
 def test_values_of_users_pass_through_a_message_unchanged() -> None:

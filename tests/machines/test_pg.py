@@ -150,7 +150,7 @@ def test_a_message_travels_as_the_tuple_that_released_nodes_know() -> None:
         assert message.to_tuple() == travelled
         assert repr(message.to_tuple()) == repr(travelled), "a class of its own would travel, too"
         assert read(travelled) == message
-    assert {type(message) for message, _ in TRAVELS} == set(pg.KINDS.values())
+    assert {message.to_tuple()[0] for message, _ in TRAVELS} == pg.KINDS.keys()
 
 
 @pytest.mark.parametrize("malformed", MALFORMED)
