@@ -33,6 +33,10 @@ LEFT_OUT = [
     # Expects a wrong result: that ``Registry`` has no child specification without options, which
     # ``supervisor.child_spec(Registry, id=..., start=...)`` needs.
     "test_registry_more.py::test_reg_25_the_name_is_a_local_one_and_the_childs_id",
+    # Fail on a busy machine: they expect that five timers are set within 2 ms. The current test of
+    # that name does not.
+    "test_timer.py::test_tmr_07_timers_never_fire_early[thread]",
+    "test_timer.py::test_tmr_07_timers_never_fire_early[green]",
 ]
 
 
