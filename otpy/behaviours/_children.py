@@ -222,8 +222,7 @@ def _ended(
 
 def note_failed_restart(child: Child, failure: Any) -> None:
     """Remember why a child could not start again, for ``note_surrender``."""
-    reason = failure.reason if isinstance(failure, StartCrash) else failure
-    child.start_failure = reason_text(str(StartError(reason)))
+    child.start_failure = reason_text(str(StartError(failure_reason(failure))))
 
 
 def note_surrender(child: Child, ended: Pid | None, state: Restarts | Dynamic) -> None:
@@ -284,6 +283,11 @@ class StartCrash:
 
     def __init__(self, reason: Any) -> None:
         self.reason = reason
+
+
+def failure_reason(failure: Any) -> Any:
+    """Return the reason of a failed ``start``, whether the start function raised or returned it."""
+    return failure.reason if isinstance(failure, StartCrash) else failure
 
 
 def start(child: Child, extra: tuple[Any, ...] = ()) -> tuple[bool, Any]:

@@ -19,12 +19,12 @@ from otpy.behaviours._children import (
     LOG,
     ChildCount,
     ChildInfo,
-    StartCrash,
     accepted,
     ask,
     become_supervisor,
     child_info,
     ended_badly,
+    failure_reason,
     note_end,
     note_failed_restart,
     note_surrender,
@@ -190,7 +190,7 @@ class Driver(InternalServer[Dynamic]):
                         continue
                     note_failed_restart(child, value)
                     state.failed(child)
-                    self._report(child, "start_error", _why(value), "failed to start")
+                    self._report(child, "start_error", failure_reason(value), "failed to start")
                     process.send(process.self_pid(), ("$retry", child.pid))
                 case Shutdown(why):
                     note_surrender(cause, ended, state)
@@ -237,7 +237,7 @@ class Driver(InternalServer[Dynamic]):
         child = Child(ID, spec.restart, spec=spec, is_one_of_many=True)
         ok, value = start(child, self.extra)
         if not ok:
-            return False, ("start", _why(value))
+            return False, ("start", failure_reason(value))
         if child.restart == "temporary" and spec.start[1]:
             # A temporary child is never restarted, so its arguments are released, as in Elixir.
             child.spec = replace(spec, start=(spec.start[0], ()))
@@ -251,10 +251,6 @@ class _GreenDriver(Driver, green=True):
 
 def _now() -> float:
     return current().node.clock.now()
-
-
-def _why(value: Any) -> Any:
-    return value.reason if isinstance(value, StartCrash) else value
 
 
 def _count(state: Dynamic) -> ChildCount:

@@ -12,8 +12,8 @@ from typing import Any, Literal
 
 from otpy.behaviours import sys
 from otpy.behaviours._children import (
-    StartCrash,
     ended_badly,
+    failure_reason,
     note_end,
     report,
     start,
@@ -136,7 +136,7 @@ class Runner(InternalServer[Running]):
         if ok:
             state.report("finished")
             return Stop(NORMAL)
-        reason = value.reason if isinstance(value, StartCrash) else value
+        reason = failure_reason(value)
         if not state.again:
             state.report("failed", reason)
             return Stop(NORMAL)
