@@ -143,8 +143,10 @@ def test_pgsql_04_who_is_refused_learns_when_the_row_expires(server, name):
 def test_pgsql_05_a_failover_does_not_set_the_token_back(server, standby, name):
     (one,) = stores(Postgres(name, server.url(), ttl=1.0), "one")
     tokens = [one.acquire(None, 5.0).token]
-    server_sent = "SELECT 1 FROM otpy_elections WHERE name = %s"
-    eventually(lambda: standby.sql(server_sent, name))
+    ((written,),) = server.sql("SELECT pg_current_wal_flush_lsn()::text")
+    replayed = "SELECT 1 WHERE pg_last_wal_replay_lsn() >= %s::pg_lsn"
+    eventually(lambda: standby.sql(replayed, written))  # until then the table may be missing
+    assert standby.sql("SELECT 1 FROM otpy_elections WHERE name = %s", name)
     standby.kill()
     # The standby misses as many numbers as the server writes to its log at once, and more.
     tokens += [one.acquire(None, 5.0).token for _ in range(40)]
