@@ -30,7 +30,7 @@ def entries(node: Node, own: bool) -> Iterator[dict[str, Any]]:
     if own:
         return
     for scheduler in list(node.own(Crontabs).schedulers):
-        running = [job.claim.name for job in list(scheduler.running.values())]
+        running = [job.claim.name for job in list(scheduler.jobs.running.values())]
         for name, planned in list(scheduler.planned.items()):
             yield item(
                 node,

@@ -7,73 +7,60 @@ succeeds. So no leader is needed, and a slot that all nodes were down for is fou
 """
 
 import heapq
-import inspect
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from datetime import datetime, timedelta
 from difflib import get_close_matches
-from functools import partial
-from typing import Any, Required, TypedDict
+from typing import Any
 
 from otpy.behaviours import gen_server
-from otpy.behaviours._callback_module import ChildClass
 from otpy.behaviours.child_spec import ChildSpec, check_may_start
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok, Reply
 from otpy.cron import _listing
 from otpy.cron.default_ledger import DefaultDatabase
 from otpy.cron.entry import (
-    Call,
-    Entry,
     Planned,
-    is_child_class,
     plan_entry,
     read_crontab,
-    takes_slot,
 )
+from otpy.cron.jobs import Jobs
 from otpy.cron.ledger import (
     EPOCH,
-    Claim,
     Database,
     Due,
     End,
     EntryRow,
     Ledger,
-    State,
-    Transaction,
     Turn,
     Verdicts,
     full_id,
     slot_id,
 )
+from otpy.cron.options import CronOptions, QuietOptions, check_options
+from otpy.cron.slot import Slot, SlotLost
 from otpy.cron.urls import ledger_of
-from otpy.machines.cron import YEAR, delay, plan
+from otpy.machines.cron import delay, plan
 from otpy.machines.crontab import BadExpression
 from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import From
-from otpy.runtime.spawning import spawn
 from otpy.terms.errors import (
     BadArgument,
-    OtpyError,
     ReceiveTimeout,
-    StartError,
     StoreError,
     StoreRefused,
 )
-from otpy.terms.messages import Down, Exit
+from otpy.terms.messages import Down
 from otpy.terms.names import text_of_pid
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.plain import sendable
-from otpy.terms.reasons import KILL, is_shutdown
-from otpy.terms.texts import shown, text_of
-from otpy.terms.values import is_mapping, is_seconds, is_whole
+from otpy.terms.texts import shown
+from otpy.terms.values import is_mapping, is_whole
 
 LOG = logger("otpy.cron")
 NAME = "otpy_cron"
 TICK = "tick"
-STOPPED = "its node stopped"
 
 # Seconds.
 POLL_INTERVAL = 1.0  # between two polls for what other nodes have written
@@ -83,67 +70,10 @@ KEEP_ROWS_TIME = 30 * 86_400.0  # for which rows of slots that have ended are ke
 PRUNE_INTERVAL = 86_400.0  # between two removals of old rows
 SHUTDOWN_TIMEOUT = 30.0  # for which jobs may go on when the process is shut down
 LAST_SECOND = 1.0  # of these, kept for the ledger
-FALLBACK_BACKOFF = 15.0  # until the next attempt, if the back-off function of an entry fails
 SET_BACK = timedelta(seconds=1)  # by which a clock goes back before that is taken for a change
 
-DEFAULT_QUEUE_LIMIT = 100  # jobs that run at once on a node in a queue without a limit of its own
 MAX_SLOTS = 10_000  # of one request
 MAX_ROWS = 1_000_000  # of one request
-MAX_REASON_LENGTH = 500  # characters of a reason in the ledger
-
-
-class SlotLost(OtpyError):
-    """The slot belongs to another node, or to nobody, so its transaction must not be committed."""
-
-
-@dataclass(frozen=True)
-class Slot:
-    """The argument of a job, if it takes one.
-
-    ``id`` is the same for each attempt and on each node, so other systems can use it as an
-    idempotency key. ``at`` is the planned time, or None for ``run_now`` and ``@reboot``.
-    """
-
-    name: str
-    at: datetime | None
-    attempt: int
-    id: str
-    _transaction: Callable[[], Any] = field(repr=False, compare=False)
-
-    def transaction(self) -> Any:
-        """Return a context in which the effect of the job and its end are committed together.
-
-        ``with slot.transaction() as connection:`` gives the connection of the ledger's database.
-        Raises ``SlotLost`` if another node has the slot by now. Only such an effect happens
-        exactly once, whatever fails.
-        """
-        return self._transaction()
-
-
-@dataclass
-class Running:
-    """A job that runs."""
-
-    claim: Claim
-    planned: Planned
-    pid: Pid
-    began: float  # by the node's clock
-    late: float | None  # seconds between the planned and the real start; None without a plan
-    stopped: str | None = None  # why it must end before its time
-    is_late: bool = False  # it has used up its time
-
-
-class CronOptions(TypedDict, total=False):
-    """The options of ``Cron``."""
-
-    crontab: Required[Any]
-    ledger: Any
-    queues: dict[str, int]
-    name: str
-    poll: float
-    claim_time: float
-    keep: float
-    shutdown: float
 
 
 class Cron(GenServer["Scheduler"]):
@@ -166,7 +96,7 @@ class Cron(GenServer["Scheduler"]):
         options = check_options(arg)
         return ChildSpec(
             id=("cron", options.get("name", NAME)),
-            start=(cls.start_link, (_Quiet(options),)),
+            start=(cls.start_link, (QuietOptions(options),)),
             shutdown=options.get("shutdown", SHUTDOWN_TIMEOUT),
         )
 
@@ -198,43 +128,14 @@ class Cron(GenServer["Scheduler"]):
         match message:
             case str() if message == TICK:
                 state.tick()
-            case Down(ref=ref, reason=reason):
-                state.job_ended(ref, reason)
-            case ("time_limit", ref):
-                state.too_long(ref)
             case _:
-                pass
+                state.jobs.handle(message)
 
     def handle_call(self, request: Any, from_: From, state: "Scheduler") -> Reply["Scheduler"]:
         return Reply(state.answer(request))
 
     def terminate(self, reason: Any, state: "Scheduler") -> None:
         state.end()
-
-
-class _Quiet(dict[str, Any]):
-    """Options whose text, which supervisors log, has neither the jobs nor a password."""
-
-    def __repr__(self) -> str:
-        return f"{{... {len(self['crontab'])} entries}}"
-
-
-def check_options(arg: object) -> CronOptions:
-    """Return the options of ``Cron``. Raises ``BadArgument``."""
-    known = CronOptions.__annotations__
-    if not is_mapping(arg) or "crontab" not in arg:
-        raise BadArgument(f'Cron got {shown(arg)}; expected {{"crontab": [...]}}')
-    if unknown := [key for key in arg if key not in known]:
-        raise BadArgument(f"Cron got {shown(unknown[0])}; expected {', '.join(known)}")
-    for what, least in (("poll", 0.01), ("claim_time", 0.1), ("keep", 0.0), ("shutdown", 0.0)):
-        value: object = arg.get(what, least)
-        if not is_seconds(value) or not least <= value <= YEAR:
-            raise BadArgument(f"{what}={shown(value)}; expected seconds from {least:g} to a year")
-    queues: Any = arg.get("queues", {})
-    if not is_mapping(queues) or not all(is_whole(limit, 1) for limit in queues.values()):
-        raise BadArgument(f'queues={shown(queues)}; expected a dict such as {{"reports": 2}}')
-    options: CronOptions = {**arg}  # type: ignore[typeddict-item]  # checked above
-    return options
 
 
 class Scheduler:
@@ -248,9 +149,6 @@ class Scheduler:
         self.node = current().node
         self.planned = planned
         self.terms = {name: one.entry.terms for name, one in self.planned.items()}
-        limits = options.get("queues", {})
-        queues = {one.queue for one in self.terms.values()}
-        self.queues = {queue: limits.get(queue, DEFAULT_QUEUE_LIMIT) for queue in queues}
         self.poll_time = options.get("poll", POLL_INTERVAL)
         self.keep = options.get("keep", KEEP_ROWS_TIME)
         self.shutdown = options.get("shutdown", SHUTDOWN_TIMEOUT)
@@ -266,9 +164,8 @@ class Scheduler:
         self.due_at: dict[str, datetime] = {}  # of each entry; other items of the heap are old
         self.found: dict[str, tuple[Planned, datetime, datetime | None]] = {}  # by ``after``
         self.seen = 0  # the number of the last change of an entry that this process knows
-        self.bodies: dict[str, Callable[[Any, Slot], Any]] = {}
-        self.running: dict[Ref, Running] = {}
         self.ends: list[End] = []  # not in the ledger yet
+        self.jobs = Jobs(self.node, options, planned, self.database, self.record)
         self.next_delayed: datetime | None = None
         self.may_wait = True  # whether a slot may wait for the end of a job
         self.now = EPOCH  # by the ledger's clock, at the last tick
@@ -322,6 +219,11 @@ class Scheduler:
             self.woken = True
             process.send(process.self_pid(), TICK)
 
+    def record(self, end: End) -> None:
+        """Have the end of a job written to the ledger."""
+        self.ends.append(end)
+        self.wake()
+
     def seconds_until_due(self) -> float:
         """Return the seconds until something is due."""
         if self.silent:
@@ -361,7 +263,7 @@ class Scheduler:
         if not (due or polls or renews or self.ends or self.is_delayed_due(now)):
             return
         ends = list(self.ends)
-        claims = [job.claim for job in self.running.values()]
+        claims = self.jobs.claims()
         start, seen = None, self.seen
         settles = due or polls or renews or self.may_wait or self.is_delayed_due(now)
         settles = settles or any(end.state == "waiting" for end in ends)
@@ -382,7 +284,7 @@ class Scheduler:
             if due:
                 seen = turn.add(due)
             if settles:
-                verdicts = turn.settle(claims, self.terms, self.room())
+                verdicts = turn.settle(claims, self.terms, self.jobs.room())
             if prunes:
                 turn.prune(self.keep)
         # The transaction has succeeded.
@@ -400,7 +302,9 @@ class Scheduler:
             if one.at is not None:
                 self.last[one.name] = one.at
                 if one.reason is not None:
-                    self.emit("skipped", one.name, full_id(one.name, one.slot, True), one.reason)
+                    self.jobs.emit(
+                        "skipped", one.name, full_id(one.name, one.slot, True), one.reason
+                    )
         for name in dict.fromkeys(one.name for one in due):
             self.schedule(name)
         if verdicts is not None:
@@ -493,134 +397,31 @@ class Scheduler:
 
         return [one for one in due if is_due(one)]
 
-    def room(self) -> dict[str, int]:
-        """Return how many more jobs of each queue may run on this node."""
-        room = dict(self.queues)
-        for job in self.running.values():
-            room[job.planned.entry.queue] -= 1
-        return room
-
     def carry_out(self, verdicts: Verdicts) -> None:
         """Do what the ledger's transaction has decided."""
         self.next_delayed, self.may_wait = verdicts.next_delayed, verdicts.others_open
         for id_, name, state, reason in verdicts.others:
             if state != "skipped":
                 LOG.error("%s: %s is %s: %s", self.node.name, id_, state, reason)
-            self.emit(state, name, id_, reason)
-        running = {job.claim: job for job in self.running.values()}
+            self.jobs.emit(state, name, id_, reason)
         for claim, reason in verdicts.lost:
-            job = running[claim]
-            LOG.warning("%s: %s is ended: %s", self.node.name, claim.id, reason)
-            self.stop(job, reason)
+            self.jobs.stop(claim, reason)
         for claim in verdicts.run:
-            self.run(claim)
+            self.jobs.run(claim, self.planned[claim.name])
 
-    # Jobs.
-
-    def run(self, claim: Claim) -> None:
-        """Start a job in a process of its own."""
-        planned = self.planned[claim.name]
-        entry = planned.entry
-        slot = Slot(
-            claim.name,
-            claim.at,
-            claim.attempt,
-            claim.id,
-            partial(SlotTransaction, self.database, claim),
-        )
-        try:
-            pid, ref = spawn(self.body(entry), entry.job, slot, link=True, monitor=True)
-        except StartError as error:  # the system has no more threads
-            LOG.warning("%s: %s has to wait: %s", self.node.name, claim.id, error)
-            again = self.database.now() + timedelta(seconds=RETRY_INTERVAL)
-            self.ends.append(End(claim, "waiting", str(error), again))
-            self.wake()
-            return
-        late = None
-        if claim.at is not None and claim.attempt == 1:
-            late = (self.database.now() - claim.at).total_seconds()
-        self.running[ref] = Running(claim, planned, pid, self.node.clock.now(), late)
-        if entry.timeout is not None:
-            process.send_after(process.self_pid(), ("time_limit", ref), entry.timeout)
-
-    def body(self, entry: Entry) -> Callable[[Any, Slot], Any]:
-        """Return the function that runs the job of an entry."""
-        found = self.bodies.get(entry.name)
-        if found is None:
-            found = self.bodies[entry.name] = body_of(entry.job)
-        return found
-
-    def stop(self, job: Running, reason: str) -> None:
-        """Kill a job that must not go on."""
-        job.stopped = reason
-        process.exit(job.pid, KILL)
-
-    def too_long(self, ref: Any) -> None:
-        """Kill a job whose time is over."""
-        job = self.running.get(ref)
-        if job is not None and job.stopped is None:
-            job.is_late = True
-            process.exit(job.pid, KILL)
-
-    def job_ended(self, ref: Ref, reason: Any) -> None:
-        """Record the end of a job, or plan its next attempt."""
-        job = self.running.pop(ref, None)
-        if job is None:
-            return
-        entry, claim = job.planned.entry, job.claim
-        until: datetime | None = None
-        text: str | None = None
-        state: State = "done"
-        if job.stopped is not None:
-            state, text = "interrupted", job.stopped
-        elif job.is_late or not is_shutdown(reason):
-            state = "failed"
-            text = f"it ran for more than {entry.timeout:g} s" if job.is_late else text_of(reason)
-            if claim.attempt < entry.max_attempts:
-                until = self.database.now() + timedelta(seconds=self.pause_after(job))
-                LOG.warning(
-                    "%s: %s failed; attempt %d of %d follows at %s: %s",
-                    self.node.name,
-                    claim.id,
-                    claim.attempt + 1,
-                    entry.max_attempts,
-                    until,
-                    text,
-                )
-            else:
-                LOG.error("%s: %s failed: %s", self.node.name, claim.id, text)
-        self.emit(state, claim.name, claim.id, text, job)
-        if text is not None:  # PostgreSQL stores no character 0
-            text = sendable(text[:MAX_REASON_LENGTH]).replace("\0", "?")
-        self.ends.append(End(claim, state if until is None else "waiting", text, until))
-        self.wake()
-
-    def pause_after(self, job: Running) -> float:
-        """Return the seconds until the next attempt of a job."""
-        try:
-            seconds: object = job.planned.entry.pause_after(job.claim.attempt)
-        except Exception:
-            LOG.exception("%s: the back-off of %s failed", self.node.name, job.claim.name)
-            return FALLBACK_BACKOFF
-        return min(seconds, YEAR) if is_seconds(seconds) else FALLBACK_BACKOFF
+    # Stopping.
 
     def end(self) -> None:
         """Let the jobs finish, and hand on those that cannot."""
         until = self.node.clock.now() + self.shutdown - LAST_SECOND
-        while self.running and (left := until - self.node.clock.now()) > 0:
+        while self.jobs.running and (left := until - self.node.clock.now()) > 0:
             try:
                 down = process.receive(Down, timeout=min(left, self.renewal))
-                self.job_ended(down.ref, down.reason)
+                self.jobs.ended(down.ref, down.reason)
             except ReceiveTimeout:
                 pass
             self.write_down()
-        for job in self.running.values():
-            process.exit(job.pid, KILL)
-            again = job.planned.entry.promise == "at_least_once"
-            state: State = "waiting" if again else "interrupted"
-            self.emit("interrupted", job.claim.name, job.claim.id, STOPPED, job)
-            self.ends.append(End(job.claim, state, STOPPED))
-        self.running.clear()
+        self.jobs.give_up()
         if not self.ends:  # the others notice that this node has left, at the latest by its silence
             self.database.request_timeout = LAST_SECOND
         self.write_down(leave=True)
@@ -632,7 +433,7 @@ class Scheduler:
             with self.ledger.turn() as turn:
                 for end in self.ends:
                     turn.finish(end)
-                turn.renew([job.claim for job in self.running.values()])
+                turn.renew(self.jobs.claims())
                 if leave:
                     turn.leave()
             self.ends.clear()
@@ -691,18 +492,6 @@ class Scheduler:
             names = get_close_matches(str(name), self.planned, 3, 0.3) or list(self.planned)[:3]
             raise BadArgument(f"no entry {shown(name)}; expected one such as {', '.join(names)}")
         return self.planned[name]
-
-    def emit(
-        self, outcome: str, entry: str, slot: str, reason: str | None, job: Running | None = None
-    ) -> None:
-        """Emit ``cron_ran`` or ``cron_skipped``. ``job`` has run on this node."""
-        data = {"entry": entry, "slot": slot, "outcome": outcome, "reason": reason}
-        if outcome == "skipped":
-            self.node.events.emit("cron_skipped", **data)
-            return
-        seconds = None if job is None else self.node.clock.now() - job.began
-        late = None if job is None else job.late
-        self.node.events.emit("cron_ran", **data, late_seconds=late, seconds=seconds)
 
 
 def check_count(what: str, count: object, most: int) -> None:
@@ -779,72 +568,6 @@ def explained(planned: Planned) -> str:
     if planned.expression is None:
         return "once per start of the cluster"
     return f"{planned.expression.explain()}, {planned.entry.zone}"
-
-
-# The body of a job's process.
-
-
-def body_of(job: Any) -> Callable[[Any, Slot], Any]:
-    """Return the function that runs a job as a process: ``body(job, slot)``."""
-    if isinstance(job, Call):
-        return _call
-    if is_child_class(job):
-        return _start
-    if inspect.iscoroutinefunction(job):
-        return _run_coroutine if takes_slot(job) else _run_coroutine_alone
-    return _run if takes_slot(job) else _run_alone
-
-
-def _run(job: Callable[[Slot], Any], slot: Slot) -> None:
-    job(slot)
-
-
-def _run_alone(job: Callable[[], Any], slot: Slot) -> None:
-    job()
-
-
-async def _run_coroutine(job: Callable[[Slot], Any], slot: Slot) -> None:
-    await job(slot)
-
-
-async def _run_coroutine_alone(job: Callable[[], Any], slot: Slot) -> None:
-    await job()
-
-
-def _call(job: Call, slot: Slot) -> None:
-    gen_server.call(job.server, job.request, job.timeout)
-
-
-def _start(job: type[ChildClass], slot: Slot) -> None:
-    process.flag(trap_exit=True)
-    pid = job.start_link(slot)
-    ended = process.receive(Exit, where=lambda one: one.pid == pid)
-    process.exit(ended.reason)
-
-
-class SlotTransaction:
-    """The transaction in which a job's effect and its end are committed."""
-
-    def __init__(self, database: Database, claim: Claim) -> None:
-        self.database = database.again()
-        self.claim = claim
-
-    def __enter__(self) -> Any:
-        self._made = self.database.transaction(exclusive=False)
-        self._transaction: Transaction = self._made.__enter__()
-        return self._transaction.connection
-
-    def __exit__(self, *error: Any) -> None:
-        try:
-            if error[0] is None:
-                turn = Turn(Ledger(self.database), self._transaction)
-                if not turn.finish(End(self.claim, "done")):
-                    lost = SlotLost(f"{self.claim.id} belongs to another node by now")
-                    self._made.__exit__(SlotLost, lost, None)
-                    raise lost
-            self._made.__exit__(*error)
-        finally:
-            self.database.close()
 
 
 __all__ = ["Cron", "CronOptions", "Slot", "SlotLost"]

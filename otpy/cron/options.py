@@ -1,0 +1,48 @@
+"""The options of ``Cron``, and their checks."""
+
+from typing import Any, Required, TypedDict
+
+from otpy.machines.cron import YEAR
+from otpy.terms.errors import (
+    BadArgument,
+)
+from otpy.terms.texts import shown
+from otpy.terms.values import is_mapping, is_seconds, is_whole
+
+
+class CronOptions(TypedDict, total=False):
+    """The options of ``Cron``."""
+
+    crontab: Required[Any]
+    ledger: Any
+    queues: dict[str, int]
+    name: str
+    poll: float
+    claim_time: float
+    keep: float
+    shutdown: float
+
+
+class QuietOptions(dict[str, Any]):
+    """Options whose text, which supervisors log, has neither the jobs nor a password."""
+
+    def __repr__(self) -> str:
+        return f"{{... {len(self['crontab'])} entries}}"
+
+
+def check_options(arg: object) -> CronOptions:
+    """Return the options of ``Cron``. Raises ``BadArgument``."""
+    known = CronOptions.__annotations__
+    if not is_mapping(arg) or "crontab" not in arg:
+        raise BadArgument(f'Cron got {shown(arg)}; expected {{"crontab": [...]}}')
+    if unknown := [key for key in arg if key not in known]:
+        raise BadArgument(f"Cron got {shown(unknown[0])}; expected {', '.join(known)}")
+    for what, least in (("poll", 0.01), ("claim_time", 0.1), ("keep", 0.0), ("shutdown", 0.0)):
+        value: object = arg.get(what, least)
+        if not is_seconds(value) or not least <= value <= YEAR:
+            raise BadArgument(f"{what}={shown(value)}; expected seconds from {least:g} to a year")
+    queues: Any = arg.get("queues", {})
+    if not is_mapping(queues) or not all(is_whole(limit, 1) for limit in queues.values()):
+        raise BadArgument(f'queues={shown(queues)}; expected a dict such as {{"reports": 2}}')
+    options: CronOptions = {**arg}  # type: ignore[typeddict-item]  # checked above
+    return options
