@@ -41,6 +41,10 @@ INDEXES = {
 METRICS = {
     "otpy_info": Metric("gauge", "1; the version of otpy", ("version",)),
     "otpy_ready": Metric("gauge", "1 if the node is ready, 0 while it starts, drains or stops"),
+    "otpy_problems": Metric("gauge", "Lasting problems"),
+    "otpy_problem_seconds": Metric(
+        "gauge", "Time for which a problem has lasted", ("kind", "subject", "level")
+    ),
     "otpy_processes": Metric("gauge", "Processes", ("kind",)),
     "otpy_messages_handled_total": Metric("counter", "Messages handled by behaviours", ("class",)),
     "otpy_queued_messages": Metric("gauge", "Messages that wait", ("class",)),
@@ -208,6 +212,18 @@ class Metrics:
         except NodeError:
             pass
         self._read_mesh()
+        self._read_problems()
+
+    def _read_problems(self) -> None:
+        problems = self.node.problems.current()
+        self.series["otpy_problems"].replace({(): len(problems)})
+        lasted = self.series["otpy_problem_seconds"]
+        subjects = {one["subject"] for one in problems}
+        lasted.forget("subject", lambda subject: subject not in subjects)
+        found: Found = {
+            (one["kind"], one["subject"], one["level"]): one["seconds"] for one in problems
+        }
+        lasted.replace(found, merge=max)
 
     def _read_totals(self) -> None:
         found = totals(self.node)

@@ -4,6 +4,7 @@ A label has at most ``MAX_LABEL_VALUES`` values. Further ones are added up under
 a mistake in a program cannot create series without limit.
 """
 
+import operator
 import threading
 from bisect import bisect_left
 from collections.abc import Callable
@@ -77,13 +78,20 @@ class Series:
                 histogram.counts[bisect_left(bounds, value)] += 1
                 histogram.sum += value
 
-    def replace(self, found: dict[tuple[str | None, ...], float]) -> None:
-        """Set all series to what was read. A counter never decreases and keeps its series."""
+    def replace(
+        self,
+        found: dict[tuple[str | None, ...], float],
+        merge: Callable[[float, float], float] = operator.add,
+    ) -> None:
+        """Set all series to what was read. A counter never decreases and keeps its series.
+
+        ``merge`` combines the numbers that share the label ``other``.
+        """
         read: dict[Key, float] = {}
         with self._lock:
             for labels, number in found.items():
                 key = self._key(labels)
-                read[key] = read.get(key, 0) + number
+                read[key] = merge(read.get(key, 0), number)
             if self.metric.kind == "counter":
                 read = self.numbers | dict(
                     (key, max(number, self.numbers.get(key, 0))) for key, number in read.items()

@@ -27,6 +27,7 @@ from otpy.runtime.ports import (
     SystemClock,
     system_entropy,
 )
+from otpy.runtime.problems import Problems
 from otpy.runtime.process_state import BehaviourLoop, Process
 from otpy.runtime.readiness import Readiness
 from otpy.runtime.resources import ResourceTable
@@ -97,6 +98,7 @@ class Node:
         self.events = Events(name, self.clock.wall)
         self.counts = Counts()
         self.readiness = Readiness(self)
+        self.problems = Problems(self)
         self.name_services: dict[str, NameService] = {}
         self.names_of: list[Callable[[Pid], list[Any]]] = []  # give a pid's names in the cluster
         self.listings: dict[str, Listing] = {}  # of what has a name in the cluster, by kind

@@ -56,6 +56,12 @@ SUPERVISED = {
     "supervisor": "the supervisor's name, or its class",
     "child": "the child's id",
 }
+PROBLEM = {
+    "kind": "the kind of problem, such as `cron_ledger`",
+    "subject": "the name of what fails",
+}
+CAUSE = {**PROBLEM, "text": "the present cause", "level": "`warning` or `error`"}
+LASTED = {"seconds": "time since it began"}
 
 EVENTS: dict[str, Event] = {
     # Processes.
@@ -311,6 +317,22 @@ EVENTS: dict[str, Event] = {
         metadata={"reason": "why it stops"},
         measures={"seconds": "time since it started"},
         metrics=("otpy_ready",),
+    ),
+    # Lasting problems.
+    "problem_began": Event(
+        meaning="Something keeps failing or stands still",
+        metadata=CAUSE,
+        measures=LASTED,
+        metrics=("otpy_problem_seconds{kind,subject,level}",),
+    ),
+    "problem_changed": Event(
+        meaning="A problem has another cause than before", metadata=CAUSE, measures=LASTED
+    ),
+    "problem_ended": Event(
+        meaning="A problem is over",
+        metadata={**PROBLEM, "reason": "`resolved`, or `process_ended` if its process has ended"},
+        measures=LASTED,
+        metrics=("otpy_problem_seconds{kind,subject,level}",),
     ),
     # Jobs.
     "cron_ran": Event(

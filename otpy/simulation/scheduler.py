@@ -230,6 +230,11 @@ class SimulatedScheduler(Scheduler):
             return False
         if self.ready:
             return True
+        for node in self._sources:
+            if node.problems.open and node not in self.drawn.aside:
+                node.problems.check()  # it arms no timer, so that the simulation can go quiet
+        if self.ready:
+            return True  # a telemetry handler has sent a message
         if self.at_rest is not None:
             self.at_rest()
         due = self.next_due()

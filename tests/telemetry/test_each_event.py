@@ -33,6 +33,8 @@ from otpy.election import Leader, Memory, MemoryServer
 from otpy.gen_stage import Emit, Producer
 from otpy.horde import dynamic_supervisor as horde
 from otpy.runtime import vitals
+from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.plain import pid_text
 from otpy.testing import eventually
@@ -91,6 +93,19 @@ def node():
 
 def test_tel_01_each_event_has_a_case():
     assert set(CASES) == set(telemetry.EVENTS)
+
+
+@emits("problem_began", "problem_changed", "problem_ended")
+def test_tel_01_the_events_of_a_problem(node):
+    seen = Seen(node)
+    problem = Problem(node, logger("otpy.test"), "store", "orders")
+    problem.report("connection refused")
+    problem.report("no such database")
+    began, changed = seen.check("problem_began", "problem_changed")
+    problem.clear()
+    (ended,) = seen.check("problem_ended")
+    assert (began["text"], changed["text"]) == ("connection refused", "no such database")
+    assert (ended["subject"], ended["reason"]) == ("orders", "resolved")
 
 
 class Fragile(GenServer):
