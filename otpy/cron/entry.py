@@ -17,7 +17,7 @@ from otpy.machines.crontab import REBOOT, BadExpression, Days, Expression, parse
 from otpy.runtime.marks import may_use_files
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import module_of_program
-from otpy.terms.texts import shown
+from otpy.terms.texts import shown, unredacted
 from otpy.terms.values import is_list, is_mapping, is_seconds, is_tuple, is_whole
 
 POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
@@ -234,7 +234,7 @@ def is_child_class(job: object) -> TypeGuard[type[ChildClass]]:
 def job_name(job: object) -> str:
     """Return the name of an entry without ``name``. Raises ``BadArgument`` if there is none."""
     if isinstance(job, Call):
-        return f"call {shown(job.server)} {shown(job.request)}".replace("@", " at ")[:199]
+        return f"call {unredacted(job.server)} {unredacted(job.request)}".replace("@", " at ")[:199]
     if not callable(job):
         raise BadArgument(
             f"job {shown(job)}; expected a function, a coroutine function, a class that starts a "

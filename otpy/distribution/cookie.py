@@ -18,6 +18,7 @@ from functools import lru_cache
 from pathlib import Path
 
 from otpy.terms.errors import BadArgument, NodeError, WeakCookie
+from otpy.terms.secrets import trimmed
 
 COOKIE_VARIABLES = ("OTPY_COOKIE", "OTPY_COOKIE_FILE")
 MIN_LENGTH = 20  # characters
@@ -42,7 +43,7 @@ def _key(cookie: str, salt: bytes) -> bytes:
 
 def plain(cookie: str) -> str:
     """The cookie without surrounding blanks and byte-order mark, in Unicode's NFC form."""
-    return unicodedata.normalize("NFC", cookie.strip().removeprefix(MARK).strip())
+    return unicodedata.normalize("NFC", trimmed(cookie))
 
 
 def spellings(cookie: str) -> list[str]:

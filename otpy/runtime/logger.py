@@ -16,7 +16,8 @@ from typing import Any
 
 from otpy.runtime.handlers import Aside
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.texts import is_printable, shown, text_of, traceback_of
+from otpy.terms.secrets import redacted
+from otpy.terms.texts import is_printable, shown, shows_secret, text_of, traceback_of
 from otpy.terms.values import is_exactly, is_tuple
 
 EXIT_TIMEOUT = 2.0  # seconds for which the program's exit waits for handlers
@@ -31,6 +32,13 @@ ASIDE = Aside("otpy-log")
 
 def _is_plain(arg: Any) -> bool:
     return is_exactly(arg, PLAIN) or (type(arg) is str and len(arg) <= MAX_TEXT)
+
+
+def _logged(arg: Any) -> Any:
+    """Return an argument as its record keeps it."""
+    if not _is_plain(arg):
+        return Shown(arg)
+    return redacted(arg) if type(arg) is str else arg
 
 
 class Shown:
@@ -108,7 +116,9 @@ class Logger:
             error = sys.exc_info()[1]
         info = None if error is None else (type(error), error, error.__traceback__)
         logger = self._logger
-        args = tuple(arg if _is_plain(arg) else Shown(arg) for arg in args)
+        args = tuple(map(_logged, args))
+        if not args:
+            message = redacted(message)
         file, line, function, _ = logger.findCaller(False, STACK_LEVEL)
         where = (logger.name, level, file, line, message, args, info)
         try:
@@ -117,7 +127,7 @@ class Logger:
             record = logging.LogRecord(*where, function)
             vars(record).update(extra or {})
             _failed(record)
-        if error is not None and not is_printable(error):
+        if error is not None and (not is_printable(error) or shows_secret(error)):
             record.exc_text = traceback_of(error).rstrip("\n")  # handlers print this instead
         ASIDE.call(lambda: _handle(logger, record))
 

@@ -45,6 +45,7 @@ from typing import Any
 
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import start_failure
+from otpy.terms.secrets import redacted
 from otpy.terms.texts import shown, text_of, unwound
 
 
@@ -96,6 +97,10 @@ class OtpyError(Exception):
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _restored, (type(self), self.args, vars(self))
+
+
+def _redacted(args: tuple[object, ...]) -> list[object]:
+    return [redacted(arg) if isinstance(arg, str) else arg for arg in args]
 
 
 def _restored(kind: type[OtpyError], args: tuple[Any, ...], state: dict[str, Any]) -> OtpyError:
@@ -225,6 +230,9 @@ class QuorumError(OtpyError):
 class StoreError(OtpyError):
     """An outside store gave no usable answer, and may or may not have done what it was asked."""
 
+    def __init__(self, *args: object) -> None:
+        super().__init__(*_redacted(args))
+
 
 class StoreRefused(StoreError):
     """An outside store refused a request for a reason that does not pass by itself."""
@@ -236,6 +244,9 @@ class NotAName(OtpyError, ValueError):
 
 class BadArgument(OtpyError, ValueError):
     """An argument is not valid: OTP's ``badarg``. The text has the value and what was expected."""
+
+    def __init__(self, *args: object) -> None:
+        super().__init__(*_redacted(args))
 
 
 class NoTable(BadArgument, LookupError):

@@ -2,7 +2,8 @@
 
 ``repr`` and ``str`` may run user code. They may raise, and for a state with a million entries they
 take seconds and return megabytes. The functions here never raise, limit the size of the text, and
-read only the beginning of large values. The text of a small value is its ``repr``.
+read only the beginning of large values. The text of a small value is its ``repr``, without
+the secrets in it (``secrets.py``).
 """
 
 import collections
@@ -28,7 +29,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from otpy.terms.values import type_of
+from otpy.terms.secrets import LONGEST_SECRET, redacted, redacted_address, redacted_value
+from otpy.terms.values import is_list, is_tuple, type_of
 
 MAX_TEXT = 1_000  # characters of a value in an error or a log line
 MAX_TRACEBACK = 100_000  # characters of a traceback
@@ -74,7 +76,16 @@ _DICTS: tuple[Any, ...] = (
 
 
 def shown(value: Any, most: int = MAX_TEXT) -> str:
-    """Return the ``repr`` of a value, cut to about ``most`` characters."""
+    """Return the ``repr`` of a value without its secrets, cut to about ``most`` characters."""
+    return redacted(_written(value, most, redacting=True))
+
+
+def unredacted(value: Any) -> str:
+    """Return what ``shown`` does, but with the secrets: for a text that identifies the value."""
+    return _written(value, MAX_TEXT, redacting=False)
+
+
+def _written(value: Any, most: int, redacting: bool) -> str:
     try:
         if not _is_heavy(value):
             try:
@@ -83,9 +94,20 @@ def shown(value: Any, most: int = MAX_TEXT) -> str:
                     return text
             except BaseException:  # noqa: BLE001 - a repr may raise anything
                 pass
-        return _Writer(most).of(value)
+        return _Writer(most, redacting).of(value)
     except BaseException:  # noqa: BLE001 - a class may run user code anywhere
         return UNSHOWN
+
+
+def shown_address(value: object) -> str:
+    """Return what was given as a URL, or as several, without anything that may be a secret."""
+    if isinstance(value, str):
+        return shown(redacted_address(_exact(value)[:LONGEST_SECRET]))
+    if is_list(value) or is_tuple(value):
+        return f"[{', '.join(shown_address(one) for one in value[:10] if one is not value)}]"
+    if value is None or type(value) in (bool, int, float):
+        return shown(value)
+    return f"<{type_name(value)}>"
 
 
 def text_of(value: Any, most: int = MAX_TEXT) -> str:
@@ -215,32 +237,47 @@ def _formatted(taken: traceback.TracebackException, most: int) -> str:
     try:
         return _middle_out("".join(taken.format()), most)
     except BaseException:  # noqa: BLE001 - the source may come from a user's loader
-        return "".join(taken.format_exception_only())
+        return redacted("".join(taken.format_exception_only()))
 
 
 def is_printable(error: BaseException, most: int = MAX_TRACEBACK) -> bool:
     """Return whether an exception and its causes print in about ``most`` characters at most."""
-    waiting: list[Any] = [error]
-    seen: set[int] = set()
     try:
-        while waiting:
-            one = waiting.pop()
-            if one is None or id(one) in seen:
-                continue
-            seen.add(id(one))
+        for one in _chain(error):
             if not _is_plain(one) and _is_heavy(one):
                 return False
             most -= len(_exact(str(one)))
             if most < 0:
                 return False
             most -= sum(len(note) for note in getattr(one, "__notes__", ()))
-            waiting += [one.__cause__, one.__context__]
-            if isinstance(one, BaseExceptionGroup):
-                group: Any = one  # pyright: ignore[reportUnknownVariableType]  # of any exceptions
-                waiting += group.exceptions
     except BaseException:  # noqa: BLE001 - user code may raise anything
         return False
     return True
+
+
+def shows_secret(error: BaseException) -> bool:
+    """Return whether the text of a printable exception, or of one of its causes, has a secret."""
+    try:
+        texts = [text for one in _chain(error) for text in (one, *getattr(one, "__notes__", ()))]
+        return any(redacted(text) != text for text in map(str, texts))
+    except BaseException:  # noqa: BLE001 - user code may raise anything
+        return True
+
+
+def _chain(error: BaseException) -> Iterator[Any]:
+    """Yield an exception, its causes and contexts, and the members of groups."""
+    waiting: list[Any] = [error]
+    seen: set[int] = set()
+    while waiting:
+        one = waiting.pop()
+        if one is None or id(one) in seen:
+            continue
+        seen.add(id(one))
+        yield one
+        waiting += [one.__cause__, one.__context__]
+        if isinstance(one, BaseExceptionGroup):
+            group: Any = one  # pyright: ignore[reportUnknownVariableType]  # of any exceptions
+            waiting += group.exceptions
 
 
 @functools.lru_cache(1000)
@@ -272,11 +309,14 @@ def _exact(text: str) -> str:
 
 
 def _cut(text: str, most: int) -> str:
-    return text if len(text) <= most else f"{text[:most]}... {len(text) - most} characters more"
+    if len(text) <= most:
+        return redacted(text)
+    start = redacted(text[: most + LONGEST_SECRET])  # half an address would not be recognized
+    return f"{start[:most]}... {len(text) - most} characters more"
 
 
 def _middle_out(text: str, most: int) -> str:
-    half = most // 2
+    half, text = most // 2, redacted(text)
     if len(text) <= most:
         return text
     return f"{text[:half]}\n... {len(text) - 2 * half} characters more ...\n{text[-half:]}"
@@ -354,8 +394,9 @@ _NAMED: Any = getattr(_Named.__repr__, "__code__", None)  # all named tuples sha
 class _Writer:
     """Writes the beginning of a value in about ``most`` characters."""
 
-    def __init__(self, most: int) -> None:
+    def __init__(self, most: int, redacting: bool) -> None:
         self.left = most
+        self.redacting = redacting
         self.inside: list[Any] = []  # the containers around the present value
 
     def of(self, value: Any) -> str:
@@ -406,7 +447,10 @@ class _Writer:
         base: Any = str if issubclass(kind, str) else bytes
         size, room = base.__len__(value), max(self.left, 40)
         most = min(size, room)
-        while len(text := repr(base.__getitem__(value, slice(0, most)))) > 2 * room:
+        start = base.__getitem__(value, slice(0, most + LONGEST_SECRET))
+        if base is str and self.redacting:
+            start = redacted_value(start)  # half an address would not be recognized
+        while len(text := repr(start[:most])) > 2 * room:
             most //= 2  # many of its characters need several in a repr
         if size > most:
             text += f"... {size - most} more"

@@ -2,12 +2,12 @@
 
 import json
 import logging
-import traceback
 from datetime import UTC, datetime
 from math import isfinite
 from typing import Any
 
-from otpy.terms.texts import shown
+from otpy.terms.secrets import redacted_value
+from otpy.terms.texts import shown, traceback_of
 
 MAX_TEXT = 2_000  # characters of a value that is no JSON
 PLAIN = (str, int, float, bool, type(None))
@@ -25,7 +25,7 @@ class JsonFormatter(logging.Formatter):
             "message": record.getMessage(),
         }
         if record.exc_info and record.exc_info[1] is not None:
-            fields["exception"] = "".join(traceback.format_exception(record.exc_info[1]))
+            fields["exception"] = traceback_of(record.exc_info[1])
         report: dict[str, Any] = getattr(record, "otpy_report", {})
         for key, value in report.items():
             fields[key if key not in fields else f"report_{key}"] = _value(value)
@@ -34,6 +34,8 @@ class JsonFormatter(logging.Formatter):
 
 def _value(value: Any) -> Any:
     """Return a value as JSON has it; what JSON does not know becomes text."""
+    if type(value) is str:
+        return redacted_value(value)
     if type(value) in PLAIN:
         return str(value) if type(value) is float and not isfinite(value) else value
     if type(value) in (list, tuple) and all(type(item) in PLAIN for item in value):

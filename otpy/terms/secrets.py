@@ -1,0 +1,116 @@
+"""Keeps passwords and tokens out of the texts that otpy writes, and trims what users paste.
+
+``redacted`` recognizes a secret by its place: in the user part of a URL, or behind a name such as
+``password``. Nobody needs to call it for an ordinary error or report, because these do:
+
+- ``shown``, ``text_of`` and ``traceback_of``, with which reports and inspection print values;
+- otpy's loggers, for their arguments and exceptions;
+- ``BadArgument`` and ``StoreError``, for their messages.
+
+A mistyped address may have its password anywhere, and a library may quote any piece of it. So an
+error shows an option that holds an address with ``shown_address``, and passes a library's text
+through ``without``. It is raised outside the ``except`` block, so that it does not keep the
+library's exception as its context. An option that is nothing but a secret is never shown.
+"""
+
+import re
+from collections.abc import Iterator
+from urllib.parse import unquote
+
+HIDDEN = "***"
+BYTE_ORDER_MARK = "\ufeff"
+LONGEST_SECRET = 4096  # characters; the limit keeps the time of a search linear
+SHORTEST_PIECE = 3  # characters of a piece of a secret that ``without`` looks for
+
+# The patterns are compiled on first use, by ``re``, because most programs never need them.
+_HINTS = ("/", "pass", "pwd", "secret", "token", "cookie", "key", "auth", "@", "user")
+_PASSWORD = r"(?:password|passwd|passphrase|pwd)"
+_SECRET = rf"(?:{_PASSWORD}|secret|token|cookie|(?:api|secret|access)[_-]?key|authorization)"
+_ADDRESS = r"(?:ledger|url|uri|dsn|conninfo|direct|endpoints?|address|server)"
+_QUOTED = r"""(?P<quote>['"])(?P<text>(?:\\.|(?!(?P=quote))[^\\\n])*+)(?P=quote)"""
+_LITERAL = rf"""(?<![\w'"\\-])(?P<name>['"]?[\w-]++(?:['"]: ?|=))?(?P<bytes>b?){_QUOTED}"""
+_SCHEME = r"(?:://|(?<=postgres)[:/]+|(?<=postgresql)[:/]+|(?<=http):/|(?<=https):/)"
+_USER = r"[^\s:/\[]{0,256}+"
+_IN_PROSE = (
+    rf"(?i)(?P<kept>{_SCHEME}{_USER}:)(?!//)(?:(?!://)\S){{1,{LONGEST_SECRET}}}(?=@)",
+    rf"(?i)(?P<kept>https?://)[^\s:/@]{{1,{LONGEST_SECRET}}}+(?=@)",  # a token in place of a user
+    rf"""(?i)(?P<kept>[?&][\w-]{{0,40}}{_SECRET}=)[^\s&'"]+""",
+    rf"""(?i)(?P<kept>{_PASSWORD}=)(?!\.\.\.|\*\*\*|None\b|b?['"])[^\s)]\S*?(?=[)'",]*(?:\s|$))""",
+    r"(?P<kept>\bBearer )[\w.~+/=-]{8,}",
+)
+# In a text that is one value, a secret may contain blanks and quotes.
+_KEYWORD = (
+    rf"(?is)(?P<kept>(?:^|[\s;]){_PASSWORD}\s*=\s*)(?!\.\.\.)"
+    r"(?:'(?:\\.|[^\\'])*+'(?!\S)|.+?(?=[\s;]+[a-z_]+\s*=[^=\s]|$))"
+)
+_BEGINS_AS_URL = rf"(?i)(?:\W|\\\w+?)*?[\w+.-]{{1,40}}?{_SCHEME}{_USER}:(?!\d+(?:[:/,?\s]|$))"
+_IN_ADDRESS = (
+    rf"(?is)(?P<kept>^[^:@]*?{_SCHEME}[^:/\[]*:|^[^:@]*:(?!//)).+(?=@)",
+    rf"(?is)(?P<kept>^(?!\W*postgres)[^:@]*?{_SCHEME}|^)[^:/]+(?=@)",
+    rf"(?is)(?P<kept>{_SCHEME}[^:/@\[]*:)(?!\d*(?:[/,?]|\s*$))[^@]+$",  # the host is missing
+    rf"(?is)(?P<kept>(?:{_SECRET}|[?&]pass)\s*=\s*).+?(?=(?:&|\s+)[a-z_]+=[^=\s]|$)",
+)
+
+
+def trimmed(text: str) -> str:
+    """Return a text without the blanks, line ends and byte-order mark around it."""
+    return text.strip().removeprefix(BYTE_ORDER_MARK).strip()
+
+
+def redacted(text: str) -> str:
+    """Return any text, such as a message or a ``repr``, with ``***`` in place of its secrets."""
+    lower = text.lower()
+    if not any(hint in lower for hint in _HINTS):
+        return text
+    if "'" in text or '"' in text:
+        text = re.sub(_LITERAL, _redacted_literal, text)
+    return _hidden(text, _IN_PROSE)
+
+
+def redacted_value(text: str) -> str:
+    """Return a str that a program holds, which may be an address as a whole, without secrets."""
+    if re.match(_BEGINS_AS_URL, text[:LONGEST_SECRET]):
+        return redacted_address(text)
+    return _hidden(text, (_KEYWORD, *_IN_PROSE))
+
+
+def redacted_address(address: str) -> str:
+    """Return a URL or a connection string, even a mistyped one, without what may be a secret."""
+    return _hidden(address, (_KEYWORD, *_IN_ADDRESS))
+
+
+def without(text: str, address: str) -> str:
+    """Return a library's message about an address without any piece of the address's secrets."""
+    found = {spelled for secret in _secrets_of(address) for spelled in (secret, unquote(secret))}
+    pieces = {piece for secret in found for piece in re.split(r"""[\s/:@?&=,#'"\\]+""", secret)}
+    for piece in sorted(found | pieces, key=len, reverse=True):
+        if len(piece) >= SHORTEST_PIECE:
+            text = re.sub(rf"(?<![^\W_]){re.escape(piece)}(?![^\W_])", HIDDEN, text)
+    return redacted(text)
+
+
+def _secrets_of(address: str) -> Iterator[str]:
+    for pattern in (_KEYWORD, *_IN_ADDRESS):
+        for found in re.finditer(pattern, address):
+            yield address[found.end("kept") : found.end()]
+
+
+def _hidden(text: str, patterns: tuple[str, ...]) -> str:
+    for pattern in patterns:
+        text = re.sub(pattern, rf"\g<kept>{HIDDEN}", text)
+    return text
+
+
+def _redacted_literal(found: re.Match[str]) -> str:
+    """Return a str in a ``repr``, with the key or field before it, without secrets."""
+    name, quote, text = found["name"] or "", found["quote"], found["text"]
+    word = name.strip("'\":= ").lower()
+    if text and re.search(rf"{_SECRET}$", word):
+        text = HIDDEN
+    elif re.search(rf"{_ADDRESS}$", word) and not re.fullmatch(r"[\w.-]+@[\w.:\[\]-]+", text):
+        text = redacted_address(text)  # the exception is the name of a node
+    elif word == "user" and ":" in text:
+        text = f"{text.partition(':')[0]}:{HIDDEN}"
+    else:
+        text = redacted_value(text)
+    return f"{name}{found['bytes']}{quote}{text}{quote}"
