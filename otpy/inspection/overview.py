@@ -7,6 +7,7 @@ from typing import Any
 from otpy.inspection.rows import class_text, in_parts, living
 from otpy.runtime.events import KeptEvent
 from otpy.runtime.node import Node
+from otpy.runtime.problems import duration_text
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import name_of
 from otpy.runtime.vitals import LONG_QUEUE, NOTICED_QUEUE
@@ -100,6 +101,7 @@ def overview(node: Node) -> dict[str, Any]:
         "elections": _elections(node),
         "lost": _lost(node),
         "warnings": [
+            *_problems(node),
             *_held(node),
             *_queues(node, long),
             *_unanswered(node),
@@ -144,6 +146,23 @@ def _warning(kind: str, proc: Process, text: str) -> dict[str, Any]:
     }
 
 
+def _node_warning(kind: str, text: str) -> dict[str, Any]:
+    return {"kind": kind, "pid": None, "name": None, "class": None, "text": text}
+
+
+def _problems(node: Node) -> Iterator[dict[str, Any]]:
+    """Yield the lasting problems, errors first. They also have a subject, level and duration."""
+    by_kind: dict[str, list[dict[str, Any]]] = {}
+    for one in sorted(node.problems.current(), key=lambda one: one["level"] != "error"):
+        by_kind.setdefault(one["kind"], []).append(one)
+    for kind, problems in by_kind.items():
+        for one in problems[:MAX_WARNINGS]:
+            text = f"{one['text'].rstrip('.')} (for {duration_text(one['seconds'])})"
+            yield one | _node_warning(kind, text)
+        if more := len(problems[MAX_WARNINGS:]):
+            yield _node_warning(kind, f"{more:,} more problems of the kind {kind}")
+
+
 def _queues(node: Node, long: list[Process]) -> Iterator[dict[str, Any]]:
     """Yield the processes whose queues are very long, or grow."""
     before, seconds = node.vitals.noticed, node.clock.now() - node.vitals.checked_at
@@ -169,7 +188,7 @@ def _unanswered(node: Node) -> Iterator[dict[str, Any]]:
         which = "a call" if len(calls) == 1 else f"{len(calls)} calls"
         ago = now - calls[-1].at
         text = f"{which} to {server} got no answer in time, the last {ago:.0f} s ago"
-        yield {"kind": "call_timed_out", "pid": None, "name": None, "class": None, "text": text}
+        yield _node_warning("call_timed_out", text)
 
 
 def _crash_loops(node: Node) -> Iterator[dict[str, Any]]:
@@ -193,7 +212,7 @@ def _events(node: Node) -> Iterator[dict[str, Any]]:
         for kept in node.events.kept.since(event=event)[-MAX_WARNINGS:]:
             if kept.at > now - RECENT_TIME:
                 warning = f"{text.format_map(kept.data)}, {now - kept.at:.0f} s ago"
-                yield {"kind": event, "pid": None, "name": None, "class": None, "text": warning}
+                yield _node_warning(event, warning)
 
 
 def why_gave_up(node: Node, supervisor: Pid) -> str | None:

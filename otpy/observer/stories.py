@@ -13,7 +13,7 @@ BAD = frozenset(
         *("process_crashed", "supervisor_gave_up", "call_timed_out", "queue_long", "orphan"),
         *("renewal_failed", "name_conflict", "child_refused", "overlapping_partitions"),
         *("connection_refused", "peer_overloaded", "message_unreadable"),
-        *("handler_detached", "scheduler_held"),
+        *("handler_detached", "scheduler_held", "problem_began", "problem_changed"),
     )
 )
 
@@ -110,6 +110,13 @@ STORIES: dict[str, Callable[[Data], Story]] = {
     "node_ready": lambda d: (None, "is ready", d["reason"]),
     "node_draining": lambda d: (None, "drains", d["reason"]),
     "node_stopped": lambda d: (None, "stopped", d["reason"]),
+    "problem_began": lambda d: (d["subject"], "has a problem", d["text"]),
+    "problem_changed": lambda d: (d["subject"], "still has a problem", d["text"]),
+    "problem_ended": lambda d: (
+        d["subject"],
+        "has recovered" if d["reason"] == "resolved" else "has ended",
+        _joined(d["kind"], _seconds(d, "seconds", "lasted {}")),
+    ),
     "cron_ran": _ran,
     "cron_skipped": lambda d: (d["entry"], "was skipped", d["reason"]),
 }

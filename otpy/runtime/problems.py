@@ -26,6 +26,7 @@ from otpy.runtime._current import current_or_none
 from otpy.runtime.logger import Logger
 from otpy.terms.pid import Pid
 from otpy.terms.plain import sendable
+from otpy.terms.secrets import redacted
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
@@ -110,7 +111,7 @@ class Problem:
         The problem is neither logged nor shown before it has lasted ``after`` seconds. If this call
         logs it, the record has the traceback of ``exc_info``.
         """
-        self.node.problems.report(self, sendable(text[:MAX_TEXT]), level, after, exc_info)
+        self.node.problems.report(self, sendable(redacted(text)[:MAX_TEXT]), level, after, exc_info)
 
     def clear(self, text: str | None = None) -> None:
         """End the problem, if there is one, and log the recovery with ``text``."""
@@ -200,7 +201,7 @@ class Problems:
             elif step is not None:
                 self._announce(one, step, now, None)
         for kind, one in unlogged.items():
-            more = "%d more problems of the kind %s persist; `otpy ls` lists them"
+            more = "%d more problems of the kind %s persist"
             one.problem.log.log(one.level, more, repeats[kind] - MAX_REPEATS, kind)
 
     def _step(self, one: _Open, now: float) -> str | None:

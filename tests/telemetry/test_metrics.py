@@ -37,6 +37,8 @@ from otpy.election import Leader, Memory, MemoryServer
 from otpy.exporters import collector
 from otpy.inspection.cluster import inspecting
 from otpy.inspection.overview import overview
+from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
 from otpy.testing import eventually
 from tests.cluster.conftest import COOKIE
 
@@ -271,7 +273,7 @@ def tree():
 
 
 @needs_promtool
-def test_met_05_the_rules_say_nobody_leads_and_two_lead(tmp_path):
+def test_met_05_the_rules_say_nobody_leads_two_lead_and_a_problem_lasts(tmp_path):
     shutil.copy(metrics.ALERTS, tmp_path / "alerts.yml")
     its_candidates = "`otpy names` shows its candidates, and which nodes do not see each other."
     (tmp_path / "test.yml").write_text(RULES.replace("{its_candidates}", its_candidates))
@@ -297,7 +299,28 @@ tests:
       - {series: 'otpy_leader{election="two",instance="a"}', values: '1x50'}
       - {series: 'otpy_leader{election="two",instance="b"}', values: '0x9 1x40'}
       - {series: 'otpy_leader{election="other",instance="a"}', values: '7x50'}
+      # "blip" is over within a minute, "job" lasts until minute 5, and "store" goes on.
+      - series: 'otpy_problem_seconds{kind="k",subject="blip",level="error",instance="a"}'
+        values: '0 30 stale'
+      - series: 'otpy_problem_seconds{kind="k",subject="job",level="warning",instance="a"}'
+        values: '0+30x9 stale'
+      - series: 'otpy_problem_seconds{kind="k",subject="store",level="error",instance="a"}'
+        values: '0+30x50'
     alert_rule_test:
+      - {eval_time: 30s, alertname: OtpyProblemLasts, exp_alerts: []}
+      - eval_time: 2m
+        alertname: OtpyProblemLasts
+        exp_alerts:
+          - exp_labels: {severity: warning, kind: k, subject: job, level: warning, instance: a}
+            exp_annotations:
+              summary: "job has the problem k"
+              description: "`otpy ls` and the log of a show the present cause."
+          - &store
+            exp_labels: {severity: critical, kind: k, subject: store, level: error, instance: a}
+            exp_annotations:
+              summary: "store has the problem k"
+              description: "`otpy ls` and the log of a show the present cause."
+      - {eval_time: 6m, alertname: OtpyProblemLasts, exp_alerts: [*store]}
       - {eval_time: 4m, alertname: OtpyNobodyLeads, exp_alerts: []}
       - {eval_time: 4m, alertname: OtpyTwoLead, exp_alerts: []}
       - eval_time: 8m
@@ -341,6 +364,24 @@ def test_obet_09_an_event_that_cannot_be_counted_stops_no_metric(node, capture_r
     node.events.emit("supervisor_gave_up", supervisor="shop")
     eventually(lambda: sample(node, "otpy_supervisor_gave_up_total", supervisor="shop") == 1)
     assert sample(node, "otpy_handlers_detached_total") == 0
+
+
+def test_a_problem_has_a_series_while_it_lasts(node, quiet_log):
+    problems = [Problem(node, logger("otpy.test"), "job", f"job-{one}") for one in range(130)]
+    for problem in problems:
+        problem.report("it fails")
+    labels = {"kind": "job", "level": "warning"}
+    found = {
+        dict(key[1:]).get("subject"): value
+        for key, value in samples(node).items()
+        if key[0] in ("otpy_problems", "otpy_problem_seconds")
+    }
+    assert found[None] == 130
+    assert 0 < found["other"] <= found["job-0"], "the age of the oldest, and no sum"
+    for problem in problems[:-1]:
+        problem.clear()
+    assert sample(node, "otpy_problem_seconds", subject="job-0", **labels) is None
+    assert sample(node, "otpy_problem_seconds", subject="job-129", **labels) > 0
 
 
 def test_a_node_is_ready_until_it_drains(tmp_path):

@@ -1,5 +1,6 @@
 """The sign of life of a program: for probes and for systemd."""
 
+import re
 import threading
 import time
 import urllib.error
@@ -8,6 +9,8 @@ import urllib.request
 import pytest
 
 from otpy import Node
+from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
 from otpy.testing import eventually
 from otpy.tools.run.health import Health, serve
 
@@ -92,6 +95,32 @@ def test_run_13_and_15_a_scheduler_that_hangs_shows_no_sign_of_life(node, held):
         failed = time.monotonic()
         eventually(lambda: time.monotonic() > failed + 10 * line.watchdog)
         assert not [at for at in line.signs() if at > failed]
+    finally:
+        server.shutdown()
+        server.server_close()
+
+
+def test_a_problem_shows_on_its_own_page_and_in_the_status_but_fails_no_probe(node):
+    line = Line(watchdog=None)
+    state = Health(line, 1, interval=0.01)
+    state.begin(node)
+    state.ready()
+    problem = Problem(node, logger("otpy.test"), "store", "orders\n")
+    server = serve(("127.0.0.1", 0), state)
+
+    def get(page):
+        address = f"http://127.0.0.1:{server.server_address[1]}/{page}"
+        return urllib.request.urlopen(address, timeout=60).read()
+
+    try:
+        problem.report("the row of ann@example.com is locked")
+        assert get("livez") == get("readyz") == b"ok\n"
+        with pytest.raises(urllib.error.HTTPError, match="503") as refused:
+            get("problemz")
+        assert re.fullmatch(rb"warning: store of orders\\n, for \d+ s\n", refused.value.read())
+        eventually(lambda: line.heard[-1][0].endswith("; problems: store"))
+        problem.clear()
+        assert get("problemz") == b"ok\n"
     finally:
         server.shutdown()
         server.server_close()

@@ -33,7 +33,8 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
         short = Short(one["node"] for one in answers)
         output.table(table(HEAD, [_cells(one) for one in answers], "  >>>>>>", output.width))
         for warning in warnings:
-            output.line(*_line(warning, short, output.width))
+            # The line of a lasting problem often ends with the cause, so it is not cut.
+            output.line(*_line(warning, short, output.width), whole="subject" in warning)
     return AMISS if warnings else WELL
 
 

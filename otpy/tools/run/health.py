@@ -2,24 +2,26 @@
 
 A thread of its own asks the node's kernel scheduler for a sign of life every second, and another
 one answers the probes. So neither depends on what the processes do.
+
+A lasting problem fails neither ``/livez`` nor ``/readyz``. A restart does not repair a database,
+and its outage must not take all programs out of service at once. ``/problemz`` shows problems.
 """
 
-import socket
 import threading
 import time
 from collections.abc import Callable
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from socketserver import TCPServer
-from typing import Any
 
 from otpy.inspection.overview import leads
 from otpy.runtime.node import Node
+from otpy.runtime.problems import duration_text
+from otpy.tools.look.text import clean
 from otpy.tools.run.line import Line
+from otpy.tools.run.probe_port import MAX_CONNECTIONS, TEXT, Answer, ProbeServer
 
 LIVENESS_TIMEOUT = 10.0  # seconds without a sign of life of the kernel scheduler until /livez fails
 PROBE_INTERVAL = 1.0  # seconds between two questions to the scheduler
 SHOWN_NAMES = 10  # names in the status for systemd
-TEXT = "text/plain; charset=utf-8"
+MAX_SCRAPES = MAX_CONNECTIONS // 2  # at the same time, so that slow ones leave room for probes
 
 
 class Health:
@@ -73,6 +75,17 @@ class Health:
         seen = 1 + len(self.node.router.nodes()) if self.node.router is not None else 1
         return f"{seen} of {self.min_nodes} nodes" if seen < self.min_nodes else ""
 
+    def problems(self) -> str:
+        """Return a line for each lasting problem; nothing if there is none.
+
+        The causes are left out, because they may quote data and the port has no authentication.
+        """
+        return "\n".join(
+            f"{one['level']}: {one['kind']} of {clean(one['subject'])}, "
+            f"for {duration_text(one['seconds'])}"
+            for one in ([] if self.node is None else self.node.problems.current())
+        )
+
     def _status(self) -> str:
         node = self.node
         assert node is not None
@@ -80,7 +93,9 @@ class Health:
         led = sorted(leads(node))
         more = ", ..." if len(led) > SHOWN_NAMES else ""
         listed = ", ".join(led[:SHOWN_NAMES]) or "nothing"
-        return f"STATUS={node.name}, {others} other nodes; leads: {listed}{more}"
+        status = f"{node.name}, {others} other nodes; leads: {listed}{more}"
+        kinds = sorted({one["kind"] for one in node.problems.current()})
+        return "STATUS=" + clean(f"{status}; problems: {', '.join(kinds)}" if kinds else status)
 
     def _watch(self) -> None:
         node = self.node
@@ -104,55 +119,36 @@ class Health:
         self._answered = time.monotonic()
 
 
-def serve(address: tuple[str, int], health: Health) -> ThreadingHTTPServer:
-    """Answer ``/livez``, ``/readyz``, ``/startupz`` and ``/metrics``. Raises ``OSError``."""
-    pages: dict[str, Callable[[], str]] = {
+def serve(address: tuple[str, int], health: Health) -> ProbeServer:
+    """Answer the probes and ``/metrics``: 200, or 503 with the reason. Raises ``OSError``."""
+    probes: dict[str, Callable[[], str]] = {
         "/livez": health.alive,
         "/readyz": health.unready,
         "/startupz": lambda: "" if health.started else health.reason,
+        "/problemz": health.problems,
     }
+    scrapes = threading.Semaphore(MAX_SCRAPES)
+
+    def answer(path: str, accept: str) -> Answer:
+        if path in probes:
+            why = probes[path]()
+            return 503 if why else 200, (why or "ok").encode() + b"\n", TEXT
+        if path != "/metrics":
+            return 404, f"expected {', '.join(probes)} or /metrics\n".encode(), TEXT
+        if not scrapes.acquire(blocking=False):
+            return 503, f"{MAX_SCRAPES} other scrapes have not ended yet\n".encode(), TEXT
+        try:
+            return _metrics(health.node, accept)
+        finally:
+            scrapes.release()
 
     health.counts = True
-
-    class Probe(BaseHTTPRequestHandler):
-        """Answers one probe."""
-
-        def do_GET(self) -> None:
-            """Answer 200, or 503 with the reason."""
-            path = self.path.partition("?")[0]
-            if path == "/metrics":
-                self._send(*_metrics(health.node, self.headers.get("Accept", "")))
-            elif path in pages:
-                why = pages[path]()
-                self._send(503 if why else 200, (why or "ok").encode() + b"\n")
-            else:
-                self._send(404, b"expected /livez, /readyz, /startupz or /metrics\n")
-
-        def _send(self, code: int, body: bytes, kind: str = TEXT) -> None:
-            self.send_response(code)
-            self.send_header("Content-Type", kind)
-            self.send_header("Content-Length", str(len(body)))
-            self.end_headers()
-            self.wfile.write(body)
-
-        def log_message(self, format: str, *args: Any) -> None:
-            """Log nothing: probes come every few seconds."""
-
-    class ProbeServer(ThreadingHTTPServer):
-        """Serves IPv4 or IPv6."""
-
-        address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
-
-        def server_bind(self) -> None:
-            """Bind, but do not look up the host's name, which takes long where no DNS answers."""
-            TCPServer.server_bind(self)
-
-    server = ProbeServer(address, Probe)
+    server = ProbeServer(address, answer)
     threading.Thread(target=server.serve_forever, name="otpy-probes", daemon=True).start()
     return server
 
 
-def _metrics(node: Node | None, accept: str = "") -> tuple[int, bytes, str]:
+def _metrics(node: Node | None, accept: str = "") -> Answer:
     """Return the answer of ``/metrics``."""
     try:
         from otpy.exporters.prometheus import page
