@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
-from otpy.distribution.codec import DecodeError, decode, encode
+from otpy.distribution.codec import DecodeError, decode, encode_key, encode_released
 from otpy.distribution.file_lock import FileLock
 from otpy.machines.lease_granter import Record
 from otpy.runtime.arguments import checked_path
@@ -216,7 +216,7 @@ class LeaseStore:
             raise OSError(f"{self.folder} is in the hands of a later lease server")
 
     def _bring(self, file: str, content: Any) -> None:
-        self.folder.put(file, encode((FORMAT, self.node, content), "record"))
+        self.folder.put(file, encode_released((FORMAT, self.node, content), "record"))
 
     def _record(self, file: str) -> Record:
         found = self._read(file)
@@ -252,4 +252,4 @@ class LeaseStore:
 
 
 def _file(name: Any) -> str:
-    return f"{hashlib.sha256(encode(name, 'name')).hexdigest()}{SUFFIX}"
+    return f"{hashlib.sha256(encode_key(name, 'name')).hexdigest()}{SUFFIX}"

@@ -15,7 +15,7 @@ from weakref import WeakValueDictionary
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok, Reply
 from otpy.cluster._dead_pids import DeadPids
-from otpy.distribution.codec import DecodeError, decode, encode
+from otpy.distribution.codec import DecodeError, decode, encode_key
 from otpy.inspection.names import item
 from otpy.machines.patterns import PLAIN
 from otpy.machines.pg import (
@@ -56,13 +56,13 @@ def key_of(group: Any) -> Key:
         return group
     if not is_hashable(group):
         raise BadArgument(f"group {shown(group):.80}; expected a value that has a hash")
-    return (encode(group, "group"),)
+    return (encode_key(group, "group"),)
 
 
 def checked_key(group: Any) -> Key:
     """Do the same as ``key_of``, for a group that is sent to other nodes; check its size, too."""
     key = key_of(group)
-    size = len(encode(key, "group"))
+    size = len(encode_key(key, "group"))
     if size > LONGEST_NAME:
         raise BadArgument(f"group {shown(group):.80} takes {size} bytes; at most {LONGEST_NAME}")
     return key

@@ -634,6 +634,16 @@ def encode(value: Any, what: str = "message") -> bytes:
         raise refusal(what, error) from None
 
 
+def encode_released(value: Any, what: str = "message") -> bytes:
+    """The bytes of a value in the form that earlier releases read: fields by position."""
+    return encode(value, what)
+
+
+def encode_key(value: Any, what: str = "key") -> bytes:
+    """The bytes by which all nodes and releases identify a key."""
+    return encode(value, what)
+
+
 def encode_apart(value: Any, what: str = "message") -> list[bytes]:
     """The bytes of a value, followed by the long bytes objects in it. Raises ``NotSendable``."""
     out = Packing(apart=True)
@@ -718,6 +728,8 @@ __all__ = [
     "decoding",
     "encode",
     "encode_apart",
+    "encode_key",
+    "encode_released",
     "function_of",
     "function_text",
     "open_payload",

@@ -16,7 +16,7 @@ from otpy.behaviours._ended import Ended
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.results import Ok, Reply
 from otpy.cluster._dead_pids import DeadPids
-from otpy.distribution.codec import decode, encode
+from otpy.distribution.codec import decode, encode, encode_key, encode_released
 from otpy.horde import _listing
 from otpy.horde._replica import Replica, let_others_run
 from otpy.machines.horde_registry import Conflict, Names, Registered, Undecided, Unregistered
@@ -58,14 +58,14 @@ def stored_key(key: Any) -> Key:
         return checked_scalar(key, "key")
     if not is_hashable(key):
         raise BadArgument(f"{shown(key):.80} is a {type(key).__name__}; expected a hashable key")
-    return (encode(key, "key"),)
+    return (encode_key(key, "key"),)
 
 
 def stored(value: Any) -> Any:
     """Return the form in which a value is stored and sent. Raises ``NotSendable``."""
     if type(value) in SCALARS:
         return checked_scalar(value, "value")
-    return (encode(value, "value"),)
+    return (encode_released(value, "value"),)
 
 
 def checked_scalar(scalar: Any, what: str) -> Any:

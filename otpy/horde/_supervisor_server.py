@@ -14,7 +14,7 @@ from otpy.behaviours import gen_server
 from otpy.behaviours._children import Trees
 from otpy.behaviours._internal_server import InternalServer, as_request, reply
 from otpy.behaviours.results import NoReply, Ok, Reply
-from otpy.distribution.codec import DecodeError, decode, encode
+from otpy.distribution.codec import DecodeError, decode, encode_released
 from otpy.horde import _events, _listing
 from otpy.horde._replica import Replica
 from otpy.horde._runner import Report, Runner
@@ -244,7 +244,7 @@ class HordeServer(InternalServer[State]):
         state.started.pop(key, None)
         match message.outcome:
             case "finished":
-                children.finished(key, encode(("ended", entry.pid)))
+                children.finished(key, encode_released(("ended", entry.pid)))
             case "failed":
                 children.finished(key, _reason(message.value))
             case "gave_up":
@@ -480,16 +480,16 @@ def _result(entry: Entry | None) -> tuple[bool, Any]:
 
 def _reason(reason: Any) -> bytes:
     try:
-        return encode(("failed", reason), "reason")
+        return encode_released(("failed", reason), "reason")
     except NotSendable:
-        return encode(("failed", shown(reason)))
+        return encode_released(("failed", shown(reason)))
 
 
 def _handed_over(value: Any) -> bytes | None:
     if value is None:
         return None
     try:
-        return encode(value, "hand-off")
+        return encode_released(value, "hand-off")
     except NotSendable as error:
         LOG.error("a hand-off is lost, and the successor starts anew: %s", error)
         return None

@@ -24,7 +24,7 @@ from otpy.behaviours._children import ChildCount, ChildInfo, start_error
 from otpy.behaviours.child_spec import ChildSpec, keywords
 from otpy.behaviours.dynamic_supervisor import check_child, check_pid
 from otpy.behaviours.supervisor import check_intensity
-from otpy.distribution.codec import DecodeError, decode, encode
+from otpy.distribution.codec import DecodeError, decode, encode_released
 from otpy.horde._registry_server import Registries
 from otpy.horde._runner import handed_over
 from otpy.horde._supervisor_server import (
@@ -153,7 +153,7 @@ def start_child(
     check_timeout(timeout)
     found = _running(me.node, horde)
     spec = check_child(child)
-    encoded = encode(spec, "child specification")
+    encoded = encode_released(spec, "child specification")
     now = me.node.clock.now
     until = float("inf") if timeout is None else now() + timeout
     unable: list[str] = []  # nodes that cannot read the specification

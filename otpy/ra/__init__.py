@@ -24,7 +24,7 @@ from typing import Any, NamedTuple, get_args
 
 from otpy.behaviours import gen_server
 from otpy.behaviours.child_spec import ChildSpec
-from otpy.distribution.codec import encode
+from otpy.distribution.codec import encode_released
 from otpy.machines.raft_membership import Vote
 from otpy.machines.raft_messages import NEVER, Membership, pack
 from otpy.machines.raft_state import Timings
@@ -161,7 +161,7 @@ def start_cluster(
             raise BadArgument(f"nodes: {shown(node)} is not the name of a node")
     if not nodes or len(set(nodes)) < len(nodes):
         raise BadArgument(f"nodes={shown(nodes)}; expected at least one, and each one once")
-    encode(machine().init(config), "state")
+    encode_released(machine().init(config), "state")
     asked = {node: _manage(node, "metrics", cluster) for node in nodes}
     reached = [node for node in nodes if asked[node][0]]
     lacking = [node for node in nodes if node not in reached]
@@ -171,7 +171,7 @@ def start_cluster(
             why += f"; first call ra.start_link(data_dir) on {', '.join(idle)}"
         raise NotDone(why)
     uid = f"{current().node.entropy.getrandbits(64):016x}"
-    setup = encode((machine, config, machine.version), "config")
+    setup = encode_released((machine, config, machine.version), "config")
     birth = Birth(cluster, uid, setup, Membership(tuple(reached)))
     answers = {node: _create(node, birth) for node in reached}
     failed = {node: answer for node, answer in answers.items() if answer != "ok"}
@@ -345,7 +345,9 @@ def pipeline_command(server: Server, command: Any, correlation: Any = None) -> N
     """
     member = _member_of(server)
     me = current()
-    request = Pipeline(encode(command, "command"), me.pid, encode(correlation, "correlation"))
+    request = Pipeline(
+        encode_released(command, "command"), me.pid, encode_released(correlation, "correlation")
+    )
     gen_server.cast(member, request if me.node.renamed else pack(request))
 
 

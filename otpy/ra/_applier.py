@@ -24,7 +24,7 @@ import msgspec
 from otpy.behaviours import gen_server
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok
-from otpy.distribution.codec import PLAIN, DecodeError, decode, encode
+from otpy.distribution.codec import PLAIN, DecodeError, decode, encode_released
 from otpy.machines.raft_log import Log, Snapshot
 from otpy.machines.raft_messages import COMMAND, MEMBERS, Entry, pack, read_membership
 from otpy.machines.raft_state import Timings
@@ -136,7 +136,7 @@ Replies = dict[Pid, list[tuple[Any, Any]]]  # to pipelined commands: correlation
 read_answers: Callable[[bytes], tuple[str | None, Answers]] = msgspec.msgpack.Decoder(
     tuple[str | None, Answers]
 ).decode
-NOTHING = encode(None)
+NOTHING = encode_released(None)
 
 
 def send_if_connected(to: Any, message: Any) -> None:
@@ -156,7 +156,7 @@ def own_copy(value: Any) -> Any:
     if type(value) in PLAIN:
         return value
     try:
-        return decode(encode(value))
+        return decode(encode_released(value))
     except (NotSendable, DecodeError):
         return value  # only a process of this node can get it
 
@@ -377,7 +377,9 @@ class Applying:
     def __init__(self, setup: Setup) -> None:
         self.cluster, self.member = setup.cluster, setup.member
         self.node = current().node
-        self.replicated = Replicated(setup.machine(), setup.config, encode, decode, setup.version)
+        self.replicated = Replicated(
+            setup.machine(), setup.config, encode_released, decode, setup.version
+        )
         self.replicated.ends_caller = ends_caller
         self.term = 0
         self.leads = False
@@ -503,7 +505,7 @@ class Applying:
                 posted[caller.courier].append((caller.tag, "ok", outcome.data))
             else:
                 what, value = answer_of(outcome.reply)
-                posted[caller.courier].append((caller.tag, what, encode(value)))
+                posted[caller.courier].append((caller.tag, what, encode_released(value)))
         elif isinstance(caller, From):
             if outcome.data:
                 self.reply(caller, pack((self.leader, outcome.data)))
@@ -884,7 +886,7 @@ class Applying:
         for watched, known in self.monitors.items():
             if known == ref:
                 try:
-                    encode(reason)
+                    encode_released(reason)
                 except NotSendable as error:  # as a process of another node learns it
                     reason = ("not_sendable", str(error))
                 gen_server.cast(self.member, Event("down", (watched, reason)))

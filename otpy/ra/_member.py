@@ -23,7 +23,7 @@ import msgspec
 from otpy.behaviours import gen_server
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import NoReply, Ok, Stop
-from otpy.distribution.codec import DecodeError, decode, encode
+from otpy.distribution.codec import DecodeError, decode, encode_released
 from otpy.machines import replicated
 from otpy.machines.raft import Raft
 from otpy.machines.raft_log import Snapshot
@@ -676,7 +676,7 @@ class MemberState:
                     return
                 source = self.source(from_.pid)
                 now = self.node.clock.wall()
-                answer = encode((from_, reply_from)) if reply_from else b""
+                answer = encode_released((from_, reply_from)) if reply_from else b""
                 command = replicated.Command(now, body, client, number, "", source, answer)
                 self.put((from_, write_command(command)))
             case Ask(function):
@@ -709,7 +709,7 @@ class MemberState:
         if data is None:
             if len(self.sources) >= replicated.KEPT_SOURCES:
                 self.sources.clear()
-            data = self.sources[pid] = encode(pid)
+            data = self.sources[pid] = encode_released(pid)
         return data
 
     def answer_members(self, from_: From) -> None:
@@ -763,7 +763,7 @@ class MemberState:
                 command = replicated.Command(now, one.body, one.client, one.number, "", one.sender)
                 taken.append((Posted(courier, one.tag), write_command(command)))
             else:
-                answer_courier(courier, self.node.name, [(one.tag, "failed", encode(why))])
+                answer_courier(courier, self.node.name, [(one.tag, "failed", encode_released(why))])
         self.put(*taken)
 
     def leave_couriers(self) -> None:
@@ -809,7 +809,7 @@ class MemberState:
         """Put a command of the leader itself into the log."""
         if self.raft.role == "leader":
             try:
-                body = encode(value)
+                body = encode_released(value)
             except NotSendable as error:
                 LOG.error("%s: a command of the machine cannot be stored: %s", self.cluster, error)
                 return

@@ -11,7 +11,7 @@ from typing import Any
 
 from otpy.behaviours import gen_server
 from otpy.cluster import node
-from otpy.distribution.codec import DecodeError, decode, encode
+from otpy.distribution.codec import DecodeError, decode, encode_released
 from otpy.machines.raft_messages import pack
 from otpy.ra._applier import read_reply
 from otpy.ra._courier import Couriers
@@ -226,7 +226,7 @@ def propose(
     """Apply a command; return the machine's reply and the leader. See ``ra.process_command``."""
     me = current_for_blocking("ra.process_command")
     client, number = next_number(me) if once is None else checked_once(once)
-    request = Propose(encode(command, "command"), client, number, reply_from)
+    request = Propose(encode_released(command, "command"), client, number, reply_from)
     couriers = me.node.own(Couriers)
     couriers.asking.add(me)
     try:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
-from otpy.distribution.codec import decode, encode
+from otpy.distribution.codec import decode, encode_released
 from otpy.machines.replicated import (
     Command,
     Failure,
@@ -33,7 +33,7 @@ def try_out(machine: type[Machine[Any]], commands: Iterable[Any], config: Any = 
     ``ProcessDown`` and ``TimedOut`` are applied if the machine has asked for them. Raises
     ``NotSendable`` for a state or command that a cluster could not store.
     """
-    replicated = Replicated(machine(), config, encode, decode)
+    replicated = Replicated(machine(), config, encode_released, decode)
     steps: list[Step] = []
     for index, command in enumerate(commands, 1):
         kind, value = "", command
@@ -44,11 +44,13 @@ def try_out(machine: type[Machine[Any]], commands: Iterable[Any], config: Any = 
                 kind, value = "timeout", (name, replicated.timers.get(name))
             case _:
                 pass
-        entry = Command(START_TIME + index, encode(value, "command"), kind=kind)
+        entry = Command(START_TIME + index, encode_released(value, "command"), kind=kind)
         outcome = replicated.apply(index, 1, entry)
         reply = outcome.reply
         if isinstance(reply, Failure):
             reply = CommandFailed(reply.error)
-        state = decode(encode(replicated.state, "state"))  # the machine may change it in place
+        state = decode(
+            encode_released(replicated.state, "state")
+        )  # the machine may change it in place
         steps.append(Step(state, reply, outcome.effects))
     return steps
