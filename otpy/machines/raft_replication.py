@@ -42,6 +42,8 @@ class Replication(State):
         """
         interval = self.timings.heartbeat
         self.beat_at = (self.now // interval + 1) * interval
+        if self.beat_at <= self.now:  # rounding, if the clock shows a multiple right now
+            self.beat_at += interval
         log = self.log
         for name, peer in self.peers.items():
             if self.now - peer.heard > self.timings.election and peer.mode != "snapshot":

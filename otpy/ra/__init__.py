@@ -65,6 +65,7 @@ from otpy.ra._sqlite import SqliteStore
 from otpy.ra._store import Birth, MemoryStore, Store
 from otpy.ra._system import SERVER, Create, Manage, Members, Options, System
 from otpy.ra._trial import Step, try_out
+from otpy.ra._worker import Folders
 from otpy.runtime import process
 from otpy.runtime._current import check_may_wait, current, current_for_blocking
 from otpy.runtime.arguments import check_seconds, checked_path
@@ -125,7 +126,8 @@ def _options(data_dir: str | Path | Store, timings: Timings | None) -> Options:
     if not (timings is None or isinstance(timings, Timings)):
         raise BadArgument(f"timings={shown(timings)}; expected ra.Timings(...) or None")
     if not isinstance(data_dir, Store):
-        data_dir = SqliteStore(checked_path("data_dir", data_dir))
+        folder, simulated = checked_path("data_dir", data_dir), current().node.own(Folders).open
+        data_dir = SqliteStore(folder) if simulated is None else simulated(folder)
     return Options(data_dir, timings or Timings())
 
 

@@ -13,7 +13,6 @@ writes.
 """
 
 import queue
-import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -24,9 +23,9 @@ from otpy.machines.raft_messages import Message
 from otpy.machines.raft_state import Write
 from otpy.ra._errors import DiskFull, RaftStoreError
 from otpy.ra._store import Store
+from otpy.ra._worker import worker
 from otpy.runtime.delivery import Together
 from otpy.runtime.logger import logger
-from otpy.runtime.scheduler import start_thread
 from otpy.terms.pid import Pid
 
 LOG = logger("otpy.ra")
@@ -73,11 +72,11 @@ class Disk:
         self.failed = ""
         self._queue: queue.SimpleQueue[WriteRequest | Work | None] = queue.SimpleQueue()
         self._waiting: list[WriteRequest] = []
-        self._thread = threading.Thread(target=self._run, name="otpy-ra-disk", daemon=True)
+        self._thread = worker(self._run, "otpy-ra-disk")
 
     def start(self) -> None:
         """Start the thread."""
-        start_thread(self._thread)
+        self._thread.start()
 
     def write(self, order: WriteRequest) -> None:
         """Carry out a write; a member whose write fails gets ``StoreFailed``."""

@@ -7,6 +7,7 @@ a frame travels, so the same seed gives the same run. ``faults.py`` defines the 
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from pathlib import Path
 from random import Random
 from typing import Any, assert_never
 
@@ -16,6 +17,7 @@ from otpy.distribution.memory import Network
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import start_mesh
 from otpy.machines.discovery import AutoConnect
+from otpy.ra._worker import Folders
 from otpy.runtime import process
 from otpy.runtime._current import THREAD
 from otpy.runtime.node import Node
@@ -35,6 +37,7 @@ from otpy.simulation.faults import (
     checked_side,
     lasts,
 )
+from otpy.simulation.raft_store import SimulatedStore
 from otpy.simulation.scheduler import Simulation, VirtualClock
 from otpy.simulation.timeline import History
 from otpy.terms.defaults import AUTO_CONNECT, PREVENT_OVERLAPPING_PARTITIONS
@@ -91,6 +94,7 @@ class ClusterSimulation(Simulation):
         self.sched.sources.append(self.network)
         self.meshes: dict[str, Mesh] = {}
         self.disks: dict[str, Disk] = {name: Disk() for name in nodes}
+        self._raft_stores: dict[tuple[str, Path], SimulatedStore] = {}
         self._tearing = Random(draw.getrandbits(64))
         self.history = History(self.sched.clock)
         if recording:
@@ -112,6 +116,7 @@ class ClusterSimulation(Simulation):
         """Connect a new node to the cluster. A process on the node does what has to wait."""
         node = self.nodes[name]
         node.own(Holder).disk = self.disks[name]
+        node.own(Folders).open = partial(self._raft_store, name)
         self.history.watch(node)
         self.meshes[name] = start_mesh(
             node,
@@ -142,6 +147,12 @@ class ClusterSimulation(Simulation):
                 raise
 
         node.make("green", body).start()
+
+    def _raft_store(self, name: str, folder: Path) -> SimulatedStore:
+        """Return the store that stands for a folder of ``ra`` on a node, also after a restart."""
+        if (name, folder) not in self._raft_stores:
+            self._raft_stores[name, folder] = SimulatedStore(self.sched.draw)
+        return self._raft_stores[name, folder]
 
     def _ended(self, node: Node, error: ProcessExit, failure: Exception) -> None:
         """Keep the error ``failure`` for ``check``, unless ``start`` ended because its node did."""

@@ -1,0 +1,115 @@
+"""Raft in a simulated cluster: a ledger under every fault, while clients on all nodes send."""
+
+from collections import Counter
+
+import pytest
+
+from otpy import process, ra
+from otpy.ra._disk import Disk
+from otpy.testing import ClusterSimulation, SimulationFailed, simulate
+from otpy.testing.faults import Crash
+
+NODES = ("a@sim", "b@sim", "c@sim")
+PAUSE = 0.4  # virtual seconds between two commands of a client
+TIMINGS = ra.Timings(heartbeat=0.3, election=1.8, snapshot_entries=20)
+
+
+class Ledger(ra.Machine):
+    def init(self, config):
+        return []
+
+    def apply(self, meta, command, state):
+        return [*state, command], len(state)
+
+
+def start():
+    ra.start_link("data", timings=TIMINGS)
+
+
+class Clients:
+    """A client on each node, which starts again with its node, and what they were answered."""
+
+    def __init__(self, sim):
+        self.sim, self.sent, self.sending = sim, 0, True
+        self.answered, self.refused, self.nodes = {}, [], {}
+
+    def keep_sending(self, seconds):
+        until = self.sim.elapsed + seconds
+        while self.sim.elapsed < until:
+            for name, node in self.sim.nodes.items():
+                if self.nodes.get(name) is not node:
+                    self.nodes[name] = node
+                    node.make("green", self.send).start()
+            self.sim.let_pass(0.5)
+
+    def send(self):
+        while self.sending:
+            number = self.sent = self.sent + 1
+            try:
+                self.answered[number] = ra.process_command("ledger", number).reply
+            except ra.NotDone:
+                self.refused.append(number)
+            except ra.MaybeDone:
+                pass
+            process.sleep(PAUSE)
+
+
+def states(sim):
+    return [sim.call(name, ra.local_query, "ledger", list).value for name in sim.names]
+
+
+def ledger_holds(sim):
+    sim.let_pass(0.1)
+    sim.call("a@sim", ra.start_cluster, "ledger", Ledger, list(sim.names))
+    clients = Clients(sim)
+    clients.keep_sending(sim.calm - sim.began - sim.elapsed)
+    before = len(clients.answered)
+    clients.keep_sending(15.0)
+    assert len(clients.answered) > before, "no command is answered after the faults"
+    clients.sending = False
+    sim.let_pass(8.0)
+    first, *others = states(sim)
+    assert others == [first, first]
+    assert [number for number, times in Counter(first).items() if times > 1] == []
+    assert {n: first.index(n) for n in clients.answered if n in first} == clients.answered
+    assert set(first).isdisjoint(clients.refused)
+    return first
+
+
+@pytest.mark.search
+def test_no_answered_command_is_lost_or_doubled_under_any_fault():
+    assert simulate(ledger_holds, seeds=6, start=start, window=(1.0, 12.0)) >= 6
+
+
+def run_of(seed, start=start):
+    sim = ClusterSimulation(seed, NODES, start=start)
+    try:
+        sim.schedule([(2.0, Crash("a@sim", 1.0)), (4.0, Crash("b@sim", 1.0))])
+        return ledger_holds(sim), sim.sched.draw.random(), sim.sched.sandbox.refused
+    finally:
+        sim.close()
+
+
+def test_a_seed_repeats_its_run():
+    first = run_of(1)
+    assert first[2] == []
+    assert run_of(1) == first != run_of(2)
+
+
+def test_members_run_on_a_memory_store():
+    stores = {name: ra.MemoryStore() for name in NODES}
+    ledger, _, _ = run_of(1, lambda: ra.start_link(stores[process.self_pid().node]))
+    assert ledger
+    assert all(store.read("ledger") for store in stores.values())
+
+
+def test_a_member_that_acknowledges_before_its_write_is_found(monkeypatch, tmp_path):
+    def hasty(disk, order):
+        order.keep_promises()
+        order.done(order.write.number)
+
+    monkeypatch.setattr(Disk, "write", hasty)
+    monkeypatch.setenv("OTPY_TIMELINES", str(tmp_path))
+    crashes = [(3.0, Crash(name, 1.0)) for name in NODES]
+    with pytest.raises(SimulationFailed, match="AssertionError"):
+        simulate(ledger_holds, seeds=1, start=start, faults=crashes)
