@@ -1,6 +1,5 @@
 """A crontab: what runs, when, and what happens if it cannot. All of it is checked at the start."""
 
-import inspect
 import sys
 import zoneinfo
 from collections.abc import Callable, Mapping
@@ -8,10 +7,9 @@ from dataclasses import KW_ONLY, dataclass, replace
 from datetime import UTC, tzinfo
 from difflib import get_close_matches
 from pathlib import Path
-from types import FunctionType, MethodType
-from typing import Any, TypedDict, TypeGuard, get_args
+from typing import Any, TypedDict, get_args
 
-from otpy.behaviours._callback_module import ChildClass
+from otpy.cron.callables import Call, check_job
 from otpy.machines.cron import YEAR, CatchUp, Overlap, Policy, Promise, Terms
 from otpy.machines.crontab import REBOOT, BadExpression, Days, Expression, parse
 from otpy.runtime.marks import may_use_files
@@ -20,20 +18,10 @@ from otpy.terms.names import module_of_program
 from otpy.terms.texts import shown, unredacted
 from otpy.terms.values import is_list, is_mapping, is_seconds, is_tuple, is_whole
 
-POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 LONGEST_NAME = 200  # characters
 LEAST_GRACE = 1.0  # seconds; a slot on time is late by some milliseconds
 SEPARATOR = " | "  # between the parts of a schedule in the ledger
 Backoff = float | Callable[[int], float]
-
-
-@dataclass(frozen=True, slots=True)
-class Call:
-    """A job that calls a server: ``Call("report", "make")``."""
-
-    server: Any
-    request: Any
-    timeout: float | None = None
 
 
 class EntryOptions(TypedDict, total=False):
@@ -177,6 +165,10 @@ def _entry(one: Any) -> Entry:
             raise BadArgument(
                 f"entry {shown(entry.expression)}: {option}={shown(value)}; expected {expected}"
             )
+    try:
+        check_job(entry.job)
+    except BadArgument as error:
+        raise BadArgument(f"entry {shown(entry.name or entry.expression)}: {error}") from None
     return entry if entry.name else replace(entry, name=job_name(entry.job))
 
 
@@ -226,20 +218,10 @@ _CHECKS: Mapping[str, tuple[Callable[[Any], bool], str]] = {
 }
 
 
-def is_child_class(job: object) -> TypeGuard[type[ChildClass]]:
-    """Return whether a job is a class that starts a process, such as a GenServer."""
-    return isinstance(job, type) and issubclass(job, ChildClass)
-
-
 def job_name(job: object) -> str:
     """Return the name of an entry without ``name``. Raises ``BadArgument`` if there is none."""
     if isinstance(job, Call):
         return f"call {unredacted(job.server)} {unredacted(job.request)}".replace("@", " at ")[:199]
-    if not callable(job):
-        raise BadArgument(
-            f"job {shown(job)}; expected a function, a coroutine function, a class that starts a "
-            "process, or cron.Call(server, request)"
-        )
     name = getattr(job, "__qualname__", None)
     if name is None or "<lambda>" in name:
         raise BadArgument(f'job {shown(job)} has no name of its own; add {{"name": ...}}')
@@ -256,7 +238,6 @@ def _module_name(job: Any) -> str:
 
 def plan_entry(entry: Entry) -> Planned:
     """Read the expression and the zone. Raises ``BadArgument`` and ``BadExpression``."""
-    check_parameters(entry.name, entry.job)
     if entry.expression.strip().lower() == REBOOT:
         return Planned(entry, None, UTC)
     return Planned(entry, parse(entry.expression, entry.days), read_zone(entry.zone))
@@ -281,35 +262,6 @@ def read_zone(zone: object) -> tzinfo:
     raise BadArgument(
         f"zone={shown(zone)}; expected an IANA name such as {', '.join(near) or 'Europe/Berlin'}"
     )
-
-
-def takes_slot(job: Callable[..., Any]) -> bool:
-    """Return whether a function wants the slot as its argument."""
-    return _count_parameters(job) == 1
-
-
-def check_parameters(name: str, job: object) -> None:
-    """Raise ``BadArgument`` for a function that wants more than the slot."""
-    if isinstance(job, Call) or is_child_class(job) or not callable(job):
-        return
-    count = _count_parameters(job)
-    if count > 1:
-        raise BadArgument(
-            f"entry {name!r}: the job has {count} parameters; expected one for the slot, or none"
-        )
-
-
-def _count_parameters(job: Callable[..., Any]) -> int:
-    """Return how many arguments a function needs; 0 for C code that does not say so."""
-    function = job.__func__ if isinstance(job, MethodType) else job
-    if isinstance(function, FunctionType) and not vars(function):  # inspect takes 10 times as long
-        needed = function.__code__.co_argcount - len(function.__defaults__ or ())
-        return max(0, needed - (function is not job))
-    try:
-        parameters = inspect.signature(job).parameters.values()
-    except (TypeError, ValueError):
-        return 0
-    return sum(one.kind in POSITIONAL and one.default is one.empty for one in parameters)
 
 
 __all__ = ["Call", "Entry", "EntryOptions", "Planned", "plan_entry", "read_crontab", "read_zone"]

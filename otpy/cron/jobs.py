@@ -1,180 +1,277 @@
-"""The jobs that run on this node: their start, their time limit and their outcome."""
+"""The jobs that run on this node: their start, their time limit and their outcome.
 
-from collections.abc import Callable, Mapping
+The outcome of an attempt is known when its process ends. Its code may run on, because a thread
+cannot be killed. This node then keeps the claim, and the ledger gets the outcome when the code has
+ended. So ``overlap`` and the next attempt wait for that code on every node.
+
+The ledger cannot know all such code: a claim may have been lost, or belong to an earlier ``Cron``
+process. So a slot that this node claims is also *held* while code of its entry runs here.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass
-from datetime import datetime, timedelta
-from functools import partial
+from datetime import timedelta
 from typing import Any
 
-from otpy.cron.entry import (
-    Entry,
-    Planned,
-)
-from otpy.cron.job_body import body_of
-from otpy.cron.ledger import (
-    Claim,
-    Database,
-    End,
-    State,
-)
+from otpy.cron.entry import Planned
+from otpy.cron.job_body import Attempt, Runner
+from otpy.cron.job_code import CODE_ENDED, CodeOfNode, JobCode
+from otpy.cron.job_problems import JobProblems
+from otpy.cron.ledger import Claim, Database, End, State, Turn
 from otpy.cron.options import CronOptions
 from otpy.cron.slot import Slot, SlotTransaction
 from otpy.machines.cron import YEAR
 from otpy.runtime import process
+from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
-from otpy.runtime.spawning import spawn
-from otpy.terms.errors import (
-    StartError,
-)
+from otpy.runtime.spawning import launch
+from otpy.terms.errors import ReceiveTimeout, StartError
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import sendable
-from otpy.terms.reasons import KILL, is_shutdown
+from otpy.terms.reasons import KILL, NORMAL, is_word
 from otpy.terms.texts import text_of
-from otpy.terms.values import is_seconds
+from otpy.terms.values import is_seconds, is_tuple
 
 LOG = logger("otpy.cron")
 STOPPED = "its node stopped"
+TIME_LIMIT, CHECK = "time_limit", "check_job"  # the messages of a job's timers
+WAITING_OVERLAPS = ("skip", "queue")  # with which a job keeps later slots from running
 
 # Seconds.
 START_RETRY_INTERVAL = 1.0  # until the next attempt to start a job for which there was no thread
 FALLBACK_BACKOFF = 15.0  # until the next attempt, if the back-off function of an entry fails
+HANG_TIME = 1.0  # for which a job runs, or its code runs on, before it may be reported
+UNWIND_TIME = 0.25  # for the code of jobs to end that are killed because ``Cron`` stops
+QUEUE_WAIT_TIME = 60.0  # for which slots wait for a queue that does not move, before it is reported
 
 DEFAULT_QUEUE_LIMIT = 100  # jobs that run at once on a node in a queue without a limit of its own
 MAX_REASON_LENGTH = 500  # characters of a reason in the ledger
 
 
-@dataclass
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """How an attempt has ended. ``pause`` is the seconds until the next one, if one follows."""
+
+    state: State
+    reason: str | None = None
+    pause: float | None = None
+
+
+@dataclass(eq=False)
 class Running:
-    """A job that runs."""
+    """An attempt that this node has claimed, until its code has ended."""
 
     claim: Claim
     planned: Planned
-    pid: Pid
+    code: JobCode
     began: float  # by the node's clock
-    late: float | None  # seconds between the planned and the real start; None without a plan
+    body: Attempt | None = None  # None while it is held
+    pid: Pid | None = None
+    late: float | None = None  # seconds between the planned and the real start, if it has a plan
     stopped: str | None = None  # why it must end before its time
     is_late: bool = False  # it has used up its time
+    outcome: Outcome | None = None  # once its process has ended
+    is_recorded: bool = False
+    limit_timer: Ref | None = None
+    check_timer: Ref | None = None
+
+    @property
+    def is_in_the_way(self) -> bool:
+        """True if no other run of the entry may begin beside it, or its slot may run again."""
+        entry, outcome = self.planned.entry, self.outcome
+        return entry.overlap != "allow" or (outcome is not None and outcome.pause is not None)
 
 
 class Jobs:
-    """The jobs of one ``Cron`` process. Their ends go to ``record``, for the ledger."""
+    """The jobs of one ``Cron`` process. Their ends go to ``record``, for the ledger.
+
+    ``planned`` and ``paused`` are the scheduler's own, which it keeps up to date.
+    """
 
     def __init__(
         self,
         node: Node,
         options: CronOptions,
         planned: Mapping[str, Planned],
+        paused: Container[str],
         database: Database,
         record: Callable[[End], None],
     ) -> None:
         self.node = node
+        self.me = current()
+        self.planned = planned
+        self.paused = paused
         self.database = database
         self.record = record
+        self.around = options.get("around")
         limits = options.get("queues", {})
         queues = {one.entry.queue for one in planned.values()}
         self.queues = {queue: limits.get(queue, DEFAULT_QUEUE_LIMIT) for queue in queues}
-        self.bodies: dict[str, Callable[[Any, Slot], Any]] = {}
-        self.running: dict[Ref, Running] = {}
+        self.runners: dict[str, Runner] = {}
+        self.running: dict[Claim, Running] = {}
+        self.monitors: dict[Ref, Running] = {}
+        self.held: dict[str, list[Running]] = {}  # by entry
+        self.code = node.own(CodeOfNode).of(options.get("name"))
+        self.problems = JobProblems(node)
 
     def claims(self) -> list[Claim]:
         """Return the claims that this node must keep."""
-        return [job.claim for job in self.running.values()]
+        return [claim for claim, job in self.running.items() if not job.is_recorded]
 
     def room(self) -> dict[str, int]:
         """Return how many more jobs of each queue may run on this node."""
-        room = dict(self.queues)
-        for job in self.running.values():
-            room[job.planned.entry.queue] -= 1
-        return room
+        taken = Counter(job.planned.entry.queue for job in self.running.values())
+        return {queue: limit - taken[queue] for queue, limit in self.queues.items()}
+
+    @staticmethod
+    def concerns(message: object) -> bool:
+        """Return whether a message to the ``Cron`` process is for ``handle``."""
+        if is_tuple(message) and len(message) == 2 and isinstance(message[1], Claim):
+            return is_word(message[0], TIME_LIMIT, CHECK, CODE_ENDED)
+        return isinstance(message, Down)
 
     def handle(self, message: Any) -> None:
         """Handle a message to the ``Cron`` process, if it concerns a job."""
-        match message:
-            case Down(ref=ref, reason=reason):
-                self.ended(ref, reason)
-            case ("time_limit", ref):
-                self.too_long(ref)
-            case _:
-                pass
+        if not self.concerns(message):
+            return
+        if isinstance(message, Down):
+            if (ended := self.monitors.pop(message.ref, None)) is not None:
+                self.ended(ended, message.reason)
+            return
+        what, claim = message
+        job = self.running.get(claim)
+        if job is None:
+            self.start_held(claim.name)  # the code may be that of an earlier ``Cron``
+        elif what == TIME_LIMIT:
+            self.too_long(job)
+        elif what == CHECK:
+            self.check(job)
+        elif job.outcome is not None:
+            self.release(job)
+
+    def timer(self, what: str, job: Running, seconds: float) -> Ref:
+        """Have a message about a job after some seconds."""
+        return process.send_after(self.me.pid, (what, job.claim), seconds)
+
+    # The start.
 
     def run(self, claim: Claim, planned: Planned) -> None:
-        """Start a job in a process of its own."""
-        entry = planned.entry
+        """Start a job in a process of its own, as soon as no code is in its way."""
+        if claim in self.running:
+            return
+        job = Running(claim, planned, JobCode(self.me, claim), self.node.clock.now())
+        self.running[claim] = job
+        if self.code_in_the_way(job) is None:
+            self.start(job)
+        else:
+            self.held.setdefault(claim.name, []).append(job)
+            self.check_in(job, HANG_TIME)
+
+    def code_in_the_way(self, job: Running) -> JobCode | None:
+        """Return code on this node beside which a job must not begin, and subscribe to its end."""
+        claim, overlaps = job.claim, job.planned.entry.overlap == "allow"
+        if overlaps and claim.attempt == 1:
+            return None
+        for code in self.code.of(claim.name):
+            if (not overlaps or code.claim.slot == claim.slot) and code.notify(self.me):
+                return code
+        return None
+
+    def start_held(self, name: str) -> None:
+        """Start the held jobs of an entry whose way is free now."""
+        for job in self.held.pop(name, ()):
+            if job.outcome is not None:
+                continue
+            if self.code_in_the_way(job) is None:
+                self.problems.hangs_no_more(job.claim)
+                self.start(job)
+            else:
+                self.held.setdefault(name, []).append(job)
+
+    def start(self, job: Running) -> None:
+        """Start the process of a job."""
+        claim, entry = job.claim, job.planned.entry
+        runner = self.runners.get(claim.name)
+        if runner is None:
+            runner = self.runners[claim.name] = Runner(entry.job, self.around)
+        database = self.database
         slot = Slot(
-            claim.name,
-            claim.at,
-            claim.attempt,
-            claim.id,
-            partial(SlotTransaction, self.database, claim),
+            claim.name, claim.at, claim.attempt, claim.id, lambda: SlotTransaction(database, claim)
         )
+        body = Attempt(runner, slot)
         try:
-            pid, ref = spawn(self.body(entry), entry.job, slot, link=True, monitor=True)
+            proc, ref = launch(
+                self.me, runner.kind, body, link=True, monitor=True, attach=job.code.add_process
+            )
         except StartError as error:  # the system has no more threads
             LOG.warning("%s: %s has to wait: %s", self.node.name, claim.id, error)
-            again = self.database.now() + timedelta(seconds=START_RETRY_INTERVAL)
-            self.record(End(claim, "waiting", str(error), again))
+            job.outcome = Outcome("waiting", str(error), START_RETRY_INTERVAL)
+            self.release(job)
             return
-        late = None
+        assert ref is not None
+        self.monitors[ref] = job
+        self.code.add(job.code)
+        job.body, job.pid, job.began = body, proc.pid, self.node.clock.now()
         if claim.at is not None and claim.attempt == 1:
-            late = (self.database.now() - claim.at).total_seconds()
-        self.running[ref] = Running(claim, planned, pid, self.node.clock.now(), late)
+            job.late = (database.now() - claim.at).total_seconds()
         if entry.timeout is not None:
-            process.send_after(process.self_pid(), ("time_limit", ref), entry.timeout)
+            job.limit_timer = self.timer(TIME_LIMIT, job, entry.timeout)
+        if entry.overlap in WAITING_OVERLAPS:
+            self.check_in(job, HANG_TIME)
 
-    def body(self, entry: Entry) -> Callable[[Any, Slot], Any]:
-        """Return the function that runs the job of an entry."""
-        found = self.bodies.get(entry.name)
-        if found is None:
-            found = self.bodies[entry.name] = body_of(entry.job)
-        return found
+    # The end.
 
     def stop(self, claim: Claim, reason: str) -> None:
         """Kill a job that must not go on."""
-        job = next(job for job in self.running.values() if job.claim == claim)
+        job = self.running.get(claim)
+        if job is None or job.stopped is not None or job.outcome is not None:
+            return
         LOG.warning("%s: %s is ended: %s", self.node.name, claim.id, reason)
         job.stopped = reason
-        process.exit(job.pid, KILL)
+        if job.pid is None:
+            self.ended(job, KILL)
+        else:
+            process.exit(job.pid, KILL)
 
-    def too_long(self, ref: Any) -> None:
+    def too_long(self, job: Running) -> None:
         """Kill a job whose time is over."""
-        job = self.running.get(ref)
-        if job is not None and job.stopped is None:
+        if job.pid is not None and job.stopped is None and job.outcome is None:
             job.is_late = True
             process.exit(job.pid, KILL)
 
-    def ended(self, ref: Ref, reason: Any) -> None:
-        """Record the end of a job, or plan its next attempt."""
-        job = self.running.pop(ref, None)
-        if job is None:
+    def ended(self, job: Running, reason: Any) -> None:
+        """Judge a job whose process has ended, and release it unless its code runs on."""
+        outcome = job.outcome = self.judge(job, reason)
+        self.emit(outcome.state, job.claim.name, job.claim.id, outcome.reason, job)
+        # What a job that has succeeded leaves running, it leaves on purpose.
+        if outcome.state == "done" or not job.code.notify(self.me):
+            self.release(job)
             return
+        if not job.is_in_the_way:
+            self.record_outcome(job, outcome)
+        self.check_in(job, HANG_TIME)
+
+    def judge(self, job: Running, reason: Any) -> Outcome:
+        """Return the outcome of a job by the exit reason of its process, and log a failure."""
         entry, claim = job.planned.entry, job.claim
-        until: datetime | None = None
-        text: str | None = None
-        state: State = "done"
+        killed = job.is_late or job.stopped is not None
+        if is_word(reason, NORMAL) or (job.body is not None and job.body.succeeded and not killed):
+            self.problems.recovered(claim.name)
+            return Outcome("done")
         if job.stopped is not None:
-            state, text = "interrupted", job.stopped
-        elif job.is_late or not is_shutdown(reason):
-            state = "failed"
-            text = f"it ran for more than {entry.timeout:g} s" if job.is_late else text_of(reason)
-            if claim.attempt < entry.max_attempts:
-                until = self.database.now() + timedelta(seconds=self.pause_after(job))
-                LOG.warning(
-                    "%s: %s failed; attempt %d of %d follows at %s: %s",
-                    self.node.name,
-                    claim.id,
-                    claim.attempt + 1,
-                    entry.max_attempts,
-                    until,
-                    text,
-                )
-            else:
-                LOG.error("%s: %s failed: %s", self.node.name, claim.id, text)
-        self.emit(state, claim.name, claim.id, text, job)
-        if text is not None:  # PostgreSQL stores no character 0
-            text = sendable(text[:MAX_REASON_LENGTH]).replace("\0", "?")
-        self.record(End(claim, state if until is None else "waiting", text, until))
+            return Outcome("interrupted", job.stopped)
+        text = f"it ran for more than {entry.timeout:g} s" if job.is_late else text_of(reason)
+        pause = self.pause_after(job) if claim.attempt < entry.max_attempts else None
+        if pause is None:
+            LOG.error("%s: %s failed: %s", self.node.name, claim.id, text)
+        else:
+            again = f"attempt {claim.attempt + 1} of {entry.max_attempts} follows in {pause:g} s"
+            LOG.warning("%s: %s failed; %s: %s", self.node.name, claim.id, again, text)
+        self.problems.failed(claim.name, text, self.database.now())
+        return Outcome("failed", text, pause)
 
     def pause_after(self, job: Running) -> float:
         """Return the seconds until the next attempt of a job."""
@@ -185,15 +282,129 @@ class Jobs:
             return FALLBACK_BACKOFF
         return min(seconds, YEAR) if is_seconds(seconds) else FALLBACK_BACKOFF
 
+    def record_outcome(self, job: Running, outcome: Outcome) -> None:
+        """Hand the outcome of a job to the ledger, once."""
+        if job.is_recorded:
+            return
+        job.is_recorded = True
+        state, text, until = outcome.state, outcome.reason, None
+        if text is not None:  # PostgreSQL stores no character 0
+            text = sendable(text[:MAX_REASON_LENGTH]).replace("\0", "?")
+        if outcome.pause is not None:
+            state, until = "waiting", self.database.now() + timedelta(seconds=outcome.pause)
+        self.record(End(job.claim, state, text, until))
+
+    def release(self, job: Running) -> None:
+        """Record the outcome of a job, and let other jobs take its place."""
+        assert job.outcome is not None
+        name = job.claim.name
+        del self.running[job.claim]
+        for timer in (job.limit_timer, job.check_timer):
+            if timer is not None:
+                process.cancel_timer(timer)
+        if job.outcome.state == "done" or not job.code:
+            self.code.remove(job.code)
+        self.record_outcome(job, job.outcome)
+        self.problems.hangs_no_more(job.claim)
+        self.problems.queues_move((job.planned.entry.queue,))
+        self.start_held(name)
+
+    def wait(self, seconds: float) -> None:
+        """Handle the next message about a job, if one comes in time; for a ``Cron`` that stops."""
+        try:
+            self.handle(process.receive(where=self.concerns, timeout=seconds))
+        except ReceiveTimeout:
+            pass
+
     def give_up(self) -> None:
-        """Kill the remaining jobs when ``Cron`` stops, and hand on those that may run again."""
+        """Kill the remaining jobs because ``Cron`` stops, and hand on those that may run again.
+
+        The claim of a job whose code runs on is left to lapse, so that its successor begins as late
+        as after the death of this node.
+        """
+        self.held.clear()
+        self.monitors.clear()
         for job in self.running.values():
-            process.exit(job.pid, KILL)
-            again = job.planned.entry.promise == "at_least_once"
-            state: State = "waiting" if again else "interrupted"
-            self.emit("interrupted", job.claim.name, job.claim.id, STOPPED, job)
-            self.record(End(job.claim, state, STOPPED))
-        self.running.clear()
+            if job.outcome is not None:
+                continue
+            again = job.pid is None or job.planned.entry.promise == "at_least_once"
+            job.outcome = Outcome("interrupted", STOPPED, 0.0 if again else None)
+            if job.pid is not None:
+                process.exit(job.pid, KILL)
+                self.emit("interrupted", job.claim.name, job.claim.id, STOPPED, job)
+        for job in list(self.running.values()):
+            if not (job.is_in_the_way and job.code.notify(self.me)):
+                self.release(job)
+        until = self.node.clock.now() + UNWIND_TIME
+        while self.running and (left := until - self.node.clock.now()) > 0:
+            self.wait(left)
+        for claim in self.claims():
+            LOG.warning(
+                "%s: cron stops, but the code of %s runs on. When its claim has lapsed, another "
+                "node may run the job beside it",
+                self.node.name,
+                claim.id,
+            )
+
+    # Jobs that hold up others.
+
+    def check_in(self, job: Running, seconds: float) -> None:
+        """Have ``check`` called after some seconds, and not before."""
+        if job.check_timer is not None:
+            process.cancel_timer(job.check_timer)
+        job.check_timer = self.timer(CHECK, job, seconds)
+
+    def check(self, job: Running) -> None:
+        """Report a job that holds up others, or check again when it will."""
+        claim = job.claim
+        if job.outcome is not None:
+            waits = "No other run of its entry begins until it ends"
+            self.problems.hangs(
+                claim,
+                f"has ended ({job.outcome.reason}), but its code runs on, because a thread cannot "
+                f"be killed. {waits if job.is_in_the_way else 'It keeps its place in the queue'}; "
+                "give the call in which it waits a timeout of its own",
+            )
+        elif job.pid is None:
+            if (code := self.code_in_the_way(job)) is not None:
+                self.problems.hangs(claim, f"waits, because the code of {code.claim.id} still runs")
+        elif (left := self.seconds_until_next_slot(job)) is None:
+            return
+        elif left > 0:
+            self.check_in(job, left)
+        else:
+            self.problems.hangs(
+                claim,
+                f"still runs, as {job.pid!r}, and keeps later slots of its entry from running. If "
+                "it hangs, give the entry a timeout",
+            )
+
+    def seconds_until_next_slot(self, job: Running) -> float | None:
+        """Return the seconds until the first slot that a job keeps from running, if any."""
+        planned = self.planned[job.claim.name]
+        if planned.expression is None or planned.entry.overlap not in WAITING_OVERLAPS:
+            return None
+        now = self.database.now()
+        began = now - timedelta(seconds=self.node.clock.now() - job.began)
+        after = now if job.claim.name in self.paused else began
+        following = planned.expression.next_after(after, planned.zone)
+        if following is None:
+            return None
+        return (following - now).total_seconds() + planned.entry.jitter
+
+    def review(self, turn: Turn) -> None:
+        """Update the problems that depend on other nodes. While all is well, this reads nothing."""
+        if (since := self.problems.successes_wanted_since()) is not None:
+            self.problems.review(turn.successes(since), self.paused, self.database.now())
+        still = {queue for queue, room in self.room().items() if room <= 0}
+        oldest: dict[str, Claim] = {}
+        for job in self.running.values():
+            oldest.setdefault(job.planned.entry.queue, job.claim)
+            if self.node.clock.now() - job.began < QUEUE_WAIT_TIME:
+                still.discard(job.planned.entry.queue)
+        waiting = turn.waiting_entries(QUEUE_WAIT_TIME) if still else []
+        wanted = {self.planned[name].entry.queue for name in waiting if name in self.planned}
+        self.problems.queues_stand_still({queue: oldest[queue] for queue in still & wanted})
 
     def emit(
         self, outcome: str, entry: str, slot: str, reason: str | None, job: Running | None = None

@@ -519,6 +519,22 @@ class Turn:
         )
         return list({row.name: row for row in reversed(rows)}.values())
 
+    def successes(self, since: datetime) -> dict[str, datetime]:
+        """Return when each entry has last succeeded, of those that have after ``since``."""
+        rows = self.made.rows(
+            "SELECT name, MAX(CASE WHEN state = 'done' THEN finished END) FROM otpy_cron_slot "
+            "WHERE finished > ? AND finished <= ? GROUP BY name",
+            micros(since),
+            self.now,
+        )
+        return {name: instant(finished) for name, finished in rows if finished is not None}
+
+    def waiting_entries(self, seconds: float) -> list[str]:
+        """Return the entries with a slot that could have begun ``seconds`` ago."""
+        before = self.now - timedelta(seconds=seconds) // MICROSECOND
+        waiting = "SELECT DISTINCT name FROM otpy_cron_slot WHERE state = 'waiting' AND until < ?"
+        return [name for (name,) in self.made.rows(waiting, before)]
+
     def _slots(self, which: str, *values: Any) -> list[SlotRow]:
         found = self.made.rows(
             "SELECT name, slot, at, state, attempt, holder, until, started, finished, reason "

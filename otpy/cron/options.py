@@ -1,11 +1,11 @@
 """The options of ``Cron``, and their checks."""
 
+from difflib import get_close_matches
 from typing import Any, Required, TypedDict
 
+from otpy.cron.callables import check_hook
 from otpy.machines.cron import YEAR
-from otpy.terms.errors import (
-    BadArgument,
-)
+from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import is_mapping, is_seconds, is_whole
 
@@ -16,6 +16,7 @@ class CronOptions(TypedDict, total=False):
     crontab: Required[Any]
     ledger: Any
     queues: dict[str, int]
+    around: Any
     name: str
     poll: float
     claim_time: float
@@ -33,10 +34,16 @@ class QuietOptions(dict[str, Any]):
 def check_options(arg: object) -> CronOptions:
     """Return the options of ``Cron``. Raises ``BadArgument``."""
     known = CronOptions.__annotations__
-    if not is_mapping(arg) or "crontab" not in arg:
-        raise BadArgument(f'Cron got {shown(arg)}; expected {{"crontab": [...]}}')
+    # Only the keys are shown, because a value under a mistyped key may have a password.
+    if not is_mapping(arg):
+        raise BadArgument(f'Cron got a {type(arg).__name__}; expected {{"crontab": [...]}}')
     if unknown := [key for key in arg if key not in known]:
-        raise BadArgument(f"Cron got {shown(unknown[0])}; expected {', '.join(known)}")
+        near = get_close_matches(str(unknown[0]).lower(), known, 1)
+        raise BadArgument(f"Cron got {shown(unknown[0])}; expected {', '.join(near or known)}")
+    if "crontab" not in arg:
+        raise BadArgument('Cron got no crontab; expected {"crontab": [...]}')
+    if arg.get("around") is not None:
+        check_hook(arg["around"])
     for what, least in (("poll", 0.01), ("claim_time", 0.1), ("keep", 0.0), ("shutdown", 0.0)):
         value: object = arg.get(what, least)
         if not is_seconds(value) or not least <= value <= YEAR:

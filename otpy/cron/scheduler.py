@@ -48,11 +48,9 @@ from otpy.runtime.logger import logger
 from otpy.runtime.process_state import From
 from otpy.terms.errors import (
     BadArgument,
-    ReceiveTimeout,
     StoreError,
     StoreRefused,
 )
-from otpy.terms.messages import Down
 from otpy.terms.names import text_of_pid
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
@@ -83,6 +81,8 @@ class Cron(GenServer["Scheduler"]):
       ``~/.otpy/cron``, which all programs of the user share whose jobs come from the same folder.
     - ``queues``: how many jobs of a queue run at once on this node, such as ``{"reports": 2}``; 100
       for a queue that is not named.
+    - ``around``: a function that returns a context manager, inside which each attempt of each job
+      runs. If it has a parameter, it gets the slot.
     - ``name``: the local name of the process, "otpy_cron" by default.
     - ``poll``: the seconds between two polls for what other nodes have written to the ledger.
     - ``claim_time``: the seconds after which the slots of a silent node are taken over.
@@ -165,7 +165,7 @@ class Scheduler:
         self.found: dict[str, tuple[Planned, datetime, datetime | None]] = {}  # by ``after``
         self.seen = 0  # the number of the last change of an entry that this process knows
         self.ends: list[End] = []  # not in the ledger yet
-        self.jobs = Jobs(self.node, options, planned, self.database, self.record)
+        self.jobs = Jobs(self.node, options, planned, self.paused, self.database, self.record)
         self.next_delayed: datetime | None = None
         self.may_wait = True  # whether a slot may wait for the end of a job
         self.now = EPOCH  # by the ledger's clock, at the last tick
@@ -273,6 +273,7 @@ class Scheduler:
                 turn.finish(end)
             if renews:
                 turn.renew(claims)
+                self.jobs.review(turn)
             if renews or not self.started:
                 start = turn.live()
                 if start is not None and not self.started:
@@ -414,12 +415,8 @@ class Scheduler:
     def end(self) -> None:
         """Let the jobs finish, and hand on those that cannot."""
         until = self.node.clock.now() + self.shutdown - LAST_SECOND
-        while self.jobs.running and (left := until - self.node.clock.now()) > 0:
-            try:
-                down = process.receive(Down, timeout=min(left, self.renewal))
-                self.jobs.ended(down.ref, down.reason)
-            except ReceiveTimeout:
-                pass
+        while self.jobs.claims() and (left := until - self.node.clock.now()) > 0:
+            self.jobs.wait(min(left, self.renewal))
             self.write_down()
         self.jobs.give_up()
         if not self.ends:  # the others notice that this node has left, at the latest by its silence

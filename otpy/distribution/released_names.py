@@ -23,6 +23,7 @@ MOVED: tuple[tuple[str, str, str], ...] = (
         "Request RequestId RequestIds reqids_add reqids_new reqids_size reqids_to_list",
     ),
     ("otpy.behaviours._rex", "otpy.distribution.rpc", "in_turn"),
+    ("otpy.cron.entry", "otpy.cron.callables", "Call"),
     ("otpy.cron.scheduler", "otpy.cron.options", "CronOptions"),
     ("otpy.cron.scheduler", "otpy.cron.slot", "Slot SlotLost"),
     ("otpy.runtime.belongings", "otpy.runtime.resources", "controlling_process disown own"),

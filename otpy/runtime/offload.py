@@ -199,6 +199,8 @@ def start_offload(me: Process, begin: Starter[T], code: bool = False) -> None:
         if counted:
             resources.offload_over(me.pid)
         me.submit(ReplySignal(me.pid, ref, True, value))
+        if me.part_of is not None:  # it counts this call if the process has died meanwhile
+            me.part_of.over(tag)
 
     try:
         begin(done)
@@ -206,6 +208,8 @@ def start_offload(me: Process, begin: Starter[T], code: bool = False) -> None:
         if counted:
             resources.offload_over(me.pid)
         me.call_tag = 0
+        if me.part_of is not None:
+            me.part_of.over(tag)
         raise
 
 

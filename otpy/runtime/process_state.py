@@ -789,12 +789,12 @@ class Process:
             for orphan in list(self.node.orphans.values()):
                 if self.pid in orphan.ancestors:
                     at_work.add_process(orphan)
+        if offload_tag:
+            at_work.add(offload_tag)
         if not held:
             return False
         if midst:
             at_work.add(self.pid)
-        if offload_tag:
-            at_work.add(offload_tag)
         if not at_work:
             return False
         self.at_work = at_work

@@ -1,0 +1,118 @@
+"""The lasting problems of jobs: an entry that keeps failing, a job that hangs, a full queue.
+
+The node on which a job fails or hangs reports it. The next success may be on any node, so a node
+with a failing entry looks for one in the ledger.
+"""
+
+import logging
+from collections.abc import Container, Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+
+from otpy.cron.ledger import Claim
+from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
+from otpy.runtime.problems import Problem
+
+LOG = logger("otpy.cron")
+FAILING, HANGING, QUEUE_FULL = "cron_job_failing", "cron_job_hanging", "cron_queue_full"
+FAILURES_IN_A_ROW = 2  # of the attempts of an entry, from which on it counts as failing
+COMMIT_DELAY = timedelta(seconds=60)  # by which a row may appear later than the time that it has
+
+
+@dataclass(slots=True)
+class _Failures:
+    """The attempts of an entry that have failed on this node since its last success."""
+
+    count: int
+    last: datetime  # by the ledger's clock
+
+
+class JobProblems:
+    """The problems of the jobs of one ``Cron`` process."""
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.failures: dict[str, _Failures] = {}
+        self.hanging: dict[str, dict[Claim, str]] = {}  # the cause for each job, by entry
+        self.full: set[str] = set()
+        self.reviewed: datetime | None = None
+
+    def problem(self, kind: str, subject: str) -> Problem:
+        """Return the problem of an entry or a queue."""
+        return Problem(self.node, LOG, kind, subject)
+
+    # Failures.
+
+    def failed(self, name: str, reason: str, now: datetime) -> None:
+        """Count a failed attempt."""
+        if not self.failures:
+            self.reviewed = now
+        failures = self.failures.setdefault(name, _Failures(0, now))
+        failures.count += 1
+        failures.last = now
+        if failures.count >= FAILURES_IN_A_ROW:
+            self.problem(FAILING, name).report(
+                f"{self.node.name}: the job {name} has failed {failures.count} times in a row on "
+                f"this node: {reason}",
+                logging.ERROR,
+            )
+
+    def recovered(self, name: str, how: str = "has succeeded again") -> None:
+        """Forget the failures of an entry."""
+        if self.failures.pop(name, None) is not None:
+            self.problem(FAILING, name).clear(f"{self.node.name}: the job {name} {how}")
+
+    def successes_wanted_since(self) -> datetime | None:
+        """Return from when on ``review`` needs the successes of other nodes, if it does."""
+        return self.reviewed - COMMIT_DELAY if self.failures and self.reviewed else None
+
+    def review(
+        self, successes: Mapping[str, datetime], paused: Container[str], now: datetime
+    ) -> None:
+        """Forget the failures of entries that have succeeded elsewhere since, or are paused."""
+        self.reviewed = now
+        for name, failures in list(self.failures.items()):
+            if name in successes and successes[name] > failures.last:
+                self.recovered(name)
+            elif name in paused:
+                self.recovered(name, "is paused")
+
+    # Jobs that do not end.
+
+    def hangs(self, claim: Claim, cause: str) -> None:
+        """Report a job that is in the way of later runs."""
+        text = f"{self.node.name}: {claim.id} {cause}"
+        self.hanging.setdefault(claim.name, {})[claim] = text
+        self.problem(HANGING, claim.name).report(text)
+
+    def hangs_no_more(self, claim: Claim) -> None:
+        """Withdraw the report of a job, if there is one."""
+        others = self.hanging.get(claim.name)
+        if others is None or others.pop(claim, None) is None:
+            return
+        problem = self.problem(HANGING, claim.name)
+        if others:
+            problem.report(next(iter(others.values())))
+        else:
+            del self.hanging[claim.name]
+            problem.clear(f"{self.node.name}: {claim.id} holds up no other run any more")
+
+    def queues_stand_still(self, oldest: Mapping[str, Claim]) -> None:
+        """Report the full queues for which slots wait, each with its oldest job."""
+        for queue, claim in oldest.items():
+            self.problem(QUEUE_FULL, queue).report(
+                f"{self.node.name}: slots wait because the queue {queue} is full and none of its "
+                f"jobs ends; the oldest is {claim.id}. Give the jobs a timeout, or raise the limit "
+                "in queues="
+            )
+        self.queues_move(self.full - oldest.keys())
+        self.full.update(oldest)
+
+    def queues_move(self, queues: Iterable[str]) -> None:
+        """Withdraw the reports of queues, if there are any."""
+        for queue in self.full.intersection(queues):
+            self.full.remove(queue)
+            self.problem(QUEUE_FULL, queue).clear(
+                f"{self.node.name}: the queue {queue} moves again"
+            )
