@@ -331,7 +331,7 @@ MODULES = [
     ),
     (telemetry, "EVENTS Event plain"),
     (observer, "Access app"),
-    (metrics, "ALERTS METRICS app registry"),
+    (metrics, "ALERTS METRICS app collector registry"),
     (tracing, "start stop"),
     (
         horde.registry,

@@ -23,8 +23,8 @@ lifespan, so handlers find its names. If the task is a process already, as in a 
 """
 
 import asyncio
-import os
 import signal
+import sys
 import threading
 import time
 from collections.abc import (
@@ -43,10 +43,12 @@ from contextlib import (
 )
 from contextvars import ContextVar
 from functools import partial
+from pathlib import Path
 from typing import Any, Unpack
 
 from otpy.behaviours import supervisor as plain
 from otpy.behaviours._withdrawal import withdraw
+from otpy.bridges._server_exit import ServerExit
 from otpy.bridges._successors import Successors
 from otpy.bridges._worker_node import Starter, worker_node
 from otpy.bridges.aio import _run, receive, supervisor
@@ -57,6 +59,7 @@ from otpy.runtime._default import check_node, default_or_none, set_default_node
 from otpy.runtime.arguments import check_function, check_seconds
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
+from otpy.runtime.problems import FIRST_REPEAT, LONGEST_REPEAT
 from otpy.runtime.reports import shown_reason
 from otpy.terms.errors import (
     BadArgument,
@@ -75,6 +78,7 @@ TAKEOVER_PAUSE = 0.3  # seconds in which the signal that stops all workers reach
 SUCCESSOR_SHARE = 0.5  # of the time to stop, for the wait for a worker that is starting
 # For ``on_end``: why the tree gave up. Its exit reason is only "shutdown".
 _CAUSE: ContextVar[str | None] = ContextVar("otpy_asgi_cause", default=None)
+_EXIT: ContextVar[ServerExit | None] = ContextVar("otpy_asgi_exit", default=None)
 Message = MutableMapping[str, Any]
 Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
@@ -83,10 +87,13 @@ Children = list[Any] | tuple[Any, ...] | type[plain.Supervisor]
 
 
 def end_server(reason: Any) -> None:
-    """Stop the server by SIGTERM: the default ``on_end``, for a tree that ends by itself."""
+    """Stop the server gracefully, with exit code 1: the default ``on_end``.
+
+    A server that has several workers replaces this one, or stops.
+    """
     cause = _CAUSE.get() or shown_reason(reason)
     LOG.critical("the supervision tree ended: %s; the server stops", cause)
-    os.kill(os.getpid(), signal.SIGTERM)
+    (_EXIT.get() or ServerExit()).begin()
 
 
 class Flags(plain.FlagOptions, total=False):
@@ -130,8 +137,8 @@ def running(
     ``Lifespan`` wraps, then the tree and the node. A child that takes longer is killed. If its code
     runs on even so, that is logged.
 
-    ``on_end(reason)`` is called when the tree ends by itself. By default the server stops, as an
-    OTP node does when a permanent application ends.
+    ``on_end(reason)`` is called when the tree ends by itself. By default the server stops and
+    exits with a failure, as an OTP node does when a permanent application ends.
 
     Raises ``BadArgument``; entering the block raises what ``supervisor.start_link`` raises.
     """
@@ -203,11 +210,12 @@ class _Tree:
         outer, default = node.outer_loop, default_or_none()
         node.outer_loop = outer or asyncio.get_running_loop()
         set_default_node(node)
+        exit_ = ServerExit()
         try:
             async with _process_of(node):
                 begun: asyncio.Future[Pid] = asyncio.get_running_loop().create_future()
                 begin = partial(self._start, node)
-                keeper = asyncio.create_task(_keep(node, begin, begun, self.on_end))
+                keeper = asyncio.create_task(_keep(node, begin, begun, self.on_end, exit_))
                 try:
                     top_supervisor = await begun
                     try:
@@ -225,6 +233,7 @@ class _Tree:
                 await _stop_node(node, max(LEAST_STEP_TIME, budget.left()))
             else:
                 node.outer_loop = outer  # the node may outlive this loop
+            exit_.tree_stopped()
 
 
 async def _started(starter: Starter) -> Node:
@@ -342,6 +351,7 @@ async def _keep(
     begin: Callable[[], Awaitable[Pid]],
     begun: asyncio.Future[Pid],
     on_end: Callable[[Any], None],
+    exit_: ServerExit,
 ) -> None:
     """Start the tree, and call ``on_end`` if it ends by itself.
 
@@ -360,11 +370,12 @@ async def _keep(
             return  # ``running`` was cancelled, so the tree ends with this process
         begun.set_result(top_supervisor)
         try:
-            end: Exit = await receive(Exit, where=lambda exit_: exit_.pid == top_supervisor)
+            end: Exit = await receive(Exit, where=lambda one: one.pid == top_supervisor)
         finally:
             # The tree is stopped in order, not by the end of this process.
             process.unlink(top_supervisor)
         _CAUSE.set(why_gave_up(node, top_supervisor))
+        _EXIT.set(exit_)
         on_end(end.reason)
 
 
@@ -416,11 +427,29 @@ class Lifespan:
         check_function("Lifespan", app)
         self._app = app
         self._tree = _Tree(children, arg, **options)
+        self._next_complaint = 0.0  # about a request without a lifespan; never, once there is one
+        self._interval = FIRST_REPEAT
+
+    def _complain(self) -> None:
+        """Log that requests arrive without a lifespan: at the first one, then ever more rarely."""
+        self._next_complaint = time.monotonic() + self._interval
+        self._interval = min(2 * self._interval, LONGEST_REPEAT)
+        program = Path(sys.argv[0] if sys.argv else "")
+        LOG.error(
+            "the supervision tree does not run, because the server (%s) has sent a request but no "
+            "lifespan event. Daphne has no lifespan, uvicorn has none with --lifespan off, and a "
+            "mounted application gets none: wrap the outermost application in asgi.Lifespan, and "
+            "serve it with uvicorn, hypercorn or granian",
+            program.parent.name if program.stem == "__main__" else program.name,
+        )
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         if scope["type"] != "lifespan":
+            if time.monotonic() >= self._next_complaint:
+                self._complain()
             await self._app(scope, receive, send)
             return
+        self._next_complaint = float("inf")
         await receive()
         phase = "startup"
         budget = _Budget(self._tree.shutdown)

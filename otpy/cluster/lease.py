@@ -151,8 +151,15 @@ class Leases:
             self.node.after_stop(lambda _: store.close())
             try:
                 self.kept = store.load()
-            except BaseException:
+            except BaseException as error:
                 store.close()
+                if isinstance(error, OSError) and error.errno is not None:
+                    text = (
+                        f"state_dir of {self.node.name}: {store.folder} cannot be used "
+                        f"({error.strerror}); expected a directory that this user can write to, "
+                        "such as a volume of the container"
+                    )
+                    raise OSError(error.errno, text, error.filename) from None
                 raise
         gen_server.start(LeaseRestarter, self)
         self.node.before_stop(self._give_back)

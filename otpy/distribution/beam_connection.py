@@ -542,6 +542,9 @@ class BeamConnection:
             except ValueError as error:
                 self._malformed(error)
                 return
+            for beginning in self._assembly.make_room():
+                room = self._assembly.room
+                self._complain(beginning, f"because unfinished messages took over {room} bytes")
             if too_long:
                 self._complain_of_size(data)
             if too_long or not data:

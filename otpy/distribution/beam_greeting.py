@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
 MAX_GREETING_BYTES = 1024  # bytes of a message of the handshake
 MAX_READ_BYTES = 64 * 1024  # bytes that are read at once
+MAX_EARLY_BYTES = 4 << 20  # bytes kept until the answer comes, or ``max_message`` if that is more
 TLS_TAGS = (21, 22)  # first bytes of what TLS sends: an alert, or a part of its handshake
 TLS_HERE = "speaks TLS, and this node does not; expected Beam(tls=...) here, or a node without TLS"
 NO_PROTOCOL = "does not speak the distribution protocol"
@@ -143,6 +144,8 @@ class Greeting:
         self._unread += data
         if self._question is not None:
             self._read_frames()
+            if len(self._early) + len(self._unread) > max(MAX_EARLY_BYTES, self.beams.max_message):
+                self._begin(NEWEST_RELEASE)  # the connection has limits for what arrives
             return
         start = self._width
         while not self.over and self._question is None and len(self._unread) >= start:
@@ -219,7 +222,10 @@ class Greeting:
             self.sock.sendall(self._frames.pack(self._question.end()))
         except OSError:
             pass  # the connection notices that
-        self.beams.accepted(self.sock, self._peer, release, bytes(self._early + self._unread))
+        early = bytes(self._early + self._unread)
+        self._early.clear()  # the timers keep this object for a while
+        self._unread.clear()
+        self.beams.accepted(self.sock, self._peer, release, early)
 
     def _fail(self, why: str) -> None:
         self.close()

@@ -17,6 +17,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from pathlib import Path
 
+from otpy.runtime.arguments import typed_path
 from otpy.terms.errors import BadArgument, NodeError, WeakCookie
 from otpy.terms.secrets import trimmed
 
@@ -107,12 +108,12 @@ def cookie_of(environment: Mapping[str, str]) -> str | None:
     given = environment[source]
     try:
         if source == "OTPY_COOKIE_FILE":
-            return cookie_in(Path(given))
+            return cookie_in(typed_path(given))
         check_cookie(given)
         return given
     except OSError as error:
-        raise BadArgument(f"{source}={given}: {error.strerror}") from None
-    except (BadArgument, NodeError) as error:
+        raise BadArgument(f"{source}={trimmed(given)}: {error.strerror}") from None
+    except (BadArgument, NodeError, ValueError) as error:
         raise BadArgument(f"{source}: {error}") from None
 
 

@@ -39,6 +39,18 @@ LOCKED = "\n"  # follows an entry whose file is locked
 NO_LOCKS = (errno.ENOLCK, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
 
 
+class NoDirectory(NodeError):
+    """None of the user's directories can be written to, as on a read-only file system."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__(why)
+        self.why = why
+
+    def __str__(self) -> str:
+        advice = "set TMPDIR to a writable folder, or give directory="
+        return f"nodes cannot find each other here ({self.why}); {advice}"
+
+
 def user_paths() -> list[Path]:
     """The directories of this user's nodes. The one that earlier releases use comes first.
 
@@ -67,17 +79,22 @@ def _temporary() -> Path:
 
 
 def user_directories() -> "list[Directory]":
-    """The usable directories of ``user_paths``. Raises ``NodeError`` if there is none."""
+    """The usable directories of ``user_paths``. Raises ``NoDirectory`` if there is none."""
     usable: list[Directory] = []
     failures: list[str] = []
     for path in user_paths():
         try:
-            usable.append(Directory(path))
+            directory = Directory(path)
         except (OSError, NodeError) as error:
             failures.append(str(error))
+            continue
+        if os.access(path, os.W_OK):
+            usable.append(directory)
+        else:
+            failures.append(f"{path} cannot be written to")
     if not usable:
         why = "; ".join(failures) or "no directory can be written to"
-        raise NodeError(f"nodes cannot find each other here ({why}); give directory=")
+        raise NoDirectory(why)
     return usable
 
 

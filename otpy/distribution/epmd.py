@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 from otpy.machines import epmd
 from otpy.terms.errors import NodeError, NodeNameTaken
+from otpy.terms.secrets import trimmed
 
 CONNECTION_TIMEOUT = 5.0  # seconds for each connection
 DEFAULT_PORT = 4369
@@ -27,7 +28,7 @@ class Unreachable(Exception):
 
 def epmd_port(given: int | None) -> int:
     """Return the port of EPMD: the given one, that of ``ERL_EPMD_PORT``, or 4369."""
-    text = os.environ.get("ERL_EPMD_PORT", "")
+    text = trimmed(os.environ.get("ERL_EPMD_PORT", ""))
     if given is None and text.isdecimal():
         return int(text)
     return DEFAULT_PORT if given is None else given

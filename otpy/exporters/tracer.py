@@ -1,7 +1,8 @@
 """Traces for OpenTelemetry: spans of calls and casts, and the context that goes with them.
 
 A span is made only inside of another one that is recorded, so that timers and heartbeats make no
-traces. Within a node the whole context goes along, with its baggage; between nodes a
+traces. The context of a span that is not recorded goes along, too, because it carries the decision
+not to sample. Within a node the whole context goes along, with its baggage; between nodes a
 ``traceparent``, as the W3C defines it.
 
 A timer's message carries the context, too. But a timer that is armed while such a message is
@@ -12,7 +13,7 @@ import contextvars
 import inspect
 import sys
 from collections.abc import Callable, Generator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any
 
 from opentelemetry import trace as otel
@@ -126,20 +127,21 @@ class OpenTelemetry:
     def call(
         self, me: Process, server: Any, request: Any
     ) -> AbstractContextManager[Present] | None:
-        """Return a ``CLIENT`` span, or None outside of a recording one."""
+        """Return a ``CLIENT`` span, or None outside of a trace."""
         return self._span(me, server, request, SpanKind.CLIENT) if get_current() else None
 
     def cast(
         self, me: Process, server: Any, request: Any
     ) -> AbstractContextManager[Present] | None:
-        """Return a ``PRODUCER`` span, or None outside of a recording one."""
+        """Return a ``PRODUCER`` span, or None outside of a trace."""
         return self._span(me, server, request, SpanKind.PRODUCER) if get_current() else None
 
     def _span(
         self, me: Process, server: Any, request: Any, kind: SpanKind
     ) -> AbstractContextManager[Present] | None:
         if not otel.get_current_span().is_recording():
-            return None
+            present = self.sending(me)
+            return None if present is None else nullcontext(present)
         return self._sent(
             me,
             request,
@@ -161,8 +163,8 @@ class OpenTelemetry:
             span.end()
 
     def sending(self, me: Process) -> Present | None:
-        """Return the present context, or None outside of a recording span."""
-        return Present(me, get_current()) if otel.get_current_span().is_recording() else None
+        """Return the present context, or None outside of a trace."""
+        return Present(me, get_current()) if _in_trace() else None
 
     def timed(self, me: Process) -> Context | None:
         """Return the context for a timer's message.
@@ -170,7 +172,7 @@ class OpenTelemetry:
         A server arms most timers for a job of its own. They belong to the trace only if it arms
         them while it handles a call or cast of the trace.
         """
-        if not otel.get_current_span().is_recording():
+        if not _in_trace():
             return None
         if me.server is not None and not get_value(HANDLES):
             return None
@@ -183,10 +185,11 @@ class OpenTelemetry:
         context = _context_of(trace.context)
         span: Span | None = None
         if not isinstance(item, Timed):
+            context = set_value(HANDLES, True, context)
             method = _method(class_name(class_of(me)), item.request)
             span = self._tracer.start_span(
                 method,
-                set_value(HANDLES, True, context),
+                context,
                 SpanKind.SERVER if isinstance(item, Call) else SpanKind.CONSUMER,
                 _attributes(method)
                 | {
@@ -194,7 +197,8 @@ class OpenTelemetry:
                     "otpy.queue_seconds": me.node.clock.now() - trace.at,
                 },
             )
-            context = otel.set_span_in_context(span, set_value(HANDLES, True, context))
+            if span.get_span_context().is_valid:  # without an SDK it may not be
+                context = otel.set_span_in_context(span, context)
         token = attach(context)
         later = False
         try:
@@ -232,6 +236,11 @@ class OpenTelemetry:
         """Return a function that runs ``fn`` in the present context."""
         context = get_current()
         return Carried(fn, context) if context else fn
+
+
+def _in_trace() -> bool:
+    """Return whether the current span belongs to a trace, which need not be sampled."""
+    return otel.get_current_span().get_span_context().is_valid
 
 
 async def _finish(result: Any, span: Span | None, token: "contextvars.Token[Context]") -> Any:

@@ -28,6 +28,7 @@ QUESTIONS = {
     "stop": ("actions", "stop"),
     "log_level": ("actions", "log_level"),
     "addresses": ("addresses", "addresses"),
+    "web_server": ("web_server", "web_server"),
 }
 
 

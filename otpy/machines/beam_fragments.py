@@ -25,6 +25,9 @@ LATER: Final = b"\x83F"
 PIECES: Final = (FIRST, LATER)
 FRAGMENT_BYTES = 64 * 1024  # bytes of a frame in one fragment
 MAX_PAUSES = 4  # intervals in a row without a fragment, after which a frame is given up
+UNFINISHED_FRAMES = 4  # of the greatest size, whose bytes the unfinished frames may have together
+LEAST_UNFINISHED = 16 << 20  # bytes that they may have in any case, because many senders take turns
+OVERHEAD = 256  # bytes for which a fragment counts besides its contents
 _PLACE = Struct(">QQ")
 _SIZE = Struct(">I")
 _CUT: Final = tuple(
@@ -64,13 +67,43 @@ class Partial:
     left: int  # fragments to come
     pauses: int = 0  # intervals since the last one
 
+    @property
+    def memory(self) -> int:
+        """About how many bytes it takes."""
+        return self.size + OVERHEAD * len(self.parts)
+
+    @property
+    def beginning(self) -> bytes:
+        """The beginning of the frame, with its control message."""
+        return b"".join(self.parts[:2])
+
 
 class Assembly:
     """The frames that arrive in fragments on one connection."""
 
     def __init__(self, most: int) -> None:
         self._most = most  # bytes of a frame
-        self._partial: dict[int, Partial] = {}
+        self.room = max(UNFINISHED_FRAMES * most, LEAST_UNFINISHED)  # bytes of all frames
+        self._memory = 0
+        self._partial: dict[int, Partial] = {}  # the one with the latest fragment is the last
+
+    def _remove(self, number: int) -> Partial | None:
+        partial = self._partial.pop(number, None)
+        if partial is not None:
+            self._memory -= partial.memory
+        return partial
+
+    def make_room(self) -> list[bytes]:
+        """Give up frames until the others fit into ``room``; return their beginnings.
+
+        Those go first that have waited longest for a fragment.
+        """
+        given_up: list[bytes] = []
+        while self._memory > self.room:
+            number, partial = next(iter(self._partial.items()))
+            self._remove(number)
+            given_up.append(partial.beginning)
+        return given_up
 
     def interval(self) -> list[bytes]:
         """Count an interval of time; return the beginnings of the frames that are given up now.
@@ -81,8 +114,8 @@ class Assembly:
         for number, partial in list(self._partial.items()):
             partial.pauses += 1
             if partial.pauses > MAX_PAUSES:
-                del self._partial[number]
-                given_up.append(b"".join(partial.parts[:2]))
+                self._remove(number)
+                given_up.append(partial.beginning)
         return given_up
 
     def take(self, piece: bytes) -> tuple[bytes, bool]:
@@ -95,27 +128,22 @@ class Assembly:
         if len(piece) <= start:
             raise ValueError("a fragment that is cut short")
         number, left = _PLACE.unpack_from(piece, len(FIRST))
+        partial = self._remove(number)
         if piece.startswith(FIRST):
             if piece[start]:
                 raise ValueError("a fragment with a table of atoms")
-            partial = self._partial[number] = Partial([HEADER], len(HEADER), left)
+            partial = Partial([HEADER], len(HEADER), left)
             start += 1
-        else:
-            found = self._partial.get(number)
-            if found is None:
-                return b"", False
-            partial = found
-        if partial.left != left:
-            del self._partial[number]
+        if partial is None or partial.left != left:
             return b"", False
         partial.pauses = 0
         partial.parts.append(piece[start:])
         partial.size += len(piece) - start
         partial.left -= 1
         if partial.size > self._most:
-            del self._partial[number]
-            return b"".join(partial.parts[:2]), True
-        if partial.left:
-            return b"", False
-        del self._partial[number]
-        return b"".join(partial.parts), False
+            return partial.beginning, True
+        if not partial.left:
+            return b"".join(partial.parts), False
+        self._partial[number] = partial
+        self._memory += partial.memory
+        return b"", False

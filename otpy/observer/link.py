@@ -56,7 +56,7 @@ class Door:
 
     def _refusal(self, request: Request) -> Response | None:
         """Return the answer to a request that gets no page; None if it may pass."""
-        if not self._is_own(request.url) or is_foreign(request):
+        if is_foreign(request) or not self._is_own(request):
             return PlainTextResponse("This host or origin is not the observer's.\n", 403, SAFE)
         given = request.query_params.get("token")
         if given is not None and hmac.compare_digest(given.encode(), self.token.encode()):
@@ -65,9 +65,12 @@ class Door:
             return None
         return self._stop(request)
 
-    def _is_own(self, url: URL) -> bool:
+    def _is_own(self, request: Request) -> bool:
         """Return whether the host of a request is this server. Nobody can forge an address."""
-        host = (url.hostname or "").lower()
+        try:
+            host = (request.url.hostname or "").lower()
+        except ValueError:
+            return False
         return host in self.hosts or (self.any_address and is_address(host))
 
     def _signed(self, until: str) -> str:
@@ -114,9 +117,12 @@ def owner() -> str:
 
 
 def is_foreign(request: Request) -> bool:
-    """Return whether a page of another origin has made a request."""
+    """Return whether a page of another origin has made a request. A malformed one is foreign."""
     origin = request.headers.get("origin")
-    return origin is not None and URL(origin).netloc.lower() != request.url.netloc.lower()
+    try:
+        return origin is not None and URL(origin).netloc.lower() != request.url.netloc.lower()
+    except ValueError:
+        return True
 
 
 def is_address(host: str) -> bool:

@@ -13,6 +13,7 @@ from typing import Any, TypeVar, cast
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import NODE_EXPECTED, is_node_name
 from otpy.terms.pid import Pid, Ref
+from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown
 from otpy.terms.values import await_hint, is_hashable, is_instant, is_iterable, is_seconds
 
@@ -161,6 +162,20 @@ def checked_pid(value: object, what: str) -> Pid:
     if not isinstance(value, Pid):
         raise BadArgument(f"{what}({shown(value)}): expected a Pid{await_hint(value)}")
     return value
+
+
+def typed_path(text: str) -> Path:
+    """Return the path in a flag or variable, without a line end around it and with ``~`` expanded.
+
+    A path that exists as it was typed is kept, because it may hold data. Raises ``ValueError``.
+    """
+    if os.path.exists(text):
+        return Path(text)
+    path = Path(trimmed(text))
+    try:
+        return path if os.path.exists(path) else path.expanduser()
+    except RuntimeError:
+        raise ValueError("the home directory is not known; expected a path without a ~") from None
 
 
 def checked_path(what: str, value: Any) -> Path:

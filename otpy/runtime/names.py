@@ -135,6 +135,7 @@ def not_distributed(name: Global, node: str) -> NotDistributed:
     """Return the error for the use of a ``Global`` name on a node that is in no cluster."""
     return NotDistributed(
         f"{shown(name)} needs a node of a cluster, and {node} is in none. For the workers of a web "
-        'server use asgi.lifespan(..., node="web"); elsewhere node = start_node("NAME@HOST"), and '
-        "run this in a block of 'with node.attached():'"
+        'server use asgi.lifespan(..., node="web"), and a server that runs the lifespan, which '
+        'Daphne does not; elsewhere node = start_node("NAME@HOST"), and run this in a block of '
+        "'with node.attached():'"
     )

@@ -57,6 +57,11 @@ def trimmed(text: str) -> str:
     return text.strip().removeprefix(BYTE_ORDER_MARK).strip()
 
 
+def is_secret_name(name: str) -> bool:
+    """Return whether a key or field with this name holds a secret, as ``db_password`` does."""
+    return re.search(rf"{_SECRET}$", name.lower()) is not None
+
+
 def redacted(text: str) -> str:
     """Return any text, such as a message or a ``repr``, with ``***`` in place of its secrets."""
     lower = text.lower()
@@ -105,7 +110,7 @@ def _redacted_literal(found: re.Match[str]) -> str:
     """Return a str in a ``repr``, with the key or field before it, without secrets."""
     name, quote, text = found["name"] or "", found["quote"], found["text"]
     word = name.strip("'\":= ").lower()
-    if text and re.search(rf"{_SECRET}$", word):
+    if text and is_secret_name(word):
         text = HIDDEN
     elif re.search(rf"{_ADDRESS}$", word) and not re.fullmatch(r"[\w.-]+@[\w.:\[\]-]+", text):
         text = redacted_address(text)  # the exception is the name of a node

@@ -5,10 +5,14 @@ import sys
 
 from otpy.tools.look import LOOKS
 
+# A script from Windows, or the contents of a file, leave these around a word.
+LINE_MARKS = "\r\n\ufeff"
+
 
 def main(argv: list[str] | None = None) -> int:
     """Run one command, and return the exit code."""
-    words = sys.argv[1:] if argv is None else argv
+    given = sys.argv[1:] if argv is None else argv
+    words = [word.strip(LINE_MARKS) for word in given if word != "\r"]
     if words[:1] == ["run"]:
         from otpy.tools.run.guardian import Guardian
 
@@ -17,7 +21,7 @@ def main(argv: list[str] | None = None) -> int:
             return line
         from otpy.tools.run.command import run_command
 
-        return run_command(words[1:], line)
+        return run_command(given[1:], line)  # as they are: a folder may have such a name
     if words and words[0] in LOOKS:
         from otpy.tools.look.command import look
 

@@ -8,7 +8,9 @@ from importlib.util import find_spec
 from typing import Any
 
 from otpy.distribution.cookie import cookie_of
+from otpy.runtime.arguments import typed_path
 from otpy.terms.errors import BadArgument, OtpyError
+from otpy.terms.secrets import trimmed
 from otpy.tools.look.mistakes import MISUSED, REFUSED, UNREACHED, WRONG_COOKIE
 from otpy.tools.look.reaching import places_of
 from otpy.tools.run.options import NODE_VARIABLE
@@ -34,10 +36,10 @@ def add_command(commands: Any) -> None:
         metavar="NAME",
         help="a node of the cluster, app@HOST:PORT; several with commas [OTPY_NODE]",
     )
-    add("--host", default="127.0.0.1", help="the address to serve on (127.0.0.1)")
+    add("--host", type=_name, default="127.0.0.1", help="the address to serve on (127.0.0.1)")
     add("--port", type=int, default=4040, help="the port to serve on; 0 takes a free one (4040)")
-    add("--certificate", metavar="FILE", help="serve https with this certificate")
-    add("--key", metavar="FILE", help="the private key of the certificate")
+    add("--certificate", type=_file, metavar="FILE", help="serve https with this certificate")
+    add("--key", type=_file, metavar="FILE", help="the private key of the certificate")
     add(
         "--insecure",
         action="store_true",
@@ -46,6 +48,7 @@ def add_command(commands: Any) -> None:
     add(
         "--alias",
         action="append",
+        type=_name,
         default=[],
         metavar="NAME",
         help="a further host name by which browsers reach the observer; may be repeated",
@@ -56,6 +59,14 @@ def add_command(commands: Any) -> None:
         metavar="ACTIONS",
         help="what the page may change: some of stop,trace,log-level (nothing)",
     )
+
+
+def _name(text: str) -> str:
+    return trimmed(text).lower()
+
+
+def _file(text: str) -> str:
+    return str(typed_path(text))
 
 
 def run_command(options: argparse.Namespace) -> int:
@@ -74,7 +85,7 @@ def run_command(options: argparse.Namespace) -> int:
     )
     log, refused = logging.getLogger("otpy.mesh"), Refused()
     log.addFilter(refused)
-    allow = [action.strip() for action in options.allow.split(",") if action.strip()]
+    allow = [_name(one).replace("_", "-") for one in options.allow.split(",") if _name(one)]
     try:
         nodes = places_of(options.node or os.environ.get(NODE_VARIABLE))
         serve(place, allow, _print_link, cookie=cookie_of(os.environ), **nodes)

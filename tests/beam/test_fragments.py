@@ -110,6 +110,49 @@ def test_a_message_whose_sender_was_killed_takes_no_memory_for_ever(epmd, caplog
         peer.close()
 
 
+@pytest.mark.parametrize("size", [1, 60_000])
+def test_unfinished_frames_together_have_a_limit_and_one_that_goes_on_is_kept(size):
+    assembly = Assembly(1 << 20)
+    data = Frames(codec()).pack([(TO, "x" * 900_000)])
+    begun = 2 * assembly.room // (size + 500)
+    pieces = contents(b"".join(cut(data, begun)))
+    given_up, arrived = 0, b""
+    for number in range(begun):
+        assembly.take(FIRST + number.to_bytes(8) + (9).to_bytes(8) + bytes(1 + size))
+        given_up += len(assembly.make_room())
+        if pieces and number % (begun // 14) == 0:
+            arrived += assembly.take(pieces.pop(0))[0]
+    assert arrived == data[4:]
+    assert begun - given_up == len(assembly._partial) < 0.6 * begun
+
+
+@needs_elixir
+@pytest.mark.parametrize("asked", [True, False], ids=["later", "just after the handshake"])
+def test_frames_that_never_end_are_dropped_and_the_connection_stays(epmd, caplog, asked):
+    options = {"beam": {"max_message": 1 << 20}, "timings": {"beam_release_timeout": 600.0}}
+    with python(epmd, **options) as node, node.attached():
+        process.register(process.self_pid(), "main")
+        peer = Peer(epmd, PY, flags=FLAGS, asked=asked)
+        data = peer.frame((6, peer.me, Atom(""), Atom("main")), "x" * 900_000)
+        for number in range(1, 26):
+            peer.sock.sendall(b"".join(list(cut(data, number))[:-1]))
+        peer.send_to("main", 7)
+        assert process.receive(int, timeout=STEP_TIMEOUT) == 7
+        until(lambda: caplog.text.count("unfinished messages took over 16777216 bytes") == 6)
+        peer.close()
+
+
+@needs_elixir
+def test_a_frame_over_the_limit_is_not_collected_just_after_the_handshake(epmd):
+    options = {"beam": {"max_message": 1 << 20}, "timings": {"beam_release_timeout": 600.0}}
+    with python(epmd, **options) as node, node.attached():
+        peer = Peer(epmd, PY, asked=False)
+        peer.sock.sendall((1 << 30).to_bytes(4) + bytes(8 << 20))
+        until(lambda: nodes.list_("hidden") == [peer.name])
+        assert not node.router.beams._greetings
+        peer.close()
+
+
 @pytest.mark.parametrize("piece", [FIRST, LATER + bytes(16), FIRST + bytes(16) + b"\1"])
 def test_malformed_fragments_are_refused(piece):
     with pytest.raises(ValueError, match="fragment"):

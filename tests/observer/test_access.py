@@ -44,8 +44,10 @@ def test_obs_01_a_foreign_host_or_origin_answers_403(observer):
     assert observer.request("/", Host=f"localhost:{observer.port}").status == 200
     assert observer.request("/", Host="evil.example").status == 403
     own = f"http://127.0.0.1:{observer.port}"
+    for host in ("[", "[x]", "a]:1"):
+        assert observer.request("/", Host=host, Cookie="none=1").status in (400, 401, 403)
     assert observer.request("/", Origin=own).status == 200
-    for origin in ("http://evil.example", "null", "http://127.0.0.1:1"):
+    for origin in ("http://evil.example", "null", "http://127.0.0.1:1", "http://[", "http://[x]"):
         assert observer.request("/", Origin=origin).status == 403
 
 

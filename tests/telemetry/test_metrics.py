@@ -7,7 +7,7 @@ import threading
 from pathlib import Path
 
 import pytest
-from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client import REGISTRY, CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 import otpy
@@ -355,6 +355,20 @@ def test_met_06_nodes_of_one_program_do_not_mix(quiet_log):
         assert sample(b, "otpy_crashes_total", **crash) is None
         with b.attached():
             assert metrics.registry() is metrics.registry(b)
+
+
+@pytest.mark.parametrize("make", [metrics.collector, metrics.registry])
+def test_the_default_registry_can_have_the_metrics_of_a_node(node, make):
+    made = make()
+    REGISTRY.register(made)
+    try:
+        with Node("b@127.0.0.1") as other:
+            pages = [generate_latest(), generate_latest(metrics.registry(other))]
+        pages.append(metrics.page(node)[0])
+    finally:
+        REGISTRY.unregister(made)
+    for page in pages:
+        assert page.count(b"\notpy_ready 1.0") == page.count(b"# TYPE python_info") == 1
 
 
 def test_obet_09_an_event_that_cannot_be_counted_stops_no_metric(node, capture_reports):

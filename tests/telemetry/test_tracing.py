@@ -233,6 +233,25 @@ def test_trace_04_a_callback_can_receive_the_message_of_a_timer(node):
         assert gen_server.call(gen_server.start(Waits, None), "later", 60.0) == "later"
 
 
+@EXECUTORS
+def test_the_decision_not_to_sample_goes_along_with_calls_casts_and_timers(node, module):
+    pid = gen_server.start(module, None)
+    with traced.unsampled():
+        assert gen_server.call(pid, "trace") == (7, False)
+        assert task.await_(task.async_(traced.present)) == (7, False)
+        gen_server.cast(pid, Buy())
+        gen_server.call(pid, "tick")
+        eventually(lambda: gen_server.call(pid, "ticks") == 3)
+    assert [span["name"] for span in traced.spans()] == ["in info"] * 2  # the later periods
+
+
+def test_the_decision_not_to_sample_goes_to_another_node(cluster):
+    c = cluster(2)
+    a, b = c.nodes
+    c.call(b, traced.open_shop)
+    assert c.call(a, traced.ask_unsampled, b) == ((7, False), (7, False))
+
+
 def test_trace_05_a_trace_goes_on_on_another_node(cluster):
     c = cluster(2)
     a, b = c.nodes

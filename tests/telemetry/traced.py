@@ -4,7 +4,7 @@ import asyncio
 import threading
 from dataclasses import dataclass
 
-from opentelemetry import trace
+from opentelemetry import propagate, trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -63,6 +63,25 @@ def work(name):
         pass
 
 
+def unsampled():
+    """A span below that of a client which has decided not to sample the trace 7."""
+    parent = propagate.extract({"traceparent": f"00-{7:032x}-{9:016x}-00"})
+    return TRACER.start_as_current_span("order", parent)
+
+
+def present():
+    """The trace of a new span, and whether it is recorded."""
+    with TRACER.start_as_current_span("inner") as span:
+        return span.get_span_context().trace_id, span.is_recording()
+
+
+def ask_unsampled(node):
+    """Return ``present()`` of a server and of a function on another node."""
+    begin()
+    with unsampled():
+        return gen_server.call(At(Green, node), "trace"), erpc.call(node, present)
+
+
 @dataclass
 class Buy:
     """A request."""
@@ -88,6 +107,8 @@ class Orders(GenServer):
                 RELEASE.wait()
             case "tick":
                 process.send_after(self_pid(), Tick(), 0.001)
+            case "trace":
+                return Reply(present())
             case "ticks":
                 return Reply(state)
         return Reply(request)

@@ -450,6 +450,55 @@ def test_run_17_json_logs_have_the_data_of_a_report(run):
     assert others == ["ends it", program.lines[-1]]
 
 
+def read_only(folder):
+    """Return the prefix of a command that sees no folder to write to, as in a strict container."""
+    unshare = ("unshare", "--mount", "--map-root-user")
+    if shutil.which("unshare") is None or subprocess.run([*unshare, "true"]).returncode:
+        pytest.skip("needs unshare and the right to use it")
+    places = " ".join(dict.fromkeys(("/tmp", "/var/tmp", str(folder))))
+    script = (
+        f'for one in {places}; do mount --rbind "$one" "$one"; mount -o remount,bind,ro "$one"; '
+        'done; cd "$PWD" && exec "$@"'
+    )
+    return (*unshare, "sh", "-ec", script, "sh")
+
+
+def test_without_a_writable_folder_it_runs_alone_and_warns(run, tmp_path):
+    prefix = (*read_only(tmp_path), "env", "-u", "OTPY_COOKIE")
+    program = run("shop:one", prefix=prefix, HOME=str(tmp_path))
+    program.until("this node runs alone", "has a random cookie", "begins one", "runs shop:one")
+    assert program.end(signal.SIGTERM) == 0
+
+
+def test_without_a_writable_folder_it_does_not_pretend_to_be_a_cluster(run, tmp_path):
+    program = run("shop:one", "--discovery", "local", prefix=read_only(tmp_path))
+    assert program.end() == 3
+    assert program.lines[-1].endswith(
+        "set TMPDIR to a writable folder, or give another --discovery"
+    )
+    program = run("shop:one", "--state-dir", "state", prefix=read_only(tmp_path))
+    assert program.end() == 2
+    assert program.lines[-1].endswith("is on a read-only file system")
+
+
+def test_a_state_dir_on_a_read_only_disk_is_named_with_the_remedy(tmp_path):
+    source = (
+        "from otpy import start_node\n"
+        "start_node('a@127.0.0.1', cookie='c', discovery=[], state_dir='state')"
+    )
+    command = [*read_only(tmp_path), sys.executable, "-c", source]
+    last = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True).stderr
+    assert f"state_dir of a@127.0.0.1: {tmp_path}/state cannot be used (Read-only" in last
+
+
+def test_data_in_an_exception_forges_no_line_of_the_log(run, tmp_path):
+    (tmp_path / "bad.py").write_text("raise LookupError('\\x1b[2J\\n2030-01-01 INFO forged')\n")
+    program = run("bad:children")
+    assert program.end() == 3
+    assert "    2030-01-01 INFO forged" in program.lines
+    assert "\x1b" not in program.text
+
+
 def test_run_17_a_module_that_fails_to_import_is_one_record(run, tmp_path):
     (tmp_path / "bad.py").write_text("raise LookupError('no settings')\n")
     program = run("bad:children", "--log-format", "json")

@@ -1,11 +1,20 @@
 """The options of ``otpy run`` and their variables: each mistake is one line that helps."""
 
+from pathlib import Path
+
 import pytest
 
 from otpy.distribution.cookie import cookie_of
 from otpy.distribution.discovery import Dns, Gossip, LocalDirectory, Static
 from otpy.terms.errors import BadArgument
-from otpy.tools.run.options import misspelt, node_arguments, parse, strategy_of
+from otpy.tools.run.options import (
+    OPTIONS,
+    misspelt,
+    node_arguments,
+    parse,
+    strategy_of,
+    unusual_paths,
+)
 
 
 def parsed(*words, **environment):
@@ -60,6 +69,73 @@ def test_run_04_a_wrong_variable_is_named(capsys):
 def test_run_04_the_option_wins_and_an_empty_variable_is_none():
     options = parsed("--shutdown", "3", OTPY_SHUTDOWN="4", OTPY_DRAIN="2", OTPY_NODES="")
     assert (options.shutdown, options.drain, options.nodes) == (3.0, 2.0, 1)
+
+
+VALUES = {
+    "--name": "app@10.0.0.5",
+    "--host": "10.0.0.5",
+    "--port": "9100",
+    "--discovery": "local",
+    "--beam": "shop:beam",
+    "--state-dir": "state",
+    "--strategy": "rest_for_one",
+    "--ops": "127.0.0.1:8080",
+    "--log-level": "error",
+    "--log-format": "json",
+}
+AROUND = ["{}\n", "{}\r", "\ufeff{}\r\n", " {}\t"]
+
+
+@pytest.mark.parametrize("option", OPTIONS, ids=lambda option: option.flag)
+def test_line_ends_and_a_byte_order_mark_around_a_value_do_not_count(option, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    value = VALUES.get(option.flag, "7")
+    meant = parsed(option.flag, value)
+    for around in AROUND:
+        text = around.format(value)
+        assert parsed(option.flag, text) == parsed(f"{option.flag}={text}", "\r") == meant
+        assert parse([around.format("shop:one")], {option.variable: text}) == meant
+        assert parsed(**{option.variable: around.format("")}) == parsed()
+
+
+def test_fixed_words_may_be_in_either_case():
+    options = parsed(
+        *("--strategy", "One-For-All", "--discovery", "LOCAL DNS:App.svc:9100"),
+        OTPY_LOG_LEVEL="WARN",
+        OTPY_LOG_FORMAT="JSON",
+    )
+    assert (options.log_level, options.log_format) == ("warning", "json")
+    assert (options.strategy, options.discovery[1].name) == ("one_for_all", "App.svc")
+
+
+def test_a_list_of_nodes_may_have_blanks_and_newlines():
+    static, _ = parsed(OTPY_DISCOVERY="static: a@1.2.3.4:1,\r\n b@1.2.3.5:1, local").discovery
+    assert [entry.name for entry in static.found()] == ["a@1.2.3.4", "b@1.2.3.5"]
+
+
+def test_a_tilde_is_the_home_directory(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    options = parsed(OTPY_STATE_DIR="~/state\r")
+    assert (options.state_dir, unusual_paths(options)) == (tmp_path / "state", [])
+    (tmp_path / "cookie").write_text("the cookie")
+    for around in AROUND:
+        assert cookie_of({"OTPY_COOKIE_FILE": around.format("~/cookie")}) == "the cookie"
+
+
+@pytest.mark.parametrize("name", ["state\r", "~/state"])
+def test_a_folder_with_such_a_literal_name_keeps_its_state(name, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / name).mkdir(parents=True)
+    options = parsed(OTPY_STATE_DIR=name)
+    assert options.state_dir == Path(name)
+    assert f"{name!r} exists and is used" in unusual_paths(options)[0]
+
+
+def test_a_variable_in_lower_case_or_with_a_byte_order_mark_is_pointed_out():
+    assert misspelt({"otpy_drain": "1", "\ufeffOTPY_PORT": "1"}) == [
+        "otpy_drain has no effect; did you mean OTPY_DRAIN?",
+        "\\ufeffOTPY_PORT has no effect; did you mean OTPY_PORT?",
+    ]
 
 
 def test_run_04_variables_of_a_kubernetes_service_called_otpy_are_no_options():

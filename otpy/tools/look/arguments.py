@@ -16,6 +16,7 @@ def seconds(text: str) -> float:
 
 def whole(text: str) -> int:
     """Return a whole number above 0."""
+    text = text.strip()
     if not (text.isascii() and text.isdecimal() and int(text)):
         raise argparse.ArgumentTypeError(f"expected a whole number of at least 1, got {text!r}")
     return int(text)

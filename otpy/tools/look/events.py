@@ -27,9 +27,16 @@ Event = dict[str, Any]
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the name of an event, and the options."""
-    parser.add_argument("event", nargs="?", metavar="NAME", help="only events of this name")
+    parser.add_argument(
+        "event", nargs="?", metavar="NAME", type=_event_name, help="only events of this name"
+    )
     parser.add_argument("-f", "--follow", action="store_true", help="go on with those that come")
     parser.add_argument("--all", action="store_true", help="also those that a screen cuts off")
+
+
+def _event_name(text: str) -> str:
+    """Return the name of an event. Those of otpy have no dot, and are in lower case."""
+    return text if "." in text else text.lower()
 
 
 def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:

@@ -8,11 +8,13 @@ from contextlib import contextmanager
 from typing import Any
 
 from otpy.distribution.cookie import cookie_of
+from otpy.distribution.directory import NoDirectory
 from otpy.distribution.discovery import Static
 from otpy.distribution.mesh import Mesh
 from otpy.inspection.cluster import Cluster, inspecting
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import is_node_name
+from otpy.terms.secrets import trimmed
 from otpy.tools.look.mistakes import REFUSED, WRONG_COOKIE, Mistake, Unreached
 from otpy.tools.run.options import NODE_VARIABLE, users_cookie
 
@@ -57,6 +59,10 @@ def reaching(
             cluster.known.update(dict.fromkeys(found))  # one that hangs is a row that says so
             cluster.refusing = refusals.refused
             yield cluster
+    except NoDirectory as error:
+        raise Unreached(
+            f"no local node can be found: {error.why}; give --node app@HOST:PORT"
+        ) from None
     except (BadArgument, NodeError) as error:
         raise Mistake(str(error)) from None
     finally:
@@ -94,7 +100,7 @@ def places_of(text: str | None) -> dict[str, Any]:
 
     Raises ``BadArgument``.
     """
-    given = [one.strip() for one in (text or "").split(",") if one.strip()]
+    given = [trimmed(one) for one in (text or "").split(",") if trimmed(one)]
     if not given:
         return {}
     with_port = [one for one in given if one.rpartition(":")[2].isdecimal()]

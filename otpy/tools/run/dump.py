@@ -9,6 +9,7 @@ from otpy.runtime.places import frames
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import initial_call, unhandled
 from otpy.runtime.source_lines import OTPY
+from otpy.tools.run.log_formats import escaped
 
 STDERR = 2
 SHOWN_FRAMES = 8  # innermost frames that are shown of a process
@@ -19,7 +20,7 @@ def write_dump(node: Node) -> None:
 
     It takes no lock, because it must also work when the program hangs.
     """
-    os.write(STDERR, "\n".join((*_lines(node), "")).encode(errors="replace"))
+    os.write(STDERR, escaped("\n".join((*_lines(node), ""))).encode())
 
 
 def _lines(node: Node) -> Iterator[str]:

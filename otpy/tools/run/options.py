@@ -3,6 +3,9 @@
 ``--shutdown`` is ``OTPY_SHUTDOWN``. An option on the command line wins. There is no option for the
 cookie, because other users would see it in the list of processes.
 
+Values come from files that were edited on Windows, and from mounted secrets. So blanks, line ends
+and a byte-order mark around a value do not count, nor does the letter case of a fixed word.
+
 A wrong value ends the program with one line, which names the option or variable it came from.
 """
 
@@ -12,6 +15,7 @@ import ipaddress
 import logging
 import os
 import re
+import secrets
 import socket
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -21,18 +25,24 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from otpy.behaviours.supervisor import STRATEGIES
 from otpy.distribution.cookie import COOKIE_VARIABLES, cookie_of, stored_cookie
+from otpy.distribution.directory import NoDirectory, user_directories
 from otpy.distribution.discovery import Dns, Gossip, LocalDirectory, Static
 from otpy.distribution.start import MeshOptions
 from otpy.machines.discovery import MAX_PORT
+from otpy.runtime.arguments import typed_path
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import is_node_name
+from otpy.terms.secrets import redacted, trimmed
+from otpy.tools.look.text import clean
 from otpy.tools.run.line import MISUSED
 
 if TYPE_CHECKING:
     from otpy.distribution.beam_options import Beam
 
+LOG = logging.getLogger("otpy.run")
 LOOPBACK = "127.0.0.1"
 LEVELS = ("debug", "info", "warning", "error", "critical")
+SYNONYMS = {"warn": "warning", "fatal": "critical"}  # as in ``logging``
 FORMATS = ("text", "json")
 HELP = "'otpy run --help' lists the options"
 EPILOG = """\
@@ -137,12 +147,14 @@ def node_name(text: str) -> str:
 
 def folder_of(text: str) -> Path:
     """Return a folder that exists or can be made."""
-    path = Path(text)
+    path = typed_path(text)
     above = next((one for one in (path, *path.absolute().parents) if os.path.lexists(one)), path)
     if not above.is_dir():
         raise ValueError(f"expected a folder, but {above} is none")
     if not os.access(above, os.W_OK | os.X_OK):
-        raise ValueError(f"expected a folder to write to, but {above} is not yours to write")
+        read_only = os.statvfs(above).f_flag & os.ST_RDONLY
+        why = "on a read-only file system" if read_only else "not yours to write"
+        raise ValueError(f"expected a folder to write to, but {above} is {why}")
     return path
 
 
@@ -150,9 +162,11 @@ def one_of(names: Sequence[str]) -> Callable[[str], str]:
     """Return the converter for one of these words."""
 
     def convert(text: str) -> str:
-        if text not in names:
+        word = text.lower().replace("-", "_")
+        word = SYNONYMS.get(word, word)
+        if word not in names:
             raise ValueError(f"expected {', '.join(names[:-1])} or {names[-1]}")
-        return text
+        return word
 
     return convert
 
@@ -160,6 +174,7 @@ def one_of(names: Sequence[str]) -> Callable[[str], str]:
 def strategy_of(text: str) -> Any:
     """Return a discovery strategy. Raises ``NodeError`` if it needs a package that is missing."""
     kind, _, rest = text.partition(":")
+    kind = kind.lower()
     if kind == "local" and not rest:
         return LocalDirectory()
     if kind == "gossip" and not rest:
@@ -187,7 +202,9 @@ def _checked_entry(text: str) -> str:
 
 def strategies_of(text: str) -> list[Any]:
     """Return the discovery strategies of a text with blanks between them."""
-    return [strategy_of(part) for part in text.split()]
+    # A blank after a comma is inside a list if a node follows it, and not the next strategy.
+    joined = re.sub(r"(,|\bstatic:)\s+(?=[^\s:]+@)", r"\1", text, flags=re.IGNORECASE)
+    return [strategy_of(trimmed(part)) for part in joined.split()]
 
 
 # The options and their variables.
@@ -295,9 +312,11 @@ def parse(words: Sequence[str], environment: Mapping[str, str]) -> Options:
             help=f"{option.help} [{option.variable}]",
             **option.more,
         )
+    words = [trimmed(word) if _is_flag(word) else word for word in words if word != "\r"]
     options, unknown = parser.parse_known_args(words, Options())
     if unknown:
         parser.error(_unknown(unknown[0]))
+    options.target = trimmed(options.target or "")
     if not options.target:
         parser.error(f"expected MODULE:NAME, as in worker:children; {HELP}")
     for option in OPTIONS:
@@ -306,14 +325,21 @@ def parse(words: Sequence[str], environment: Mapping[str, str]) -> Options:
         source = f"{option.flag} "
         if text is None:
             source, text = f"{option.variable}=", environment.get(option.variable, "")
-            if not text or SERVICE_URL.match(text):
+            if not trimmed(text) or SERVICE_URL.match(text):
                 setattr(options, option.attribute, option.default)
                 continue
+        value = trimmed(text)
         try:
-            setattr(options, option.attribute, option.convert(text))
+            is_path = option.convert is folder_of and value
+            setattr(options, option.attribute, option.convert(text if is_path else value))
         except (ValueError, NodeError) as error:
-            parser.error(f"{source}{text or repr(text)}: {error}")
+            parser.error(redacted(clean(f"{source}{value or repr(value)}: {error}")))
     return options
+
+
+def _is_flag(word: str) -> bool:
+    """Return whether a word is a flag without a value of its own."""
+    return trimmed(word).startswith("-") and "=" not in word
 
 
 def _unknown(word: str) -> str:
@@ -330,12 +356,22 @@ def misspelt(environment: Mapping[str, str]) -> list[str]:
     names = [name.removeprefix("OTPY_") for name in known]
     found: list[str] = []
     for variable, value in sorted(environment.items()):
-        if not variable.startswith("OTPY_") or variable in known or SERVICE_URL.match(value):
+        name = trimmed(variable).upper()  # the first one of a file may have a byte-order mark
+        if not name.startswith("OTPY_") or variable in known or SERVICE_URL.match(value):
             continue
-        close = difflib.get_close_matches(variable.removeprefix("OTPY_"), names, 1, 0.8)
+        close = difflib.get_close_matches(name.removeprefix("OTPY_"), names, 1, 0.8)
         if close:
-            found.append(f"{variable} has no effect; did you mean OTPY_{close[0]}?")
+            found.append(f"{clean(variable)} has no effect; did you mean OTPY_{close[0]}?")
     return found
+
+
+def unusual_paths(options: Options) -> list[str]:
+    """Return a warning if the state is in a folder whose name has a line end or a literal ``~``."""
+    text = str(options.state_dir or "")
+    meant = os.path.expanduser(trimmed(text))
+    if text == meant:
+        return []
+    return [f"--state-dir {text!r} exists and is used; to use {meant!r}, stop and move it there"]
 
 
 def for_node(options: Options, number: int) -> Options:
@@ -366,13 +402,41 @@ def node_arguments(options: Options, beam: "Beam | None" = None) -> tuple[str, M
         if port is None and isinstance(one, Dns):
             port = one.port  # the others look for this node there
     name = name_of(options, local=all(isinstance(one, LocalDirectory) for one in found))
+    alone = not found and options.nodes == 1 and options.min_nodes <= 1 and _runs_alone()
     return name, MeshOptions(
-        cookie=cookie_of(os.environ) or users_cookie(),
+        cookie=cookie_of(os.environ) or (_own_cookie() if alone else users_cookie()),
         host=options.host,
         port=port or 0,
-        discovery=found or None,
+        discovery=[] if alone else found or None,
         beam=beam,
     )
+
+
+def _runs_alone() -> bool:
+    """Return True, and warn, if there is no folder in which local nodes could find each other."""
+    try:
+        user_directories()
+    except NoDirectory as error:
+        LOG.warning(
+            "this node runs alone: it finds no other nodes, and `otpy ls` does not find it, "
+            "because %s. For a cluster give --discovery, or set TMPDIR to a writable folder",
+            error.why,
+        )
+        return True
+    return False
+
+
+def _own_cookie() -> str:
+    """Return the user's cookie, or a random one for a node that runs alone and cannot store any."""
+    try:
+        return stored_cookie()
+    except NodeError as error:
+        LOG.warning("this node has a random cookie: %s", _for_command(error))
+        return secrets.token_hex(32)
+
+
+def _for_command(error: NodeError) -> str:
+    return str(error).replace("give cookie=", "set OTPY_COOKIE or OTPY_COOKIE_FILE")
 
 
 def name_of(options: Options, local: bool) -> str:
@@ -405,5 +469,4 @@ def users_cookie() -> str:
     try:
         return stored_cookie()
     except NodeError as error:
-        why = str(error).replace("give cookie=", "set OTPY_COOKIE or OTPY_COOKIE_FILE")
-        raise BadArgument(why) from None
+        raise BadArgument(_for_command(error)) from None

@@ -17,6 +17,7 @@ from otpy.behaviours import application, supervisor
 from otpy.behaviours._withdrawal import withdraw
 from otpy.cluster.ready import join_cluster
 from otpy.cluster.start import open_node
+from otpy.distribution.directory import NoDirectory
 from otpy.distribution.start import MeshOptions
 from otpy.runtime import process
 from otpy.runtime.logger import ASIDE
@@ -46,9 +47,9 @@ from otpy.tools.run.causes import (
 )
 from otpy.tools.run.dump import write_dump
 from otpy.tools.run.health import Health, serve
-from otpy.tools.run.json_logs import JsonFormatter
 from otpy.tools.run.line import ENDED, LATE, MISUSED, NOT_STARTED, Line
-from otpy.tools.run.options import Options, level_of, misspelt, node_arguments
+from otpy.tools.run.log_formats import JsonFormatter, TextFormatter, escaped
+from otpy.tools.run.options import Options, level_of, misspelt, node_arguments, unusual_paths
 from otpy.tools.run.target import NoTarget, find, find_beam, start
 
 OTHERS_TIME = 2.0  # seconds that a child which hangs in its ``init`` leaves the others to stop
@@ -57,7 +58,6 @@ EXIT_TIME = 0.5  # seconds after --shutdown in which the interpreter must have e
 # just before the wait, does not end it, and Python calls signal handlers only on the main thread.
 POLL_INTERVAL = 0.5  # seconds
 LOG_TIMEOUT = 1.0  # seconds for log handlers at the end
-TEXT_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 LOG = logging.getLogger("otpy.run")
 
 
@@ -100,7 +100,7 @@ class Program:
         self._log()
         self._listen()
         self.line.report("handles", options.drain + options.shutdown)
-        for warning in misspelt(os.environ):
+        for warning in (*misspelt(os.environ), *unusual_paths(options)):
             LOG.warning(warning)
         try:
             target = find(options.target)
@@ -135,7 +135,7 @@ class Program:
 
     def _log(self) -> None:
         json = self.options.log_format == "json"
-        self.handler.setFormatter(JsonFormatter() if json else logging.Formatter(TEXT_FORMAT))
+        self.handler.setFormatter(JsonFormatter() if json else TextFormatter())
         level = level_of(self.options)
         self.handler.setLevel(level)
         if level > logging.DEBUG:
@@ -165,7 +165,7 @@ class Program:
     def _say(self, code: int, text: str) -> int:
         """Write the last line of the program; return the exit code."""
         ASIDE.settle(LOG_TIMEOUT)
-        print(f"otpy run: {text}", file=sys.stderr, flush=True)
+        print(f"otpy run: {escaped(text)}", file=sys.stderr, flush=True)
         return code
 
     # Signals, on the main thread between two of its instructions. The guardian receives them, too,
@@ -264,6 +264,9 @@ class Program:
     def _failed(self, error: BaseException) -> int:
         if isinstance(error, (NoTarget, BadArgument, WeakCookie)):
             return self._say(MISUSED, one_line(text_of(error)))
+        if isinstance(error, NoDirectory):
+            advice = "set TMPDIR to a writable folder, or give another --discovery"
+            return self._say(NOT_STARTED, f"local nodes cannot meet: {error.why}; {advice}")
         known = isinstance(error, OtpyError) or (self.node is None and isinstance(error, OSError))
         if not known:
             self._show(error)

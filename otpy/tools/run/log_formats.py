@@ -1,0 +1,105 @@
+"""The formats of the log: text, or one JSON object in each line.
+
+An exception or a ``repr`` may quote data from outside. In neither format can that data begin a line
+of its own or send an escape sequence to a terminal.
+"""
+
+import json
+import logging
+import re
+from datetime import UTC, datetime
+from math import isfinite
+from typing import Any
+
+from otpy.terms.secrets import HIDDEN, is_secret_name, redacted_value
+from otpy.terms.texts import shown, text_of, traceback_of
+
+MAX_TEXT = 2_000  # characters of a value that is no JSON
+MAX_LEVELS = 4  # of nested lists and dicts; deeper ones become text
+MAX_ITEMS = 1_000  # of a list or dict; a longer one becomes text
+INDENT = "    "  # of each line of a record but the first
+# Control characters but tab and newline, line separators, controls of direction, and surrogates.
+UNSAFE = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+# The attributes of a record that do not come from ``extra=``.
+STANDARD = frozenset(
+    (*vars(logging.LogRecord("", 0, "", 0, "", (), None)), "message", "asctime", "otpy_report")
+)
+
+
+def escaped(text: str) -> str:
+    """Return a text in which the control characters, except tab and newline, are spelled out."""
+    return UNSAFE.sub(lambda found: found[0].encode("unicode_escape").decode(), text)
+
+
+class TextFormatter(logging.Formatter):
+    """Writes a record as text. Only its first line begins at the left margin."""
+
+    def __init__(self) -> None:
+        super().__init__("%(asctime)s %(levelname)s %(name)s: %(message)s")
+
+    def format(self, record: logging.LogRecord) -> str:
+        """Return the lines of the record."""
+        return escaped(super().format(record)).replace("\n", f"\n{INDENT}")
+
+
+class JsonFormatter(logging.Formatter):
+    """Writes a record as one JSON object, with the data of a crash report and of ``extra=``."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        """Return the record as one line."""
+        fields: dict[str, Any] = {
+            "time": datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds"),
+            "level": record.levelname.lower(),
+            "logger": record.name,
+            "message": record.getMessage(),
+        }
+        if record.exc_info and record.exc_info[1] is not None:
+            fields["exception"] = traceback_of(record.exc_info[1])
+        if record.stack_info:
+            fields["stack_info"] = record.stack_info
+        report: dict[str, Any] = getattr(record, "otpy_report", {})
+        for key, value in report.items():
+            fields[key if key not in fields else f"report_{key}"] = _of_report(value)
+        extra = {key: value for key, value in vars(record).items() if key not in STANDARD}
+        for key, value in _object(extra, MAX_LEVELS).items():
+            fields[key if key not in fields else f"extra_{key}"] = value
+        line = json.dumps(fields, ensure_ascii=False)
+        return UNSAFE.sub(lambda found: f"\\u{ord(found[0]):04x}", line)
+
+
+def _is_scalar(value: Any) -> bool:
+    return type(value) in (str, int, float, bool, type(None))
+
+
+def _scalar(value: Any) -> Any:
+    if type(value) is str:
+        return redacted_value(value)
+    return str(value) if type(value) is float and not isfinite(value) else value
+
+
+def _of_report(value: Any) -> Any:
+    """Return a field of a report: a scalar, a list of scalars, or else a ``repr``."""
+    if _is_scalar(value):
+        return _scalar(value)
+    if type(value) in (list, tuple) and all(map(_is_scalar, value)):
+        return [_scalar(item) for item in value]
+    return shown(value, MAX_TEXT)
+
+
+def _of_extra(value: Any, levels: int) -> Any:
+    """Return a value as JSON has it. What JSON does not know, such as a UUID, becomes its str."""
+    if _is_scalar(value):
+        return _scalar(value)
+    if levels and type(value) in (dict, list, tuple) and len(value) <= MAX_ITEMS:
+        if hasattr(value, "items"):
+            return _object(value, levels - 1)
+        return [_of_extra(item, levels - 1) for item in value]
+    return text_of(value, MAX_TEXT)
+
+
+def _object(values: dict[Any, Any], levels: int) -> dict[str, Any]:
+    named = {text_of(key, MAX_TEXT): value for key, value in list(values.items())}
+    return {
+        key: HIDDEN if type(value) is str and is_secret_name(key) else _of_extra(value, levels)
+        for key, value in named.items()
+    }

@@ -1,0 +1,73 @@
+"""The worker that gets a scrape answers for all workers of its server, and for no other node."""
+
+import re
+import subprocess
+import sys
+from contextlib import ExitStack
+
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+from otpy.testing import eventually
+from tests.bridges.test_web_workers import GUNICORN, UVICORN, alone
+from tests.telemetry.test_metrics_served import get
+
+APP = """
+from prometheus_client import REGISTRY, Gauge, make_asgi_app
+from otpy import GenServer, Global, Ok, asgi, gen_server, metrics
+
+class Job(GenServer):
+    @classmethod
+    def start_link(cls, arg):
+        return gen_server.start_link(cls, arg, name=Global("job"))
+    def init(self, arg):
+        return Ok(arg)
+
+Gauge("shop_open", "Its label has the name of otpy's", ["worker"]).labels("ann").set(1)
+REGISTRY.register(metrics.collector())
+PAGES = {"/app": metrics.app(), "/own": metrics.app(workers=False), "/client": make_asgi_app()}
+
+async def pages(scope, receive, send):
+    await PAGES[scope["path"]](scope, receive, send)
+
+app = asgi.Lifespan(pages, [(Job, None)], strategy="one_for_one", node="web")
+"""
+
+
+def series(address, name):
+    families = list(text_string_to_metric_families(get(address)[0]))
+    assert len({one.name for one in families}) == len(families)
+    return [sample for one in families for sample in one.samples if sample.name == name]
+
+
+@pytest.mark.parametrize(
+    "command", [(*UVICORN, "--workers", "3"), (*GUNICORN, "-w", "3")], ids=lambda words: words[0]
+)
+def test_each_scrape_has_all_workers_of_the_server(command, tmp_path):
+    (tmp_path / "served.py").write_text(APP)
+
+    def start(name, *words):
+        with (tmp_path / name).open("w") as log:
+            where = {"env": alone(tmp_path), "cwd": tmp_path, "stdout": log, "stderr": log}
+            server = stack.enter_context(subprocess.Popen([sys.executable, "-m", *words], **where))
+        stack.callback(server.terminate)
+        return (tmp_path / name).read_text
+
+    with ExitStack() as stack:
+        log = start("log", *command)
+        eventually(lambda: log().count("startup complete") == 3, 60.0)
+        (tmp_path / "beside.py").write_text("children = []")
+        other_log = start("other log", "otpy", "run", "beside:children")
+        eventually(lambda: " runs beside:children" in other_log(), 60.0)
+        address = re.search(r"http://127.0.0.1:\d+", log())[0]
+
+        def leaders(page):
+            return sorted(one.value for one in series(address + page, "otpy_leader"))
+
+        eventually(lambda: leaders("/app") == [0, 0, 1], 60.0)
+        assert [leaders(page) for page in ("/app", "/client") * 3] == [[0, 0, 1]] * 6
+        shops = series(f"{address}/app", "shop_open")
+        assert len({one.labels["worker"] for one in shops}) == 3
+        assert {one.labels["exported_worker"] for one in shops} == {"ann"}
+        assert [one.labels for one in series(f"{address}/own", "otpy_ready")] == [{}]
+        assert not re.search("WARNING|ERROR", other_log())
