@@ -1,4 +1,4 @@
-"""A node in one row, and what is amiss on it."""
+"""A node in one row, with its warnings."""
 
 from collections.abc import Iterator
 from itertools import islice
@@ -18,14 +18,14 @@ from otpy.terms.texts import shown
 PROCESSES_AT_ONCE = 4_000  # processes that are read in one go, in less than a millisecond
 SHORTEST_PERIOD = 1.0  # seconds over which CPU time is measured
 HOUR = 3600.0  # seconds
-RECENT_TIME = 600.0  # seconds for which an event is something amiss
-UNANSWERED_PERIOD = 60.0  # seconds for which a call without an answer is something amiss
+RECENT_TIME = 600.0  # seconds for which an event causes a warning
+UNANSWERED_PERIOD = 60.0  # seconds for which a call without an answer causes a warning
 CRASH_LOOP_PERIOD = 60.0  # seconds
-CRASH_LOOP_COUNT = 3  # crashes of one child in a row within that period that are something amiss
+CRASH_LOOP_COUNT = 3  # crashes of one child in a row within that period that cause a warning
 MAX_WARNINGS = 20  # warnings of one kind
 MAX_LED_NAMES = 50  # names that a node leads
 ORDERLY = ("bye", "stopped")  # reasons of a disconnection that the other node has asked for
-# Events that say that something is amiss for a while, and the text about them.
+# Events that cause a warning for a while, and the text about them.
 AMISS = {
     "supervisor_gave_up": "{supervisor} gave up because {child} ended too often: {reason}",
     "name_conflict": "{lost} lost the name {name}, which {kept} had, too",
@@ -133,7 +133,7 @@ def _read_queues(procs: list[Process]) -> tuple[int, list[Process]]:
     return queued, long
 
 
-# What is amiss: ``kind``, ``text`` and, if there is one, the ``pid`` to inspect.
+# Warnings: ``kind``, ``text`` and, if there is one, the ``pid`` to inspect.
 
 
 def _warning(kind: str, proc: Process, text: str) -> dict[str, Any]:

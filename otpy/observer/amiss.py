@@ -1,7 +1,7 @@
-"""Say what is amiss in a cluster, and name the page that shows more.
+"""The warnings about a cluster, each with the page that shows more.
 
 An item has ``about``, the beginning of the sentence; ``text``, the rest of it; ``calm``, True for
-what is in order but worth knowing; and ``link``: the page, its query and the link's text.
+what is no problem but worth knowing; and ``link``: the page, its query and the link's text.
 """
 
 from collections.abc import Iterable, Iterator
@@ -18,7 +18,7 @@ MAX_SHOWN_ITEMS = 20  # items
 def amiss(
     rows: list[Item], names: Iterable[Item], events: Iterable[Item], now: float
 ) -> list[Item]:
-    """Return what is amiss, from the nodes and events of a ``ClusterPoller`` and merged names."""
+    """Return the warnings, from the nodes and events of a ``ClusterPoller`` and merged names."""
     silent = [row["node"] for row in rows if row["silent_since"] is not None]
     found = [
         *_silent(rows, _stopped(events), now),
@@ -109,7 +109,7 @@ def _changing(rows: list[Item]) -> Iterator[Item]:
     texts = {
         "starting": "is starting.",
         "draining": "drains: it takes no new leaderships, and will stop.",
-        "stopping": "is stopping in order.",
+        "stopping": "is stopping gracefully.",
     }
     for row in rows:
         if row["silent_since"] is None and row["state"] in texts:

@@ -34,7 +34,7 @@ OPEN_BRANCHES = 30  # of a tree that are open at the same time
 
 
 def cluster(poller: ClusterPoller, query: Query, first: bool) -> Data:
-    """Return what is amiss, the nodes with their last hour, who leads, and the last events."""
+    """Return the warnings, the nodes with their last hour, who leads, and the last events."""
     rows = poller.nodes()
     busiest = begin(lambda: _processes(poller, {}, BUSIEST_SHOWN, first))
     asked = begin(lambda: poller.ask("names", costly=True, match="", kind=None))

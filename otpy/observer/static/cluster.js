@@ -1,4 +1,4 @@
-// The first page: what is amiss, the nodes, who leads, and what happened last.
+// The first page: the warnings, the nodes, who leads, and what happened last.
 
 import { h } from "./dom.js";
 import { to } from "./address.js";

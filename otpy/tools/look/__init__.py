@@ -5,7 +5,7 @@ after the command line has been read.
 """
 
 LOOKS = {
-    "ls": "the nodes of a cluster, who leads what, and what is amiss",
+    "ls": "the nodes of a cluster, who leads what, and their problems",
     "tree": "the supervision trees, with their restarts",
     "top": "the processes that work most, live",
     "inspect": "all about one process, alive or dead",

@@ -26,7 +26,7 @@ EPILOG = """\
 Without --node the cluster of this machine and user is meant. The cookie comes from
 OTPY_COOKIE, from the file OTPY_COOKIE_FILE, or from ~/.otpy/cookie.
 
-exit codes: 0 all is well, 1 something is amiss, 2 wrong use, 3 no node was reached.
+exit codes: 0 all is well, 1 there is a problem, 2 wrong use, 3 no node was reached.
 """
 
 

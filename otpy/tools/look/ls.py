@@ -1,4 +1,4 @@
-"""``otpy ls``: the nodes, who leads what, and what is amiss."""
+"""``otpy ls``: the nodes, who leads what, and their problems."""
 
 import argparse
 from typing import TYPE_CHECKING, Any
@@ -21,7 +21,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
-    """Print one row for each node, and then one line for each thing that is amiss."""
+    """Print one row for each node, and then one line for each warning."""
     answers = cluster.ask("node")
     warnings = warnings_of(answers)
     if output.json:
@@ -39,7 +39,7 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
 
 
 def warnings_of(answers: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Return all that is amiss: what the nodes say, who is silent, and who does not see whom."""
+    """Return all warnings: what the nodes say, who is silent, and who does not see whom."""
     found = [{"node": one["node"], **warning} for one in answers for warning in one["warnings"]]
     for one in answers:
         if one["error"]:

@@ -1,0 +1,93 @@
+"""``otpy ls`` and the observer show a lasting problem, also across versions."""
+
+import json
+import re
+import subprocess
+import sys
+from contextlib import nullcontext
+
+from otpy import Node
+from otpy.inspection.cluster import Cluster
+from otpy.inspection.overview import MAX_WARNINGS, overview
+from otpy.observer import pages
+from otpy.observer.poller import ClusterPoller
+from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
+from tests.released.released import unpack
+
+LOG = logger("otpy.test")
+PROBLEM = (
+    "otpy.runtime.problems.Problem(node, otpy.runtime.problems.Logger('shop'), 'store', 'orders', "
+    "outlives=True)"
+)
+CAUSE = "postgresql://app:hunter2@db/shop is down\x1b[2J"
+
+
+def test_ls_shows_a_problem_until_it_is_resolved(alone):
+    alone.start("a")
+    alone.eval("a", f"{PROBLEM}.report({CAUSE!r})")
+    line = alone.look("ls", code=1).splitlines()[-1]
+    assert re.fullmatch(
+        r"! a: postgresql://app:\*\*\*@db/shop is down\\x1b\[2J \(for \d+ s\)", line
+    )
+    (warning,) = alone.json("ls", code=1)["warnings"]
+    assert [warning[key] for key in ("kind", "subject", "level")] == ["store", "orders", "warning"]
+    alone.eval("a", f"{PROBLEM}.clear()")
+    assert alone.json("ls")["warnings"] == []
+
+
+def test_commands_take_the_words_of_a_script_from_windows(alone):
+    alone.start("a")
+    assert json.loads(alone.look("\ufeffls", "--json\r", "\r"))["items"]
+    assert "node_ready" in alone.look("events", "NODE_READY\r", OTPY_NODE="\ufeffa@127.0.0.1\r\n")
+
+
+def test_the_commands_of_the_last_release_show_a_problem_and_ours_see_its_nodes(alone, tmp_path):
+    home = tmp_path / "release"
+    home.mkdir()
+    unpack(home, "otpy", commit="f66ed9f3")
+    alone.start("a")
+    alone.start("b", PYTHONPATH=str(home))
+    assert alone.eval("b", "hasattr(node, 'problems')") == "False"
+    alone.eval("a", f"{PROBLEM}.report('the store is down')")
+    for command, code, text in (
+        ("ls", 1, "! a: the store is down"),
+        ("events", 0, "problem_began"),
+    ):
+        done = subprocess.run(
+            [sys.executable, "-m", "otpy", command],
+            env=alone.environment | {"PYTHONPATH": str(home)},
+            cwd=home,
+            capture_output=True,
+            text=True,
+        )
+        assert (done.returncode, text in done.stdout) == (code, True), done
+    assert [one["state"] for one in alone.json("ls", code=1)["items"]] == ["ready", "ready"]
+
+
+def test_the_observer_does_not_say_that_all_is_well():
+    def first_page():
+        poller = ClusterPoller(lambda: nullcontext(Cluster(node)))
+        return pages.show(poller, "cluster", {}, True)["page"]
+
+    with Node("a@127.0.0.1") as node:
+        problem = Problem(node, LOG, "store", "orders")
+        problem.report("the store is down")
+        page = first_page()
+        assert page["heading"] == "One thing needs a look"
+        assert page["amiss"][0]["text"].startswith(": the store is down (for ")
+        assert (page["events"][0]["about"], page["events"][0]["bad"]) == ("orders", True)
+        problem.clear()
+        assert first_page()["heading"] == "All is well"
+
+
+def test_many_problems_of_one_kind_hide_no_error():
+    with Node("a@127.0.0.1") as node:
+        for number in range(MAX_WARNINGS + 5):
+            Problem(node, LOG, "job", f"job-{number}").report("it fails")
+        Problem(node, LOG, "store", "orders").report("the store is down", 40)
+        warnings = overview(node)["warnings"]
+    assert warnings[0]["subject"] == "orders"
+    assert [one["text"] for one in warnings[1 + MAX_WARNINGS :]] == [
+        "5 more problems of the kind job"
+    ]
