@@ -458,9 +458,9 @@ MODULES = [
     (
         testing,
         """
-        Cluster ClusterFailed ClusterSimulation Disk Reports Simulation SimulationFailed
-        assert_receive assert_received capture_log catch_exit disk eventually refute_receive
-        refute_received simulate with_log
+        Cluster ClusterFailed ClusterSimulation Disk Drill DrillFailed DrillStore Proxy Reports
+        Simulation SimulationFailed Tally assert_receive assert_received capture_log catch_exit disk
+        eventually record recording refute_receive refute_received simulate with_log
         """,
     ),
     (

@@ -1,4 +1,4 @@
-"""The test kit: a pytest plugin, assertions, clusters and simulations."""
+"""The test kit: a pytest plugin, assertions, clusters, drills and simulations."""
 
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
@@ -14,26 +14,37 @@ from otpy.testing.assertions import (
     refute_received,
 )
 from otpy.testing.logs import Reports, capture_log, with_log
+from otpy.testing.records import record, recording
 
 if TYPE_CHECKING:
     from otpy.simulation.cluster import ClusterSimulation
     from otpy.simulation.search import SimulationFailed, simulate
     from otpy.testing.cluster import Cluster, ClusterFailed
+    from otpy.testing.drill import Drill, DrillStore
+    from otpy.testing.proxy import Proxy
+    from otpy.testing.tally import DrillFailed, Tally
 
 __all__ = [
     "Cluster",
     "ClusterFailed",
     "ClusterSimulation",
     "Disk",
+    "Drill",
+    "DrillFailed",
+    "DrillStore",
+    "Proxy",
     "Reports",
     "Simulation",
     "SimulationFailed",
+    "Tally",
     "assert_receive",
     "assert_received",
     "capture_log",
     "catch_exit",
     "disk",
     "eventually",
+    "record",
+    "recording",
     "refute_receive",
     "refute_received",
     "simulate",
@@ -45,7 +56,12 @@ _LAZY = {
     "Cluster": "otpy.testing.cluster",
     "ClusterFailed": "otpy.testing.cluster",
     "ClusterSimulation": "otpy.simulation.cluster",
+    "Drill": "otpy.testing.drill",
+    "DrillFailed": "otpy.testing.tally",
+    "DrillStore": "otpy.testing.drill",
+    "Proxy": "otpy.testing.proxy",
     "SimulationFailed": "otpy.simulation.search",
+    "Tally": "otpy.testing.tally",
     "simulate": "otpy.simulation.search",
 }
 

@@ -60,9 +60,12 @@ def main(sock: socket.socket, plan: dict[str, Any]) -> None:
     except BaseException as error:
         channel.send(0, "failed", encode(Crash.of(error)))
         raise
-    with node, node.attached():
-        channel.send(0, "runs")
-        _serve(node, channel, plan["refused"])
+    try:
+        with node.attached():
+            channel.send(0, "runs")
+            _serve(node, channel, plan["refused"])
+    finally:
+        node.stop(plan["shutdown"])
 
 
 def _settle(plan: dict[str, Any]) -> None:

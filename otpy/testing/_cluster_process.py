@@ -1,5 +1,6 @@
 """The test's side of a cluster: its OS processes, and the wait until the nodes see each other."""
 
+import contextlib
 import os
 import select
 import signal
@@ -57,11 +58,15 @@ class Program:
     @property
     def ended(self) -> bool:
         """True if the process has ended, also by itself."""
-        if self.code is not None or self._handle is None or self.asker.ended:
+        return self.code is not None or self.asker.ended or self.await_end(0.0)
+
+    def await_end(self, timeout: float | None) -> bool:
+        """Wait until the process has ended; return False if ``timeout`` seconds pass first."""
+        if self._handle is None:
             return True
         poll = select.poll()
         poll.register(self._handle, select.POLLIN)
-        return bool(poll.poll(0))
+        return bool(poll.poll(None if timeout is None else timeout * 1000))
 
     def expect(self, what: str) -> None:
         """Wait until the process reports ``what`` during its start. Raises ``ClusterFailed``."""
@@ -118,7 +123,8 @@ class Program:
     def signal(self, number: signal.Signals) -> None:
         """Send a signal to this process only, even if its pid has been reused."""
         if self._handle is not None:
-            pidfd_send_signal(self._handle, number)
+            with contextlib.suppress(ProcessLookupError):  # it has ended by itself
+                pidfd_send_signal(self._handle, number)
 
     def pause(self) -> None:
         """Suspend the process, and return when it has stopped running."""
@@ -142,10 +148,7 @@ class Program:
     def stop(self, timeout: float) -> None:
         """Stop the node in order, and wait until the process ends. Raises ``ClusterFailed``."""
         self.ask("stop")
-        assert self._handle is not None
-        poll = select.poll()
-        poll.register(self._handle, select.POLLIN)
-        if not poll.poll(timeout * 1000):
+        if not self.await_end(timeout):
             raise ClusterFailed(f"{self.name} did not stop within {timeout} s")
         self.reap()
 

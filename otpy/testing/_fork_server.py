@@ -13,6 +13,7 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager
 from typing import Any, NoReturn
@@ -28,6 +29,7 @@ CLONE_NEWNET = 0x40000000
 # Modules that nodes need, also those that ``start_node`` only loads when it opens sockets.
 NEEDED = (
     "otpy.testing._cluster_node",
+    "otpy.testing._drill_node",
     "otpy.distribution.zeromq",
     "otpy.distribution.serving",
     "otpy.distribution.refusals",
@@ -66,6 +68,7 @@ class ForkServer:
                 process_group=0,  # so that Ctrl-C reaches the test only
             )
         self._channel = Channel(ours)
+        self._lock = threading.Lock()  # the hosts of a drill fork from threads of their own
         self.pid = self._process.pid
         try:
             with self._reporting_end():
@@ -79,7 +82,7 @@ class ForkServer:
 
         Raises ``OSError`` when the server has ended, or does not answer.
         """
-        with self._reporting_end():
+        with self._lock, self._reporting_end():
             socket.send_fds(self._channel.sock, [FORK], [sock.fileno()])
             self._channel.send(program, plan)
             while len(answer := self._next()) != 1:
@@ -92,7 +95,7 @@ class ForkServer:
         The code is minus the signal's number if a signal killed the child. Raises ``OSError`` as
         ``fork``.
         """
-        with self._reporting_end():
+        with self._lock, self._reporting_end():
             self._channel.sock.sendall(REAP)
             self._channel.send(pid)
             while (answer := self._next())[0] != pid:

@@ -42,6 +42,7 @@ Network = Literal["mesh", "netns"]
 LETTERS = "abcdefghijklmnopqrstuvwxyz"
 LOOPBACK = "127.0.0.1"
 CALL_TIMEOUT = 10.0  # seconds, for one call
+SHUTDOWN_TIMEOUT = 5.0  # seconds for the supervisors of a node that stops
 CLUSTER_TIMEOUT = 20.0  # seconds until all nodes must have the expected view
 # Options of ``start_node`` that ``Cluster`` accepts: it does not set them, and they can be sent.
 OPTIONS = frozenset(inspect.signature(start_node).parameters) - {
@@ -503,6 +504,7 @@ class Cluster:
             "folder": os.getcwd(),
             "environment": dict(os.environb),
             "path": sys.path,
+            "shutdown": SHUTDOWN_TIMEOUT,
         }
 
     def _node_options(self, name: str) -> dict[str, Any]:

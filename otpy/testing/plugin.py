@@ -9,6 +9,7 @@
 | ``on_exit``             | ``on_exit``                                        |
 | ``capture_reports``     | ``capture_log``, but for structured reports        |
 | ``cluster``             | ``cluster(3)``: nodes as OS processes, OTP's ``peer`` |
+| ``drill``               | an application on three hosts, to rehearse a deploy |
 
 With any of the first five fixtures the test itself is a process, so ``process.receive`` and
 ``gen_server.call`` work in it. The test and its fixtures may be coroutines of pytest-asyncio, or of
@@ -41,11 +42,12 @@ if TYPE_CHECKING:
     from otpy.testing._fork_server import ForkServer
     from otpy.testing.case import Case
     from otpy.testing.cluster import Cluster
+    from otpy.testing.drill import Drill
 
 CASE: "pytest.StashKey[Case]" = pytest.StashKey()
 WAITS = ("assert_receive", "refute_receive", "eventually")
 MARKER = "otpy_leaves_processes"
-CLUSTERS: "pytest.StashKey[list[Cluster]]" = pytest.StashKey()
+CLUSTERS: "pytest.StashKey[list[Cluster | Drill]]" = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -243,7 +245,6 @@ def cluster(
     from otpy.testing.cluster import Cluster
 
     made: list[Cluster] = []
-    request.node.stash[CLUSTERS] = made
 
     def make(nodes: int = 3, **options: Any) -> Cluster:
         module = cast(ModuleType, request.module)  # pyright: ignore[reportUnknownMemberType]
@@ -251,10 +252,42 @@ def cluster(
         options.setdefault("folder", tmp_path_factory.mktemp("cluster"))
         one = Cluster(nodes, forks=otpy_fork_server, **options)
         made.append(one)
+        request.node.stash.setdefault(CLUSTERS, []).append(one)
         try:
             return one.open()
         except NoNamespaces as error:
             pytest.skip(str(error))
+
+    yield make
+    for one in made:
+        one.close()
+
+
+@pytest.fixture
+def drill(
+    request: pytest.FixtureRequest,
+    otpy_fork_server: "ForkServer",
+    tmp_path_factory: pytest.TempPathFactory,
+) -> Iterator["Callable[..., Drill]"]:
+    """Start an ``otpy.testing.Drill``, which ends with the test: ``drill("worker:children")``.
+
+    It takes the arguments of ``Drill``. Where ``network="netns"`` is not possible, the test is
+    skipped. If the test fails, the logs are shown.
+    """
+    from otpy.testing._namespaces import NoNamespaces
+    from otpy.testing.drill import Drill
+
+    made: list[Drill] = []
+
+    def make(tree: Any, nodes: int = 3, **options: Any) -> Drill:
+        options.setdefault("folder", tmp_path_factory.mktemp("drill"))
+        one = Drill(tree, nodes, forks=otpy_fork_server, **options)
+        try:
+            made.append(one.open())
+        except NoNamespaces as error:
+            pytest.skip(str(error))
+        request.node.stash.setdefault(CLUSTERS, []).append(one)
+        return one
 
     yield make
     for one in made:
