@@ -1,0 +1,39 @@
+"""PostgreSQL as the store of a drill."""
+
+import signal
+
+from otpy.testing import DrillStore, eventually
+from tests.election.servers import postgres
+
+STREAMING = "SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'"
+
+
+class PostgresStore(DrillStore):
+    """A server of its own; ``server.sql`` reaches the one that takes writes. Call ``close``."""
+
+    def __init__(self):
+        self.server = postgres.Server()
+
+    def address(self):
+        return "127.0.0.1", self.server.port
+
+    def stop(self):
+        self.server.kill()
+
+    def start(self):
+        self.server.start()
+
+    def fail_over(self):
+        """Promote a standby on another port. It has every commit, as a synchronous one would."""
+        old, new = self.server, postgres.Server(source=self.server)
+        try:
+            eventually(lambda: old.sql(STREAMING), 60.0)
+            old.process.send_signal(signal.SIGINT)  # it sends the rest of its log before it ends
+            old.process.wait(60)
+            new.sql("SELECT pg_promote()")
+        finally:
+            self.server = new
+            old.close()
+
+    def close(self):
+        self.server.close()
