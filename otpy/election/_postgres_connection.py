@@ -8,7 +8,6 @@ another connection to the server.
 """
 
 import os
-import re
 import selectors
 import socket
 import time
@@ -18,35 +17,21 @@ from typing import Any, LiteralString, TypeVar
 import psycopg
 from psycopg import errors, pq
 from psycopg.abc import PQGen
-from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.rows import tuple_row
 
+from otpy.election import _libpq
+from otpy.election._conninfo import Params, hosts_of
+from otpy.election._route import Route, is_socket_path, route_to, share_of
 from otpy.runtime import resources
-from otpy.terms.errors import BadArgument, StoreError, StoreRefused
-from otpy.terms.texts import shown
+from otpy.terms.errors import StoreError, StoreRefused
+from otpy.terms.secrets import without
 from otpy.terms.values import INFINITE
 
 T = TypeVar("T")
 Row = tuple[Any, ...]
-Params = dict[str, Any]  # libpq's parameters, for one host
 
-SEVERAL = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT"}  # one item for each host
-FILES = ("sslrootcert", "sslcert", "sslkey", "sslcrl")
-SSL_MODES = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
-DEFAULTS: Params = {
-    "fallback_application_name": "otpy",
-    "client_encoding": "utf8",
-    # Seconds. A connection that only listens must notice that the server's host has vanished.
-    "keepalives_idle": 10,
-    "keepalives_interval": 5,
-    "keepalives_count": 3,
-}
 LASTING = (psycopg.ProgrammingError, psycopg.DataError, psycopg.NotSupportedError)
-# A server that refuses a connection gives no SQLSTATE to psycopg, only its text.
-REFUSED = re.compile(
-    r"authentication failed|no pg_hba\.conf entry|no password supplied|no such (user|database)"
-    r"|(role|database) .* does not exist|permission denied|invalid .* value"
-)
+READ_ONLY = (b"default_transaction_read_only", b"in_hot_standby")  # reported since PostgreSQL 14
 
 
 class Connection(psycopg.Connection[Row]):
@@ -58,12 +43,17 @@ class Connection(psycopg.Connection[Row]):
     @classmethod
     def to(cls, params: Params, until: float) -> "Connection":
         """Connect to one host. Raises ``TimeoutError`` and ``psycopg.OperationalError``."""
-        connection = cls(_connected(params, until), tuple_row)
+        connection = cls(_libpq.connect(params, until), tuple_row)
         connection.guard = socket.socket(fileno=os.dup(connection.fileno()))
         resources.own(connection.guard, connection.close)
         connection.autocommit = True
         connection.prepare_threshold = None
         return connection
+
+    @property
+    def is_read_only(self) -> bool:
+        """True if the server has said that this session takes no writes any more."""
+        return any(self.pgconn.parameter_status(name) == b"on" for name in READ_ONLY)
 
     def close(self) -> None:
         """Close the connection."""
@@ -115,57 +105,97 @@ class Connection(psycopg.Connection[Row]):
             left = until - time.monotonic()
             if payloads or left <= 0:
                 return payloads
-            _wait(self.fileno(), selectors.EVENT_READ, left)
+            _libpq.wait(self.fileno(), selectors.EVENT_READ, left)
 
 
 class Database:
-    """A connection to the first of several hosts that takes writes, kept open between requests.
+    """A connection to a server that takes writes, kept open between requests.
 
-    Raises ``BadArgument`` if libpq cannot understand ``conninfo``.
+    Each address of each host is a server (``_route.py``). Raises ``BadArgument`` if libpq cannot
+    understand ``conninfo``.
     """
 
     def __init__(self, conninfo: str) -> None:
-        self.hosts = _hosts(conninfo)
+        self.hosts = hosts_of(conninfo)
         self.connection: Connection | None = None
-        self._at = 0
+        self._conninfo = conninfo
+        self._server: tuple[int, str | None] = (0, None)  # the latest host and its address
+
+    @property
+    def route(self) -> Route:
+        """What the current node knows about the servers."""
+        return route_to([(_name(host), host.get("port", "")) for host in self.hosts])
 
     def ask(
         self, statements: LiteralString, values: Mapping[str, Any], timeout: float
     ) -> list[list[Row]]:
-        """Run statements on the first host that takes writes, as ``Connection.ask`` does.
+        """Run statements on a server that takes writes, as ``Connection.ask`` does.
 
-        Raises ``StoreError`` without an answer, and the next call begins with another host. Raises
-        ``StoreRefused`` if asking again makes no sense. An error of the server is their cause.
+        If a connection that was kept turns out to be closed or read-only, they run once more on a
+        new one. Raises ``StoreError`` without an answer, and the next call begins with another
+        server. Raises ``StoreRefused`` if asking again makes no sense. An error of the server is
+        their cause.
         """
         until = time.monotonic() + timeout
-        failures: list[str] = []
         while True:
             kept = self.connection
+            connection = self.connected(until)
             try:
-                return self.connected(until).ask(statements, values, until)
+                rows = connection.ask(statements, values, until)
             except TimeoutError:
-                failures.append(self._failed("no answer in time"))
-                raise StoreError("; ".join(failures)) from None
+                raise StoreError(self.failed("no answer in time")) from None
             except psycopg.Error as error:
-                lost = self.connection is None or self.connection.closed
-                if not lost and not isinstance(error, errors.ReadOnlySqlTransaction):
+                is_read_only = isinstance(error, errors.ReadOnlySqlTransaction)
+                if not (connection.closed or is_read_only):
                     refused = isinstance(error, LASTING)
                     raise (StoreRefused if refused else StoreError)(str(error)) from error
-                if lost and kept is not None:
-                    self.close()
-                    continue  # the server had closed the idle connection
-                failures.append(self._failed(str(error).strip()))
-                if REFUSED.search(str(error)):
-                    raise StoreRefused(failures[-1]) from error
-                if len(failures) >= len(self.hosts):
-                    raise StoreError("; ".join(failures)) from error
+                why = self.failed(str(error).strip())
+                if connection is not kept:
+                    raise StoreError(why) from error
+                continue
+            if connection is not kept or not connection.is_read_only:
+                return rows
+            self.failed("read-only")  # the rows may be those of a former primary
 
     def connected(self, until: float) -> Connection:
-        """Return the connection, a new one if there is none. Raises as ``Connection.to``."""
+        """Return the connection, or a new one to the first server that takes it.
+
+        Raises ``StoreError`` if none does, which is a ``StoreRefused`` if one has refused the user,
+        the database or an option.
+        """
         if self.connection is None or self.connection.closed:
-            self.connection = None
-            self.connection = Connection.to(self.hosts[self._at], until)
+            self.close()
+            self.connection = self._connect(until)
         return self.connection
+
+    def _connect(self, until: float) -> Connection:
+        route, tried, is_refused = self.route, 0, False
+        failures: list[str] = []
+        for host in route.hosts():
+            self._server = (host, None)
+            try:
+                addresses = route.addresses(host, share_of(until, route.servers - tried))
+            except OSError as error:
+                addresses = []
+                failures.append(self.failed(str(error)))
+            for address in addresses:
+                self._server, params = (host, address), self.hosts[host]
+                if address and not is_socket_path(address):
+                    params = {**params, "hostaddr": address}  # "host" stays, for TLS and passwords
+                try:
+                    connection = Connection.to(params, share_of(until, route.servers - tried))
+                except (TimeoutError, psycopg.Error) as error:
+                    is_refused = is_refused or isinstance(error, _libpq.ConnectionRefusal)
+                    failures.append(self.failed(str(error).strip()))
+                else:
+                    route.works(host, address)
+                    return connection
+                tried += 1
+                if time.monotonic() >= until:
+                    break
+            if time.monotonic() >= until:
+                break
+        raise (StoreRefused if is_refused else StoreError)("; ".join(failures))
 
     def notices(self, until: float) -> list[str]:
         """Do what ``Connection.notices`` does. Raises ``StoreError`` if the connection is lost."""
@@ -174,7 +204,7 @@ class Database:
         try:
             return self.connection.notices(until)
         except psycopg.Error as error:
-            raise StoreError(self._failed(str(error).strip())) from None
+            raise StoreError(self.failed(str(error).strip())) from None
 
     def close(self) -> None:
         """Close the connection."""
@@ -182,74 +212,26 @@ class Database:
         if kept is not None:
             kept.close()
 
-    def _failed(self, why: str) -> str:
-        """Use the next host from now on; return what to say of this one."""
-        host = self.hosts[self._at]
-        self._at = (self._at + 1) % len(self.hosts)
+    def failed(self, why: str) -> str:
+        """Close the connection and prefer the other servers; return what to say of this one."""
+        index, address = self._server
+        self.route.failed(index, address)
         self.close()
+        host = self.hosts[index]
         where = host.get("host") or host.get("hostaddr") or "the local server"
-        return f"PostgreSQL at {where}, port {host.get('port', 5432)}: {why}"
+        if address and address != where:
+            where += f" ({address})"
+        text = f"PostgreSQL at {where}, port {host.get('port', 5432)}: {why}"
+        return without(text, self._conninfo) if _is_misread(self._conninfo, host) else text
 
 
-def _hosts(conninfo: object) -> list[Params]:
-    if not isinstance(conninfo, str):
-        raise BadArgument(f"{shown(conninfo)}: expected a str such as postgresql://user@host/db")
-    try:
-        given = conninfo_to_dict(conninfo)
-    except psycopg.Error as error:
-        why = str(error).replace(conninfo, "...")  # it may have a password
-        raise BadArgument(f"expected a URL such as postgresql://user@host/db: {why}") from None
-    if given.get("sslmode", "prefer") not in SSL_MODES:
-        raise BadArgument(f"sslmode={given['sslmode']}: expected one of {', '.join(SSL_MODES)}")
-    for name in FILES:
-        path = given.get(name)
-        if path and path != "system" and not os.path.isfile(str(path)):
-            raise BadArgument(f"{name}={path}: there is no such file")
-    lists = {
-        name: str(given.pop(name, None) or os.environ.get(variable, "")).split(",")
-        for name, variable in SEVERAL.items()
-    }
-    for port in lists["port"]:
-        if port and not (port.isdecimal() and 0 < int(port) < 65536):
-            raise BadArgument(f"port={port}: expected a number from 1 to 65535")
-    count = max(len(lists["host"]), len(lists["hostaddr"]))
-    for name, items in lists.items():
-        if len(items) not in (1, count):
-            raise BadArgument(f"{name}={','.join(items)}: expected one, or one for each host")
-    return [
-        {
-            **DEFAULTS,
-            **given,
-            "target_session_attrs": "read-write",  # a standby would refuse, and know old rows only
-            **{name: item for name, items in lists.items() if (item := items[at % len(items)])},
-        }
-        for at in range(count)
-    ]
+def _name(host: Params) -> str:
+    return str(host.get("hostaddr") or host.get("host", ""))
 
 
-def _connected(params: Params, until: float) -> pq.abc.PGconn:
-    """Connect. psycopg's own function would wait for at least two seconds."""
-    connection = pq.PGconn.connect_start(make_conninfo(**params).encode())
-    try:
-        state = pq.PollingStatus.WRITING
-        while state != pq.PollingStatus.OK:
-            if connection.status == pq.ConnStatus.BAD:
-                raise psycopg.OperationalError(connection.error_message.decode(errors="replace"))
-            reading = state == pq.PollingStatus.READING
-            event = selectors.EVENT_READ if reading else selectors.EVENT_WRITE
-            with socket.socket(fileno=os.dup(connection.socket)) as guard:
-                resources.own(guard)  # it may be another one after each step
-                if not _wait(guard.fileno(), event, until - time.monotonic()):
-                    raise TimeoutError("no answer in time")
-            state = pq.PollingStatus(connection.connect_poll())
-    except BaseException:
-        connection.finish()
-        raise
-    connection.nonblocking = 1  # as psycopg expects it
-    return connection
+def _is_misread(conninfo: str, host: Params) -> bool:
+    """Return whether libpq may have taken pieces of the password for other parameters.
 
-
-def _wait(descriptor: int, event: int, seconds: float) -> bool:
-    with selectors.DefaultSelector() as selector:
-        selector.register(descriptor, event)
-        return bool(selector.select(max(0.0, seconds)))
+    Otherwise a text has no password, and one that equals the user's name must not give itself away.
+    """
+    return "password" not in host or conninfo.count("@") > 1

@@ -15,6 +15,7 @@ same one, and a holder that hangs or whose host has vanished keeps it.
 """
 
 import json
+import re
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -34,12 +35,14 @@ from otpy.election.store import (
 )
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
+from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
     from otpy.election._postgres_connection import Connection, Database
 
 LOG = logger("otpy.election")
+SCHEME = r"(?i)postgres(ql)?(\+\w+)?://"  # SQLAlchemy names the driver behind a "+"
 LONGEST_NAME = 1000  # bytes; an index and a notice take no more than a few thousand
 LONGEST_TIMEOUT = 2**31 - 1  # milliseconds that the server accepts
 
@@ -182,14 +185,14 @@ class PostgresStore(Store[int]):
 
     def _prepare(self, error: StoreError, until: float) -> None:
         """Remove what keeps the key from being taken, or raise ``error``."""
-        state = _state(error)
+        state = sqlstate(error)
         if state == NO_TABLE:
             try:
                 self.database.ask(SCHEMA, {}, until - time.monotonic())
             except StoreError as failure:
-                if _state(failure) == NO_RIGHT:
+                if sqlstate(failure) == NO_RIGHT:
                     raise StoreRefused(f"{failure}. Its owner must run: {SCHEMA}{RIGHTS}") from None
-                if _state(failure) not in CREATED_MEANWHILE:
+                if sqlstate(failure) not in CREATED_MEANWHILE:
                     raise
         elif self.take is TAKE and "_wal" in str(error):  # pg_walfile_name or pg_current_wal_lsn
             LOG.warning("%s: after a failover of PostgreSQL, a token may be given again", error)
@@ -247,6 +250,11 @@ class PostgresWatch(Watch):
         return bool(name == self.name and candidate != self.candidate)
 
 
+def is_postgres_url(text: str) -> bool:
+    """Return whether a text is a URL of PostgreSQL, in any of the forms that otpy takes."""
+    return re.match(SCHEME, trimmed(text)) is not None
+
+
 def database_of(conninfo: str) -> "Database":
     """Return the connections to a database, not yet open. Raises ``BadArgument``.
 
@@ -269,11 +277,11 @@ def _rows(
     try:
         return database.ask(statements, values, timeout)
     except StoreError as error:
-        if _state(error) == NO_TABLE:
+        if sqlstate(error) == NO_TABLE:
             return [[], []]
         raise
 
 
-def _state(error: StoreError) -> str | None:
+def sqlstate(error: StoreError) -> str | None:
     """Return the SQLSTATE of an error that the server has given."""
     return getattr(error.__cause__, "sqlstate", None)

@@ -1,0 +1,96 @@
+"""The URL or connection string of PostgreSQL, as libpq's parameters for each of its hosts.
+
+No error shows the password. libpq takes the pieces of a password with ``/`` or ``@`` for the port,
+the host or the database, so every text passes through ``without``.
+"""
+
+import os
+import re
+from typing import Any
+
+import psycopg
+from psycopg.conninfo import conninfo_to_dict
+
+from otpy.election.postgres import SCHEME
+from otpy.terms.errors import BadArgument
+from otpy.terms.secrets import HIDDEN, trimmed, without
+from otpy.terms.texts import shown_address
+
+Params = dict[str, Any]  # libpq's parameters, for one host
+
+SEVERAL = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT"}  # one item for each host
+FILES = ("sslrootcert", "sslcert", "sslkey", "sslcrl")
+SSL_MODES = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
+DEFAULTS: Params = {
+    "fallback_application_name": "otpy",
+    "client_encoding": "utf8",
+    # Seconds. A connection that only listens must notice that the server's host has vanished.
+    "keepalives_idle": 10,
+    "keepalives_interval": 5,
+    "keepalives_count": 3,
+}
+EXPECTED = "expected a URL such as postgresql://user@host/db"
+ENCODE = "; in a URL, write a password as urllib.parse.quote(password, safe='') returns it"
+
+
+def hosts_of(conninfo: object) -> list[Params]:
+    """Return the parameters for each host. Raises ``BadArgument``."""
+    if not isinstance(conninfo, str):
+        raise BadArgument(
+            f"{shown_address(conninfo)}: expected a str such as postgresql://user@host/db"
+        )
+    text = _for_libpq(conninfo)
+    try:
+        return _hosts(text)
+    except BadArgument as error:
+        why = str(error)
+    except (psycopg.Error, UnicodeError) as error:
+        why = f"{EXPECTED}: {str(error).strip()}"
+    why = without(why.replace(text, "..."), text)
+    raise BadArgument(f"{shown_address(text)}: {why}{ENCODE if HIDDEN in why else ''}")
+
+
+def _for_libpq(conninfo: str) -> str:
+    """Return a URL in one of the forms that other tools take as libpq takes it."""
+    text = trimmed(conninfo)
+    scheme = re.match(SCHEME, text)
+    if scheme is None:
+        return text
+    authority, slash, rest = text[scheme.end() :].partition("/")
+    authority, mark, query = authority.partition("?")
+    user, at, hosts = authority.rpartition("@")  # libpq would end the password at its first "@"
+    return f"postgresql://{user.replace('@', '%40')}{at}{hosts}{mark}{query}{slash}{rest}"
+
+
+def _hosts(conninfo: str) -> list[Params]:
+    given: Params = conninfo_to_dict(conninfo)
+    if "sslmode" in given:
+        given["sslmode"] = given["sslmode"].lower()
+        if given["sslmode"] not in SSL_MODES:
+            raise BadArgument(f"sslmode={given['sslmode']}: expected one of {', '.join(SSL_MODES)}")
+    for name in FILES:
+        path = given.get(name)
+        if path and path != "system" and not os.path.isfile(path):
+            given[name] = os.path.expanduser(path)
+            if not os.path.isfile(given[name]):
+                raise BadArgument(f"{name}={path}: there is no such file")
+    lists: dict[str, list[str]] = {}
+    for name, variable in SEVERAL.items():
+        items = str(given.pop(name, None) or os.environ.get(variable, ""))
+        lists[name] = [trimmed(item) for item in items.split(",")]
+    for port in lists["port"]:
+        if port and not (port.isdecimal() and 0 < int(port) < 65536):
+            raise BadArgument(f"port={port}: expected a number from 1 to 65535")
+    count = max(len(lists["host"]), len(lists["hostaddr"]))
+    for name, several in lists.items():
+        if len(several) not in (1, count):
+            raise BadArgument(f"{name}={','.join(several)}: expected one, or one for each host")
+    return [
+        {
+            **DEFAULTS,
+            **given,
+            "target_session_attrs": "read-write",  # a standby would refuse, and know old rows only
+            **{name: item for name, found in lists.items() if (item := found[at % len(found)])},
+        }
+        for at in range(count)
+    ]

@@ -1,0 +1,113 @@
+"""Connects to one PostgreSQL server within a deadline, and learns the code of a refusal.
+
+psycopg's own function waits for at least two seconds. And libpq gives it only the text of a failed
+connection, in the server's language. The SQLSTATE is part of that text if libpq is set to be
+verbose. psycopg does not wrap the function for this, so it is called through ``ctypes``.
+"""
+
+import ctypes
+import functools
+import os
+import re
+import selectors
+import socket
+import sys
+import time
+from collections.abc import Callable
+
+import psycopg
+from psycopg import pq
+from psycopg.conninfo import make_conninfo
+from psycopg.pq.misc import find_libpq_full_path
+
+from otpy.election._conninfo import Params
+from otpy.runtime import resources
+
+DEFAULT_VERBOSITY, VERBOSE = 1, 2
+CODE = re.compile(r":  ([0-9A-Z]{5}): ")  # behind the severity, in a verbose message
+SOURCE_LINE = re.compile(r"\n[^\n]*\.c:\d+(?=\n|$)")  # where the server has raised it
+# The beginnings of SQLSTATEs: authorization, no such database, no right, two kinds of bad option.
+REFUSALS = ("28", "3D000", "42501", "22023", "42704")
+# PgBouncer has this one code for everything, and never translates its texts.
+PROTOCOL_VIOLATION = "08P01"
+POOLER_REFUSAL = re.compile(r"authentication failed|no such (user|database)")
+
+
+class ConnectionRefusal(psycopg.OperationalError):
+    """A connection has failed for a reason that does not pass, such as a wrong password."""
+
+
+def connect(params: Params, until: float) -> pq.abc.PGconn:
+    """Return a connection. Raises ``TimeoutError`` and ``psycopg.OperationalError``."""
+    connection = pq.PGconn.connect_start(make_conninfo(**params).encode())
+    try:
+        if connection.status == pq.ConnStatus.BAD and _has_bad_option(params):
+            raise ConnectionRefusal(_message(connection))
+        _set_verbosity(connection, VERBOSE)
+        state = pq.PollingStatus.WRITING
+        while state != pq.PollingStatus.OK:
+            if connection.status == pq.ConnStatus.BAD:
+                raise _failure(connection)
+            reading = state == pq.PollingStatus.READING
+            event = selectors.EVENT_READ if reading else selectors.EVENT_WRITE
+            with socket.socket(fileno=os.dup(connection.socket)) as guard:
+                resources.own(guard)  # it may be another one after each step
+                if not wait(guard.fileno(), event, until - time.monotonic()):
+                    raise TimeoutError("no answer in time")
+            state = pq.PollingStatus(connection.connect_poll())
+    except BaseException:
+        connection.finish()
+        raise
+    _set_verbosity(connection, DEFAULT_VERBOSITY)
+    connection.nonblocking = 1  # as psycopg expects it
+    return connection
+
+
+def wait(descriptor: int, event: int, seconds: float) -> bool:
+    """Return whether a socket becomes ready in time."""
+    with selectors.DefaultSelector() as selector:
+        selector.register(descriptor, event)
+        return bool(selector.select(max(0.0, seconds)))
+
+
+def _has_bad_option(params: Params) -> bool:
+    """Return whether libpq has given up at once because of an option, not of the network."""
+    conninfo = make_conninfo(**{**params, "connect_timeout": 2})
+    return pq.PGconn.ping(conninfo.encode()) == pq.Ping.NO_ATTEMPT
+
+
+def _failure(connection: pq.abc.PGconn) -> psycopg.OperationalError:
+    message = _message(connection)
+    codes = CODE.findall(message)  # one for each attempt: with TLS and without
+    is_refused = (
+        connection.needs_password
+        or any(code.startswith(REFUSALS) for code in codes)
+        or (PROTOCOL_VIOLATION in codes and POOLER_REFUSAL.search(message))
+    )
+    text = SOURCE_LINE.sub("", CODE.sub(": ", message))
+    return ConnectionRefusal(text) if is_refused else psycopg.OperationalError(text)
+
+
+def _message(connection: pq.abc.PGconn) -> str:
+    return connection.error_message.decode(errors="replace").strip()
+
+
+def _set_verbosity(connection: pq.abc.PGconn, verbosity: int) -> None:
+    function, pointer = _verbosity_function(), connection.pgconn_ptr
+    if function is not None and pointer is not None:
+        function(ctypes.c_void_p(pointer), verbosity)
+
+
+@functools.cache
+def _verbosity_function() -> Callable[..., object] | None:
+    """Return ``PQsetErrorVerbosity`` of the libpq that psycopg uses.
+
+    Where the system does not find it, a refusal counts as a failure that may pass.
+    """
+    extension = sys.modules.get(f"psycopg_{pq.__impl__}.pq")
+    try:
+        library = ctypes.CDLL(extension.__file__ if extension else find_libpq_full_path())
+        function: Callable[..., object] = library.PQsetErrorVerbosity
+    except (OSError, AttributeError):
+        return None
+    return function
