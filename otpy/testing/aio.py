@@ -14,6 +14,7 @@ from otpy.runtime.arguments import check_function, check_seconds
 from otpy.terms.errors import BadArgument, ReceiveTimeout
 from otpy.terms.texts import shown
 from otpy.testing.assertions import (
+    CONFIGURED,
     TIMEOUTS,
     Catching,
     Expected,
@@ -29,7 +30,10 @@ T = TypeVar("T")
 
 
 async def assert_receive(
-    *what: Any, where: Where | None = None, timeout: float | None = None, message: str | None = None
+    *what: Any,
+    where: Where | None = None,
+    timeout: float | None = CONFIGURED,
+    message: str | None = None,
 ) -> Any:
     """Wait up to ``timeout`` seconds for a message and take it out, as ``testing.assert_receive``.
 
@@ -37,7 +41,7 @@ async def assert_receive(
     process: ``async with aio.attached()`` makes it a process.
     """
     expected = Expected(what, where)
-    timeout = TIMEOUTS.assert_receive if timeout is None else timeout
+    timeout = TIMEOUTS.assert_receive if timeout is CONFIGURED else timeout
     try:
         return await aio.receive(where=expected.matches, timeout=timeout)
     except ReceiveTimeout:
@@ -46,14 +50,17 @@ async def assert_receive(
 
 
 async def refute_receive(
-    *what: Any, where: Where | None = None, timeout: float | None = None, message: str | None = None
+    *what: Any,
+    where: Where | None = None,
+    timeout: float | None = CONFIGURED,
+    message: str | None = None,
 ) -> None:
     """Fail the test if a matching message comes within ``timeout`` seconds.
 
     Raises as ``assert_receive``.
     """
     expected = Expected(what, where)
-    timeout = TIMEOUTS.refute_receive if timeout is None else timeout
+    timeout = TIMEOUTS.refute_receive if timeout is CONFIGURED else timeout
     try:
         found = await aio.receive(where=expected.matches, timeout=timeout)
     except ReceiveTimeout:

@@ -72,6 +72,7 @@ class Timeouts:
 
 
 TIMEOUTS = Timeouts()
+CONFIGURED: Any = ...  # as a timeout: the one of ``TIMEOUTS``, because None means no limit
 
 
 def eventually(probe: Callable[[], T], timeout: float | None = None) -> T:
@@ -146,17 +147,22 @@ def _mailbox() -> str:
 
 
 def assert_receive(
-    *what: Any, where: Where | None = None, timeout: float | None = None, message: str | None = None
+    *what: Any,
+    where: Where | None = None,
+    timeout: float | None = CONFIGURED,
+    message: str | None = None,
 ) -> Any:
     """Wait up to ``timeout`` seconds for a message and take it out: ExUnit's ``assert_receive``.
 
     The default is the ini option ``otpy_assert_receive_timeout``, or 0.1 seconds, as in ExUnit.
+    ``timeout=None`` waits without a limit.
+
     ``assert_receive(Down, where=lambda down: down.ref == ref)``, ``assert_receive("pong")``. Raises
     ``AssertionError`` with ``message``, or with what is in the mailbox. In a coroutine use
     ``await otpy.testing.aio.assert_receive``.
     """
     expected = Expected(what, where)
-    timeout = TIMEOUTS.assert_receive if timeout is None else timeout
+    timeout = TIMEOUTS.assert_receive if timeout is CONFIGURED else timeout
     _check_may_wait("assert_receive", timeout)
     try:
         return process.receive(where=expected.matches, timeout=timeout)
@@ -165,12 +171,12 @@ def assert_receive(
     raise missing(expected, timeout, message)
 
 
-def _check_may_wait(function: str, timeout: float) -> None:
+def _check_may_wait(function: str, timeout: float | None) -> None:
     if timeout != 0:
         check_may_wait(f"testing.{function}", f"otpy.testing.aio.{function}")
 
 
-def missing(expected: Expected, timeout: float, message: str | None) -> AssertionError:
+def missing(expected: Expected, timeout: float | None, message: str | None) -> AssertionError:
     """Return the error for a message that did not come in time; ``message`` replaces its text."""
     if message is not None:
         return AssertionError(message)
@@ -194,7 +200,10 @@ def assert_received(*what: Any, where: Where | None = None, message: str | None 
 
 
 def refute_receive(
-    *what: Any, where: Where | None = None, timeout: float | None = None, message: str | None = None
+    *what: Any,
+    where: Where | None = None,
+    timeout: float | None = CONFIGURED,
+    message: str | None = None,
 ) -> None:
     """Fail the test if a matching message comes within ``timeout`` seconds: ``refute_receive``.
 
@@ -202,7 +211,7 @@ def refute_receive(
     In a coroutine use ``await otpy.testing.aio.refute_receive``.
     """
     expected = Expected(what, where)
-    timeout = TIMEOUTS.refute_receive if timeout is None else timeout
+    timeout = TIMEOUTS.refute_receive if timeout is CONFIGURED else timeout
     _check_may_wait("refute_receive", timeout)
     try:
         found = process.receive(where=expected.matches, timeout=timeout)

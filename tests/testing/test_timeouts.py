@@ -4,9 +4,11 @@ from itertools import pairwise
 
 import pytest
 
+from otpy import process, self_pid
 from otpy.runtime._current import current
 from otpy.simulation.scheduler import Simulation
-from otpy.testing import eventually
+from otpy.testing import aio as awaited
+from otpy.testing import assert_receive, eventually, refute_receive
 from otpy.testing.assertions import Timeouts
 
 TESTS = """
@@ -53,6 +55,29 @@ def test_without_options_they_wait_as_in_the_released_version():
     released = Timeouts()
     assert released.assert_receive == released.refute_receive == 0.1
     assert released.eventually == 5.0
+
+
+def test_a_timeout_of_none_waits_without_a_limit():
+    def waits():
+        process.send_after(self_pid(), "late", 3600.0)
+        assert assert_receive("late", timeout=None) == "late"
+        process.send_after(self_pid(), "late", 3600.0)
+        with pytest.raises(AssertionError, match="Unexpectedly received"):
+            refute_receive("late", timeout=None)
+
+    Simulation(0).run(waits, limit=10_000.0)
+
+
+def test_a_timeout_of_none_waits_without_a_limit_in_a_coroutine():
+    async def waits():
+        process.send_after(self_pid(), "late", 3600.0)
+        assert await awaited.assert_receive("late", timeout=None) == "late"
+        process.send_after(self_pid(), "late", 3600.0)
+        with pytest.raises(AssertionError, match="Unexpectedly received"):
+            await awaited.refute_receive("late", timeout=None)
+        return "waited"
+
+    assert Simulation(0).run(waits, limit=10_000.0) == "waited"
 
 
 def test_an_option_that_is_no_number_is_refused(pytester):
