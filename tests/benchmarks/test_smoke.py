@@ -12,7 +12,7 @@ from tests.benchmarks import beam, border, cluster, tasks, versions
 from tests.benchmarks.__main__ import ROWS
 from tests.benchmarks.plan import TINY
 from tests.benchmarks.table import Reach, document, figures, head, judge, line
-from tests.released.released import REPOSITORY, unpack_for_tests
+from tests.released.released import FIRST, REPOSITORY, unpack_for_tests
 
 SHORT = ("call", "cast", "start", "restart", "tasks", "registry", "stages", "ets", "remote_call")
 CASES = [pytest.param(row, marks=() if row.startswith(SHORT) else pytest.mark.long) for row in ROWS]
@@ -58,7 +58,7 @@ def test_a_median_is_compared_turn_by_turn_and_another_figure_as_it_is():
 
 
 def test_each_version_measures_its_own_code(tmp_path):
-    unpack_for_tests(tmp_path, "otpy", "tests", "examples")
+    unpack_for_tests(tmp_path, "otpy", "tests", "examples", commit=FIRST)
     found = versions.compare(
         tmp_path.resolve(), REPOSITORY, "registry_lookup", "TINY", rounds=1, seconds=0
     )

@@ -1,7 +1,8 @@
-"""Renew what was taken from the released version: ``python -m tests.released surface``.
+"""Record what a release has: ``python -m tests.released surface|wire_names|formats [COMMIT]``.
 
-``surface`` writes ``surface.txt``. ``formats`` writes ``tests/formats``, whose files stay as they
-are unless a kind of record was missing among them.
+``surface`` writes ``surfaces/COMMIT.txt``, and ``wire_names`` writes ``wire_names.txt``.
+``formats`` writes the files in ``tests/formats`` that do not exist yet. The default commit is that
+of the latest release.
 """
 
 import os
@@ -10,25 +11,27 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.released.released import REPOSITORY, unpack
+from tests.released.released import FIRST, LATEST, REPOSITORY, unpack
 
 HERE = Path(__file__).parent
+RECORDS = {"surface": "surfaces/{}.txt", "wire_names": "wire_names.txt"}
 
 
-def main(what: str) -> None:
-    """Run the script of that name with the released version."""
+def main(what: str, commit: str = LATEST) -> None:
+    """Run the script of that name with a release."""
     with tempfile.TemporaryDirectory() as temporary:
-        released = {**os.environ, "PYTHONPATH": str(unpack(Path(temporary), "otpy"))}
-        if what == "surface":
-            with (HERE / "surface.txt").open("w") as file:
-                command = [sys.executable, str(HERE / "surface.py")]
+        home = unpack(Path(temporary), "otpy", commit=commit)
+        released = {**os.environ, "PYTHONPATH": f"{home}{os.pathsep}{REPOSITORY}"}
+        if what in RECORDS:
+            with (HERE / RECORDS[what].format(commit)).open("w") as file:
+                command = [sys.executable, str(HERE / f"{what}.py")]
                 subprocess.run(command, env=released, stdout=file, check=True)
         elif what == "formats":
-            formats = str(REPOSITORY / "tests" / "formats")
-            command = [sys.executable, str(HERE / "write_formats.py"), formats]
+            script = HERE / ("write_leases.py" if commit == FIRST else "write_formats.py")
+            command = [sys.executable, str(script), str(REPOSITORY / "tests" / "formats")]
             subprocess.run(command, env=released, check=True)
         else:
-            raise SystemExit(f"{what!r}; expected surface or formats")
+            raise SystemExit(f"{what!r}; expected surface, wire_names or formats")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Clusters of nodes of the released version and of the current one, each an OS process."""
+"""Clusters of nodes of released versions and of the current one, each an OS process."""
 
 import json
 import os
@@ -6,14 +6,14 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any
 
 import pytest
 
 import otpy
 from tests.released.released import unpack_for_tests
 
-Version = Literal["released", "current"]
+Version = str  # "current", or the commit of a release
 HERE = Path(__file__).parent
 CURRENT = Path(otpy.__file__).parents[1]
 SHOWN = 4000  # characters of a node's log that a failure shows
@@ -24,6 +24,7 @@ class Member:
 
     def __init__(self, short: str, otpy_home: Path, folder: Path, options: dict[str, Any]) -> None:
         self.name = f"{short}@127.0.0.1"
+        self.folder = folder
         self._log = folder / f"{short}.log"
         told = {"cookie": "the cookie of both versions", "directory": str(folder / "nodes")}
         if options.pop("durable", False):
@@ -71,7 +72,7 @@ class Member:
         return self._log.read_text()
 
     def stop(self) -> None:
-        """Stop the node in order, and wait for its end."""
+        """Stop the node gracefully, and wait for its end."""
         assert self._process.stdin is not None
         self._process.stdin.close()
         assert self._process.wait(30) == 0, self._log.read_text()[-SHOWN:]
@@ -95,26 +96,28 @@ def ask_all(members: list[Member], function: str, *args: Any) -> list[Any]:
     return [member.answer() for member in members]
 
 
-@pytest.fixture(scope="session")
-def released_home(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder that has the released ``otpy``."""
-    return unpack_for_tests(tmp_path_factory.mktemp("released"), "otpy")
+def home_of(version: Version, folders: pytest.TempPathFactory) -> Path:
+    """The folder that has the ``otpy`` of a version."""
+    if version == "current":
+        return CURRENT
+    home = folders.getbasetemp() / version
+    if not (home / "otpy").exists():
+        home.mkdir(exist_ok=True)
+        unpack_for_tests(home, "otpy", commit=version)
+    return home
 
 
 @pytest.fixture(scope="module")
-def start_members(
-    released_home: Path, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[Callable[[], Start]]:
-    """Begin a cluster: gives ``start(a="released", b="current", **options of start_node)``."""
+def start_members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[], Start]]:
+    """Begin a cluster: gives ``start(options of start_node, a=LATEST, b="current")``."""
     started: list[Member] = []
 
     def new_cluster() -> Start:
         folder = tmp_path_factory.mktemp("mixed")
 
         def start(options: dict[str, Any] | None = None, **versions: Version) -> list[Member]:
-            homes = {"released": released_home, "current": CURRENT}
             members = [
-                Member(short, homes[version], folder, dict(options or {}))
+                Member(short, home_of(version, tmp_path_factory), folder, dict(options or {}))
                 for short, version in versions.items()
             ]
             started.extend(members)

@@ -1,8 +1,9 @@
 """A node as an OS process, on whichever version of otpy Python finds, asked by lines of JSON.
 
-A line in is ``[function, *arguments]``, with a function of this module; a line out is
+A line in is ``[function, *arguments]``, with a function of this module or ``"module:function"``,
+such as one of ``mixed_shop``; a line out is
 ``[true, value]`` or ``[false, traceback]``. The functions run in one process of the node, which
-traps exits. They use names only that the released version has. The program ends with its stdin.
+traps exits. They use names only that the first release has. The program ends with its stdin.
 
 Both versions import it as ``mixed_node``, so that they can name its functions and classes to each
 other.
@@ -12,6 +13,7 @@ import json
 import sys
 import time
 import traceback
+from pkgutil import resolve_name
 from typing import Any
 
 import msgspec
@@ -46,7 +48,7 @@ from otpy.testing import eventually
 
 try:
     from otpy.distribution import handshake
-except ImportError:  # the released version
+except ImportError:  # the first release
     from otpy.distribution import hello as handshake
 
 ANSWER_TIMEOUT = 30.0  # seconds
@@ -65,7 +67,7 @@ def main() -> None:
         for line in sys.stdin:
             function, *args = json.loads(line)
             try:
-                value = globals()[function](*args)
+                value = (resolve_name(function) if ":" in function else globals()[function])(*args)
             except Exception:  # noqa: BLE001 - the test is told
                 answer(False, traceback.format_exc())
             else:
@@ -92,7 +94,7 @@ def sees(names: list[str]) -> None:
 
 
 def publish(other: str) -> list[str]:
-    """Start a pubsub and presence, which the released version does not have, and use them."""
+    """Start a pubsub and presence, which the first release does not have, and use them."""
     from otpy import Presence, PubSub, presence, pubsub
 
     children = [(PubSub, {"name": "news"}), (Presence, {"name": "users"})]
@@ -352,7 +354,7 @@ def greet_with_more() -> None:
         def longer(*args: Any, greeting: Any = greeting, known: int = known) -> bytes:
             frame: bytes = greeting(*args)
             fields = msgspec.msgpack.decode(frame[1:])
-            # The last field of a hello, a list of words, is younger than the released version.
+            # The last field of a hello, a list of words, is younger than the first release.
             fields += [[]] * (known - len(fields)) + ["a later field"]
             return frame[:1] + msgspec.msgpack.encode(fields)
 

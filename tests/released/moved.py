@@ -1,4 +1,4 @@
-"""The internals that the released conformance tests import, at the places that they had then.
+"""The internals that the first release's conformance tests import, where they were then.
 
 ``test_conformance.py`` makes this file the ``__init__.py`` of the released tests, so that it also
 runs in the programs that they start.

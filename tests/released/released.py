@@ -1,4 +1,4 @@
-"""The released version, taken out of git."""
+"""The released versions, taken out of git."""
 
 import os
 import subprocess
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-COMMIT = "26b2935"
+FIRST, LATEST = RELEASES = ("26b2935", "f66ed9f3")
 REPOSITORY = Path(__file__).parents[2]
 
 
@@ -14,7 +14,7 @@ class NoHistory(Exception):
     """The repository does not have the released commit."""
 
 
-def unpack(folder: Path, *paths: str, commit: str = COMMIT) -> Path:
+def unpack(folder: Path, *paths: str, commit: str = LATEST) -> Path:
     """Write these paths of a commit into ``folder``. Raises ``NoHistory``."""
     archive = ["git", "-C", str(REPOSITORY), "archive", commit, *paths]
     packed = subprocess.run(archive, capture_output=True, check=False)
@@ -24,10 +24,10 @@ def unpack(folder: Path, *paths: str, commit: str = COMMIT) -> Path:
     return folder
 
 
-def unpack_for_tests(folder: Path, *paths: str) -> Path:
+def unpack_for_tests(folder: Path, *paths: str, commit: str = LATEST) -> Path:
     """As ``unpack``; without the history a test is skipped, and fails under CI."""
     try:
-        return unpack(folder, *paths)
+        return unpack(folder, *paths, commit=commit)
     except (NoHistory, FileNotFoundError) as error:
         if os.environ.get("CI"):
             raise

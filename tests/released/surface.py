@@ -1,7 +1,7 @@
 """The public surface of otpy as lines of text: names, kinds, signatures, bases and attributes.
 
 ``python surface.py`` prints the surface of the ``otpy`` that Python finds. It imports nothing else
-of this repository, so that it describes the released version as well as the current one.
+of this repository, so that it describes a release as well as the current one.
 
     otpy.gen_server.call: def (dest, request, timeout=5.0)
     otpy.CallExit: class (reason, request=()) of OtpyError, Exception, BaseException
@@ -13,6 +13,7 @@ import ast
 import dataclasses
 import enum
 import importlib
+import importlib.util
 import inspect
 import os
 import re
@@ -30,7 +31,8 @@ from otpy.testing import plugin
 
 # Beside the modules that ``dir(otpy)`` has: those that the documentation imports by name.
 MODULES = ("otpy.testing", "otpy.testing.aio", "otpy.testing.faults", "otpy.tools.leader_worker")
-# Modules that the released version lacks. They come last, because a class is listed under the first
+NEWER_MODULES = ("otpy.metrics", "otpy.observer", "otpy.testing.simulation", "otpy.tracing")
+# Modules that the first release lacks. They come last, because a class is listed under the first
 # module that has it.
 NEWER = (
     *("beam", "consumer_supervisor", "counters", "cron", "election", "ets", "gen_stage", "horde"),
@@ -79,11 +81,18 @@ def public_modules() -> dict[str, ModuleType]:
     for name in sorted(dir(otpy), key=lambda name: (name in NEWER, name)):
         value = getattr(otpy, name)
         if isinstance(value, ModuleType):
-            found[f"otpy.{name}"] = value
-            for inner in getattr(value, "__all__", ()):
-                if isinstance(getattr(value, inner), ModuleType):
-                    found[f"otpy.{name}.{inner}"] = getattr(value, inner)
-    return found | {name: importlib.import_module(name) for name in MODULES}
+            found |= with_inner_modules(f"otpy.{name}", value)
+    newer = [name for name in NEWER_MODULES if importlib.util.find_spec(name)]
+    return found | {name: importlib.import_module(name) for name in (*MODULES, *newer)}
+
+
+def with_inner_modules(path: str, module: ModuleType) -> dict[str, ModuleType]:
+    """A module, and the modules that it exports, at any depth."""
+    found = {path: module}
+    for name in getattr(module, "__all__", ()):
+        if isinstance(inner := getattr(module, name), ModuleType):
+            found |= with_inner_modules(f"{path}.{name}", inner)
+    return found
 
 
 def names() -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Nodes of the released version and of the current one form one cluster, as in a rolling deploy."""
+"""Nodes of a release and of the current one form one cluster, as in a rolling deploy."""
 
 from collections.abc import Callable
 from typing import Any
@@ -7,9 +7,13 @@ import pytest
 
 from otpy.testing import eventually
 from tests.released.conftest import Member, Start, Version, ask_all
+from tests.released.released import FIRST, LATEST, RELEASES
 
 BOTH_WAYS = pytest.mark.parametrize(
     ("near", "far"), [("released", "current"), ("current", "released")]
+)
+EACH_RELEASE_BOTH_WAYS = pytest.mark.parametrize(
+    ("near", "far"), [pair for one in RELEASES for pair in ((one, "current"), ("current", one))]
 )
 Pair = dict[str, Member]
 TAKE_OVER = 5.0  # seconds that a name may be without a holder when its node stops
@@ -27,10 +31,10 @@ def led(members: list[Member], name: str) -> str:
     return eventually(leader, 30.0) or ""
 
 
-@pytest.fixture(scope="module")
-def pair(start_members: Callable[[], Start]) -> Pair:
+@pytest.fixture(scope="module", params=RELEASES)
+def pair(request: pytest.FixtureRequest, start_members: Callable[[], Start]) -> Pair:
     """A node of each version, which see each other."""
-    a, b = start_members()(a="released", b="current")
+    a, b = start_members()(a=request.param, b="current")
     a.ask("sees", [b.name])
     b.ask("sees", [a.name])
     return {"released": a, "current": b}
@@ -70,7 +74,7 @@ def test_links_and_monitors_give_the_reason_of_an_exit(pair: Pair, near: str, fa
     assert reasons == [["boom", 7], ["boom", 7]]
 
 
-@BOTH_WAYS
+@EACH_RELEASE_BOTH_WAYS
 def test_a_monitor_tells_that_a_node_was_killed(
     start_members: Callable[[], Start], near: Version, far: Version
 ) -> None:
@@ -91,7 +95,8 @@ def test_erpc_gives_the_value_of_a_function_and_its_exception(
     assert error.endswith("LookupError")
 
 
-def test_pubsub_and_presence_do_not_disturb_the_released_version(pair: Pair) -> None:
+@pytest.mark.parametrize("pair", [FIRST], indirect=True)
+def test_pubsub_and_presence_do_not_disturb_the_first_release(pair: Pair) -> None:
     released, current = pair["released"], pair["current"]
     before = released.complaints()
     assert current.ask("publish", released.name) == ["hello", "ann"]
@@ -110,7 +115,7 @@ def test_both_versions_see_the_members_of_a_group(pair: Pair) -> None:
     ask_all(members, "members", "group", [])
 
 
-@BOTH_WAYS
+@EACH_RELEASE_BOTH_WAYS
 def test_a_heal_leaves_one_leader_and_a_standby_of_the_other_version_takes_over_from_it(
     start_members: Callable[[], Start], near: Version, far: Version
 ) -> None:
@@ -129,7 +134,7 @@ def test_a_heal_leaves_one_leader_and_a_standby_of_the_other_version_takes_over_
     assert led([other], "leader") == other.name
 
 
-@BOTH_WAYS
+@EACH_RELEASE_BOTH_WAYS
 def test_a_quorum_of_both_versions_grants_a_lease_and_its_tokens_grow(
     start_members: Callable[[], Start], near: Version, far: Version
 ) -> None:
@@ -148,7 +153,7 @@ def test_in_a_rolling_upgrade_one_node_leads_all_the_time(
     start_members: Callable[[], Start],
 ) -> None:
     start = start_members()
-    members = start(a="released", b="released", c="released", witness="released")
+    members = start(a=FIRST, b=LATEST, c=FIRST, witness=LATEST)
     witness, names = members[-1], [member.name for member in members]
     ask_all(members, "sees", names)
     ask_all(members[:-1], "lead", "leader")
@@ -184,7 +189,7 @@ def test_the_released_version_begins_a_new_session_after_an_unknown_signal(pair:
     assert near.ask("send_odd", "signal", "signal", far.name) == [False, []]
 
 
-@BOTH_WAYS
+@EACH_RELEASE_BOTH_WAYS
 def test_nodes_meet_though_one_of_them_says_more_than_the_other_knows(
     start_members: Callable[[], Start], near: Version, far: Version
 ) -> None:

@@ -1,4 +1,4 @@
-"""The conformance tests of the released version run unchanged on the current one.
+"""The conformance tests of each release run unchanged on the current one.
 
 They take minutes, so they run only in ``tox -e search``.
 """
@@ -12,9 +12,10 @@ from pathlib import Path
 import pytest
 
 import otpy
-from tests.released.released import unpack_for_tests
+from tests.released.released import FIRST, LATEST, RELEASES, unpack_for_tests
 
-LEFT_OUT = [
+LEFT_OUT = {LATEST: []}
+LEFT_OUT[FIRST] = [
     # Reads ``Node.node_watchers``.
     "test_between_nodes.py::test_proc_25_a_nodes_messages_come_before_its_nodedown",
     # Reads ``Node.node_monitors``.
@@ -42,12 +43,16 @@ LEFT_OUT = [
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)  # it is a whole run of pytest
-def test_released_conformance_tests_pass_on_the_current_version(tmp_path):
-    released = unpack_for_tests(tmp_path, "tests", "docs/departures.md", "pyproject.toml")
-    shutil.copy(Path(__file__).with_name("moved.py"), released / "tests" / "__init__.py")
+@pytest.mark.parametrize("release", RELEASES)
+def test_released_conformance_tests_pass_on_the_current_version(release, tmp_path):
+    released = unpack_for_tests(
+        tmp_path, "tests", "docs/departures.md", "pyproject.toml", commit=release
+    )
+    if release == FIRST:
+        shutil.copy(Path(__file__).with_name("moved.py"), released / "tests" / "__init__.py")
     current = Path(otpy.__file__).parents[1]
     kept = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
-    left_out = [f"--deselect=tests/conformance/{test}" for test in LEFT_OUT]
+    left_out = [f"--deselect=tests/conformance/{test}" for test in LEFT_OUT[release]]
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-q", "-n", "2", "tests/conformance", *left_out],
         cwd=released,

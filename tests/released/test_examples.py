@@ -1,4 +1,4 @@
-"""The examples of the released version, with their tests, run unchanged on the current one.
+"""The examples of each release, with their tests, run unchanged on the current one.
 
 An example that has not changed since runs among the tests of the current version.
 """
@@ -11,21 +11,12 @@ from pathlib import Path
 import pytest
 
 import otpy
-from tests.released.released import REPOSITORY, unpack_for_tests
+from tests.released.released import FIRST, RELEASES, REPOSITORY, unpack_for_tests
 
 # On a busy machine it looks too early. The test of the same name in this version waits.
 HASTY = (
     "examples/connection_pool/test_pool.py::test_a_connection_that_breaks_is_closed_and_replaced"
 )
-
-
-@pytest.fixture(scope="session")
-def released_examples(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder with ``examples`` of the released version, and what they need to run."""
-    used = ("tests/__init__.py", "tests/distribution/__init__.py")
-    server = "tests/distribution/name_server.py"
-    folder = tmp_path_factory.mktemp("released")
-    return unpack_for_tests(folder, "examples", "pyproject.toml", *used, server)
 
 
 def changed(released: Path) -> list[str]:
@@ -39,8 +30,11 @@ def changed(released: Path) -> list[str]:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)  # it is a whole run of pytest
-def test_released_examples_run_on_the_current_version(released_examples: Path) -> None:
+@pytest.mark.timeout(1200)  # it is a whole run of pytest
+@pytest.mark.parametrize("release", RELEASES)
+def test_released_examples_run_on_the_current_version(release: str, tmp_path: Path) -> None:
+    paths = ("examples", "pyproject.toml", "tests")  # the examples use helpers of the tests
+    released_examples = unpack_for_tests(tmp_path, *paths, commit=release)
     chosen = changed(released_examples)
     if not chosen:
         pytest.skip("no example has changed since the release")
@@ -48,8 +42,9 @@ def test_released_examples_run_on_the_current_version(released_examples: Path) -
     # With the seeds of a search, their simulations would exceed the released time limit.
     dropped = ("PYTEST_", "OTPY_SEEDS_TIMES")
     kept = {key: value for key, value in os.environ.items() if not key.startswith(dropped)}
+    left_out = ["--deselect", HASTY] if release == FIRST else []
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", *chosen, "--deselect", HASTY],
+        [sys.executable, "-m", "pytest", "-q", *chosen, *left_out],
         cwd=released_examples,
         env={**kept, "PYTHONPATH": f"{released_examples}{os.pathsep}{current}"},
         capture_output=True,

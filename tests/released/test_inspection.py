@@ -1,4 +1,4 @@
-"""A node of the released version answers those who look at it, as far as it can tell (CLI-02)."""
+"""A node of a release answers those who look at it, as far as it can tell (CLI-02)."""
 
 import json
 from collections.abc import Callable, Iterator
@@ -8,6 +8,7 @@ import pytest
 
 from otpy.inspection.cluster import Cluster, inspecting
 from tests.released.conftest import Member, Start
+from tests.released.released import FIRST, LATEST
 
 OLD, NEW = "a@127.0.0.1", "b@127.0.0.1"
 
@@ -15,7 +16,7 @@ OLD, NEW = "a@127.0.0.1", "b@127.0.0.1"
 @pytest.fixture(scope="module")
 def looked(start_members: Callable[[], Start]) -> Iterator[Cluster]:
     """A look at a node of each version; the released one has a server named "echo"."""
-    old, new = start_members()(a="released", b="current")
+    old, new = start_members()(a=FIRST, b="current")
     old.ask("sees", [new.name])
     new.ask("sees", [old.name])
     old.ask("start_echo", "echo")
@@ -25,7 +26,7 @@ def looked(start_members: Callable[[], Start]) -> Iterator[Cluster]:
 
 
 def folder_of(member: Member) -> str:
-    return str(member._log.parent / "nodes")
+    return str(member.folder / "nodes")
 
 
 def answers(cluster: Cluster, question: str, **options: Any) -> dict[str, Any]:
@@ -87,3 +88,14 @@ def test_cli_02_its_global_names_are_listed(looked: Cluster) -> None:
     ):
         items = answers(looked, "names", match=match, kind=kind)[OLD]["items"]
         assert [one["name"] for one in items] == wanted
+
+
+def test_cli_02_the_latest_release_answers_every_question(
+    start_members: Callable[[], Start],
+) -> None:
+    old, new = start_members()(a=LATEST, b="current")
+    new.ask("sees", [old.name])
+    old.ask("lead", "warmer")
+    with inspecting(cookie="the cookie of both versions", directory=folder_of(old)) as cluster:
+        for question in ("node", "processes", "names", "tree", "events", "history", "totals"):
+            assert [one["error"] for one in answers(cluster, question).values()] == [None, None]

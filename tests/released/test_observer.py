@@ -1,4 +1,4 @@
-"""The web observer shows a node of the released version, as far as it can tell."""
+"""The web observer shows a node of a release, as far as it can tell."""
 
 import json
 from collections.abc import Callable, Iterator
@@ -10,12 +10,15 @@ from otpy.inspection.cluster import inspecting
 from otpy.observer import pages
 from otpy.observer.poller import ClusterPoller
 from tests.released.conftest import Start
+from tests.released.released import RELEASES
 from tests.released.test_inspection import NEW, OLD, folder_of
 
 
-@pytest.fixture(scope="module")
-def poller(start_members: Callable[[], Start]) -> Iterator[ClusterPoller]:
-    old, new = start_members()(a="released", b="current")
+@pytest.fixture(scope="module", params=RELEASES)
+def poller(
+    request: pytest.FixtureRequest, start_members: Callable[[], Start]
+) -> Iterator[ClusterPoller]:
+    old, new = start_members()(a=request.param, b="current")
     old.ask("sees", [new.name])
     new.ask("sees", [old.name])
     old.ask("lead", "warmer")

@@ -1,6 +1,6 @@
-"""Programs that ran with the released version find every name, argument and default of it.
+"""Programs that ran with a release find every name, argument and default of it.
 
-``surface.txt`` is the public surface of the released version, and ``surface.py`` says how it is
+``surfaces/`` has the public surface of each release, and ``surface.py`` says how it is
 read. The current version may add to it, and take nothing away.
 """
 
@@ -18,6 +18,7 @@ from pathlib import Path
 import pytest
 
 import otpy
+from tests.released.released import RELEASES
 
 HERE = Path(__file__).parent
 CALLABLE = ("def", "async def", "classmethod", "staticmethod", "class")
@@ -116,6 +117,8 @@ def changes(was: str, now: str, new: dict[str, str]) -> Iterator[str]:
         case _ if "(" in was:
             signature, bases = parts(was)
             new_signature, new_bases = parts(now)
+            if signature == "(*args, **kwargs)" and "BaseException" in bases:
+                signature = "(*args)"  # Python has no signature for these, and refuses keywords
             if signature != "(...)":
                 yield from Parameters.read(signature).breaks(Parameters.read(new_signature))
             for base in bases - new_bases:
@@ -132,11 +135,20 @@ def parts(text: str) -> tuple[str, set[str]]:
 
 
 # These assertions take their default from an option of pytest, whose own default is the number.
-SET_BY_PYTEST = ("timeout=None, and not 0.1", "timeout=None, and not 5.0")
-RELEASED = read((HERE / "surface.txt").read_text())
+SET_BY_PYTEST = re.compile(
+    r"otpy\.testing(\.aio)?\.((assert|refute)_receive: .* timeout=\.\.\., and not (0\.1|None)"
+    r"|eventually: .* timeout=None, and not 5\.0)"
+)
+SURFACES = {one: read((HERE / "surfaces" / f"{one}.txt").read_text()) for one in RELEASES}
+MODULES = {
+    (name, was.split()[1]): release
+    for release, surface in SURFACES.items()
+    for name, was in surface.items()
+    if was.startswith("module ")
+}
 
 
-def test_the_current_version_has_the_whole_surface_of_the_released_one() -> None:
+def test_the_current_version_has_the_whole_surface_of_each_release() -> None:
     environment = {**os.environ, "PYTHONPATH": str(Path(otpy.__file__).parents[1])}
     current = subprocess.run(
         [sys.executable, HERE / "surface.py"],
@@ -146,23 +158,20 @@ def test_the_current_version_has_the_whole_surface_of_the_released_one() -> None
         check=False,
     )
     assert current.returncode == 0, current.stderr
-    missed = breaks(RELEASED, read(current.stdout))
-    assert [why for why in missed if not why.endswith(SET_BY_PYTEST)] == []
+    missed = {why for old in SURFACES.values() for why in breaks(old, read(current.stdout))}
+    assert sorted(why for why in missed if not SET_BY_PYTEST.fullmatch(why)) == []
 
 
-@pytest.mark.parametrize(
-    ("public", "place"),
-    [(name, was.split()[1]) for name, was in RELEASED.items() if was.startswith("module ")],
-)
+@pytest.mark.parametrize(("public", "place"), MODULES)
 def test_a_module_can_be_imported_where_it_was(public: str, place: str) -> None:
     module = importlib.import_module(place)
     inside = re.compile(rf"{re.escape(public)}\.(\w+)")
     found = [
         match[1]
-        for name, was in RELEASED.items()
+        for name, was in SURFACES[MODULES[public, place]].items()
         if (match := inside.fullmatch(name)) and not was.startswith("module ")
     ]
-    assert found
+    assert found or public.startswith("otpy.aio.")  # some of these have only modules
     assert [name for name in found if not hasattr(module, name)] == []
 
 

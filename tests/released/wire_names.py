@@ -1,58 +1,141 @@
-"""The names by which nodes refer to otpy's functions and data classes, as JSON.
+"""The functions and classes of otpy that can travel or be stored, under their names on the wire.
 
-``python wire_names.py`` prints those of the ``otpy`` that Python finds, by public path. With names
-on standard input it prints those of them that a node of this version does not know.
+``python wire_names.py`` prints those of the ``otpy`` that Python finds, one in each line:
+
+    otpy.terms.messages:Down: fields ref pid reason
+    otpy.distribution.erpc:call: def (node, fn, /, *args, timeout=None)
+
+They are derived from the code: whatever is public, every class whose instances the codec can
+encode, and every function or class that otpy's own code uses as a value, as in a child
+specification, except those in ``local_names.txt``. With an argument the script reads names from
+standard input instead, and prints what this version finds under each.
 """
 
-import json
+import ast
+import dataclasses
+import enum
+import importlib
+import inspect
 import sys
+from collections.abc import Iterator
+from fnmatch import fnmatchcase
+from pathlib import Path
 from types import ModuleType
 from typing import Any
+
+import msgspec
+import surface
 
 import otpy
 from otpy.distribution import codec
 from otpy.terms.errors import OtpyError
 
+HOME = Path(otpy.__file__).parents[1]
 
-def public() -> dict[str, Any]:
-    """What programs can send: functions and classes.
 
-    Not those of ``aio``: what a program awaits, it does not have another node do.
-    """
-    found: dict[str, Any] = {}
-    for name in dir(otpy):
-        value = getattr(otpy, name)
-        if name == "aio":
-            continue
-        if isinstance(value, ModuleType):
-            parts = getattr(value, "__all__", ())
-            found |= {f"{name}.{part}": getattr(value, part) for part in parts}
-        else:
-            found[name] = value
-    return {path: value for path, value in found.items() if callable(value)}
+def modules() -> Iterator[ModuleType]:
+    """Import all modules of otpy."""
+    for file in sorted(HOME.glob("otpy/**/*.py")):
+        name = ".".join(file.relative_to(HOME).with_suffix("").parts).removesuffix(".__init__")
+        if name != "otpy.__main__":
+            yield importlib.import_module(name)
+
+
+def public() -> Iterator[Any]:
+    """What programs can name. Not ``aio``: a program does not have another node await for it."""
+    for path, module in surface.public_modules().items():
+        if "aio" not in path.split("."):
+            yield from (getattr(module, name) for name in surface.listed(module))
+
+
+def used_as_values(module: ModuleType) -> Iterator[Any]:
+    """What a module passes on, returns or keeps, instead of calling it."""
+    for node in ast.walk(ast.parse(Path(module.__file__ or "").read_text())):
+        match node:
+            case ast.Call(ast.Name("isinstance" | "issubclass" | "partial" | "suppress")):
+                continue
+            case ast.Call(_, values, keywords):
+                given = [*values, *(one.value for one in keywords)]
+            case ast.Tuple(values):
+                given = values
+            case ast.IfExp(_, one, other):
+                given = [one, other]
+            case ast.Return(one) | ast.Assign(_, one):
+                given = [one]
+            case _:
+                continue
+        for value in given:
+            match value:
+                case ast.Name(name):
+                    yield vars(module).get(name)
+                case ast.Attribute(ast.Name(owner), name):
+                    yield getattr(vars(module).get(owner), name, None)
+
+
+def fields(value: Any) -> str | None:
+    """What nodes read the instances of a class by; None if they cannot travel."""
+    if not inspect.isclass(value):
+        return None
+    if issubclass(value, enum.Enum):
+        return " ".join(["members", *value.__members__])
+    if issubclass(value, msgspec.Struct):
+        return " ".join(["fields", *value.__struct_fields__])
+    if dataclasses.is_dataclass(value):
+        return " ".join(["fields", *(field.name for field in dataclasses.fields(value))])
+    if issubclass(value, tuple) and hasattr(value, "_fields"):
+        return " ".join(["fields", *value._fields])
+    if issubclass(value, otpy.Request):
+        return "fields"
+    return None
+
+
+def described(value: Any) -> str:
+    """What another node relies on beside the name."""
+    if inspect.isclass(value):
+        return fields(value) or "class"
+    return f"def {surface.signature(value)}"
 
 
 def name_of(value: Any) -> str | None:
-    """The name of a function or class; None if nodes have none for it."""
-    try:
-        return codec.function_text(value)
-    except OtpyError:
+    """The name of a function or class of otpy; None for anything else."""
+    if not (inspect.isclass(value) or inspect.isroutine(value)):
         return None
-
-
-def is_known(name: str) -> bool:
-    """Whether a node that has imported otpy finds the function or class."""
     try:
-        codec.function_of(name)
-    except (OtpyError, codec.DecodeError):
-        return False
-    return True
+        name = codec.function_text(value)
+    except (OtpyError, AttributeError):
+        return None
+    return name if name.startswith("otpy.") else None
+
+
+def derived() -> dict[str, str]:
+    """All that can travel in this version."""
+    values = list(public())
+    for module in modules():
+        values += used_as_values(module)
+        values += (value for value in vars(module).values() if fields(value))
+    lines = Path(__file__).with_name("local_names.txt").read_text().splitlines()
+    local = [line for line in lines if line and not line.startswith("#")]
+    named = {name: value for value in values if (name := name_of(value))}
+    kept = {name_of(value) for value in public()}
+    return {
+        name: described(value)
+        for name, value in named.items()
+        if name in kept or not any(fnmatchcase(name, pattern) for pattern in local)
+    }
+
+
+def found(names: list[str]) -> Iterator[tuple[str, str]]:
+    """What a node of this version finds under these names, once it has imported all of otpy."""
+    list(modules())
+    for name in names:
+        try:
+            value = codec.function_of(name)
+        except OtpyError:
+            continue
+        sent = name_of(value)
+        yield name, described(value) if sent == name else f"sent as {sent}"
 
 
 if __name__ == "__main__":
-    things = public()  # imports all modules
-    if len(sys.argv) > 1:
-        print(json.dumps([name for name in json.load(sys.stdin) if not is_known(name)]))
-    else:
-        names = {path: name_of(value) for path, value in things.items()}
-        print(json.dumps({path: name for path, name in names.items() if name is not None}))
+    for pair in found(sys.stdin.read().split()) if sys.argv[1:] else sorted(derived().items()):
+        print(*pair, sep=": ")

@@ -14,11 +14,12 @@ from otpy.testing import eventually
 pytest.importorskip("opentelemetry.sdk", reason="there is no SDK of OpenTelemetry")
 
 from otpy import tracing
-from tests.released.conftest import released_home, start_members
+from tests.released.conftest import start_members
+from tests.released.released import FIRST
 from tests.telemetry import traced
 from tests.telemetry.traced import TRACER, Async, Buy, Door, Green, Orders, work
 
-__all__ = ["released_home", "start_members"]
+__all__ = ["start_members"]
 pytestmark = pytest.mark.otpy_leaves_processes
 EXECUTORS = pytest.mark.parametrize("module", [Orders, Green, Async])
 
@@ -286,7 +287,7 @@ def test_trace_05_a_frame_has_a_traceparent_only_if_there_is_one(node, request_)
 
 
 def test_trace_05_a_node_of_the_released_version_answers(start_members):
-    released, current = start_members()(a="released", b="current")
+    released, current = start_members()(a=FIRST, b="current")
     released.ask("start_echo", "echo")
     current.ask("sees", [released.name])
     current.ask("trace")

@@ -14,7 +14,8 @@ from otpy.tools.look import LOOKS
 from otpy.tools.look.command import COMMANDS
 from otpy.tools.look.top import COLUMNS
 from tests.ports import free_port
-from tests.released.conftest import released_home, start_members  # noqa: F401 - fixtures
+from tests.released.conftest import start_members  # noqa: F401 - a fixture
+from tests.released.released import FIRST
 from tests.stopping import stop
 from tests.tools.looking import rows
 from tests.tools.running import Running
@@ -37,7 +38,7 @@ def test_cli_01_and_obet_03_no_member_counts_a_command(shop):
 
 def test_cli_02_and_obet_02_a_node_of_the_released_version_answers(start_members, alone):  # noqa: F811
     port = free_port()
-    start_members()({"port": port}, old="released")
+    start_members()({"port": port}, old=FIRST)
     given = {"OTPY_NODE": f"old@127.0.0.1:{port}", "OTPY_COOKIE": "the cookie of both versions"}
     (row,) = rows(alone.look("ls", **given))
     assert (row["NODE"], row["STATE"], row["BUSY"]) == ("old@127.0.0.1", "ready", "-")

@@ -1,6 +1,6 @@
-"""Write ``tests/formats`` with the ``otpy`` that Python finds: the files that nodes keep.
+"""Write the leases and the cookie file in ``tests/formats`` with the ``otpy`` that Python finds.
 
-``python write_formats.py FOLDER``. It is run once for each format, with the version that introduced
+``python write_leases.py FOLDER``. It is run once for each format, with the version that introduced
 it, and describes that version's way to write: it need not run with the current one.
 
 ``FOLDER/otpy-lease-1`` has the ``state_dir`` of three nodes, as a power cut would leave it: copied
