@@ -184,7 +184,7 @@ MODULES = [
     (
         ra,
         """
-        Answer AppendCommand Applied Aux AuxMeta Call Checkpoint CommandFailed Demonitor
+        Answer AppendCommand Applied Aux AuxMeta Call Checkpoint ClusterSpec CommandFailed Demonitor
         Elections Failure Machine MachineEvent MaybeDone MemoryStore Meta Monitor NewVersion
         NotDone ProcessDown Raft RaftError RaftStoreError ReadLog Rejected ReleaseCursor Replied
         SendMessage Started Step TimedOut Timer Timings add_member aux_command cast_aux_command

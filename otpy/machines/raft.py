@@ -142,9 +142,15 @@ class Raft(Elections, Reads, Members, Snapshots, HandOver):
         return self.settle()
 
     def remove(self, key: Any, name: str, now: float, draw: float) -> list[Effect]:
-        """Remove a member."""
+        """Remove a member, even if the others are no majority then."""
         self.event(now, draw)
         self.remove_member(key, name)
+        return self.settle()
+
+    def retire(self, key: Any, name: str, now: float, draw: float) -> list[Effect]:
+        """Remove a member if a majority remains. ``Done`` comes when that is committed."""
+        self.event(now, draw)
+        self.retire_member(key, name)
         return self.settle()
 
     def transfer(self, key: Any, to: str, now: float, draw: float) -> list[Effect]:
@@ -218,7 +224,7 @@ class Raft(Elections, Reads, Members, Snapshots, HandOver):
             if members is not self.matched:
                 self.match_peers()
             self.advance()
-        if self.changes or (leads and members is not self.settled):
+        if self.changes or self.removal or (leads and members is not self.settled):
             self.settle_members()
         if self.handing is not None or (leads and self.writes):
             self.settle_hand_over()

@@ -28,17 +28,21 @@ class Elections(State):
 
     def may_stand(self) -> bool:
         """Return whether the member has a vote, or loses it only by an uncommitted entry."""
-        if self.role == "removed" or self.disk_hangs():
+        if self.role == "removed" or self.disk_hangs() or self.log.last < self.born.index:
             return False
-        return self.me in self.members.voters or self.me in self.log.members_at(self.commit).voters
+        return self.me in self.members.voters or self.me in self.committed_members().voters
 
     def hears_a_leader(self) -> bool:
         """Return whether the member leads, or heard a leader within the shortest time-out."""
         return self.role == "leader" or self.now - self.heard < self.timings.election
 
     def is_up_to_date(self, last: int, last_term: int) -> bool:
-        """Return whether a log that ends so has all that the own one has (section 5.4.1)."""
-        return (last_term, last) >= (self.log.last_term, self.log.last)
+        """Return whether a log that ends so has all that the own one has (section 5.4.1).
+
+        It must also have the entry after which this member was made.
+        """
+        own, born = (self.log.last_term, self.log.last), (self.born.term, self.born.index)
+        return (last_term, last) >= max(own, born)
 
     def has_won(self) -> bool:
         """Return whether the votes are those of a majority."""
@@ -161,6 +165,8 @@ class Elections(State):
         """Take part in no election any more, unless the member was added again since."""
         if message.term < self.term or message.index < self.log.memberships[-1][0]:
             return
+        if message.index <= self.born.index:
+            return  # the removal of an earlier member with this name
         self.follow(message.term)
         self.role, self.leader = "removed", message.sender
         self.elect_at = float("inf")

@@ -7,24 +7,47 @@
 - A change that may not begin yet waits.
 - A member can join without a vote, and gets one when it has caught up.
 - A leader that is removed leads until the change is committed, and does not count itself.
+- A removal that is not forced begins only when a majority of the remaining voters has answered
+  since it was asked for, and is reported when it is committed. Only then may the data be deleted.
+- An empty member may get the name of one that was removed, and others may not know of that yet. So
+  it is made after a committed entry at which the name was free (``Identity``). It follows no leader
+  of an earlier term, votes for no candidate that lacks this entry, and does not stand before it has
+  the entry itself. Whoever still counts on the earlier member gets nothing from it.
 """
 
+from dataclasses import dataclass
 from typing import Any, Literal
 
 from otpy.machines.raft_messages import MEMBERS, NEVER, Membership, Removed, TakeOver, pack
-from otpy.machines.raft_state import Done, Progress, State
+from otpy.machines.raft_replication import Replication
+from otpy.machines.raft_state import Done, Progress
 
 Vote = Literal["now", "later", "never"]
 
 
-class Members(State):
+@dataclass(slots=True)
+class Wanted:
+    """A change that has not begun. ``vote`` is None for a removal.
+
+    With a ``round``, a majority of the new voters must answer in it by the time ``until``.
+    """
+
+    key: Any
+    name: str
+    vote: Vote | None
+    round: int = 0
+    until: float = 0.0
+
+
+class Members(Replication):
     """The part of a member that changes the membership."""
 
     __slots__ = ()
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self.changes: list[tuple[Any, str, Vote | None]] = []  # that may not begin yet
+        self.changes: list[Wanted] = []  # that may not begin yet
+        self.removal: tuple[Any, int] | None = None  # its key and index, until it is committed
         self.leaving: tuple[str, ...] = ()  # removed members, to be notified of it
         # Most events change no members, so each part notes for which membership it has done all.
         self.matched: Membership | None = None
@@ -32,21 +55,28 @@ class Members(State):
 
     def add_member(self, key: Any, name: str, vote: Vote = "now") -> None:
         """Add a member; ``later`` gives it a vote when it has caught up."""
-        self._change(key, name, vote)
+        self._change(Wanted(key, name, vote))
 
     def remove_member(self, key: Any, name: str) -> None:
         """Remove a member, which may be the leader itself."""
-        self._change(key, name, None)
+        self._change(Wanted(key, name, None))
 
-    def _change(self, key: Any, name: str, vote: Vote | None) -> None:
+    def retire_member(self, key: Any, name: str) -> None:
+        """Remove a member unless that would cost the majority; report when it is committed."""
+        number = self.begin_round() if self.role == "leader" else 0
+        self._change(Wanted(key, name, None, number, self.now + self.timings.election))
+
+    def _change(self, wanted: Wanted) -> None:
         if self.role != "leader":
-            self.effects.append(Done(key, "not_leader"))
+            self.effects.append(Done(wanted.key, "not_leader"))
         else:
-            self.changes.append((key, name, vote))
+            self.changes.append(wanted)
 
     def has_left(self) -> bool:
         """Return whether the log says that the member was removed; that of a new one does not."""
-        there = self.log.members_at(self.commit)
+        if 0 < self.born.index >= self.log.memberships[-1][0]:
+            return False
+        there = self.committed_members()
         return bool(there.voters) and self.me not in (*there.names, *self.members.names)
 
     def may_change(self) -> bool:
@@ -57,24 +87,50 @@ class Members(State):
         """Begin the next change, give votes to members that have caught up, and leave."""
         if self.role != "leader":
             while self.changes:
-                self.effects.append(Done(self.changes.pop(0)[0], "not_leader"))
+                self.effects.append(Done(self.changes.pop(0).key, "not_leader"))
+            if self.removal is not None:
+                self.effects.append(Done(self.removal[0], "lost"))
+                self.removal = None
             return
         members = self.log.members
         if (members is self.settled and not self.changes) or not self.may_change():
             return
         self._notify_removed()
+        if self.removal is not None:
+            self.effects.append(Done(self.removal[0], ("ok", self.removal[1], self.term)))
+            self.removal = None
         if self.me not in self.members.names:
             self._leave()
             return
         for name, index in self.members.joining.items():
-            if index != NEVER and self.peers[name].match >= index:
+            peer = self.peers[name]
+            alive = self.now - peer.heard < self.timings.election
+            if index != NEVER and peer.match >= index and alive:
                 self.put_members(self._with(name, "now"))
                 return
         while self.changes and self.may_change():
-            key, name, vote = self.changes.pop(0)
-            self.effects.append(Done(key, self._begin(name, vote)))
+            wanted = self.changes[0]
+            silent = self._lacking(wanted) if wanted.round else ()
+            if silent and self.now < wanted.until:
+                break
+            del self.changes[0]
+            result = ("no_majority", silent) if silent else self._begin(wanted.name, wanted.vote)
+            if wanted.round and result[0] == "ok":
+                self.removal = (wanted.key, self.log.last)
+            else:
+                self.effects.append(Done(wanted.key, result))
         if not members.joining:
             self.settled = members
+
+    def _lacking(self, wanted: Wanted) -> tuple[str, ...]:
+        """Return the new voters that have not answered, unless the others are a majority."""
+        members = self._with(wanted.name, wanted.vote)
+        silent = tuple(
+            name
+            for name in members.voters
+            if name != self.me and self.peers[name].round < wanted.round
+        )
+        return silent if len(members.voters) - len(silent) < members.majority else ()
 
     def _begin(self, name: str, vote: Vote | None) -> Any:
         names = self.members.names

@@ -19,11 +19,7 @@ class Reads(Replication):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self.round = 0  # the latest that has begun in this term
         self.reads: list[tuple[int, int, list[Any]]] = []  # round, index, keys
-
-    def round_to_send(self) -> int:
-        return self.round
 
     def ask_to_read(self, keys: list[Any]) -> None:
         """Confirm reads, or give them back at once if the member does not lead."""
@@ -55,8 +51,7 @@ class Reads(Replication):
             return
         sure = self.confirmed()
         if sure >= self.round and self.reads[-1][0] > self.round:
-            self.round += 1
-            self.beat()
+            self.begin_round()
             sure = self.confirmed()
         ready = [one for one in self.reads if one[0] <= sure]
         if ready:

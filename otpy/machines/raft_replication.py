@@ -5,6 +5,11 @@
 - It removes entries only if they contradict those of the leader, so a late message does no harm.
 - It acknowledges what its disk has. The leader counts itself by the same rule.
 - An entry is committed when a majority has it and it is of the leader's own term.
+- Long messages never delay the signs of life. While a member has not acknowledged one, it also gets
+  heartbeats that follow no entry (``before`` is 0), which may overtake it. A probe is never long,
+  because it is repeated.
+- A member that refuses what it has acknowledged has lost data, for example by a restored backup.
+  The leader reports that, and sends the entries again.
 """
 
 from otpy.machines.raft_messages import (
@@ -15,10 +20,12 @@ from otpy.machines.raft_messages import (
     read_entries,
     weight_of,
 )
-from otpy.machines.raft_state import Progress, SendSnapshot, State
+from otpy.machines.raft_state import Forgot, Progress, SendSnapshot, State
 
 IN_FLIGHT = 4096  # entries that a member is sent before it acknowledges the first
 MESSAGE_BYTES = 1 << 20  # bytes of entries in one message, if there are several
+BULK_BYTES = 32 << 10  # bytes from which on a message is long
+BULK_IN_FLIGHT = 4 << 20  # bytes of long messages that a member is sent before it acknowledges one
 LAST_PAUSE = 60.0  # seconds between two tries to send a snapshot, at most
 
 
@@ -46,6 +53,8 @@ class Replication(State):
             self.beat_at += interval
         log = self.log
         for name, peer in self.peers.items():
+            if peer.bulk:
+                self._append(name, 0, 0)
             if self.now - peer.heard > self.timings.election and peer.mode != "snapshot":
                 # Until it answers it gets no entries, so it costs a bounded amount of memory.
                 peer.mode, peer.next, peer.asked = "probe", peer.match + 1, True
@@ -55,6 +64,12 @@ class Replication(State):
                     continue  # ``replicate`` sends it entries
             before = 0 if peer.mode == "snapshot" or peer.next <= log.base else peer.next - 1
             self._append(name, before, 0)
+
+    def begin_round(self) -> int:
+        """Send heartbeats whose answers can be told from all earlier ones; return their round."""
+        self.round += 1
+        self.beat()
+        return self.round
 
     def replicate(self) -> None:
         """Send each member the entries that it lacks, as far as its mode allows."""
@@ -74,6 +89,8 @@ class Replication(State):
                     self._append(name, peer.next - 1, self.timings.message_entries)
             elif peer.mode == "replicate":
                 while peer.next <= log.last and peer.next - peer.match <= IN_FLIGHT:
+                    if peer.bulk and sum(size for _, size in peer.bulk) >= BULK_IN_FLIGHT:
+                        break
                     peer.next += self._append(name, peer.next - 1, self.timings.message_entries)
 
     def _send_snapshot(self, name: str, peer: Progress) -> None:
@@ -86,7 +103,10 @@ class Replication(State):
         """Send up to so many entries after ``before``; return how many."""
         log = self.log
         entries = log.between(before + 1, min(log.last, before + most)) if most else []
-        if weight_of(entries) > MESSAGE_BYTES:
+        weight = weight_of(entries)
+        if weight >= BULK_BYTES and self.peers[name].mode == "probe":
+            entries = []
+        elif weight > MESSAGE_BYTES:
             weight = count = 0
             while count < len(entries) and weight <= MESSAGE_BYTES:
                 weight += len(entries[count][2])
@@ -95,15 +115,11 @@ class Replication(State):
         before_term = 0 if before == 0 else log.term(before)
         assert before_term is not None
         data = pack(entries) if entries else b""
-        message = Append(
-            self.term, self.me, before, before_term, data, self.commit, self.round_to_send()
-        )
+        if len(data) >= BULK_BYTES:
+            self.peers[name].bulk += ((before + len(entries), len(data)),)
+        message = Append(self.term, self.me, before, before_term, data, self.commit, self.round)
         self.send(name, message)
         return len(entries)
-
-    def round_to_send(self) -> int:
-        """The round of reads that a message confirms; see ``raft_reads.py``."""
-        return 0
 
     def advance(self) -> None:
         """Commit what a majority of the voters has on disk (section 5.4.2)."""
@@ -125,20 +141,29 @@ class Replication(State):
         peer = self._on_answer(message)
         if peer is None:
             return
-        if message.index > peer.match:
+        gained = message.index > peer.match
+        if gained:
             peer.match = message.index
+            if peer.bulk:
+                peer.bulk = tuple(one for one in peer.bulk if one[0] > peer.match)
         peer.next = max(peer.next, peer.match + 1)
         if peer.mode == "probe" and message.index >= peer.next - 1:
-            peer.mode = "replicate"
-        elif peer.mode == "snapshot" and peer.match >= self.log.base:
-            peer.mode, peer.next, peer.pause = "replicate", peer.match + 1, 0.0
+            peer.mode, peer.bulk = "replicate", ()
+        elif peer.mode == "snapshot" and (gained or peer.match >= self.log.base):
+            # If the log has been cut again meanwhile, ``replicate`` sends the next snapshot.
+            peer.mode, peer.next, peer.pause, peer.bulk = "replicate", peer.match + 1, 0.0, ()
 
     def on_refused(self, message: Refused) -> None:
         """Go back to where the logs may agree."""
         peer = self._on_answer(message)
-        if peer is None or peer.mode == "snapshot" or message.before <= peer.match:
+        if peer is None or peer.mode == "snapshot":
             return
-        if peer.mode == "probe" and message.before != peer.next - 1:
+        if message.before <= peer.match:
+            if not self._has_forgotten(peer, message):
+                return
+            self.effects.append(Forgot(message.sender, peer.match))
+            peer.match = 0
+        elif peer.mode == "probe" and message.before != peer.next - 1:
             return  # the answer to an earlier message
         log, place = self.log, min(message.index, message.before - 1)
         if place > log.base:
@@ -147,6 +172,20 @@ class Replication(State):
             place -= 1  # where the logs agree is gone, so a snapshot is needed
         peer.next = max(peer.match, place) + 1
         peer.mode, peer.asked = "probe", False
+
+    def _has_forgotten(self, peer: Progress, message: Refused) -> bool:
+        """Return whether a member has refused an entry after it had acknowledged the entry.
+
+        The refusal may just be late, so only one in a new round counts.
+        """
+        doubt = peer.doubt
+        if doubt is not None and message.round < doubt[0]:
+            return False
+        if doubt is not None and message.before <= doubt[1]:
+            peer.doubt = None
+            return True
+        peer.doubt = (self.begin_round(), peer.match)
+        return False
 
     def _on_answer(self, message: Appended | Refused) -> Progress | None:
         if message.term > self.term:

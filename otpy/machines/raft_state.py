@@ -59,6 +59,19 @@ class Timings(msgspec.Struct, frozen=True):
                 raise BadArgument(f"{name}={shown(value)}; expected an int of at least {least}")
 
 
+class Identity(msgspec.Struct, frozen=True, array_like=True):
+    """The identity of a member, which lasts as long as its data.
+
+    ``name`` stands for the member in the log and in messages, wherever it runs. ``term`` and
+    ``index`` are those of a committed entry at which no member had this name, or 0 for a founder.
+    So a member is never taken for an earlier one of its name: see ``raft_membership.py``.
+    """
+
+    name: str
+    term: int = 0
+    index: int = 0
+
+
 @dataclass(frozen=True, slots=True)
 class Stored:
     """The content of a member's disk when the member starts."""
@@ -153,7 +166,15 @@ class RoleChanged:
     leader: str | None
 
 
-Effect = Send | Write | Apply | Load | SendSnapshot | Read | ReadsLost | Done | RoleChanged
+@dataclass(slots=True)
+class Forgot:
+    """A member has lost entries that it had acknowledged, up to ``index``."""
+
+    name: str
+    index: int
+
+
+Effect = Send | Write | Apply | Load | SendSnapshot | Read | ReadsLost | Done | RoleChanged | Forgot
 
 
 @dataclass(slots=True)
@@ -175,6 +196,10 @@ class Progress:
     asked: bool = False  # a probe is under way
     retry: float = 0.0  # when the snapshot is sent again
     pause: float = 0.0
+    # The long messages that it has not acknowledged: the last index and the bytes of each.
+    bulk: tuple[tuple[int, int], ...] = ()
+    # If it seems to lack what it has acknowledged: the round that will tell, and ``match`` then.
+    doubt: tuple[int, int] | None = None
 
 
 class PendingWrite(msgspec.Struct):
@@ -200,6 +225,7 @@ class State:
 
     __slots__ = (
         "beat_at",
+        "born",
         "changed",
         "changed_from",
         "changes",
@@ -223,6 +249,7 @@ class State:
         "poll",
         "promises",
         "reads",
+        "removal",
         "reported",
         "role",
         "round",
@@ -238,14 +265,20 @@ class State:
     )
 
     def __init__(
-        self, me: str, stored: Stored, now: float, draw: float, timings: Timings | None = None
+        self,
+        me: str | Identity,
+        stored: Stored,
+        now: float,
+        draw: float,
+        timings: Timings | None = None,
     ) -> None:
-        self.me = me
+        self.born = me if isinstance(me, Identity) else Identity(me)
+        self.me = self.born.name
         self.timings = timings or Timings()
         self.now, self.draw = now, draw  # of the current event
         self.effects: list[Effect] = []
         # On the disk.
-        self.term = stored.term
+        self.term = max(stored.term, self.born.term)
         self.vote: str | None = stored.vote
         self.log = Log(stored.snapshot, stored.entries)
         self.commit = max(min(stored.commit, self.log.last), stored.snapshot.index)
@@ -273,11 +306,16 @@ class State:
         self.peers: dict[str, Progress] = {}
         self.first = 0  # the leader's first own entry
         self.beat_at = 0.0
+        self.round = 0  # the latest that has begun; an answer in it is newer than its beginning
 
     @property
     def members(self) -> Membership:
         """The membership in force: the latest in the log, committed or not."""
         return self.log.members
+
+    def committed_members(self) -> Membership:
+        """Return the latest membership that the member knows to be committed."""
+        return self.log.members_at(max(self.commit, self.born.index))
 
     def others(self) -> list[str]:
         """Return the other members with a vote."""

@@ -26,7 +26,7 @@ from otpy.behaviours import gen_server
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.distribution.codec import encode_released
 from otpy.machines.raft_membership import Vote
-from otpy.machines.raft_messages import NEVER, Membership, pack
+from otpy.machines.raft_messages import NEVER, pack
 from otpy.machines.raft_state import Timings
 from otpy.machines.replicated import (
     AppendCommand,
@@ -48,11 +48,20 @@ from otpy.machines.replicated import (
     Timer,
 )
 from otpy.ra._applier import Applied, AuxCommand, MachineEvent, Rejected
+from otpy.ra._changes import Changes
 from otpy.ra._election import Elections, Raft
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError, RaftStoreError
+from otpy.ra._founding import (
+    ClusterSpec,
+    Joining,
+    check_cluster,
+    check_nodes,
+    encoded_setup,
+    found_cluster,
+)
+from otpy.ra._health import SERVER
 from otpy.ra._member import (
     Ask,
-    Change,
     GoOnAlone,
     ListMembers,
     Pipeline,
@@ -60,23 +69,19 @@ from otpy.ra._member import (
     Stand,
     Transfer,
 )
-from otpy.ra._requests import Server, ask, members_of, propose, query
+from otpy.ra._requests import Server, ask, call_member, encoded_command, members_of, propose, query
 from otpy.ra._sqlite import SqliteStore
-from otpy.ra._store import Birth, MemoryStore, Store
-from otpy.ra._system import SERVER, Create, Manage, Members, Options, System
+from otpy.ra._store import MemoryStore, Store
+from otpy.ra._system import Members, Options, System, manage
 from otpy.ra._trial import Step, try_out
 from otpy.ra._worker import Folders
-from otpy.runtime import process
 from otpy.runtime._current import check_may_wait, current, current_for_blocking
-from otpy.runtime.arguments import check_seconds, checked_path
+from otpy.runtime.arguments import check_flag, check_seconds, checked_path
 from otpy.terms.errors import BadArgument, CallExit, CallTimeout
 from otpy.terms.names import At, is_node_name
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import is_whole
-
-ELECTION_RETRY = 1.0  # seconds until a member stands again: that begins the election anew
-LEADER_RETRY = 0.02  # seconds until a new cluster is asked again for its leader
+from otpy.terms.values import is_list, is_tuple, is_whole
 
 
 class Replied(NamedTuple):
@@ -105,36 +110,78 @@ class Started(NamedTuple):
 # Starting.
 
 
-def start_link(data_dir: str | Path | Store, *, timings: Timings | None = None) -> Pid:
+def start_link(
+    data_dir: str | Path | Store,
+    *,
+    timings: Timings | None = None,
+    clusters: Sequence[ClusterSpec] = (),
+) -> Pid:
     """Start the Raft members of this node, linked to the caller: ``ra:start_in/1``.
 
     ``data_dir`` is a folder of this node alone; ``MemoryStore()`` is for tests. The members that
-    the folder has are started. Raises ``StartError`` if the folder is in use, belongs to another
-    node or is damaged, and ``AlreadyStarted``.
+    the folder has are started. ``clusters`` is as for ``child_spec``. Raises ``StartError`` if the
+    folder is in use, belongs to another node or is damaged, and ``AlreadyStarted``.
     """
     check_may_wait("ra.start_link")
-    return gen_server.start_link(System, _options(data_dir, timings), name=SERVER)
+    return gen_server.start_link(System, _options(data_dir, timings, clusters), name=SERVER)
 
 
-def start(data_dir: str | Path | Store, *, timings: Timings | None = None) -> Pid:
+def start(
+    data_dir: str | Path | Store,
+    *,
+    timings: Timings | None = None,
+    clusters: Sequence[ClusterSpec] = (),
+) -> Pid:
     """Start the Raft members of this node as ``start_link`` does, but without a link."""
     check_may_wait("ra.start")
-    return gen_server.start(System, _options(data_dir, timings), name=SERVER)
+    return gen_server.start(System, _options(data_dir, timings, clusters), name=SERVER)
 
 
-def _options(data_dir: str | Path | Store, timings: Timings | None) -> Options:
+def _check_options(timings: object, clusters: Any) -> None:
     if not (timings is None or isinstance(timings, Timings)):
         raise BadArgument(f"timings={shown(timings)}; expected ra.Timings(...) or None")
+    several = is_list(clusters) or is_tuple(clusters)
+    if not (several and all(isinstance(one, ClusterSpec) for one in clusters)):
+        raise BadArgument(f"clusters={shown(clusters)}; expected a list of ra.ClusterSpec(...)")
+    names = [one.name for one in clusters]
+    if len(set(names)) < len(names):
+        raise BadArgument(f"clusters has the names {shown(names)}; expected each name once")
+
+
+def _options(
+    data_dir: str | Path | Store, timings: Timings | None, clusters: Sequence[ClusterSpec]
+) -> Options:
+    _check_options(timings, clusters)
     if not isinstance(data_dir, Store):
         folder, simulated = checked_path("data_dir", data_dir), current().node.own(Folders).open
         data_dir = SqliteStore(folder) if simulated is None else simulated(folder)
-    return Options(data_dir, timings or Timings())
+    data_dir.any_node = any(isinstance(one.nodes, int) for one in clusters)
+    joining = {one.name: Joining(one, encoded_setup(one.machine, one.config)) for one in clusters}
+    return Options(data_dir, timings or Timings(), {name: one.run for name, one in joining.items()})
 
 
-def child_spec(data_dir: str | Path | Store) -> ChildSpec:
-    """Return the child specification of ``start_link``."""
+def child_spec(
+    data_dir: str | Path | Store,
+    *,
+    timings: Timings | None = None,
+    clusters: Sequence[ClusterSpec] = (),
+) -> ChildSpec:
+    """Return the child specification of ``start_link``.
+
+    Give all nodes the same ``clusters``. They found each of these clusters as soon as all its nodes
+    run, and a node without data joins one that exists. The start does not wait for either.
+    """
+    _check_options(timings, clusters)
     where = data_dir if isinstance(data_dir, Store) else str(checked_path("data_dir", data_dir))
-    return ChildSpec(id="ra", start=(start_link, (where,)), shutdown=None)
+    if timings is None and not clusters:
+        return ChildSpec(id="ra", start=(start_link, (where,)), shutdown=None)
+    return ChildSpec(id="ra", start=(_start_child, (where, timings, clusters)), shutdown=None)
+
+
+def _start_child(
+    data_dir: str | Store, timings: Timings | None, clusters: Sequence[ClusterSpec]
+) -> Pid:
+    return start_link(data_dir, timings=timings, clusters=clusters)
 
 
 def start_cluster(
@@ -148,98 +195,17 @@ def start_cluster(
     """Start a member on each node and have one elected: ``ra:start_cluster/3``.
 
     Nodes that cannot be reached are no members; ``add_member`` adds them later. Raises ``NotDone``
-    if there is no majority, and then no member is left, or if the cluster exists.
+    if there is no majority, and then no member is left, or if the cluster exists. Of concurrent
+    calls one succeeds, and the others raise when its cluster has a leader.
+
+    A program that starts in the same way on all nodes uses ``child_spec(clusters=...)`` instead.
     """
     check_may_wait("ra.start_cluster")
     check_seconds("timeout", timeout)
-    _check_cluster(cluster)
-    if not (isinstance(machine, type) and issubclass(machine, Machine)):
-        raise BadArgument(f"machine={shown(machine)}; expected a subclass of ra.Machine")
-    if not is_whole(machine.version, 0):
-        name, version = machine.__qualname__, shown(machine.version)
-        raise BadArgument(f"{name}.version = {version}; expected an int of at least 0")
-    for node in nodes:
-        if not is_node_name(node):
-            raise BadArgument(f"nodes: {shown(node)} is not the name of a node")
-    if not nodes or len(set(nodes)) < len(nodes):
-        raise BadArgument(f"nodes={shown(nodes)}; expected at least one, and each one once")
-    encode_released(machine().init(config), "state")
-    asked = {node: _manage(node, "metrics", cluster) for node in nodes}
-    reached = [node for node in nodes if asked[node][0]]
-    lacking = [node for node in nodes if node not in reached]
-    if len(reached) * 2 <= len(nodes):
-        why = f"cluster_not_formed: no answer from {', '.join(lacking)}"
-        if idle := [node for node in lacking if asked[node][1] == "noproc"]:
-            why += f"; first call ra.start_link(data_dir) on {', '.join(idle)}"
-        raise NotDone(why)
-    uid = f"{current().node.entropy.getrandbits(64):016x}"
-    setup = encode_released((machine, config, machine.version), "config")
-    birth = Birth(cluster, uid, setup, Membership(tuple(reached)))
-    answers = {node: _create(node, birth) for node in reached}
-    failed = {node: answer for node, answer in answers.items() if answer != "ok"}
-    if failed:
-        _delete([node for node in reached if node not in failed], cluster)
-        running = [node for node in failed if asked[node][1] is not None]
-        if running:
-            raise NotDone(
-                f"cluster_not_formed: exists: {cluster!r} already runs on {', '.join(running)}",
-                "start a cluster once, because its members restart with their nodes",
-            )
-        why = "; ".join(_why_not_created(node, cluster, answer) for node, answer in failed.items())
-        raise NotDone(f"cluster_not_formed: {why}")
-    clock = current().node.clock
-    deadline, first, stood = clock.now() + timeout, At(cluster, reached[0]), float("-inf")
-    while True:
-        try:
-            if clock.now() >= stood + ELECTION_RETRY:
-                stood = clock.now()
-                _call(first, Stand())
-            ask([first], ReadIndex(), max(0.0, deadline - clock.now()))
-        except RaftError:
-            if clock.now() >= deadline:
-                _delete(reached, cluster)
-                raise
-            process.sleep(LEADER_RETRY)
-            continue
-        return Started(reached, lacking)
-
-
-def _delete(nodes: Sequence[str], cluster: str) -> None:
-    """Delete the members of a cluster that has not been formed."""
-    for node in nodes:
-        _manage(node, "delete", cluster)
-
-
-def _check_cluster(cluster: object) -> None:
-    if not (isinstance(cluster, str) and cluster and cluster != SERVER):
-        raise BadArgument(f"cluster={shown(cluster)}; expected a str other than {SERVER!r}")
-    At(cluster, current().node.name)  # raises ``NotAName`` for a str that is none
-
-
-def _create(node: str, birth: Birth) -> Any:
-    request: Any = Create(birth)
-    try:
-        return gen_server.call(At(SERVER, node), request)
-    except CallExit as gone:
-        return gone.reason
-
-
-def _why_not_created(node: str, cluster: str, answer: Any) -> str:
-    if answer != "exists":
-        return f"{node}: {answer}"
-    return (
-        f"exists: {node} has data of {cluster!r}; ra.restart_server starts that member, and "
-        "ra.force_delete_server deletes it"
-    )
-
-
-def _manage(node: str, what: str, cluster: str) -> tuple[bool, Any]:
-    """Return whether the node answered, and its answer or the reason."""
-    request: Any = Manage(what, cluster)
-    try:
-        return True, gen_server.call(At(SERVER, node), request)
-    except CallExit as gone:
-        return False, gone.reason
+    check_cluster(cluster, machine)
+    check_nodes(nodes)
+    started = found_cluster(cluster, encoded_setup(machine, config), nodes, timeout)
+    return Started(started, [node for node in nodes if node not in started])
 
 
 def _member_of(server: Server) -> At:
@@ -254,7 +220,7 @@ def _member_of(server: Server) -> At:
 
 def _managed(server: Server, what: str) -> Any:
     member = _member_of(server)
-    there, answer = _manage(member.node, what, str(member.name))
+    there, answer = manage(member.node, what, str(member.name))
     if not there or (what != "metrics" and answer != "ok"):
         raise NotDone(answer)
     return answer
@@ -289,20 +255,13 @@ def delete_cluster(server: Server, *, timeout: float = 5.0) -> list[str]:
     names.sort(key=lambda node: node != leader)
     ask(members_of(server), ReadIndex(), timeout)
     cluster = str(members_of(server)[0].name)
-    return [node for node in names if _manage(node, "delete_cluster", cluster) != (True, "ok")]
+    return [node for node in names if manage(node, "delete_cluster", cluster) != (True, "ok")]
 
 
 def trigger_election(server: Server) -> None:
     """Make a member stand for election now. Raises ``NotDone`` if it does not run."""
     check_may_wait("ra.trigger_election")
-    _call(_member_of(server), Stand())
-
-
-def _call(member: At, request: Any) -> None:
-    try:
-        gen_server.call(member, request)
-    except CallExit as gone:
-        raise NotDone({member.node: gone.reason}) from None
+    call_member(_member_of(server), Stand())
 
 
 # Commands.
@@ -328,7 +287,8 @@ def process_command(
     the command is applied, and the call raises ``MaybeDone``.
 
     Raises ``CommandFailed`` if ``apply`` raised, which changes nothing; ``NotDone`` if the command
-    was surely not applied, ``MaybeDone`` if nobody knows, and ``NotSendable``.
+    was surely not applied, ``MaybeDone`` if nobody knows, and ``NotSendable``. A command of more
+    than 16 MiB is refused with ``NotDone``.
     """
     if reply_from == "local":
         reply_from = current_for_blocking("ra.process_command").node.name
@@ -343,12 +303,13 @@ def pipeline_command(server: Server, command: Any, correlation: Any = None) -> N
     """Send a command without waiting for it.
 
     With a correlation, the process gets ``Applied(leader, ((correlation, reply), ...))``, or
-    ``Rejected`` if the member does not lead. Without one nobody is notified.
+    ``Rejected`` if the member does not lead. Without one nobody is notified. Raises ``NotDone``
+    for a command of more than 16 MiB.
     """
     member = _member_of(server)
     me = current()
     request = Pipeline(
-        encode_released(command, "command"), me.pid, encode_released(correlation, "correlation")
+        encoded_command(command), me.pid, encode_released(correlation, "correlation")
     )
     gen_server.cast(member, request if me.node.renamed else pack(request))
 
@@ -443,49 +404,53 @@ def add_member(
         raise BadArgument(f"vote={shown(vote)}; expected one of {get_args(Vote)}")
     if not is_node_name(node):
         raise BadArgument(f"node={shown(node)}; expected the name of a node")
-    names, leader = members(server, timeout=timeout)
-    if node in names:
-        raise NotDone("already_member")
-    cluster = str(targets[0].name)
-    there, birth = _manage(leader or targets[0].node, "birth", cluster)
-    if not there or not isinstance(birth, Birth):
-        raise NotDone(birth)
-    answer = _create(node, Birth(cluster, birth.uid, birth.machine, Membership(())))
-    if answer != "ok":
-        raise NotDone(_why_not_created(node, cluster, answer))
-    return _change(targets, Change(node, vote), timeout)
+    return Changes(targets, timeout).add(node, vote)
 
 
-def remove_member(server: Server, node: str, *, timeout: float = 10.0) -> tuple[int, int]:
+def remove_member(
+    server: Server, node: str, *, force: bool = False, timeout: float = 10.0
+) -> tuple[int, int]:
     """Remove a member, which may be lost; its data stays.
 
-    Returns the index and the term of the change when it is in the leader's log. Raises ``NotDone``:
-    "not_member"; and ``MaybeDone`` as ``add_member``.
+    Returns the index and the term of the change when it is committed. Raises ``NotDone``:
+    "not_member", or "no_majority" if too few of the other members answer; and ``MaybeDone`` as
+    ``add_member``.
+
+    With ``force`` the change is made even then, and the call returns when it is in the leader's
+    log. The cluster answers nothing until a majority of the remaining members is back.
     """
     check_may_wait("ra.remove_member")
-    return _change(members_of(server), Change(node, None), timeout)
+    check_flag("force", force)
+    changes = Changes(members_of(server), timeout)
+    return changes.remove(changes.view(), node, force)
 
 
-def replace_member(server: Server, node: str, *, timeout: float = 10.0) -> tuple[int, int]:
+def replace_member(
+    server: Server, node: str, *, force: bool = False, timeout: float = 10.0
+) -> tuple[int, int]:
     """Replace a member whose data is damaged or lost by a new one, which gets all from the others.
 
-    To be called on another node of the cluster. The data on ``node`` is deleted. Returns the index
-    and the term of the change as ``add_member`` does.
+    To be called on another node of the cluster. The data on ``node`` is deleted when the removal is
+    committed. Returns the index and the term of the change as ``add_member`` does. ``force`` and
+    the errors are those of ``remove_member``.
     """
     check_may_wait("ra.replace_member")
-    if node in members(server, timeout=timeout)[0]:
-        remove_member(server, node, timeout=timeout)
-    there, answer = _manage(node, "delete", str(members_of(server)[0].name))
-    if not there or answer != "ok":
-        raise NotDone(answer)
-    return add_member(server, node, timeout=timeout)
+    check_flag("force", force)
+    return Changes(members_of(server), timeout).replace(node, force)
 
 
-def leave_and_delete_server(server: Server, node: str, *, timeout: float = 10.0) -> None:
-    """Remove a member, and delete its data if its node answers."""
+def leave_and_delete_server(
+    server: Server, node: str, *, force: bool = False, timeout: float = 10.0
+) -> None:
+    """Remove a member as ``remove_member`` does, and delete its data if its node answers.
+
+    The data is deleted only when the removal is committed, with ``force`` as well.
+    """
     check_may_wait("ra.leave_and_delete_server")
-    remove_member(server, node, timeout=timeout)
-    _manage(node, "delete", str(members_of(server)[0].name))
+    check_flag("force", force)
+    changes = Changes(members_of(server), timeout)
+    changes.remove(changes.view(), node, force)
+    changes.delete(changes.await_removal(node), node)
 
 
 def transfer_leadership(server: Server, node: str, *, timeout: float = 5.0) -> None:
@@ -495,17 +460,7 @@ def transfer_leadership(server: Server, node: str, *, timeout: float = 5.0) -> N
     did not take over, in which case the old leader leads on.
     """
     check_may_wait("ra.transfer_leadership")
-    _change(members_of(server), Transfer(node), timeout)
-
-
-def _change(targets: list[At], request: Any, timeout: float) -> tuple[int, int]:
-    match ask(targets, request, timeout)[1]:
-        case ("ok", int(index), int(term)):
-            return index, term
-        case "ok":
-            return 0, 0
-        case why:
-            raise NotDone(why)
+    Changes(members_of(server), timeout).request(Transfer(node))
 
 
 def force_shrink_to(server: Server) -> int:
@@ -520,7 +475,7 @@ def force_shrink_to(server: Server) -> int:
     own = key_metrics(member)
     found: dict[str, dict[str, Any]] = {}
     for node in own["members"]:
-        there, metrics = _manage(node, "metrics", str(member.name))
+        there, metrics = manage(node, "metrics", str(member.name))
         if there and metrics is not None:
             found[node] = metrics
     if len(found) * 2 > len(own["members"]):
@@ -529,7 +484,7 @@ def force_shrink_to(server: Server) -> int:
     best = max(found, key=lambda node: _end_of_log(found[node]))
     if _end_of_log(found[best]) > _end_of_log(own):
         raise NotDone(f"{best} has more; go on with that member")
-    _call(member, GoOnAlone())
+    call_member(member, GoOnAlone())
     last: int = own["last_index"]
     return last
 
@@ -566,7 +521,7 @@ def members_info(
     for node, index in others.items():
         found[node] = {"status": "non_voter" if index == NEVER else "promotable"}
     for node, info in found.items():
-        there, metrics = _manage(node, "metrics", str(targets[0].name))
+        there, metrics = manage(node, "metrics", str(targets[0].name))
         if there and metrics is not None:
             info.update(metrics)
     return found
@@ -602,6 +557,7 @@ __all__ = [
     "AuxMeta",
     "Call",
     "Checkpoint",
+    "ClusterSpec",
     "CommandFailed",
     "Demonitor",
     "Elections",

@@ -53,6 +53,7 @@ from otpy.machines.replicated import (
     error_text,
     read_command,
 )
+from otpy.ra._addresses import Addresses
 from otpy.ra._backlog import Backlog, Writable
 from otpy.ra._checkpoints import MAX_CHECKPOINTS, Checkpoints
 from otpy.runtime import process
@@ -95,7 +96,7 @@ class Applied:
 class Rejected:
     """Notify a process that its pipelined command was not taken; ``leader`` is a better address.
 
-    ``why`` is "not_leader", or "lost" if the command may still be applied.
+    ``why`` is "not_leader", "disk_full", or "lost" if the command may still be applied.
     """
 
     why: str
@@ -292,6 +293,7 @@ class Setup:
     checkpoints: Checkpoints
     activity: Activity
     timings: Timings
+    addresses: Addresses
 
 
 class Applier(GenServer["Applying"]):
@@ -395,6 +397,7 @@ class Applying:
         self.snapshot_bytes = setup.timings.snapshot_bytes
         self.replayed = setup.replayed
         self.members = setup.snapshot.members  # as of the last applied entry
+        self.addresses = setup.addresses
         self.uid, self.checkpoints = setup.uid, setup.checkpoints
         self.activity = setup.activity
         self.covered = 0  # the last entry that a snapshot or checkpoint covers
@@ -545,7 +548,7 @@ class Applying:
     def chosen(self, answer: bytes, caller: Caller | None, new: bool) -> Caller | None:
         """Return the caller if this member answers it, because that was chosen or no other can."""
         from_, node = decode(answer)
-        if node not in self.members.names:
+        if self.addresses.name_of(node) not in self.members.names:
             return caller
         if node != self.node.name:
             self.spreads |= caller is not None
@@ -696,7 +699,7 @@ class Applying:
                 node = effect.node
             case _:
                 pass
-        if node is None or node not in self.members.names:
+        if node is None or self.addresses.name_of(node) not in self.members.names:
             return leads
         self.spreads |= leads and node != self.node.name
         return new and node == self.node.name

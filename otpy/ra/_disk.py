@@ -12,6 +12,7 @@ writes.
 |                    | the disk has                                                             |
 """
 
+import logging
 import queue
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -26,6 +27,7 @@ from otpy.ra._store import Store
 from otpy.ra._worker import worker
 from otpy.runtime.delivery import Together
 from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
 from otpy.terms.pid import Pid
 
 LOG = logger("otpy.ra")
@@ -64,10 +66,15 @@ Work = Callable[[], None]
 
 
 class Disk:
-    """The writer of one store. ``notify`` puts a message into a process's mailbox."""
+    """The writer of one store. ``notify`` puts a message into a process's mailbox.
 
-    def __init__(self, store: Store, notify: Callable[[Pid, Any], None]) -> None:
-        self.store, self.notify = store, notify
+    ``problem`` is reported while the disk is full.
+    """
+
+    def __init__(
+        self, store: Store, notify: Callable[[Pid, Any], None], problem: Problem | None = None
+    ) -> None:
+        self.store, self.notify, self.problem = store, notify, problem
         self.full = False
         self.failed = ""
         self._queue: queue.SimpleQueue[WriteRequest | Work | None] = queue.SimpleQueue()
@@ -155,18 +162,27 @@ class Disk:
                 return True
             item = self._queue.get()
 
+    def _set_full(self, error: DiskFull | None) -> None:
+        self.full = error is not None
+        if self.problem is None:
+            return
+        if error is None:
+            self.problem.clear("the disk has space again; the Raft members of this node go on")
+        else:
+            text = f"{error}; Raft refuses new commands here until there is space"
+            self.problem.report(text, logging.ERROR)
+
     def _write(self) -> None:
         waiting = self._waiting
         if not waiting:
+            self._set_full(None)  # the member whose writes waited may have been deleted
             return
         try:
             if self.failed:
                 raise RaftStoreError(self.failed)
             self.store.write([(order.cluster, order.write) for order in waiting])
         except DiskFull as error:
-            if not self.full:
-                LOG.error("%s; what waits is written when there is space", error)
-            self.full = True
+            self._set_full(error)
             return
         except Exception as error:  # noqa: BLE001 - the members end by it
             if not self.failed:
@@ -177,8 +193,7 @@ class Disk:
             waiting.clear()
             return
         if self.full:
-            LOG.warning("the disk has space again; the Raft members of this node go on")
-        self.full = False
+            self._set_full(None)
         if len(waiting) == 1:
             waiting[0].keep_promises()
             waiting[0].done(waiting[0].write.number)
@@ -189,3 +204,4 @@ class Disk:
             for order in {order.pid: order for order in waiting}.values():
                 order.done(order.write.number)
         waiting.clear()
+        self.store.note_progress()

@@ -11,6 +11,10 @@ class DamagedData(RaftStoreError):
     """Data that was acknowledged is missing or changed, so this member must be replaced."""
 
 
+class LostWrites(DamagedData):
+    """The store lacks its latest writes. What it has before them can still be read."""
+
+
 class DiskFull(RaftStoreError):
     """A write was refused and has changed nothing; it can be repeated when there is space."""
 

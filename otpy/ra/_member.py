@@ -10,8 +10,12 @@ The process has the name of its cluster, so ``At(cluster, node)`` is a member.
 | ``ReadIndex``                 | ``("index", index)`` that a consistent read must wait for    |
 | any, if another member leads  | ``("not_leader", leader)``                                   |
 | any, if nobody leads for long | ``("no_quorum",)``                                           |
+| ``Propose``, on a full disk   | ``("not_leader", leader)``, in which the leader names itself |
+
+The core knows members by their names, and everybody else by their nodes: see ``_addresses.py``.
 """
 
+import logging
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -33,6 +37,8 @@ from otpy.machines.raft_state import (
     Apply,
     Done,
     Effect,
+    Forgot,
+    Identity,
     Load,
     Read,
     ReadsLost,
@@ -44,7 +50,8 @@ from otpy.machines.raft_state import (
     Write,
 )
 from otpy.machines.replicated import write_command
-from otpy.ra import _events
+from otpy.ra import _events, _health
+from otpy.ra._addresses import Addresses
 from otpy.ra._applier import (
     EOL,
     NOTHING,
@@ -74,6 +81,7 @@ from otpy.ra._transfers import Transfers
 from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From
 from otpy.terms.errors import NotSendable
 from otpy.terms.messages import Down, Exit, NodeDown, NodeUp
@@ -85,6 +93,7 @@ LOG = logger("otpy.ra")
 MAX_COMMANDS_PER_STEP = 1000  # that enter the log while the member does nothing else
 KNOCK_INTERVAL = 1.0  # seconds between messages to a node that is not connected
 BURST_COMMANDS = 128  # commands after which a leader checks whether a heartbeat is due
+MAX_COMMAND_BYTES = 16 << 20  # of an encoded command; a member copies it in one step
 MAX_GATHERED_ENTRIES = 256  # committed entries that a follower gathers, unless a query waits
 
 
@@ -151,12 +160,18 @@ class ReadIndex:
 class Change:
     """Add a member, with a vote now, later or never; or remove it, if ``vote`` is None.
 
-    ``again``: an earlier request of the same call may have done it.
+    ``node`` is the name of its identity. ``again``: an earlier request of the same call may have
+    done it. A removal is refused if it would cost the majority, and answered when it is committed.
     """
 
     node: str
     vote: Vote | None
     again: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ForcedChange(Change):
+    """Remove a member whatever it costs, and answer when that is in the leader's log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,6 +215,7 @@ class Start:
     """The arguments of a member."""
 
     birth: Birth
+    identity: Identity
     stored: Stored
     machine: type[replicated.Machine[Any]]
     config: Any
@@ -210,6 +226,16 @@ class Start:
     rng: Random  # of all members, because one takes 2.5 kB
     system: Pid  # the member ends with it, and is no child of it, so that it ends quietly
     checkpoint: Snapshot | None = None
+
+
+def why_too_large(body: bytes) -> str | None:
+    """Return why an encoded command is refused for its size, or None."""
+    if len(body) <= MAX_COMMAND_BYTES:
+        return None
+    return (
+        f"the command has {len(body):,} bytes, and the limit is {MAX_COMMAND_BYTES:,}. Split it, "
+        "or store the data elsewhere"
+    )
 
 
 def answer_courier(courier: Pid, leader: str | None, answers: Answers) -> None:
@@ -226,6 +252,7 @@ class Member(GenServer["MemberState"]):
         process.flag(trap_exit=True)
         process.monitor(arg.system)
         state = MemberState(arg)
+        state.addresses.announce(state.node.connections.counted(), asks=True)
         state.do("start")
         return Ok(state)
 
@@ -244,7 +271,7 @@ class Member(GenServer["MemberState"]):
             return None
         match request:
             case Taken(index, data):
-                state.do("snapshot_taken", index, data)
+                state.keep_snapshot(index, data)
             case Event(kind, value, caller):
                 state.event(kind, value, caller)
             case Digest(index, digest):
@@ -269,6 +296,9 @@ class Member(GenServer["MemberState"]):
             case (str("ra_digest"), uid, str(node), int(index), int(digest)):
                 if uid == state.uid and state.differs(node, index, digest):
                     return Stop(("differs", index))
+            case (str("ra_here"), state.uid, str(name), str(node), (int(at), float(time)), asks):
+                if not state.locate(name, node, (at, time), asks):
+                    return Stop((SHUTDOWN, ("duplicate", node)))
             case Written(number):
                 state.do("written", number)
                 state.flush()
@@ -281,10 +311,12 @@ class Member(GenServer["MemberState"]):
                 state.timer = None
                 state.tick()
                 state.give_up()
+                state.check_health()
             case NodeUp(node):
-                state.do("peer_up", node)
+                state.addresses.announce([node])
+                state.do("peer_up", state.addresses.name_of(node))
             case NodeDown(node):
-                state.do("peer_down", node)
+                state.do("peer_down", state.addresses.name_of(node))
             case StoreFailed(why):
                 return Stop(("store_failed", why))
             case Exit(pid, reason) if pid == state.applier and state.node.state == "running":
@@ -316,6 +348,7 @@ class MemberState:
         "awaited",
         "batch",
         "callers",
+        "checked_at",
         "cluster",
         "digests",
         "disk",
@@ -328,9 +361,11 @@ class MemberState:
         "node",
         "noted",
         "on_disk",
+        "proposed",
         "raft",
         "rng",
         "sources",
+        "system",
         "table",
         "timer",
         "transfers",
@@ -356,12 +391,15 @@ class MemberState:
         self.alone_since = self.node.clock.now()  # when a leader was known last
         self.led = False  # somebody leads, as far as the member knows
         self.knocked: dict[str, float] = {}
-        self.addresses: dict[str, At] = {}  # of the other members
+        self.addresses = Addresses(self.node, self.cluster, self.uid, start.identity)
+        self.system = start.system
+        self.checked_at = self.alone_since
+        self.proposed: dict[Pid, tuple[str, int, From]] = {}  # the latest call of each process
         self.sources: dict[Pid, bytes] = {}
         self.rng = start.rng
         now, draw = self.node.clock.now(), self.rng.random()
-        self.raft = Raft(self.node.name, start.stored, now, draw, start.timings)
-        self.transfers = Transfers(self.cluster, self.uid, self.raft, self.disk)
+        self.raft = Raft(start.identity, start.stored, now, draw, start.timings)
+        self.transfers = Transfers(self.addresses, self.raft, self.disk)
         copy = start.checkpoint
         if copy is None or not self.raft.resume(copy.index, copy.term):
             copy = start.stored.snapshot
@@ -389,10 +427,58 @@ class MemberState:
             self.disk.store.checkpoints,
             self.activity,
             start.timings,
+            self.addresses,
         )
         self.applier = gen_server.start_link(Applier, setup)
         self.table[self.cluster] = self
         me.node.connections.watch(me)
+
+    @property
+    def leader(self) -> str | None:
+        """The node of the leader that the member knows."""
+        leader = self.raft.leader
+        return None if leader is None else self.addresses.node_of(leader)
+
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        """The nodes of all members."""
+        return self.addresses.nodes_of(self.raft.members.names)
+
+    def locate(self, name: str, node: str, rank: tuple[int, float], asks: bool) -> bool:
+        """Note the address of a member; return False if it has a better claim to the own name."""
+        addresses = self.addresses
+        if name == self.raft.me:  # a folder was copied, or this member was replaced
+            if (rank, node) < (addresses.rank, self.node.name):
+                addresses.announce([node])  # so that it corrects the addresses of the others
+                return False
+            addresses.announce(self.node.connections.counted())
+            return True
+        if asks and addresses.has_moved:
+            addresses.announce([node])
+        if addresses.place(name, node) and name == self.raft.leader:
+            self.role_changed(False, node)
+        self.do("peer_up", name)  # it has just started, or is in reach again
+        return True
+
+    def check_health(self) -> None:
+        """Report or clear the lasting problems, if it is time."""
+        if self.raft.now >= self.checked_at + _health.CHECK_INTERVAL:
+            self.checked_at = self.raft.now
+            _health.check(self.raft, self.addresses)
+
+    def keep_snapshot(self, index: int, data: bytes) -> None:
+        """Store a snapshot in place of the log, unless the store cannot take it."""
+        most = self.disk.store.max_snapshot_bytes
+        problem = Problem(self.node, LOG, "raft_state_too_large", self.cluster)
+        if len(data) <= most:
+            problem.clear(f"the state of the Raft cluster {self.cluster!r} can be stored again")
+            self.do("snapshot_taken", index, data)
+        else:
+            problem.report(
+                f"the state of the Raft cluster {self.cluster!r} has {len(data):,} bytes, and a "
+                f"snapshot can have {most:,}. The log is kept, and grows until the state shrinks",
+                logging.ERROR,
+            )
 
     def do(self, event: str, *args: Any) -> None:
         """Give the core an event, and carry out its effects."""
@@ -425,7 +511,7 @@ class MemberState:
     def receive(self, data: bytes) -> None:
         """Handle a message of another member."""
         found = read(data)
-        if found is not None and found[0] == self.uid:
+        if found is not None and found[0] in self.addresses.tags:
             message = found[1]
             self.do("receive", message)
             if self.gathered and not (isinstance(message, Append) and message.entries):
@@ -483,16 +569,21 @@ class MemberState:
                     gen_server.reply(from_, ("index", index))
             case ReadsLost(keys):
                 for from_ in keys:
-                    gen_server.reply(from_, ("not_leader", self.raft.leader))
+                    gen_server.reply(from_, ("not_leader", self.leader))
             case Done(key, result):
                 if key is not None:
                     from_, again = key
                     self.answer_change(from_, again, result)
                 if self.batch:  # it may have waited for the end of this hand-over
                     process.send(self.me.pid, "flush")
-            case RoleChanged(role, term, leader):
+            case Forgot(name, index):
+                _health.report_forgotten(self.cluster, self.addresses.node_of(name), index)
+            case RoleChanged(role, term, name):
+                leader = None if name is None else self.addresses.node_of(name)
                 _events.role_changed(self.node, self.cluster, role, term, leader)
                 self.role_changed(role == "leader", leader)
+                if leader is not None:
+                    _health.check(self.raft, self.addresses)
 
     def apply(self, first: int, entries: list[Entry]) -> None:
         """Hand committed entries to the applier.
@@ -524,22 +615,28 @@ class MemberState:
         gen_server.cast(self.applier, request)
 
     def send(self, to: str, message: Message) -> None:
-        """Send to a member, from any thread. One that is busy misses the message.
+        """Send to a member, from any thread. A node that is busy misses entries.
 
         One that is not connected gets a message once a second.
+
+        The mesh keeps the order of each sender, and lets other senders pass a long message. So only
+        what depends on the entries before it leaves in the member's own name.
         """
         node, router = self.node, self.node.router
-        if to not in node.connections.peers:
+        address, tag = self.addresses.route(to)
+        if address.node not in node.connections.peers:
             now = node.clock.now()
             if now - self.knocked.get(to, 0.0) < KNOCK_INTERVAL:
                 return
             self.knocked[to] = now
-        if router is not None and to not in node.connections.busy:
-            address = self.addresses.get(to)
-            if address is None:
-                address = self.addresses[to] = At(self.cluster, to)
+        sender = self.system
+        if isinstance(message, Append) and (message.before or message.entries):
+            if message.entries and address.node in node.connections.busy:
+                return
+            sender = self.me.pid
+        if router is not None and address.node != node.name:
             # Not by ``process.send``, because the thread of the disk is no process.
-            router.send_now(self.me.pid, address, pack((self.uid, message)))
+            router.send_now(sender, address, pack((tag, message)))
 
     def role_changed(self, leads: bool, leader: str | None) -> None:
         """Notify the applier, and the callers that wait for a leader."""
@@ -563,7 +660,7 @@ class MemberState:
     def share_digest(self, index: int, digest: int) -> None:
         """Send a checksum of the own state to all members, this one included."""
         about = ("ra_digest", self.uid, self.node.name, index, digest)
-        for name in self.raft.members.names:
+        for name in self.nodes:
             process.send(At(self.cluster, name), about, nosuspend=True)
 
     def differs(self, node: str, index: int, digest: int) -> bool:
@@ -593,7 +690,7 @@ class MemberState:
     def note_version(self, node: str, version: int) -> None:
         """Put a version of the machine in force when all members have it."""
         self.versions[node] = version
-        names = self.raft.members.names
+        names = self.nodes
         if self.raft.role == "leader" and all(name in self.versions for name in names):
             common = min(self.versions[name] for name in names)
             if common > 0:
@@ -607,7 +704,7 @@ class MemberState:
 
     def refuse(self, caller: Caller | None, why: str) -> None:
         """Answer the caller of a command that this member cannot finish."""
-        leader = self.raft.leader
+        leader = self.leader
         if isinstance(caller, From):
             gen_server.reply(caller, (why, leader))
         elif isinstance(caller, Posted):
@@ -645,7 +742,7 @@ class MemberState:
         elif raft.role == "leader":
             self.lead(request, from_)
         elif raft.leader is not None:
-            gen_server.reply(from_, ("not_leader", raft.leader))
+            gen_server.reply(from_, ("not_leader", self.leader))
         else:
             self.hold(request, from_)
 
@@ -671,7 +768,12 @@ class MemberState:
                     self.alone_since = self.node.clock.now()
                     self.hold(request, from_)
                     return
-                if (why := why_unreadable(body)) is not None:
+                if self.takes_over(client, number, from_, reply_from):
+                    return
+                if self.disk.full:
+                    gen_server.reply(from_, ("not_leader", self.node.name))
+                    return
+                if (why := why_too_large(body) or why_unreadable(body)) is not None:
                     gen_server.reply(from_, ("failed", why, self.node.name))
                     return
                 source = self.source(from_.pid)
@@ -683,21 +785,46 @@ class MemberState:
                 self.send_to_applier(Query(from_, function))
             case ReadIndex():
                 self.do("read", [from_])
-            case Change(node, None, again):
-                self.do("remove", (from_, again), node)
+            case ForcedChange(name, None, again):
+                self.do("remove", (from_, again), name)
+            case Change(name, None, again):
+                self.do("retire", (from_, again), name)
             case Change(node, vote, again):
                 self.do("add", (from_, again), node, vote)
             case Transfer(node, again):
-                self.do("transfer", (from_, again), node)
+                self.do("transfer", (from_, again), self.addresses.name_of(node))
             case _:
                 self.answer_members(from_)
 
+    def takes_over(self, client: str, number: int, from_: From, reply_from: str) -> bool:
+        """Return whether a call repeats a command that is not committed, and now waits for it."""
+        before = self.proposed.get(from_.pid)
+        if before is None and len(self.proposed) >= replicated.KEPT_SOURCES:
+            self.proposed.clear()
+        self.proposed[from_.pid] = (client, number, from_)
+        if before is None or before[1] != number or before[0] != client or reply_from:
+            return False
+        for index, caller in self.callers.items():
+            if caller is before[2]:
+                self.callers[index] = from_
+                return True
+        for place, (caller, command) in enumerate(self.batch):
+            if caller is before[2]:
+                self.batch[place] = (from_, command)
+                return True
+        return False
+
     def answer_change(self, from_: From, again: bool, result: Any) -> None:
         """Answer the caller of a change of the members or of the leader."""
-        log, leader = self.raft.log, self.raft.leader
-        if result == "not_leader":
-            gen_server.reply(from_, ("not_leader", leader))
-            return
+        log, leader = self.raft.log, self.leader
+        match result:
+            case "not_leader" | "lost":
+                gen_server.reply(from_, (result, leader))
+                return
+            case ("no_majority", silent):
+                result = ("no_majority", self.addresses.nodes_of(silent))
+            case _:
+                pass
         if again and result in DONE_BEFORE:
             index = log.memberships[-1][0]
             result = ("ok", index, log.term(index))
@@ -714,8 +841,10 @@ class MemberState:
 
     def answer_members(self, from_: From) -> None:
         """Answer with the voters, the other members and the leader."""
-        members = self.raft.members
-        gen_server.reply(from_, ("members", members.voters, members.joining, self.raft.leader))
+        members, addresses = self.raft.members, self.addresses
+        others = {addresses.node_of(name): index for name, index in members.joining.items()}
+        voters = addresses.nodes_of(members.voters)
+        gen_server.reply(from_, ("members", voters, others, self.leader))
 
     def take_stream(self, data: bytes) -> None:
         """Take a command that came as a message of a stream."""
@@ -738,21 +867,23 @@ class MemberState:
             except DecodeError as error:
                 LOG.error("%s: the correlation of a command is unreadable: %s", self.cluster, error)
                 return
-        if (why := why_unreadable(request.body)) is not None:
+        if (why := why_too_large(request.body) or why_unreadable(request.body)) is not None:
             self.refuse(caller, why)
+        elif raft.takes_commands and self.disk.full and caller is not None:
+            self.refuse(caller, "disk_full")
         elif raft.takes_commands:
             command = replicated.Command(self.node.clock.wall(), request.body)
             self.put((caller, write_command(command)))
         elif caller is not None:
             self.refuse(caller, "not_leader")
         elif raft.leader is not None and raft.role == "follower":
-            gen_server.cast(At(self.cluster, raft.leader), pack(request))
+            gen_server.cast(self.addresses.route(raft.leader)[0], pack(request))
 
     def carry(self, request: Carried) -> None:
         """Take the commands that a courier has brought."""
         courier, raft = request.courier, self.raft
-        if not raft.takes_commands:
-            leader = None if raft.role == "removed" else raft.leader  # a call says so
+        if not raft.takes_commands or self.disk.full:
+            leader = None if raft.role == "removed" else self.leader  # a call says so
             answers = [(one.tag, "not_leader", NOTHING) for one in request.parcels]
             answer_courier(courier, leader, answers)
             return

@@ -2,21 +2,24 @@
 
 Every request may be repeated. A command has a client and a number, by which it counts once. A
 change of the members says that it is repeated, and then succeeds if it finds itself done.
+
+A large command is sent only to the leader, and again only when another member leads.
 """
 
 from collections.abc import Callable, Generator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import Any
 
 from otpy.behaviours import gen_server
 from otpy.cluster import node
-from otpy.distribution.codec import DecodeError, decode, encode_released
+from otpy.distribution.codec import MIN_SEPARATE_BYTES, DecodeError, decode, encode_released
 from otpy.machines.raft_messages import pack
 from otpy.ra._applier import read_reply
 from otpy.ra._courier import Couriers
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError
-from otpy.ra._member import Ask, Change, Propose, ReadIndex, Transfer
+from otpy.ra._member import Ask, Change, ListMembers, Propose, ReadIndex, Transfer, why_too_large
+from otpy.ra._system import Members
 from otpy.runtime import process
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_seconds
@@ -117,6 +120,40 @@ def repeated(request: Any) -> Any:
     return replace(request, again=True) if isinstance(request, (Change, Transfer)) else request
 
 
+def call_member(member: At, request: Any) -> None:
+    """Call one member. Raises ``NotDone``."""
+    try:
+        gen_server.call(member, request)
+    except CallExit as gone:
+        raise NotDone({member.node: gone.reason}) from None
+
+
+def call_leader(leader: At, request: bytes, deadline: float, others: list[At]) -> Any:
+    """Call as ``gen_server.call`` does, and wait as long as no other member names a new leader."""
+    clock, asked = current().node.clock, gen_server.send_request(leader, request)
+    while True:
+        left = max(0.0, deadline - clock.now())
+        answer: Any = gen_server.wait_response(asked, min(left, FIRST_TRY))
+        if answer == "timeout" and (left <= FIRST_TRY or is_deposed(leader, others)):
+            answer = gen_server.receive_response(asked, 0.0)  # which gives the request up
+            if answer == "timeout":
+                raise CallTimeout("timeout", ("ra", "process_command", (leader,)))
+        if answer != "timeout":
+            if answer[0] == "error":
+                raise CallExit(answer[1][0], ("ra", "process_command", (leader,)))
+            return answer[1]
+
+
+def is_deposed(leader: At, others: list[At]) -> bool:
+    """Return whether the first of the other members that answers knows another leader."""
+    request: Any = ListMembers(own=True)
+    for member in others:
+        if member.node != leader.node and is_connected(member.node):
+            with suppress(CallExit):
+                return gen_server.call(member, request, FIRST_TRY)[3] not in (None, leader.node)
+    return False
+
+
 def ask(targets: list[At], request: Any, timeout: float) -> Any:
     """Send a request to the members in turn, and to the leader that they name.
 
@@ -149,6 +186,8 @@ def _ask(
                 connect(target.node, left)
             if couriers is not None and couriers.takes(me, target, request):
                 answer = couriers.call(me, target, request, left)
+            elif type(request) is Propose and len(request.body) >= MIN_SEPARATE_BYTES:
+                answer = call_leader(target, pack(request), deadline, targets)
             else:
                 sent: Any = pack(request) if type(request) is Propose else request
                 answer = gen_server.call(target, sent, left)
@@ -170,6 +209,7 @@ def _ask(
             unsure |= gone.reason not in ("noproc", "nodedown")
             errors[target.node] = gone.reason
             answer = ("gone", None)
+        called = couriers is None
         if answer[-1] in (None, target.node):  # nobody leads, or there is no answer
             couriers = None  # because a call waits for a leader
         match answer:
@@ -177,6 +217,8 @@ def _ask(
                 raise CommandFailed(error)
             case ("not_leader" | "lost" as why, leader):
                 unsure |= why == "lost"
+                if called and answer == ("not_leader", target.node):
+                    errors[target.node] = "disk_full"
                 # The others name a leader that hangs until they elect the next one.
                 if (
                     leader is not None
@@ -198,7 +240,10 @@ def _ask(
         if not queue:
             if len(errors) >= len(targets) and all(one.node in errors for one in targets):
                 reasons = [errors[one.node] for one in targets]
-                if all(reason not in ("timeout", "no_quorum") for reason in reasons):
+                if not (
+                    any(reason in ("timeout", "no_quorum", "disk_full") for reason in reasons)
+                    or cluster in me.node.own(Members).forming
+                ):
                     break  # none of the members that were named is there
             process.sleep(min(NO_LEADER_PAUSE, max(0.0, deadline - clock.now())))
             now = clock.now()
@@ -207,6 +252,8 @@ def _ask(
     reason: Any = errors or "timeout"
     if unsure and isinstance(request, (Propose, Change, Transfer)):
         raise MaybeDone(reason)
+    if (progress := me.node.own(Members).forming.get(str(cluster))) is not None:
+        raise NotDone(reason, progress)
     if errors == {me.node.name: "noproc"}:
         raise NotDone(
             reason,
@@ -214,6 +261,14 @@ def _ask(
             f"[At({cluster!r}, node), ...] in place of the name",
         )
     raise NotDone(reason)
+
+
+def encoded_command(command: Any) -> bytes:
+    """Return a command as it is sent. Raises ``NotSendable``, and ``NotDone`` for its size."""
+    body = encode_released(command, "command")
+    if (why := why_too_large(body)) is not None:
+        raise NotDone("too_large", why)
+    return body
 
 
 def propose(
@@ -226,11 +281,18 @@ def propose(
     """Apply a command; return the machine's reply and the leader. See ``ra.process_command``."""
     me = current_for_blocking("ra.process_command")
     client, number = next_number(me) if once is None else checked_once(once)
-    request = Propose(encode_released(command, "command"), client, number, reply_from)
+    request = Propose(encoded_command(command), client, number, reply_from)
+    targets = members_of(server)
+    if len(request.body) >= MIN_SEPARATE_BYTES:
+        check_seconds("timeout", timeout)
+        deadline = me.node.clock.now() + timeout
+        _, voters, _, leader = ask(targets, ListMembers(), timeout)
+        targets = [At(targets[0].name, node) for node in dict.fromkeys((leader, *voters))]
+        timeout = max(0.0, deadline - me.node.clock.now())
     couriers = me.node.own(Couriers)
     couriers.asking.add(me)
     try:
-        _, reply, leader = _ask(me, members_of(server), request, timeout, couriers)
+        _, reply, leader = _ask(me, targets, request, timeout, couriers)
     finally:
         couriers.asking.discard(me)
     return reply, leader

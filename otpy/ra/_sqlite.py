@@ -1,14 +1,15 @@
 """The store of Raft members in SQLite, with a guard against damage that SQLite overlooks.
 
 A transaction is on the disk when its commit returns, and a torn one is as if it had never been.
-But SQLite takes *any* damage in its write-ahead log for the torn end, and forgets what follows. A
-member that forgets acknowledged entries can help to elect a leader that lacks committed ones. So:
+But SQLite does not notice that its write-ahead log is damaged or gone. A member that forgets
+acknowledged entries can help to elect a leader that lacks committed ones. So:
 
-- Each commit is synced before the next one begins. Hence commits behind the one at which SQLite
-  stopped reading prove that acknowledged data is missing.
-- Only commits of the present round count. After each checkpoint SQLite writes over the log from its
-  beginning, with another salt in the head of the file and in each frame.
+- The log is checked before SQLite sees it (``_wal.py``).
+- The main file says whether the store is in use. If it was not closed, it must have a log.
+- A second file says how far each member has come (``_progress.py``).
 - Each row has a checksum, which covers the main file.
+- Nothing is written before all this is checked. So a refusal leaves the files as they were, and the
+  next start refuses again.
 
 A sync takes much longer if the file has grown. So the log begins with blocks that are there, and it
 is not cut after a checkpoint.
@@ -22,26 +23,31 @@ with a snapshot.
 |--------|----------------------------------|
 | 1      | an entry                         |
 | 2      | a run, or an entry from format 1 |
+
+The tables in ``LATER_TABLES`` came without a new format. Releases that lack them ignore them.
 """
 
+import errno
 import os
+import re
 import sqlite3
 import zlib
 from collections.abc import Generator, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from struct import unpack
 
 import msgspec
 
 from otpy.distribution.file_lock import FileLock
 from otpy.machines.raft_log import Snapshot
 from otpy.machines.raft_messages import Entry, pack, read_membership, weight_of
-from otpy.machines.raft_state import Stored, Write
+from otpy.machines.raft_state import Identity, Stored, Write
 from otpy.ra._checkpoints import CheckpointFiles
-from otpy.ra._errors import DamagedData, DiskFull, RaftStoreError
+from otpy.ra._errors import DamagedData, DiskFull, LostWrites, RaftStoreError
+from otpy.ra._progress import Progress, Reached
 from otpy.ra._reserve import Reserve
 from otpy.ra._store import TRIM_ENTRIES, Birth, Found, Store
+from otpy.ra._wal import PAGE, read_wal
 from otpy.runtime.logger import logger
 from otpy.terms.texts import shown
 
@@ -50,7 +56,6 @@ FILE = "raft.db"
 APPLICATION_ID = 0x4F545059  # "OTPY", which SQLite writes into the first hundred bytes of the file
 FORMAT = 2
 CHECKPOINT_BYTES = 4 << 20  # bytes of the write-ahead log before a checkpoint
-PAGE, HEADER, FRAME = 4096, 32, 24  # bytes of a page, and of the heads of the log and its frames
 RUN = 3  # the kind of a row that is a run, above the kinds of entries; it has their number as term
 LONGEST_RUN = 256 << 10  # bytes of a run with several entries
 ENTRY_OVERHEAD = 40  # bytes that an entry takes beside its data, at most
@@ -65,11 +70,15 @@ CREATE TABLE states(number INTEGER PRIMARY KEY, data BLOB);
 CREATE TABLE snapshots(number INTEGER PRIMARY KEY, place BLOB, data BLOB);
 CREATE TABLE entries(key INTEGER PRIMARY KEY, term INTEGER, kind INTEGER, data BLOB);
 """
+LATER_TABLES = ("identities(number INTEGER PRIMARY KEY, data BLOB)", "in_use(node TEXT)")
+ACCEPT_LOSS = "accept-loss"  # a file that an operator creates
+CLOSED_BY_OTHERS = re.compile(rb"the OS process \d+|nobody")
 REPLACE = "call on another node: ra.replace_member({!r}, {!r})"
 _birth = msgspec.msgpack.Decoder(tuple[str, bytes, bytes])
 State = tuple[int, str | None, int]  # the term, the vote and the commit index
 _state = msgspec.msgpack.Decoder(State)
 _run = msgspec.msgpack.Decoder(tuple[State, list[Entry]])
+_identity = msgspec.msgpack.Decoder(Identity)
 _place = msgspec.msgpack.Decoder(tuple[int, int, bytes])
 
 
@@ -113,13 +122,21 @@ class SqliteStore(Store):
         self.checkpoints = CheckpointFiles(self.folder / "checkpoints")
         self._lock = FileLock(self.folder / "lock")
         self._reserve = Reserve(self.folder / "reserve", round_bytes + (1 << 20))
+        self._wal, self._holder = self.folder / f"{FILE}-wal", self.folder / "holder"
+        self._progress = Progress(self.folder / "progress")
+        self._reached: dict[int, Reached] = {}  # by the members, when they were read
+        self._written: list[Sequence[tuple[str, Write]]] = []  # since ``note_progress``
+        self._version = 0  # the format of the file; 0 if it has no tables yet
+        self._tables: set[str] = set()
+        self._holds = False  # the file of the holder names this store
+        self._writable = False
         self._numbers: dict[str, int] = {}
         self._states: dict[int, State] = {}  # as they stand in the table
         self._later: dict[int, State] = {}  # those that only runs have
         self._trim: dict[int, int] = {}  # up to which index entries are to be removed; 0: none
         self._last: dict[int, int] = {}  # no entry has a greater index
         self._room = round_bytes
-        self._node = ""
+        self._node = self._first_node = ""
         self._db: sqlite3.Connection | None = None
 
     # Opening.
@@ -144,73 +161,176 @@ class SqliteStore(Store):
     def _how_to_go_on(self, node: str) -> str:
         return (
             f"Move {self.folder} away and start ra again; then for each cluster that had a member "
-            f"here, {REPLACE.format('CLUSTER', node)}"
+            f"here and has no ra.ClusterSpec, {REPLACE.format('CLUSTER', node)}"
         )
 
     def _take(self) -> None:
-        holder = self.folder / "holder"
         if not self._lock.take():
-            who = holder.read_text() if holder.exists() else "another program"
+            who = self._holder.read_text() if self._holder.exists() else "another program"
             raise RaftStoreError(f"{self.folder} is in use by {who}")
-        holder.write_text(f"the OS process {os.getpid()}")
 
     def _open(self, node: str) -> list[Found]:
-        self._node = node
-        commits = _commits(Path(f"{self.path}-wal"))
-        new = not self.path.exists() or self.path.stat().st_size == 0
-        db = self._db = sqlite3.connect(self.path, isolation_level=None, check_same_thread=False)
+        self._node, self._reached = node, {}
+        consent = self.folder / ACCEPT_LOSS
+        try:
+            found = self._inspect()
+        except LostWrites as error:
+            if not consent.exists():
+                raise DamagedData(
+                    f"{error}. {self._how_to_go_on(node)}. If this is the last copy of the data, "
+                    f"create the file {consent} to go on with what is left"
+                ) from None
+            LOG.error("%s; going on with what is left, because of %s", error, consent)
+            self._progress.path.unlink(missing_ok=True)
+            self._connect_for_writing()
+            found = self._read_all()
+        # With nothing but damaged members the files stay as they are, until one is deleted.
+        if not found or consent.exists() or any(one.stored is not None for one in found):
+            try:
+                self._begin()
+            except DiskFull:
+                if self._version == 0:
+                    raise  # else the first write tries again
+            consent.unlink(missing_ok=True)
+        return found
+
+    def _inspect(self) -> list[Found]:
+        """Read all members without changing a file. Raises ``RaftStoreError``."""
+        try:
+            wal = read_wal(self._wal)
+        except DamagedData as error:
+            raise LostWrites(str(error)) from None
+        # Both files are made after the first database is complete.
+        used = self._reserve.path.exists() or self._progress.path.exists()
+        self._version = 0
+        found: list[Found] = []
+        if self.path.exists() and self.path.stat().st_size:
+            # Without locks SQLite needs no shared memory. A log without frames it would delete.
+            how = "mode=ro&vfs=unix-none" if wal.frames else "immutable=1"
+            self._connect(f"{self.path.as_uri()}?{how}")
+            found = self._read_all()
+        elif wal.has_head:
+            used = True
+        if self._version == 0:
+            if used:
+                raise LostWrites(f"{self.path} is empty or missing in a folder that was in use")
+            return []
+        if not wal.has_head and self._was_not_closed():
+            raise LostWrites(
+                f"{self._wal} is missing, empty or zeroed, although the store was not closed"
+            )
+        self._check_progress()
+        return found
+
+    def _connect(self, uri: str) -> sqlite3.Connection:
+        if self._db is not None:
+            self._db.close()
+        db = self._db = sqlite3.connect(
+            uri, uri=True, isolation_level=None, check_same_thread=False
+        )
         db.execute("PRAGMA locking_mode=EXCLUSIVE")
+        return db
+
+    def _connect_for_writing(self) -> sqlite3.Connection:
+        db = self._connect(self.path.as_uri())
         db.execute(f"PRAGMA page_size={PAGE}")
-        version = db.execute("PRAGMA user_version").fetchone()[0]
+        db.execute("PRAGMA fullfsync=ON")  # on macOS a plain sync does not reach the disk
+        db.execute("PRAGMA journal_mode=WAL")
+        db.execute("PRAGMA synchronous=FULL")
+        db.execute("PRAGMA wal_autocheckpoint=0")
+        db.execute(f"PRAGMA journal_size_limit={2 * self.round_bytes}")  # of the write-ahead log
+        db.execute("PRAGMA secure_delete=OFF")  # or a deletion needs as much space as the data
+        return db
+
+    def _read_all(self) -> list[Found]:
+        db = self._connected()
+        version = self._version = db.execute("PRAGMA user_version").fetchone()[0]
         kind = db.execute("PRAGMA application_id").fetchone()[0]
         if version > FORMAT:
             raise RaftStoreError(
                 f"{self.path} has the format {version}; this release of otpy reads up to {FORMAT}: "
                 "install the newer release again"
             )
-        if kind not in (0, APPLICATION_ID):
+        self._tables = {name for (name,) in db.execute("SELECT name FROM sqlite_master")}
+        if kind not in (0, APPLICATION_ID) or (version == 0 and self._tables):
             raise RaftStoreError(f"{self.path} is a database of another program")
-        db.execute("PRAGMA journal_mode=WAL")
-        db.execute("PRAGMA synchronous=FULL")
-        db.execute("PRAGMA wal_autocheckpoint=0")
-        db.execute(f"PRAGMA journal_size_limit={2 * self.round_bytes}")  # of the write-ahead log
-        db.execute("PRAGMA secure_delete=OFF")  # or a deletion needs as much space as the data
-        accepted = db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()[1]
-        missing = [frame for frame in commits[:-1] if frame > accepted]
-        if missing:
-            raise DamagedData(
-                f"{self.path}-wal is damaged at frame {accepted + 1}, and the commit at frame "
-                f"{missing[0]} was acknowledged. {self._how_to_go_on(node)}"
-            )
-        db.execute("PRAGMA wal_checkpoint(TRUNCATE)")
-        self._fill()
         if version == 0:
-            self._create(node, new)
-            if self._reserve.path.exists():  # made after the first database was complete
-                LOG.warning(
-                    "%s was empty or missing in a folder that has been in use; for each cluster "
-                    "that had a member here, %s",
-                    self.path,
-                    REPLACE.format("CLUSTER", node),
-                )
-        elif version < FORMAT:
-            db.execute(f"PRAGMA user_version={FORMAT}")  # an earlier release must not open it now
+            return []
         (name,) = db.execute("SELECT name FROM node").fetchone() or (None,)
         if not isinstance(name, str):
-            raise DamagedData(f"{self.path} does not name its node. {self._how_to_go_on(node)}")
-        if name != node:
-            raise RaftStoreError(
-                f"{self.folder} has the data of {shown(name)}; expected that of {node}. Give each "
-                "node a folder of its own"
+            raise DamagedData(
+                f"{self.path} does not name its node. {self._how_to_go_on(self._node)}"
             )
-        self._reserve.keep()
+        if not self.any_node and name.partition("@")[0] != self._node.partition("@")[0]:
+            raise RaftStoreError(
+                f"{self.folder} has the data of {shown(name)}; expected that of {self._node}. Give "
+                "each node a folder of its own"
+            )
+        self._first_node = name
         rows = list(db.execute("SELECT number, cluster, data FROM members"))
         return [self._found(*row) for row in rows]
+
+    def _is_in_use(self) -> bool:
+        query = "SELECT count(*) FROM in_use"
+        return "in_use" in self._tables and self._connected().execute(query).fetchone() != (0,)
+
+    def _was_not_closed(self) -> bool:
+        """Return whether the last user left a write-ahead log.
+
+        An earlier release closes the store without a note in it, and so does one whose disk has
+        failed. Both leave another text in the file of the holder.
+        """
+        holder = self._holder.read_bytes() if self._holder.exists() else b""
+        return self._is_in_use() and CLOSED_BY_OTHERS.fullmatch(holder) is None
+
+    def _check_progress(self) -> None:
+        query = "SELECT max(seq) FROM sqlite_sequence"
+        latest = self._connected().execute(query).fetchone()[0] or 0  # number of a member
+        for claimed in self._progress.read():
+            there = self._reached.get(claimed.number)
+            if claimed.number > latest or (there is not None and there.is_behind(claimed)):
+                raise LostWrites(
+                    f"{self.path} and {self._wal.name} lack writes that were acknowledged: the log "
+                    "is damaged at its end, or a file is an older copy"
+                )
+
+    def _begin(self) -> None:
+        """Take the store into use. Raises ``DiskFull`` or ``RaftStoreError``."""
+        if self._writable:
+            return
+        if self._version:
+            self._connected()  # which raises if the store is closed
+        try:
+            self._holder.write_text(f"the OS process {os.getpid()} ({self._node})")
+            self._holds = True
+            db = self._connect_for_writing()
+            if self._version == 0:
+                self._create()
+            elif self._is_in_use():
+                db.execute("DELETE FROM in_use")  # the log is about to be empty for a moment
+            db.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+            self._fill()
+            with self._transaction():
+                for table in LATER_TABLES:
+                    db.execute(f"CREATE TABLE IF NOT EXISTS {table}")
+                db.execute("INSERT INTO in_use VALUES(?)", (self._node,))
+                if self._version < FORMAT:  # an earlier release must not open it now
+                    db.execute(f"PRAGMA user_version={FORMAT}")
+            self._tables |= {"identities", "in_use"}
+            db.execute("PRAGMA wal_checkpoint(RESTART)")
+            self._progress.begin(list(self._reached.values()))
+        except sqlite3.Error as error:
+            raise self._failure(error) from error
+        except OSError as error:
+            kind = DiskFull if error.errno == errno.ENOSPC else RaftStoreError
+            raise kind(f"{self.folder}: {error}") from error
+        self._writable = True
+        self._reserve.keep()
 
     def _fill(self) -> None:
         """Give the empty write-ahead log the blocks for a round, if the disk has them."""
         try:
-            with open(f"{self.path}-wal", "r+b") as file:
+            with self._wal.open("r+b") as file:
                 file.write(bytes(self.round_bytes * 5 // 4))  # a little more than a round takes
         except OSError:
             pass  # the log grows as it is written
@@ -220,16 +340,15 @@ class SqliteStore(Store):
         row = self._connected().execute(query, (cluster,)).fetchone()
         return None if row is None else self._found(*row)
 
-    def _create(self, node: str, new: bool) -> None:
+    def _create(self) -> None:
         db = self._connected()
-        if not new and db.execute("SELECT count(*) FROM sqlite_master").fetchone()[0]:
-            raise RaftStoreError(f"{self.path} is a database of another program")
         with self._transaction():
             for table in TABLES.split(";")[:-1]:
                 db.execute(table)
-            db.execute("INSERT INTO node VALUES(?)", (node,))
+            db.execute("INSERT INTO node VALUES(?)", (self._node,))
             db.execute(f"PRAGMA application_id={APPLICATION_ID}")
             db.execute(f"PRAGMA user_version={FORMAT}")
+        self._version, self._first_node = FORMAT, self._node
         file = os.open(self.folder, os.O_RDONLY)
         try:
             os.fsync(file)  # a new file counts only once its folder is synced as well
@@ -241,16 +360,30 @@ class SqliteStore(Store):
         self._numbers[cluster] = number
         where = f"the member of {shown(cluster)} in {self.path}"
         birth = Birth(cluster, "", b"", read_membership(b"\x92\x90\x80"))
+        identity = None
         try:
             uid, machine, members = _birth.decode(opened(data, number, f"{where}: its record"))
             birth = Birth(cluster, uid, machine, read_membership(members))
-            return Found(birth, self._stored(number, where))
+            identity = self._identity(number, where)
+            stored = self._stored(number, where)
         except sqlite3.Error as error:  # a damaged page, which cannot be deleted either
-            return Found(birth, None, f"{where}: {error}. {self._how_to_go_on(self._node)}")
+            damage = f"{where}: {error}. {self._how_to_go_on(self._node)}"
         except DamagedData as error:
-            return Found(birth, None, f"{error}; {REPLACE.format(cluster, self._node)}")
+            damage = f"{error}; {REPLACE.format(cluster, self._node)}"
         except (msgspec.MsgspecError, TypeError) as error:
-            return Found(birth, None, f"{where}: {error}; {REPLACE.format(cluster, self._node)}")
+            damage = f"{where}: {error}; {REPLACE.format(cluster, self._node)}"
+        else:
+            self._reached[number] = Reached.of(number, stored)
+            return Found(birth, stored, identity=identity)
+        return Found(birth, None, damage, identity)
+
+    def _identity(self, number: int, where: str) -> Identity:
+        """Return the identity of a member. That of an earlier release is the folder's node."""
+        query, db = "SELECT data FROM identities WHERE number=?", self._connected()
+        row = db.execute(query, (number,)).fetchone() if "identities" in self._tables else None
+        if row is None:
+            return Identity(self._first_node)
+        return _identity.decode(opened(row[0], number, f"{where}: its identity"))
 
     def _stored(self, number: int, where: str) -> Stored:
         db = self._connected()
@@ -331,12 +464,13 @@ class SqliteStore(Store):
             return DiskFull(f"{self.path}: {error}")
         if code == sqlite3.SQLITE_CORRUPT:  # found before anything was written
             return DamagedData(f"{self.path}: {error}. {self._how_to_go_on(self._node)}")
-        self.close()
+        self._drop_connection()
         return RaftStoreError(
             f"{self.path}: {error}; the disk may have lost data, so restart the node"
         )
 
-    def create(self, birth: Birth) -> None:
+    def create(self, birth: Birth, identity: Identity | None = None) -> None:
+        self._begin()
         db = self._connected()
         with self._transaction():
             cursor = db.execute(
@@ -347,6 +481,8 @@ class SqliteStore(Store):
             members = pack(birth.members)
             record = sealed(pack((birth.uid, birth.machine, members)), number)
             db.execute("UPDATE members SET data=? WHERE number=?", (record, number))
+            known_as = sealed(pack(identity or Identity(self._node)), number)
+            db.execute("INSERT INTO identities VALUES(?,?)", (number, known_as))
             self._put_state(number, (0, None, 0))
             self._put_snapshot(number, Snapshot(0, 0, birth.members))
         self._numbers[birth.cluster] = number
@@ -357,6 +493,8 @@ class SqliteStore(Store):
         number = self._numbers.get(cluster)
         if number is None:
             return
+        self._reserve.give_back()
+        self._begin()
         db, start = self._connected(), number << INDEX_BITS
         self._make_room()
         with self._transaction():
@@ -366,6 +504,7 @@ class SqliteStore(Store):
                 gone = "INSERT OR IGNORE INTO deleted SELECT uid FROM members WHERE number=?"
                 db.execute(gone, (number,))
             db.execute("DELETE FROM members WHERE number=?", (number,))
+            db.execute("DELETE FROM identities WHERE number=?", (number,))
             db.execute("DELETE FROM states WHERE number=?", (number,))
             db.execute("DELETE FROM snapshots WHERE number=?", (number,))
             db.execute(
@@ -374,7 +513,9 @@ class SqliteStore(Store):
             )
         self._states.update(self._later)
         self._later.clear()
+        self.note_progress()  # before a new member gets the name
         del self._numbers[cluster]
+        self._reached.pop(number, None)
         self.checkpoints.forget(cluster)
         self._make_room()
         self._reserve.keep()
@@ -384,11 +525,14 @@ class SqliteStore(Store):
         return found.fetchone() is not None
 
     def write(self, batch: Sequence[tuple[str, Write]]) -> None:
+        if not self._writable:
+            self._begin()
         weight = 2 * PAGE
         for _, write in batch:
             weight += weight_of(write.entries) + ENTRY_OVERHEAD * len(write.entries)
         if len(batch) > 1 or not (batch and self._append(*batch[0], weight)):
             self._write_all(batch, weight)
+        self._written.append(batch)
 
     def _append(self, cluster: str, write: Write, weight: int) -> bool:
         """Carry out a write that only adds one run, as most do; return False for any other.
@@ -509,17 +653,17 @@ class SqliteStore(Store):
         return end == needed
 
     def _make_room(self) -> None:
-        """Make room on a disk that may be full: the write-ahead log becomes empty."""
+        """Make room on a disk that may be full: the write-ahead log begins anew."""
         self._reserve.give_back()
         self._room = 0
-        self._checkpoint(1, "TRUNCATE")
+        self._checkpoint(1)
 
-    def _checkpoint(self, weight: int, how: str = "RESTART") -> None:
+    def _checkpoint(self, weight: int) -> None:
         """Move the write-ahead log into the main file, if it has become long."""
         self._room -= weight
         if self._room < 0:
             try:
-                self._connected().execute(f"PRAGMA wal_checkpoint({how})")
+                self._connected().execute("PRAGMA wal_checkpoint(RESTART)")
                 self._room = self.round_bytes
             except sqlite3.OperationalError:
                 pass  # a full disk: the entries are safe in the log, and the next write tries again
@@ -527,43 +671,29 @@ class SqliteStore(Store):
     def snapshot(self, cluster: str) -> Snapshot:
         return self._snapshot(self._numbers[cluster], f"the member of {cluster} in {self.path}")
 
+    def note_progress(self) -> None:
+        written, self._written = self._written, []
+        for batch in written:
+            for cluster, write in batch:
+                if (number := self._numbers.get(cluster)) is not None:
+                    self._progress.note(number, write)
+        self._progress.flush()
+
     def close(self) -> None:
+        if self._writable and self._db is not None:
+            self.note_progress()
+            with suppress(sqlite3.Error):
+                self._db.execute("DELETE FROM in_use")
+        self._drop_connection()
+
+    def _drop_connection(self) -> None:
         db, self._db = self._db, None
         if db is not None:
             db.close()
+        if self._holds and not self._wal.exists():
+            with suppress(OSError):
+                self._holder.write_text("nobody")
+        self._writable = self._holds = False
+        self._written.clear()
+        self._progress.close()
         self._lock.leave()
-
-
-def _commits(path: Path) -> list[int]:
-    """Return the numbers of the frames that end a transaction, and of the last frame.
-
-    Only frames of the present round count. They have the salt of the head. If the head is damaged,
-    they have that of the first frame.
-    """
-    if not path.exists():
-        return []
-    with path.open("rb") as file:
-        start = file.read(HEADER)
-        count = max(0, path.stat().st_size - HEADER) // (PAGE + FRAME)
-        heads = [os.pread(file.fileno(), 16, HEADER + at * (PAGE + FRAME)) for at in range(count)]
-    salt = start[16:24] if _is_whole(start) else b"".join(heads[:1])[8:]
-    if not any(salt):
-        return []  # nothing has been written in this round
-    ours = [(at, head) for at, head in enumerate(heads, 1) if head[8:16] == salt]
-    commits = [at for at, head in ours if head[4:8] != bytes(4)]
-    if commits and commits[-1] != ours[-1][0]:
-        commits.append(ours[-1][0])
-    return commits
-
-
-def _is_whole(head: bytes) -> bool:
-    """Return whether the head of a write-ahead log has its right checksum."""
-    if len(head) < HEADER:
-        return False
-    order = ">" if head[3] & 1 else "<"  # of the bytes for the checksum, as its writer chose it
-    words = unpack(f"{order}6I", head[:24])
-    first = second = 0
-    for one, other in zip(words[::2], words[1::2], strict=True):
-        first = (first + one + second) & 0xFFFFFFFF
-        second = (second + other + first) & 0xFFFFFFFF
-    return (first, second) == unpack(">2I", head[24:32])

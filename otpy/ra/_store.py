@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from otpy.machines.raft_log import Snapshot
 from otpy.machines.raft_messages import Entry, Membership
-from otpy.machines.raft_state import Stored, Write
+from otpy.machines.raft_state import Identity, Stored, Write
 from otpy.ra._checkpoints import Checkpoints, CheckpointsInMemory
 from otpy.ra._errors import DamagedData, DiskFull, RaftStoreError
 
@@ -34,17 +34,23 @@ class Birth:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A member that the store has. ``damage`` says why it cannot be started."""
+    """A member that the store has. ``damage`` says why it cannot be started.
+
+    A member without an ``identity`` is a founder with the name of its node.
+    """
 
     birth: Birth
     stored: Stored | None
     damage: str = ""
+    identity: Identity | None = None
 
 
 class Store(ABC):
     """A store of logs. Its methods are called by one thread at a time."""
 
     checkpoints: Checkpoints
+    any_node = False  # open for a node of any name, and not just for one at another address
+    max_snapshot_bytes = 990_000_000  # a value in SQLite has at most 10**9 bytes
 
     @abstractmethod
     def open(self, node: str) -> list[Found]:
@@ -55,8 +61,8 @@ class Store(ABC):
         """Return a member as it is on the disk, or None if there is none."""
 
     @abstractmethod
-    def create(self, birth: Birth) -> None:
-        """Add a member without entries."""
+    def create(self, birth: Birth, identity: Identity | None = None) -> None:
+        """Add a member without entries; by default a founder with the name of the node."""
 
     @abstractmethod
     def delete(self, cluster: str, whole: bool = False) -> None:
@@ -77,6 +83,9 @@ class Store(ABC):
         error the store must not be used any more, because nobody knows what the disk has.
         """
 
+    def note_progress(self) -> None:  # noqa: B027 - only a store with files has something to do
+        """Record that the writes so far were acknowledged, so that their loss will be noticed."""
+
     @abstractmethod
     def snapshot(self, cluster: str) -> Snapshot:
         """Return the latest snapshot of a member."""
@@ -96,6 +105,7 @@ class MemberData:
     term: int = 0
     vote: str | None = None
     commit: int = 0
+    identity: Identity | None = None
 
     def write(self, write: Write) -> None:
         """Carry out one write."""
@@ -115,12 +125,14 @@ class MemoryStore(Store):
         self.checkpoints = CheckpointsInMemory()
         self.members: dict[str, MemberData] = {}
         self.gone: set[str] = set()
+        self._node: str | None = None
         self.full = False  # refuse writes, as a full disk does
         self.broken = False  # fail, as a disk does that loses data
         self.lose_last = False  # the last write was not on the disk when the power failed
         self._before: list[tuple[MemberData, MemberData]] = []
 
     def open(self, node: str) -> list[Found]:
+        self._node = node
         if self.lose_last:
             for kept, before in self._before:
                 for name in ("snapshot", "entries", "term", "vote", "commit"):
@@ -133,11 +145,14 @@ class MemoryStore(Store):
         if one is None:
             return None
         stored = Stored(one.snapshot, tuple(one.entries), one.term, one.vote, one.commit)
-        return Found(one.birth, stored)
+        return Found(one.birth, stored, identity=one.identity)
 
-    def create(self, birth: Birth) -> None:
+    def create(self, birth: Birth, identity: Identity | None = None) -> None:
         self._check()
-        self.members[birth.cluster] = MemberData(birth, Snapshot(0, 0, birth.members))
+        if identity is None and self._node is not None:
+            identity = Identity(self._node)
+        empty = Snapshot(0, 0, birth.members)
+        self.members[birth.cluster] = MemberData(birth, empty, identity=identity)
 
     def delete(self, cluster: str, whole: bool = False) -> None:
         self.checkpoints.forget(cluster)

@@ -2,11 +2,23 @@
 
 It opens the store, starts the members that are there, and restarts one that crashes, up to three
 times in five seconds. The others notice nothing.
+
+Earlier releases know the requests ``Create`` and ``Manage``. Later ones are tuples, which those
+releases can read and refuse:
+
+| request                                | effect                                                  |
+|----------------------------------------|---------------------------------------------------------|
+| ``("about", cluster)``                 | answers with what the node has: ``_founding.About``     |
+| ``("create", birth, *identity)``       | makes a member that joins a cluster                     |
+| ``("delete_removed", cluster, index)`` | deletes a member unless it has been added after `index` |
+| ``("delete_unused", cluster)``         | deletes a member that has never voted or followed       |
 """
 
 import contextlib
+import logging
 from collections import deque
-from dataclasses import dataclass
+from collections.abc import Callable
+from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 from typing import Any
@@ -15,26 +27,28 @@ from otpy.behaviours import gen_server
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok, Reply, Stop
 from otpy.distribution.codec import DecodeError, decode
-from otpy.machines.raft_state import Timings
+from otpy.machines.raft_state import Identity, Timings
 from otpy.ra import _listing
 from otpy.ra._applier import EOL
 from otpy.ra._disk import Disk
 from otpy.ra._errors import RaftStoreError
+from otpy.ra._health import SERVER, silent_members
 from otpy.ra._member import Member, MemberState, Start
 from otpy.ra._store import Birth, Found, Store
 from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
 from otpy.runtime.spawning import spawn
 from otpy.terms.errors import CallExit, NotAName, StartError
-from otpy.terms.messages import Down
+from otpy.terms.messages import Down, Exit
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import SHUTDOWN
+from otpy.terms.reasons import NORMAL, SHUTDOWN
 from otpy.terms.values import is_tuple
 
 LOG = logger("otpy.ra")
-SERVER = "ra"
+UNKNOWN = ("error", "unknown request")
 CRASHES, WITHIN = 3, 5.0  # a member that crashes so often in so many seconds stays down
 
 
@@ -64,6 +78,7 @@ class Members:
     def __init__(self) -> None:
         self.table: dict[str, MemberState] = {}
         self.disk: Disk | None = None
+        self.forming: dict[str, str] = {}  # clusters that this node is joining, and its progress
 
     def end(self) -> None:
         """End all members, and then the thread of their disk. Nothing may be left of either.
@@ -83,12 +98,15 @@ class Members:
         member = self.table.get(cluster)
         if member is None:
             return None
-        raft = member.raft
+        raft, addresses = member.raft, member.addresses
+        names = raft.members.names
         return {
             "role": raft.role,
             "term": raft.term,
-            "leader": raft.leader,
-            "members": raft.members.names,
+            "leader": member.leader,
+            "members": addresses.nodes_of(names),
+            "identities": names,
+            "silent": addresses.nodes_of(silent_members(raft, raft.now)),
             "last_index": raft.log.last,
             "last_term": raft.log.last_term,
             "last_written_index": raft.stored,
@@ -101,10 +119,11 @@ class Members:
 
 @dataclass(slots=True)
 class Options:
-    """The options of the process."""
+    """The options of the process. ``joining`` has a function for each ``ClusterSpec``."""
 
     store: Store
     timings: Timings
+    joining: dict[str, Callable[[], None]] = field(default_factory=dict[str, Callable[[], None]])
 
 
 class System(GenServer["SystemState"]):
@@ -125,8 +144,16 @@ class System(GenServer["SystemState"]):
                 return Reply(state.create(birth))
             case Manage(what, cluster):
                 return Reply(state.manage(what, cluster))
+            case ("about", str(cluster)):
+                return Reply(state.about(cluster))
+            case ("create", Birth() as birth, str(name), int(term), int(index)):
+                return Reply(state.create(birth, Identity(name, term, index)))
+            case ("delete_removed", str(cluster), int(index)):
+                return Reply(state.delete_removed(cluster, index))
+            case ("delete_unused", str(cluster)):
+                return Reply(state.delete_unused(cluster))
             case _:
-                return Reply(("error", "unknown request"))
+                return Reply(UNKNOWN)
 
     def handle_info(self, message: Any, state: "SystemState") -> Any:
         match message:
@@ -134,12 +161,30 @@ class System(GenServer["SystemState"]):
                 if state.disk.failed:
                     return Stop(("store_failed", state.disk.failed))
                 state.ended(pid, reason)
+            case Exit(pid, reason) if pid in state.joining and reason != NORMAL:
+                return Stop(("joining_failed", reason))
             case _:
                 pass
         return None
 
     def terminate(self, reason: Any, state: "SystemState") -> None:
+        for pid in state.joining:
+            process.exit(pid, SHUTDOWN)
+        state.members.forming.clear()
         state.members.end()
+
+
+def call_system(node: str, request: Any) -> tuple[bool, Any]:
+    """Return whether the process on a node answered, and its answer or the reason."""
+    try:
+        return True, gen_server.call(At(SERVER, node), request)
+    except CallExit as gone:
+        return False, gone.reason
+
+
+def manage(node: str, what: str, cluster: str) -> tuple[bool, Any]:
+    """Send a ``Manage`` with ``call_system``."""
+    return call_system(node, Manage(what, cluster))
 
 
 def ask_if_deleted(system: Pid, cluster: str, uid: str, others: list[str]) -> None:
@@ -167,21 +212,36 @@ class SystemState:
         self.rng = Random(node.entropy.getrandbits(64))
         self.members.end()
         found = options.store.open(node.name)
-        self.disk = Disk(options.store, node.delivery.put_message)
+        full = Problem(node, LOG, "raft_disk_full", SERVER)
+        self.disk = Disk(options.store, node.delivery.put_message, full)
         self.disk.start()
         node.after_stop(lambda _: self.disk.stop())
         self.members.disk = self.disk
         node.listings["raft"] = partial(_listing.clusters, node, self.members)
         self.pids: dict[Pid, str] = {}
         self.crashes: dict[str, deque[float]] = {}
+        self.known: dict[str, tuple[Birth, Identity]] = {}  # all members that the store has
         for one in found:
             answer = self.start(one)
             if answer != "ok":
-                LOG.error("the member of %r does not start: %s", one.birth.cluster, answer)
+                self.report_stopped(one.birth.cluster, f"does not start: {answer}")
+        self.declared = frozenset(options.joining)
+        self.members.forming.update(dict.fromkeys(options.joining, "this node has just started"))
+        self.joining = [spawn(run, link=True, green=True) for run in options.joining.values()]
+
+    def not_running(self, cluster: str) -> Problem:
+        """Return the problem of a member that has data and cannot run."""
+        return Problem(self.node, LOG, "raft_member_down", cluster)
+
+    def report_stopped(self, cluster: str, why: str) -> None:
+        """Report a member that stays down until somebody acts."""
+        self.not_running(cluster).report(f"the member of {cluster!r} {why}", logging.ERROR)
 
     def start(self, found: Found, resume: bool = True) -> Any:
         """Start a member; return "ok" or an error. ``resume``: after its checkpoint."""
         cluster = found.birth.cluster
+        identity = found.identity or Identity(self.node.name)
+        self.known[cluster] = (found.birth, identity)
         if found.stored is None:
             return ("error", found.damage)
         try:
@@ -190,6 +250,7 @@ class SystemState:
             return ("error", f"{error}; import the machine's module before ra is started")
         start = Start(
             found.birth,
+            identity,
             found.stored,
             machine,
             config,
@@ -209,9 +270,10 @@ class SystemState:
             return ("error", str(error))
         self.pids[pid] = cluster
         process.monitor(pid)
+        self.not_running(cluster).clear(f"the member of {cluster!r} runs again")
         member = self.members.table.get(cluster)  # or it has just ended
-        names = () if member is None else member.raft.members.names
-        others = [name for name in names if name != self.node.name]
+        nodes = () if member is None else member.addresses.nodes_of(member.raft.members.names)
+        others = [node for node in nodes if node != self.node.name]
         spawn(ask_if_deleted, current().pid, cluster, found.birth.uid, others, green=True)
         return "ok"
 
@@ -219,19 +281,47 @@ class SystemState:
         """Return the process of a member, or None."""
         return next((pid for pid, name in self.pids.items() if name == cluster), None)
 
-    def create(self, birth: Birth) -> Any:
+    def about(self, cluster: str) -> dict[str, Any]:
+        """Return what the node has of a cluster."""
+        birth, identity = self.known.get(cluster, (None, None))
+        member = self.members.table.get(cluster)
+        return {
+            "declared": cluster in self.declared,
+            "birth": birth,
+            "name": None if identity is None else identity.name,
+            "term": None if member is None else member.raft.term,
+        }
+
+    def delete_removed(self, cluster: str, index: int) -> Any:
+        """Delete a member that was none at a committed entry, unless it was added again since."""
+        member = self.members.table.get(cluster)
+        if member is not None:
+            began, members = member.raft.log.memberships[-1]
+            if began > index and member.raft.me in members.names:
+                return "already_member"
+        return self.manage("delete", cluster)
+
+    def delete_unused(self, cluster: str) -> Any:
+        """Delete a member that is still in term 0 when it has stopped."""
+        member = self.members.table.get(cluster)
+        if member is None or member.raft.term:
+            return "exists"
+        self.manage("stop", cluster)
+        return self.manage("restart" if member.raft.term else "delete", cluster)
+
+    def create(self, birth: Birth, identity: Identity | None = None) -> Any:
         """Make a member, unless there is data of one."""
         store = self.disk.store
         try:
             if self.disk.ask(lambda: store.read(birth.cluster)) is not None:
                 return "exists"
-            self.disk.ask(lambda: store.create(birth))
+            self.disk.ask(lambda: store.create(birth, identity))
             found = self.disk.ask(lambda: store.read(birth.cluster))
         except RaftStoreError as error:
             return ("error", str(error))
         answer = self.start(found)
         if answer != "ok":
-            self.disk.ask(lambda: store.delete(birth.cluster))
+            self.manage("delete", birth.cluster)
         return answer
 
     def manage(self, what: str, cluster: str) -> Any:
@@ -240,6 +330,8 @@ class SystemState:
             return self.members.metrics(cluster)
         if what == "deleted":
             return self.disk.ask(lambda: self.disk.store.deleted(cluster))
+        if what == "birth" and cluster in self.known:
+            return self.known[cluster][0]
         pid = self.running(cluster)
         if what == "restart" and pid is not None:
             return "already_started"
@@ -251,6 +343,8 @@ class SystemState:
         try:
             if deletes:
                 self.disk.delete(cluster, whole=what == "delete_cluster")
+                self.known.pop(cluster, None)
+                self.not_running(cluster).clear(f"the member of {cluster!r} is deleted")
             if what in ("restart", "birth"):
                 found = self.disk.ask(lambda: self.disk.store.read(cluster))
                 if found is None:
@@ -265,6 +359,16 @@ class SystemState:
         cluster = self.pids.pop(pid)
         if is_tuple(reason) and reason[:1] == ("differs",):
             return  # it has reported what is to be done
+        match reason:
+            case ("shutdown", ("duplicate", other)):
+                self.report_stopped(
+                    cluster,
+                    f"has stopped, because {other} runs a member with the same identity. Each node "
+                    f"needs a folder of its own; call ra.force_delete_server({cluster!r}) here",
+                )
+                return
+            case _:
+                pass
         while self.may_restart(cluster):
             found = self.disk.ask(lambda: self.disk.store.read(cluster))
             answer = "ok" if found is None else self.start(found)
@@ -279,5 +383,5 @@ class SystemState:
         while crashes[0] < now - WITHIN:
             crashes.popleft()
         if len(crashes) >= CRASHES:
-            LOG.error("the member of %r stays down after %d crashes", cluster, len(crashes))
+            self.report_stopped(cluster, f"stays down after {len(crashes)} crashes")
         return len(crashes) < CRASHES

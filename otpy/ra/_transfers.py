@@ -12,12 +12,11 @@ import msgspec
 from otpy.machines.raft import Raft
 from otpy.machines.raft_log import Snapshot
 from otpy.machines.raft_messages import Install, pack
+from otpy.ra._addresses import Addresses
 from otpy.ra._disk import Disk
 from otpy.ra._errors import RaftStoreError
 from otpy.runtime import process
-from otpy.runtime._current import current
 from otpy.runtime.spawning import spawn
-from otpy.terms.names import At
 from otpy.terms.pid import Pid
 
 TAG = "ra_piece"
@@ -49,8 +48,8 @@ class Arriving:
 class Transfers:
     """The snapshots that a member sends and receives."""
 
-    def __init__(self, cluster: str, uid: str, raft: Raft, disk: Disk) -> None:
-        self.cluster, self.uid, self.raft, self.disk = cluster, uid, raft, disk
+    def __init__(self, addresses: Addresses, raft: Raft, disk: Disk) -> None:
+        self.addresses, self.raft, self.disk = addresses, raft, disk
         self.sending: dict[str, Pid] = {}
         self.arriving: Arriving | None = None
 
@@ -64,24 +63,25 @@ class Transfers:
             self.sending[to] = spawn(self._send, to, term)
 
     def _send(self, to: str, term: int) -> None:
+        cluster = self.addresses.cluster
         try:
-            found: Snapshot = self.disk.ask(lambda: self.disk.store.snapshot(self.cluster))
+            found: Snapshot = self.disk.ask(lambda: self.disk.store.snapshot(cluster))
         except RaftStoreError:
             return  # the members of this node end
         data, members = memoryview(found.data), pack(found.members)
-        me = current().node.name
-        head = pack(Head(term, me, found.index, found.term, members, len(data)))
+        address, tag = self.addresses.route(to)
+        head = pack(Head(term, self.raft.me, found.index, found.term, members, len(data)))
         piece_bytes = self.raft.timings.piece_bytes
         for start in range(0, max(1, len(data)), piece_bytes):
             if self.raft.term != term:
                 return  # there is a new leader, which sends its own
             piece = bytes(data[start : start + piece_bytes])
-            process.send(At(self.cluster, to), (TAG, self.uid, head, start, piece))
+            process.send(address, (TAG, tag, head, start, piece))
 
     def take(self, message: Any) -> Install | None:
         """Keep a piece; return the whole with the last one. A piece out of order is dropped."""
         match message:
-            case (_, self.uid, bytes(head), int(start), bytes(piece)):
+            case (_, tag, bytes(head), int(start), bytes(piece)) if tag in self.addresses.tags:
                 pass
             case _:
                 return None

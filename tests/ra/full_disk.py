@@ -2,8 +2,9 @@
 
 import os
 import sys
-import time
 from pathlib import Path
+
+import pytest
 
 from otpy import ra, start_node
 from otpy.testing import eventually
@@ -33,20 +34,15 @@ def main(disk):
             ra.start_cluster(cluster, machine, [node.name])
         ra.process_command("small", 5)
         fill(disk)
-        # Queries and members work, and a command is refused in time.
+        # Queries and members work, and a command is refused.
         assert len(ra.consistent_query("large", value).value) == 100_000
         assert ra.local_query("small", value).value == 5
         assert ra.members("small") == ([node.name], node.name)
-        began = time.monotonic()
-        try:
+        with pytest.raises(ra.NotDone, match="disk_full"):
             ra.process_command("small", 1, timeout=0.5)
-        except ra.MaybeDone:
-            assert time.monotonic() - began < 5
-        else:
-            raise AssertionError("the disk is not full")
         # A cluster can be deleted, and the other one goes on in its space.
         assert ra.delete_cluster("large") == []
-        eventually(lambda: ra.process_command("small", 0).reply in (5, 6))
+        eventually(lambda: ra.process_command("small", 0).reply == 5)
         ra.start_cluster("large", Register, [node.name])
         assert ra.consistent_query("large", value).value == 0
 

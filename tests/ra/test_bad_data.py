@@ -76,16 +76,12 @@ def test_rbet_07_08_a_damaged_page_is_named_with_the_way_on_and_ends_no_other_cl
     eventually(lambda: nodes.run("c", ra.local_query, "hurt", value).value == 60)
 
 
-def test_rlog_06_a_database_that_was_emptied_is_reported(nodes, caplog):
+def test_rlog_06_a_database_that_was_emptied_is_refused(nodes):
     nodes.counter()
     stop(nodes, "c")
-    nodes.start("c")
-    assert "was empty" not in caplog.text
-    stop(nodes, "c")
     nodes.store_path("c", FILE).write_bytes(b"")
-    nodes.start("c")
-    assert f"{nodes.store_path('c', FILE)} was empty or missing" in caplog.text
-    assert "ra.replace_member('CLUSTER', 'c@127.0.0.1')" in caplog.text
+    with pytest.raises(StartError, match=r"empty or missing.*replace_member\('CLUSTER', 'c@"):
+        nodes.start("c")
 
 
 def test_mistakes_in_a_start_are_named_at_once(nodes):
@@ -139,9 +135,9 @@ class Order:
 def test_a_command_of_a_class_that_the_leader_lacks_is_refused(nodes, monkeypatch):
     """In the log it would stop every member."""
     nodes.counter()
-    encode = ra._requests.encode
+    encode = ra._requests.encode_released
     bad = encode(("effects", [Order(5)])).replace(b":Order", b":Other")
-    monkeypatch.setattr(ra._requests, "encode", lambda *_: bad)
+    monkeypatch.setattr(ra._requests, "encode_released", lambda *_: bad)
     with pytest.raises(ra.CommandFailed, match=r"the leader cannot read the command: .*Other"):
         nodes.add(1)
     with nodes["a"].attached():

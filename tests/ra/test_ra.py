@@ -624,8 +624,10 @@ def written(nodes, short):
 @with_timings(hold_timeouts=0)
 def test_ra_01_a_cluster_forms_although_its_first_election_takes_long(nodes, monkeypatch):
     """The member refuses requests at once, and may not be asked to stand again because of that."""
-    stood, call = [], ra._call
-    monkeypatch.setattr(ra, "_call", lambda *args: stood.append(args) or call(*args))
+    stood, call = [], ra._founding.call_member
+    monkeypatch.setattr(
+        ra._founding, "call_member", lambda *args: stood.append(args) or call(*args)
+    )
     receive = _member.MemberState.receive
 
     def late(state, data):

@@ -17,6 +17,7 @@ from otpy.ra._disk import Disk, WriteRequest
 from otpy.ra._errors import DamagedData, DiskFull, RaftStoreError
 from otpy.ra._sqlite import CHECKPOINT_BYTES, FILE, SqliteStore
 from otpy.ra._store import TRIM_ENTRIES, Birth, MemoryStore
+from otpy.ra._wal import read_wal
 
 ABC = Membership(("a", "b", "c"))
 BIRTH = Birth("bank", "uid", b"machine", ABC)
@@ -224,7 +225,7 @@ def test_rlog_04_05_damage_is_never_taken_for_the_end(disk, tmp_path, earlier):
         disk.write([("bank", write(at * 10 + 1, entries(10)))])
     last = disk.folder / f"{FILE}-wal"
     acknowledged, dice, errors = last.read_bytes(), random.Random(2), []
-    size = 32 + 4120 * _sqlite._commits(last)[-1]  # of this round
+    size = 32 + 4120 * read_wal(last).frames  # of this round
     for case in range(100):
         rotten = bytearray(acknowledged)
         rotten[dice.randrange(size * 3 // 4)] ^= 1 << dice.randrange(8)

@@ -1,0 +1,189 @@
+"""Changes of the members of a Raft cluster, as their caller carries them out.
+
+The leader decides on each change (``machines/raft_membership.py``). The caller sees to the data on
+the member's node, and keeps two rules: data is deleted, and an empty member is made, only after a
+committed entry at which the cluster has no member of that name.
+
+A node of an earlier release answers a request that is a tuple with ``UNKNOWN``, and then gets the
+one that it knows.
+"""
+
+from dataclasses import dataclass
+from typing import Any
+
+from otpy.machines.raft_membership import Vote
+from otpy.machines.raft_messages import Membership
+from otpy.ra._errors import MaybeDone, NotDone
+from otpy.ra._member import Change, ForcedChange, ListMembers, ReadIndex
+from otpy.ra._requests import ask
+from otpy.ra._store import Birth
+from otpy.ra._system import UNKNOWN, Create, call_system, manage
+from otpy.runtime import process
+from otpy.runtime._current import current
+from otpy.runtime.arguments import check_seconds
+from otpy.terms.names import At
+from otpy.terms.values import is_mapping
+
+POLL_INTERVAL = 0.01  # seconds until a leader is asked again what it has committed
+
+
+@dataclass(frozen=True, slots=True)
+class View:
+    """The members as a leader has them, at the last entry of its log."""
+
+    leader: str
+    term: int
+    index: int
+    names: dict[str, str]  # of the members, by their nodes
+    silent: tuple[str, ...]  # the nodes of those that the leader does not hear
+    checks: bool  # the leader refuses a removal that costs the majority; older releases do not
+
+
+class Changes:
+    """The steps of one call, which share its timeout. All raise ``NotDone`` or ``MaybeDone``."""
+
+    def __init__(self, targets: list[At], timeout: float) -> None:
+        check_seconds("timeout", timeout)
+        self.targets, self.cluster = targets, str(targets[0].name)
+        self.clock = current().node.clock
+        self.deadline = self.clock.now() + timeout
+
+    @property
+    def left(self) -> float:
+        """The seconds until the timeout."""
+        return max(0.0, self.deadline - self.clock.now())
+
+    def _metrics(self, node: str) -> dict[str, Any] | None:
+        there, metrics = manage(node, "metrics", self.cluster)
+        return metrics if there else None
+
+    def _pause(self) -> None:
+        if not self.left:
+            raise NotDone("timeout")
+        process.sleep(POLL_INTERVAL)
+
+    def view(self) -> View:
+        """Return the members as the leader has them."""
+        while True:
+            leader = ask(self.targets, ListMembers(), self.left)[3]
+            found = self._metrics(leader)
+            if found is not None and found["role"] == "leader":
+                nodes = found["members"]
+                names = dict(zip(nodes, found.get("identities", nodes), strict=True))
+                # The member that was asked may be the one that leaves.
+                self.targets = [At(self.cluster, node) for node in dict.fromkeys((leader, *nodes))]
+                silent, checks = found.get("silent", ()), "identities" in found
+                return View(leader, found["term"], found["last_index"], names, silent, checks)
+            self._pause()
+
+    def committed(self) -> View:
+        """Return a view whose entry is committed, of a leader that a majority still follows."""
+        while True:
+            view = self.view()
+            ask(self.targets, ReadIndex(), self.left)
+            while (found := self._metrics(view.leader)) and found["term"] == view.term:
+                if found["role"] != "leader":
+                    break
+                if found["commit_index"] >= view.index:
+                    return view
+                self._pause()
+            self._pause()
+
+    def add(self, node: str, vote: Vote, unique: bool = False) -> tuple[int, int]:
+        """Make an empty member and add it. ``unique``: with a name that no member has had."""
+        view = self.committed()
+        if node in view.names:
+            raise NotDone("already_member")
+        there, birth = manage(view.leader, "birth", self.cluster)
+        if not there or not isinstance(birth, Birth):
+            raise NotDone(birth)
+        name = node
+        if (unique and view.checks) or node in view.names.values():
+            name = node.replace("@", f"-{current().node.entropy.getrandbits(32):08x}@")
+        birth = Birth(self.cluster, birth.uid, birth.machine, Membership(()))
+        answer = call_system(node, ("create", birth, name, view.term, view.index))[1]
+        if answer == UNKNOWN and name == node:
+            answer = call_system(node, Create(birth))[1]
+        if answer != "ok":
+            raise NotDone(why_not_created(node, self.cluster, answer))
+        return self.request(Change(name, vote))
+
+    def remove(self, view: View, node: str, force: bool = False) -> tuple[int, int]:
+        """Remove a member. Unless that is forced, return when it is committed."""
+        if node not in view.names:
+            raise NotDone("not_member")
+        if view.checks:
+            return self.request((ForcedChange if force else Change)(view.names[node], None))
+        if not force:
+            self._check_majority(node)
+        done = self.request(Change(node, None))
+        if not force:
+            self.await_removal(node)
+        return done
+
+    def _check_majority(self, node: str) -> None:
+        """Refuse a removal in place of a leader that cannot."""
+        voters = [one for one in ask(self.targets, ListMembers(), self.left)[1] if one != node]
+        silent = tuple(one for one in voters if self._metrics(one) is None)
+        if silent and len(silent) * 2 >= len(voters):
+            raise no_majority(silent)
+
+    def await_removal(self, node: str) -> View:
+        """Return a committed view without the member that is being removed."""
+        try:
+            view = self.committed()
+        except NotDone as error:
+            raise MaybeDone(f"the removal is not committed: {error.reason}") from None
+        if node in view.names:
+            raise NotDone("the removal was undone by a new leader")
+        return view
+
+    def delete(self, view: View, node: str) -> Any:
+        """Delete the data on a node that has no member in a committed view; return its answer."""
+        answer = call_system(node, ("delete_removed", self.cluster, view.index))[1]
+        return manage(node, "delete", self.cluster)[1] if answer == UNKNOWN else answer
+
+    def replace(self, node: str, force: bool) -> tuple[int, int]:
+        """Remove the member of a node, delete its data, and add an empty one."""
+        view = self.view()
+        # A member that cannot start has not announced its present address.
+        about = call_system(node, ("about", self.cluster))[1]
+        own = about["name"] if is_mapping(about) else None
+        listed = next((one for one, name in view.names.items() if name == own), node)
+        if listed in view.names:
+            self.remove(view, listed, force)
+        answer = self.delete(self.await_removal(listed), node)
+        if answer != "ok":
+            raise NotDone(answer)
+        return self.add(node, "later")
+
+    def request(self, request: Any) -> tuple[int, int]:
+        """Ask the leader for a change; return the index and the term of its entry."""
+        match ask(self.targets, request, self.left)[1]:
+            case ("ok", int(index), int(term)):
+                return index, term
+            case "ok":
+                return 0, 0
+            case ("no_majority", silent):
+                raise no_majority(silent)
+            case why:
+                raise NotDone(why)
+
+
+def no_majority(silent: tuple[str, ...]) -> NotDone:
+    """Return the refusal of a removal that would cost the majority."""
+    return NotDone(
+        "no_majority",
+        f"the other members would be no majority, because there is no answer from "
+        f"{', '.join(silent)}. Start or remove those first, or give force=True",
+    )
+
+
+def why_not_created(node: str, cluster: str, answer: Any) -> str:
+    """Return the text for the answer of a node that has made no member."""
+    if answer != "exists":
+        return f"{node}: {answer}"
+    return (
+        f"exists: {node} has data of {cluster!r}; ra.restart_server starts that member, and "
+        "ra.force_delete_server deletes it"
+    )

@@ -1,0 +1,353 @@
+"""The start of a Raft cluster: by one call, or by nodes that all have the same ``ClusterSpec``.
+
+A node with a specification runs a ``Joining`` until it has a member that the cluster counts. Each
+round asks all nodes what they have, and takes one step:
+
+| found                                     | step                                               |
+|-------------------------------------------|----------------------------------------------------|
+| the own member, and the cluster lists it  | none; the work is done                             |
+| the own member, which was removed         | delete it                                          |
+| no own member, and a cluster that has run | remove the member that this one replaces, and join |
+| all nodes, and none has ever voted        | make the own member; the first node has one elected|
+| anything else                             | wait                                               |
+
+A cluster is founded only when *all* its nodes answer. A majority would not do: two nodes that have
+lost their disks would found a second cluster while the third is away. A member in term 0 has
+promised nothing, so it can be deleted and made again, which repairs a founding that was cut off.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from otpy.behaviours import gen_server
+from otpy.distribution.codec import encode_released
+from otpy.machines.raft_messages import Membership
+from otpy.machines.replicated import Machine
+from otpy.ra._changes import Changes, View, why_not_created
+from otpy.ra._errors import NotDone, RaftError
+from otpy.ra._health import SERVER
+from otpy.ra._member import ReadIndex, Stand
+from otpy.ra._requests import ask, call_member
+from otpy.ra._store import Birth
+from otpy.ra._system import UNKNOWN, Create, Members, call_system, manage
+from otpy.runtime import process
+from otpy.runtime._current import current
+from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
+from otpy.terms.errors import BadArgument
+from otpy.terms.names import At, is_node_name
+from otpy.terms.texts import shown
+from otpy.terms.values import is_list, is_mapping, is_tuple, is_whole
+
+LOG = logger("otpy.ra")
+ELECTION_RETRY = 1.0  # seconds until a member stands again: that begins the election anew
+LEADER_RETRY = 0.02  # seconds until a new cluster is asked again for its leader
+FIRST_PAUSE, LAST_PAUSE = 0.05, 0.5  # seconds between two rounds; each pause is twice as long
+SURVEY_TIMEOUT = 2.0  # seconds for the nodes to say what they have
+CHANGE_TIMEOUT = 10.0  # seconds for the changes of one round
+REPORT_AFTER = 10.0  # seconds after which a node that waits reports that
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterSpec:
+    """A Raft cluster that its nodes start by themselves: see ``ra.child_spec``.
+
+    ``nodes`` lists the nodes that have a member. If their names change, as those of pods do, it is
+    the number of nodes that run this specification. ``config`` is for ``Machine.init``. Raises
+    ``BadArgument``.
+    """
+
+    name: str
+    machine: type[Machine[Any]]
+    nodes: Sequence[str] | int
+    config: Any = None
+
+    def __post_init__(self) -> None:
+        check_cluster(self.name, self.machine)
+        if not is_whole(self.nodes, 1):
+            if not (is_list(self.nodes) or is_tuple(self.nodes)):
+                raise BadArgument(
+                    f"nodes={shown(self.nodes)}; expected a list of nodes, or their number"
+                )
+            check_nodes(self.nodes)
+
+
+def check_cluster(cluster: object, machine: Any) -> None:
+    """Check the name and the machine of a cluster. Raises ``BadArgument`` or ``NotAName``."""
+    if not (isinstance(cluster, str) and cluster and cluster != SERVER):
+        raise BadArgument(f"cluster={shown(cluster)}; expected a str other than {SERVER!r}")
+    At(cluster, "any@host")  # raises ``NotAName`` for a str that is none
+    if not (isinstance(machine, type) and issubclass(machine, Machine)):
+        raise BadArgument(f"machine={shown(machine)}; expected a subclass of ra.Machine")
+    if not is_whole(machine.version, 0):
+        name, version = machine.__qualname__, shown(machine.version)
+        raise BadArgument(f"{name}.version = {version}; expected an int of at least 0")
+
+
+def check_nodes(nodes: Sequence[Any]) -> None:
+    """Check the nodes of a cluster. Raises ``BadArgument``."""
+    for node in nodes:
+        if not is_node_name(node):
+            raise BadArgument(f"nodes: {shown(node)} is not the name of a node")
+    if not nodes or len(set(nodes)) < len(nodes):
+        raise BadArgument(f"nodes={shown(nodes)}; expected at least one, and each one once")
+
+
+def encoded_setup(machine: type[Machine[Any]], config: Any) -> bytes:
+    """Return the machine of a new cluster as its members store it. Raises ``NotSendable``."""
+    encode_released(machine().init(config), "state")
+    return encode_released((machine, config, machine.version), "config")
+
+
+def _new_birth(cluster: str, setup: bytes, nodes: Sequence[str]) -> Birth:
+    uid = f"{current().node.entropy.getrandbits(64):016x}"
+    return Birth(cluster, uid, setup, Membership(tuple(nodes)))
+
+
+# By one call.
+
+
+def found_cluster(cluster: str, setup: bytes, nodes: Sequence[str], timeout: float) -> list[str]:
+    """Do the work of ``ra.start_cluster``; return the nodes that have a member.
+
+    Members are made in the order of their names, and a call gives way at the first one that exists.
+    So of several concurrent calls one succeeds. The others wait until its cluster has a leader.
+    """
+    clock = current().node.clock
+    deadline = clock.now() + timeout
+    while True:
+        asked = {node: manage(node, "metrics", cluster) for node in nodes}
+        reached = _majority_of(asked)
+        running = {node: asked[node][1] for node in reached if asked[node][1] is not None}
+        if running:
+            settled = all(one["leader"] or one["role"] == "removed" for one in running.values())
+            has_run = any(one["commit_index"] for one in running.values())
+            if settled or has_run or clock.now() >= deadline:
+                raise NotDone(
+                    f"cluster_not_formed: exists: {cluster!r} already runs on {', '.join(running)}",
+                    "start a cluster once, because its members restart with their nodes",
+                )
+        elif _create_all(_new_birth(cluster, setup, reached)):
+            _elect(cluster, reached, deadline)
+            return reached
+        process.sleep(LEADER_RETRY)
+
+
+def _majority_of(asked: dict[str, tuple[bool, Any]]) -> list[str]:
+    """Return the nodes that have answered. Raises ``NotDone`` if they are no majority."""
+    reached = [node for node, (there, _) in asked.items() if there]
+    if len(reached) * 2 <= len(asked):
+        lacking = [node for node in asked if node not in reached]
+        why = f"cluster_not_formed: no answer from {', '.join(lacking)}"
+        if idle := [node for node in lacking if asked[node][1] == "noproc"]:
+            why += f"; first call ra.start_link(data_dir) on {', '.join(idle)}"
+        raise NotDone(why)
+    return reached
+
+
+def _create_all(birth: Birth) -> bool:
+    """Make all members, or none. Returns False if another call was first; raises ``NotDone``."""
+    nodes = sorted(birth.members.voters)
+    for place, node in enumerate(nodes):
+        answer = call_system(node, Create(birth))[1]
+        if answer != "ok":
+            _delete(nodes[:place], birth.cluster)
+            if answer == "exists" and not _is_stopped(node, birth.cluster):
+                return False
+            raise NotDone(f"cluster_not_formed: {why_not_created(node, birth.cluster, answer)}")
+    return True
+
+
+def _is_stopped(node: str, cluster: str) -> bool:
+    """Return whether a node has the data of a member that does not run."""
+    about = call_system(node, ("about", cluster))[1]
+    if is_mapping(about):
+        return about["birth"] is not None and about["term"] is None
+    return manage(node, "metrics", cluster)[1] is None
+
+
+def _elect(cluster: str, nodes: Sequence[str], deadline: float) -> None:
+    clock = current().node.clock
+    first, stood = At(cluster, nodes[0]), float("-inf")
+    while True:
+        try:
+            if clock.now() >= stood + ELECTION_RETRY:
+                stood = clock.now()
+                call_member(first, Stand())
+            ask([first], ReadIndex(), max(0.0, deadline - clock.now()))
+        except RaftError:
+            if clock.now() >= deadline:
+                _delete(nodes, cluster)
+                raise
+            process.sleep(LEADER_RETRY)
+        else:
+            return
+
+
+def _delete(nodes: Sequence[str], cluster: str) -> None:
+    """Delete the members of a cluster that has not been formed."""
+    for node in nodes:
+        manage(node, "delete", cluster)
+
+
+# By a specification.
+
+
+@dataclass(frozen=True, slots=True)
+class About:
+    """What a node has of a cluster. ``term`` is None if no member runs there."""
+
+    declared: bool
+    birth: Birth | None
+    name: str | None = None
+    term: int | None = None
+
+    @property
+    def has_run(self) -> bool:
+        """True if the node has a member that may have promised something."""
+        return self.birth is not None and (self.term != 0 or not self.birth.members.voters)
+
+
+class Joining:
+    """The work of one node for a specification. ``setup`` is the encoded machine."""
+
+    def __init__(self, spec: ClusterSpec, setup: bytes) -> None:
+        self.cluster, self.setup = spec.name, setup
+        self.listed = () if isinstance(spec.nodes, int) else tuple(spec.nodes)
+        self.size = spec.nodes if isinstance(spec.nodes, int) else len(self.listed)
+        self.node = current().node
+        self.forming = self.node.own(Members).forming
+
+    def run(self) -> None:
+        """Take steps until the node has its member."""
+        problem = Problem(self.node, LOG, "raft_not_joined", self.cluster)
+        pause = FIRST_PAUSE
+        while True:
+            try:
+                waits_for = self.step()
+            except RaftError as error:
+                waits_for = f"the other members: {error}"
+            if waits_for is None:
+                break
+            if self.cluster in self.forming:
+                self.forming[self.cluster] = f"this node waits for {waits_for}"
+                text = f"the Raft cluster {self.cluster!r} does not run here: this node waits for"
+                problem.report(f"{text} {waits_for}", after=REPORT_AFTER)
+            else:
+                problem.clear()
+            process.sleep(pause)
+            pause = min(2 * pause, LAST_PAUSE)
+        self.forming.pop(self.cluster, None)
+        problem.clear(f"this node has joined the Raft cluster {self.cluster!r}")
+
+    def step(self) -> str | None:
+        """Take one step; return what the node waits for, or None if the work is done."""
+        me = self.node.name
+        # The own member comes first: what it has promised before, the others will show.
+        own = self.survey([me]).get(me)
+        if own is None:
+            return "its own store"
+        if (own.birth is not None and own.term is None) or (self.listed and me not in self.listed):
+            return None  # a member that is damaged or stopped is left to the operator
+        others = {*self.listed, *self.node.connections.visible()} - {me}
+        nodes = {**self.survey(sorted(others)), me: own}
+        uids = {one.birth.uid for one in nodes.values() if one.birth is not None and one.has_run}
+        if not uids:
+            return self.found(nodes)
+        if own.birth is not None and own.birth.uid not in uids:
+            call_system(me, ("delete_unused", self.cluster))
+            return "the cluster that runs already"
+        if own.birth is None and len(uids) > 1:
+            return "the deletion of one of two clusters that have this name"
+        uid = uids.pop() if own.birth is None else own.birth.uid
+        members = [node for node, one in nodes.items() if one.birth and one.birth.uid == uid]
+        changes = Changes([At(self.cluster, node) for node in members], CHANGE_TIMEOUT)
+        return self.join(changes) if own.birth is None else self.stay(changes, own)
+
+    def survey(self, nodes: list[str]) -> dict[str, About]:
+        """Return what the nodes that answer have."""
+        request = ("about", self.cluster)
+        answers: dict[str, About] = {}
+        replies, _ = gen_server.multi_call(SERVER, request, nodes, SURVEY_TIMEOUT)
+        for node, about in replies:
+            if is_mapping(about):
+                answers[node] = About(*(about[key] for key in About.__match_args__))
+            elif about == UNKNOWN:  # an earlier release
+                birth = manage(node, "birth", self.cluster)[1]
+                if isinstance(birth, Birth):
+                    answers[node] = About(False, birth)
+        return answers
+
+    def found(self, nodes: dict[str, About]) -> str:
+        """Take a step towards a new cluster."""
+        me = self.node.name
+        ready = sorted(node for node, one in nodes.items() if one.declared)
+        if missing := [node for node in self.listed if node not in ready]:
+            return f"{', '.join(missing)}, because a new cluster needs all its nodes"
+        if len(ready) < self.size:
+            return f"{self.size} nodes to start a new cluster, and has only {', '.join(ready)}"
+        founders = tuple(sorted(self.listed) or ready[: self.size])
+        own, first = nodes[me].birth, nodes[founders[0]].birth
+        wanted = first if first is not None and first.members.voters == founders else None
+        if own is not None and (own != wanted or nodes[me].name != me or me not in founders):
+            call_system(me, ("delete_unused", self.cluster))
+        elif own is None and me == founders[0]:
+            self.create(_new_birth(self.cluster, self.setup, founders))
+        elif own is None and wanted is not None and me in founders:
+            self.create(wanted)
+        elif me == founders[0] and all(nodes[node].birth == own for node in founders):
+            call_member(At(self.cluster, me), Stand())
+        return "the first election"
+
+    def create(self, birth: Birth) -> None:
+        """Make the own member of a new cluster."""
+        answer = call_system(self.node.name, Create(birth))[1]
+        if answer != "ok":
+            raise NotDone(why_not_created(self.node.name, self.cluster, answer))
+
+    def join(self, changes: Changes) -> str:
+        """Add an empty member, in place of one that has lost its data or is gone."""
+        me, view = self.node.name, changes.committed()
+        if me in view.names:
+            replaced = me
+        elif self.listed or len(view.names) < self.size:
+            replaced = None
+        elif view.silent:
+            replaced = view.silent[0]
+        else:
+            self.forming.pop(self.cluster, None)  # a spare node has no problem
+            return "a member to replace"
+        self.forming.setdefault(self.cluster, "this node is joining")
+        if replaced is not None:
+            if self.node.own(Members).metrics(self.cluster) is not None:
+                return "the member that another node has just added"
+            changes.remove(view, replaced)
+            LOG.warning(
+                "the member of the Raft cluster %r on %s has lost its data or is gone; an empty "
+                "member on this node replaces it",
+                self.cluster,
+                replaced,
+            )
+        changes.add(me, "later", unique=not self.listed)
+        return "the leader's log"
+
+    def stay(self, changes: Changes, own: About) -> str | None:
+        """Check that the cluster counts the own member."""
+        self.forming.pop(self.cluster, None)  # the member reports its problems itself
+        view = changes.committed()
+        if own.name not in view.names.values():
+            LOG.warning("this node's member of %r has been removed; it is deleted", self.cluster)
+            changes.delete(view, self.node.name)
+            return "an empty member"
+        if (surplus := self.surplus(view)) is None:
+            return None
+        changes.remove(view, surplus)
+        return "the removal of a member"
+
+    def surplus(self, view: View) -> str | None:
+        """Return the member that is too many, after several nodes have joined at the same time."""
+        if self.listed or len(view.names) <= self.size:
+            return None
+        *_, last = view.names
+        return view.silent[0] if view.silent else last if last == self.node.name else None

@@ -1,0 +1,96 @@
+"""The lasting problems that a Raft member finds in its cluster."""
+
+import logging
+from collections.abc import Sequence
+
+from otpy.behaviours import gen_server
+from otpy.machines.raft import Raft
+from otpy.ra._addresses import Addresses
+from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
+from otpy.runtime.spawning import spawn
+from otpy.terms.errors import CallExit
+from otpy.terms.names import At
+from otpy.terms.values import is_mapping
+
+LOG = logger("otpy.ra")
+SERVER = "ra"  # the process that manages the members of a node
+CHECK_INTERVAL = 1.0  # seconds between two checks of a member
+SILENT_TIMEOUTS = 3  # election time-outs after which a member that does not answer is silent
+REPORT_AFTER = 10.0  # seconds for which a leader or a member may be away, as in a restart
+
+
+def silent_members(raft: Raft, now: float) -> list[str]:
+    """Return the members that a leader has not heard for long."""
+    since = now - SILENT_TIMEOUTS * raft.timings.election
+    return [name for name, peer in list(raft.peers.items()) if peer.heard < since]
+
+
+def check(raft: Raft, addresses: Addresses) -> None:
+    """Report or clear the problems of a member."""
+    node, cluster = addresses.node, addresses.cluster
+    leaderless = raft.leader is None and raft.role != "removed"
+    silent = addresses.nodes_of(silent_members(raft, raft.now))
+    if not (leaderless or silent or node.problems.open):
+        return
+    no_leader = Problem(node, LOG, "raft_no_leader", cluster)
+    if leaderless:
+        no_leader.report(_why_leaderless(raft, addresses), logging.ERROR, after=REPORT_AFTER)
+    else:
+        no_leader.clear(f"the Raft cluster {cluster!r} has a leader again")
+    missing = Problem(node, LOG, "raft_member_missing", cluster)
+    if not silent:
+        missing.clear(f"this node no longer misses a member of the Raft cluster {cluster!r}")
+    elif any(one in node.peers for one in silent):
+        spawn(_report_missing, missing, cluster, silent, green=True)
+    else:
+        _report_silent(missing, cluster, silent)
+
+
+def _why_leaderless(raft: Raft, addresses: Addresses) -> str:
+    node, voters = addresses.node, addresses.nodes_of(raft.members.voters)
+    text = f"the Raft cluster {addresses.cluster!r} has no leader, as far as this node knows"
+    away = [one for one in voters if one != node.name and one not in node.peers]
+    if not away:
+        return f"{text}; a majority of its members must run: {', '.join(voters)}"
+    return (
+        f"{text}; it is not connected to {', '.join(away)}. If the log says that sessions were "
+        "ended to prevent overlapping partitions, start all nodes with "
+        "prevent_overlapping_partitions=False"
+    )
+
+
+def _report_silent(problem: Problem, cluster: str, silent: Sequence[str]) -> None:
+    text = f"the Raft cluster {cluster!r} gets no answer from its member on {', '.join(silent)}"
+    problem.report(text, after=REPORT_AFTER)
+
+
+def _report_missing(problem: Problem, cluster: str, silent: Sequence[str]) -> None:
+    """Report silent members, and first one whose node says that it has no data."""
+    for node in silent:
+        if node not in problem.node.peers:
+            continue
+        try:
+            about: object = gen_server.call(At(SERVER, node), ("about", cluster), CHECK_INTERVAL)
+        except CallExit:
+            continue
+        if is_mapping(about) and about["birth"] is None:
+            problem.report(
+                f"the member of the Raft cluster {cluster!r} on {node} has lost its data; call "
+                f"ra.replace_member({cluster!r}, {node!r})",
+                logging.ERROR,
+            )
+            return
+    _report_silent(problem, cluster, silent)
+
+
+def report_forgotten(cluster: str, node: str, index: int) -> None:
+    """Log that a member lacks what it has acknowledged."""
+    LOG.error(
+        "the member of the Raft cluster %r on %s has lost entries up to %d that it had "
+        "acknowledged, and gets them again. Was its folder restored from a backup? That can lose "
+        "answered commands; use ra.replace_member instead",
+        cluster,
+        node,
+        index,
+    )
