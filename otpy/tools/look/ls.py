@@ -58,7 +58,10 @@ def _why_silent(one: dict[str, Any], answers: list[dict[str, Any]]) -> str:
     """Say why a node has not answered. One that others see may only be unknown to discovery."""
     seen = any(one["node"] in (other["sees"] or ()) for other in answers)
     if seen and one["error"] == "noconnection":
-        return "cannot be reached from here, but other nodes see it; try --node NAME@HOST:PORT"
+        return (
+            "cannot be reached from here, but other nodes see it; try --node NAME@HOST:PORT, "
+            "unless it has just frozen"
+        )
     return unanswered(one["error"])
 
 
