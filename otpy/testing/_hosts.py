@@ -35,6 +35,7 @@ Named = tuple[str, str | None, str]  # a module, its file, and ``module:name``
 RESTART_PAUSE = 0.2  # seconds before a process manager starts a process again
 STOP_TIMEOUT = 8.0  # seconds for a graceful stop, as under ``otpy run``
 KILL_MARGIN = 12.0  # further seconds before a node that stops is killed; the machine may be busy
+OTPY_TIMEOUT = 120.0  # seconds after which a command counts as hung
 LS_TIMEOUT = 2.0  # seconds that ``otpy ls`` waits for a node
 
 
@@ -192,7 +193,7 @@ class Hosts(Cluster):
                     host.program = None
                     self._changed.notify_all()
                     unasked = host.wanted
-                    if unasked:
+                    if unasked or (program.code != -signal.SIGKILL and program.code and not why):
                         self.exits.append(f"{host.node} {why or f'exited with {program.code}'}")
             if unasked:
                 with self._changed:
@@ -324,9 +325,9 @@ class Hosts(Cluster):
                 if not host.serving:
                     self._changed.notify_all()
 
-    def problems(self) -> list[str]:
-        """Run ``otpy ls``; return the problems that it shows, or its complaint."""
-        command = [sys.executable, "-m", "otpy", "ls", "--json", "--timeout", str(LS_TIMEOUT)]
+    def otpy(self, *arguments: str) -> "subprocess.CompletedProcess[str]":
+        """Run the command ``otpy`` so that it finds these nodes, and no others."""
+        command = [sys.executable, "-m", "otpy", *arguments]
         inside = next(((one.program, one.node) for one in self.all if one.up), None)
         if self._namespaces is not None and inside is not None and inside[0] is not None:
             enter = ["nsenter", "--target", str(inside[0].pid), "--net"]
@@ -334,7 +335,18 @@ class Hosts(Cluster):
         variables = {key: value for key, value in os.environ.items() if not key.startswith("OTPY_")}
         variables |= dict.fromkeys(("XDG_RUNTIME_DIR", "TMPDIR"), str(self.folder))
         variables["OTPY_COOKIE"] = self.cookie
-        done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+        return subprocess.run(
+            command,
+            env=variables,
+            capture_output=True,
+            text=True,
+            timeout=OTPY_TIMEOUT,
+            check=False,
+        )
+
+    def problems(self) -> list[str]:
+        """Run ``otpy ls``; return the problems that it shows, or its complaint."""
+        done = self.otpy("ls", "--json", "--timeout", str(LS_TIMEOUT))
         if not done.stdout:
             return [done.stderr.strip()]
         return [

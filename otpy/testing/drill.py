@@ -17,6 +17,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
+from subprocess import CompletedProcess
 from typing import Any
 
 from otpy.runtime.arguments import check_seconds
@@ -211,6 +212,10 @@ class Drill:
     def records(self, kind: str) -> list[Record]:
         """Return what the nodes have recorded of a kind so far."""
         return self._witness.records.of(kind)
+
+    def otpy(self, *arguments: str) -> "CompletedProcess[str]":
+        """Run a command that looks at the nodes, such as ``otpy("tree")``; return its result."""
+        return self._hosts.otpy(*arguments)
 
     def problems(self) -> list[str]:
         """Run ``otpy ls``, and return the problems that it shows."""

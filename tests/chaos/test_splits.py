@@ -29,8 +29,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.testing import Cluster
-from tests.election.proxy import Proxy
+from otpy.testing import Cluster, Proxy
 from tests.election.servers import postgres
 
 Make = Callable[..., Cluster]
@@ -305,7 +304,7 @@ def test_a_leader_steps_down_before_its_store_lets_another_lead(tmp_path: Path) 
         server = stack.enter_context(closing(postgres.Server(tmp_path / "store")))
         proxies, lines = {}, {}
         for name in "ab":
-            proxies[name] = stack.enter_context(closing(Proxy(server.port)))
+            proxies[name] = stack.enter_context(closing(Proxy(("127.0.0.1", server.port))))
             url = server.url().replace(f":{server.port}/", f":{proxies[name].port}/")
             program = [sys.executable, "-m", "tests.election.split_worker", name, str(tmp_path)]
             made = subprocess.Popen([*program, url, str(LEASE)], stdout=subprocess.PIPE, text=True)

@@ -16,9 +16,8 @@ from otpy.election.store import Acquired, Lost, Taken
 from otpy.machines.election import Candidate
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
-from otpy.testing import eventually
+from otpy.testing import Proxy, eventually
 from tests.election.conftest import Recording
-from tests.election.proxy import Proxy
 from tests.election.servers import kubernetes as servers
 from tests.election.servers.programs import Program, certificate
 from tests.ports import free_ports
@@ -351,7 +350,7 @@ def pair(request, tmp_path):
         end = one.api.kill
     else:
         one = servers.Server(tmp_path)
-        ways = [Proxy(int(one.url.rpartition(":")[2])) for _ in range(2)]
+        ways = [Proxy(("127.0.0.1", int(one.url.rpartition(":")[2]))) for _ in range(2)]
         for way in ways:
             way.url = f"http://127.0.0.1:{way.port}"
         end = ways[0].cut
