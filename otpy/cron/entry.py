@@ -1,23 +1,29 @@
 """A crontab: what runs, when, and what happens if it cannot. All of it is checked at the start."""
 
+import re
 import sys
-import zoneinfo
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import KW_ONLY, dataclass, replace
-from datetime import UTC, tzinfo
+from datetime import UTC, datetime, tzinfo
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, TypedDict, get_args
+from zoneinfo import ZoneInfo
 
 from otpy.cron.callables import Call, check_job
+from otpy.cron.zones import doubt_about_zone, read_zone
 from otpy.machines.cron import YEAR, CatchUp, Overlap, Policy, Promise, Terms
-from otpy.machines.crontab import REBOOT, BadExpression, Days, Expression, parse
-from otpy.runtime.marks import may_use_files
+from otpy.machines.crontab import REBOOT, BadExpression, Days, Expression, classic_spelling, parse
+from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import module_of_program
+from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown, unredacted
 from otpy.terms.values import is_list, is_mapping, is_seconds, is_tuple, is_whole
 
+LOG = logger("otpy.cron")
+PRESENT_RULES = datetime(2040, 1, 1, tzinfo=UTC)  # by then each zone repeats its latest rules
+WORDS = ("days", "promise", "catch_up", "overlap")  # the options whose values are fixed words
 LONGEST_NAME = 200  # characters
 LEAST_GRACE = 1.0  # seconds; a slot on time is late by some milliseconds
 SEPARATOR = " | "  # between the parts of a schedule in the ledger
@@ -94,7 +100,7 @@ class Entry:
     @property
     def schedule(self) -> str:
         """The expression with what changes its meaning, as the ledger has it."""
-        return SEPARATOR.join((self.expression, self.zone, self.days))
+        return SEPARATOR.join((classic_spelling(self.expression), self.zone, self.days))
 
     def pause_after(self, attempt: int) -> float:
         """Return the seconds between an attempt that failed and the next one."""
@@ -161,7 +167,9 @@ def _entry(one: Any) -> Entry:
         raise BadArgument(f"entry {shown(expression)}; expected a str such as '*/5 * * * *'")
     for option, value in given.items():
         is_good, expected = _CHECKS[option]
-        if not is_good(value):
+        if (plain := _plain(option, value)) is not value and is_good(plain):
+            entry = replace(entry, **{option: plain})
+        elif not is_good(value):
             raise BadArgument(
                 f"entry {shown(entry.expression)}: {option}={shown(value)}; expected {expected}"
             )
@@ -170,6 +178,15 @@ def _entry(one: Any) -> Entry:
     except BadArgument as error:
         raise BadArgument(f"entry {shown(entry.name or entry.expression)}: {error}") from None
     return entry if entry.name else replace(entry, name=job_name(entry.job))
+
+
+def _plain(option: str, value: object) -> Any:
+    """Return an option's value in the form that ``Entry`` declares, if it was given in another."""
+    if option in WORDS and isinstance(value, str) and (word := trimmed(value).lower()) != value:
+        return word
+    if option == "zone" and (value is UTC or isinstance(value, ZoneInfo)):
+        return str(value)
+    return value
 
 
 def _is_name(value: object) -> bool:
@@ -238,30 +255,70 @@ def _module_name(job: Any) -> str:
 
 def plan_entry(entry: Entry) -> Planned:
     """Read the expression and the zone. Raises ``BadArgument`` and ``BadExpression``."""
-    if entry.expression.strip().lower() == REBOOT:
-        return Planned(entry, None, UTC)
-    return Planned(entry, parse(entry.expression, entry.days), read_zone(entry.zone))
+    text, name = read_schedule(entry.expression, entry.zone)
+    if text.strip().lower() == REBOOT:
+        return Planned(replace(entry, expression=text), None, UTC)
+    expression, zone = parse(text, entry.days), read_zone(name or entry.zone)
+    if (text, str(zone)) != (entry.expression, entry.zone):
+        entry = replace(entry, expression=text, zone=str(zone))
+    return Planned(entry, expression, zone)
 
 
-@may_use_files  # zone data is like code
-def read_zone(zone: object) -> tzinfo:
-    """Return a time zone by its name. Raises ``BadArgument`` with the nearest names."""
-    if zone == "UTC":
-        return UTC
-    if isinstance(zone, str):
-        try:
-            return zoneinfo.ZoneInfo(zone)
-        except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):  # OSError: it is a folder
-            pass
-    known = zoneinfo.available_timezones()
-    if not known:
-        raise BadArgument(
-            f"zone={shown(zone)}: this machine has no time zones; install the package tzdata"
-        )
-    near = get_close_matches(str(zone), known, 3, 0.4)
-    raise BadArgument(
-        f"zone={shown(zone)}; expected an IANA name such as {', '.join(near) or 'Europe/Berlin'}"
-    )
+def rescheduled(entry: Entry, expression: str, zone: str | None) -> Entry:
+    """Return an entry with another expression, and warn of doubts. Raises as ``plan_entry``."""
+    text, named = read_schedule(expression, zone or None)
+    planned = plan_entry(replace(entry, expression=text, zone=named or entry.zone))
+    log_doubts([planned])
+    return planned.entry
+
+
+def read_schedule(expression: str, zone: str | None) -> tuple[str, str | None]:
+    """Return an expression and its zone, which a prefix such as ``CRON_TZ=Asia/Tokyo`` may name.
+
+    Raises ``BadArgument`` if that contradicts ``zone``.
+    """
+    text = unquoted(expression)
+    found = re.match(r"(?i)(?:CRON_)?TZ\s*=\s*(\S+)\s*", text)
+    if found is None:
+        # Blanks alone are kept, because the ledger compares the text with what it has stored.
+        return expression if text == expression.strip() else text, zone
+    named = str(read_zone(unquoted(found[1])))
+    if zone is not None and str(read_zone(zone)) not in ("UTC", named):
+        raise BadArgument(f"the expression names the zone {named}, but zone={shown(zone)}")
+    return text[found.end() :], named
+
+
+def unquoted(text: str) -> str:
+    """Return a setting without what a file leaves around it: blanks, a byte-order mark, quotes."""
+    text = trimmed(text)
+    return text[1:-1].strip() if len(text) > 1 and text[0] == text[-1] in "'\"" else text
+
+
+def doubts_about(expression: Expression | None, zone: tzinfo) -> list[str]:
+    """Return where a valid schedule probably does not do what its author has meant."""
+    if expression is None:
+        return []
+    doubts = list(expression.doubts)
+    if zone is not UTC:
+        if (doubt := doubt_about_zone(str(zone))) is not None:
+            doubts.append(doubt)
+        if expression.elapsed and expression.next_after(PRESENT_RULES, zone) is None:
+            doubts.append(
+                f"it never runs, because the clock of {zone} skips all of its times when summer "
+                "time begins"
+            )
+    return doubts
+
+
+def log_doubts(crontab: Iterable[Planned]) -> None:
+    """Warn of each doubt about the schedules once, with the first entry that has it."""
+    entries: dict[str, list[Entry]] = {}
+    for one in crontab:
+        for doubt in doubts_about(one.expression, one.zone):
+            entries.setdefault(doubt, []).append(one.entry)
+    for doubt, (first, *others) in entries.items():
+        more = f" and {len(others)} more" if others else ""
+        LOG.warning("Cron entry %s (%r)%s: %s", first.name, first.expression, more, doubt)
 
 
 __all__ = ["Call", "Entry", "EntryOptions", "Planned", "plan_entry", "read_crontab", "read_zone"]

@@ -30,6 +30,7 @@ from otpy.cron.callables import (
 from otpy.cron.slot import Slot
 from otpy.runtime import process
 from otpy.runtime._current import current, current_or_none
+from otpy.runtime.marks import expects_exit
 from otpy.runtime.spawning import launch
 from otpy.terms.awaitables import is_awaitable, is_coroutine
 from otpy.terms.errors import BadArgument, ProcessExit
@@ -83,6 +84,7 @@ class Attempt:
         self.succeeded = False
         self._error: BaseException | None = None  # of the job; a hook cannot hide it
 
+    @expects_exit
     def __call__(self) -> Any:
         """Run the job on this thread, or return the coroutine that runs it."""
         if self.runner.kind == "async":
@@ -93,7 +95,7 @@ class Attempt:
                 _elsewhere("async", partial(self._inside, manager, self._begin_on_thread))
                 return None
             with manager, self._job():
-                result = _waited_for(self._begin())
+                result = self._run_plain()
                 if is_awaitable(result):
                     inner = self.runner.manager(self.slot) if is_manager(manager, ASYNC) else None
                     _elsewhere("async", partial(self._inside, inner, lambda: result))
@@ -113,12 +115,17 @@ class Attempt:
             with nullcontext() if manager is None else manager, self._job():
                 await _awaited(begin())
 
+    @expects_exit
     def _begin(self) -> Any:
         function = self.runner.function
         return function(self.slot) if self.runner.takes_slot else function()
 
+    @expects_exit
+    def _run_plain(self) -> Any:
+        return _waited_for(self._begin())
+
     def _begin_on_thread(self) -> Awaitable[Any]:
-        return _waiting(_elsewhere, "thread", lambda: _waited_for(self._begin()))
+        return _waiting(_elsewhere, "thread", self._run_plain)
 
     @contextmanager
     def _job(self) -> Generator[None, None, None]:
@@ -211,6 +218,7 @@ def _elsewhere(kind: str, function: Callable[[], Any]) -> Any:
     results: list[Any] = []
     errors: list[BaseException] = []
 
+    @expects_exit
     def on_thread() -> None:
         try:
             results.append(context.run(function))

@@ -8,7 +8,6 @@ succeeds. So no leader is needed, and a slot that all nodes were down for is fou
 
 import heapq
 from collections.abc import Callable, Iterable
-from dataclasses import replace
 from datetime import datetime, timedelta
 from difflib import get_close_matches
 from typing import Any
@@ -21,8 +20,9 @@ from otpy.cron import _listing
 from otpy.cron.default_ledger import DefaultDatabase
 from otpy.cron.entry import (
     Planned,
-    plan_entry,
+    log_doubts,
     read_crontab,
+    rescheduled,
 )
 from otpy.cron.jobs import Jobs
 from otpy.cron.ledger import (
@@ -119,6 +119,7 @@ class Cron(GenServer["Scheduler"]):
         if is_mapping(arg):  # from ``gen_server.start``, past ``start_link``
             options = check_options(arg)
             arg = options, read_crontab(options["crontab"])
+        log_doubts(arg[1].values())
         state = Scheduler(*arg)
         state.begin()
         _listing.add(state.node, state)
@@ -464,8 +465,7 @@ class Scheduler:
                     return self.change(name, lambda turn: turn.pause(name, paused))
                 case ("reschedule", name, expression, zone):
                     entry = self.known(name).entry
-                    changed = replace(entry, expression=str(expression), zone=zone or entry.zone)
-                    plan_entry(changed)
+                    changed = rescheduled(entry, str(expression), zone)
                     return self.change(name, lambda turn: turn.reschedule(name, changed.schedule))
                 case _:
                     return BadArgument(f"cron has no request {shown(request)}")

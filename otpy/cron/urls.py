@@ -1,15 +1,17 @@
 """The ledger that a URL names, or that a crontab has without one."""
 
+import os
 from collections.abc import Mapping
+from pathlib import PurePath
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from otpy.cron.default_ledger import DefaultDatabase
-from otpy.cron.entry import Planned
+from otpy.cron.entry import Planned, unquoted
 from otpy.cron.ledger import Database
 from otpy.cron.sqlite import SqliteDatabase
 from otpy.terms.errors import BadArgument
-from otpy.terms.texts import shown
+from otpy.terms.texts import shown_address
 
 EXPECTED = (
     "sqlite:///FILE, such as sqlite:///jobs.db, postgresql://USER@HOST/DATABASE, raft, or "
@@ -31,20 +33,27 @@ def open_database(ledger: object) -> Database:
     """
     if isinstance(ledger, Database):
         return ledger.again()  # the nodes of a simulation are given the same one
-    if isinstance(ledger, str):
-        scheme, found, rest = ledger.partition("://")
-        if scheme == "sqlite":
-            parts = urlsplit(ledger)
-            if not parts.netloc and len(parts.path) > 1:
-                return SqliteDatabase(unquote(parts.path[1:]))
-        elif scheme in ("postgresql", "postgres"):
-            from otpy.cron.postgres import PostgresDatabase
+    if isinstance(ledger, PurePath):
+        return SqliteDatabase(os.path.expanduser(ledger))
+    if not isinstance(ledger, str):
+        raise BadArgument(f"ledger={shown_address(ledger)}; expected {EXPECTED}")
+    scheme, found, rest = unquoted(ledger).partition("://")
+    kind = scheme.lower().partition("+")[0]  # SQLAlchemy names a driver there
+    if kind == "sqlite" and rest.startswith("/"):
+        if path := unquote(urlsplit(f"sqlite://{rest}").path[1:]):
+            return SqliteDatabase(os.path.expanduser(path))
+    elif kind in ("postgresql", "postgres") and found:
+        from otpy.cron.postgres import PostgresDatabase
 
-            return PostgresDatabase(ledger)
-        elif scheme == "raft" and bool(found) == bool(rest):
-            from otpy.cron.raft import CLUSTER, RaftDatabase
+        return PostgresDatabase(f"{kind}://{rest}")
+    elif scheme.lower() == "raft" and bool(found) == bool(rest) and not _has_password(rest):
+        from otpy.cron.raft import CLUSTER, RaftDatabase
 
-            return RaftDatabase(rest or CLUSTER)
-        elif found and "@" in rest:  # it may have a password
-            ledger = f"{scheme}://..."
-    raise BadArgument(f"ledger={shown(ledger)}; expected {EXPECTED}")
+        return RaftDatabase(rest or CLUSTER)
+    if found and "@" in rest:  # any part of it may be a password
+        ledger = f"{scheme}://..."
+    raise BadArgument(f"ledger={shown_address(ledger)}; expected {EXPECTED}")
+
+
+def _has_password(name: str) -> bool:
+    return ":" in name.rpartition("@")[0]

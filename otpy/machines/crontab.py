@@ -13,9 +13,10 @@ Instants are ``datetime`` values in UTC. This module reads no clock.
 """
 
 import difflib
+import re
 from bisect import bisect_left, bisect_right
 from calendar import monthrange
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from functools import lru_cache
@@ -41,6 +42,8 @@ REBOOT = "@reboot"
 ALL_CALENDARS = range(2000, 2028)  # has each year's length with each first weekday
 LAST_YEAR = 9998
 LONGEST_EXPRESSION = 1000  # characters of an expression
+MAX_GAPS = 100  # changes of the clock in a row that skip all matches, after which none is expected
+SIX_FIELDS = "six fields begin with seconds"
 
 
 class BadExpression(ValueError):
@@ -70,6 +73,7 @@ MONTH_DAYS = Field("day of month", 1, 31)
 MONTH = Field("month", 1, 12, MONTHS)
 WEEK_DAYS = Field("day of week", 0, 7, WEEKDAYS)
 FIELDS = (SECONDS, MINUTES, HOURS, MONTH_DAYS, MONTH, WEEK_DAYS)
+PERIODS = dict(zip(FIELDS, ("minute", "hour", "day", "month", "year", "week"), strict=True))
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +130,7 @@ class Expression:
     week_days: WeekDays
     both_days: bool  # whether both day fields must match
     elapsed: bool  # whether it follows elapsed time, instead of the time of day
+    doubts: tuple[str, ...] = ()  # where its author has probably meant something else
 
     # The next run.
 
@@ -170,12 +175,16 @@ class Expression:
         if back is not None and (found is None or _shown_first(found, zone) >= back):
             # Nothing is left until the clock is set back, and then it shows earlier times again.
             found = self._wall_from(_wall(back, zone))
-        while found is not None:
+        for _ in range(MAX_GAPS):
+            if found is None:
+                break
             for fold in (0, 1):
                 instant = found.replace(tzinfo=zone, fold=fold).astimezone(UTC)
                 if instant > after and _wall(instant, zone) == found:
                     return instant
-            found = self._wall_from(found + SECOND)  # the clock skips this time
+            # The clock skips this time, or has shown it already.
+            gap_end = _wall(_shown_first(found, zone), zone)
+            found = self._wall_from(max(gap_end, found + SECOND))
         return None
 
     def _wall_from(self, wall: datetime) -> datetime | None:
@@ -300,6 +309,33 @@ def parse(text: str, days: Days = "either") -> Expression:
     both must match, as in Oban and Quantum.
     """
     parts = _parts(text)
+    try:
+        return _read(text, parts, days)
+    except BadExpression as error:
+        cause = _cause_in_six_fields(text.split(), days)
+        raise BadExpression(f"{error}; {cause}" if cause else str(error)) from None
+
+
+def classic_spelling(text: str) -> str:
+    """Return an expression without ``?`` and without ranges that end on Sunday as day 0.
+
+    The ledger stores this spelling, because nodes of earlier versions read no other.
+    """
+    parts = text.split()
+    if len(parts) not in (5, 6):
+        return text
+    classic = _classic(parts)
+    return text if classic == parts else " ".join(classic)
+
+
+def _classic(parts: list[str]) -> list[str]:
+    *times, month_day, month, week_day = parts
+    week_day = re.sub(r"(?i)(?<![^,])(?!(?:SUN|0+)-)(\w+)-(?:SUN|0+)(?![^,/])", r"\1-7", week_day)
+    month_day, week_day = ("*" if one == "?" else one for one in (month_day, week_day))
+    return [*times, month_day, month, week_day]
+
+
+def _read(text: str, parts: list[str], days: Days) -> Expression:
     given = [_Reader(field, part) for field, part in zip(FIELDS, parts, strict=True)]
     seconds, minutes, hours, month_day, month, week_day = given
     stars = parts[3].startswith("*") or parts[5].startswith("*")
@@ -313,6 +349,7 @@ def parse(text: str, days: Days = "either") -> Expression:
         week_days=week_day.week_days(),
         both_days=stars or days == "both",
         elapsed=parts[1].startswith("*") or parts[2].startswith("*"),
+        doubts=(*(doubt for one in given for doubt in one.doubts), *_other_dialects(text.split())),
     )
     if not any(read.match_day(day) for day in _some_days(read.months)):
         raise BadExpression(f"{text!r}: there is no such day in any year")
@@ -324,18 +361,56 @@ def _parts(text: str) -> list[str]:
         raise BadExpression(f"{text[:30]!r}... is longer than {LONGEST_EXPRESSION} characters")
     if text.lstrip().startswith("@"):
         name = text.strip().lower()
+        if name.startswith("@every"):
+            raise BadExpression(
+                f"{text!r}: an expression has no intervals; expected five fields, such as "
+                "'*/5 * * * *'"
+            )
         if name not in NICKNAMES:
             raise BadExpression(
                 f"{text!r}: expected {_nearest(name, [*NICKNAMES, REBOOT])}, or five fields"
             )
         return ["0", *NICKNAMES[name].split()]
     parts = text.split()
+    if re.search(r",\s+\S|\S\s+,", text):
+        raise BadExpression(f"{text!r} has a blank beside a comma, which ends the field; remove it")
     if len(parts) not in (5, 6):
         raise BadExpression(
             f"{text!r} has {len(parts)} fields; expected 5 (minute, hour, day of month, month, day "
             "of week), or 6 that begin with seconds"
+            + (", without a year, a command or a comment" if len(parts) > 6 else "")
         )
-    return parts if len(parts) == 6 else ["0", *parts]
+    return _classic(parts if len(parts) == 6 else ["0", *parts])
+
+
+def _cause_in_six_fields(parts: list[str], days: Days) -> str | None:
+    """Return the likely mistake in six fields of which the first five are an expression."""
+    if len(parts) != 6:
+        return None
+    try:
+        _read("", _classic(["0", *parts[:5]]), days)
+    except BadExpression:
+        return None
+    return f"{SIX_FIELDS}, and do not end with seconds, a year or a command"
+
+
+def _other_dialects(parts: list[str]) -> Iterator[str]:
+    """Yield the doubts about six fields to which other tools give another meaning."""
+    if len(parts) != 6:
+        return
+    second, _, hour, month_day, _, week_day = parts
+    like_seconds = week_day == "0" or week_day.startswith("*/")
+    is_number = week_day[0].isdigit()
+    if month_day == "?" and is_number:
+        yield (
+            f"day of week {week_day!r} counts from 0 for Sunday, while Quartz counts from 1; write "
+            "the names of the days"
+        )
+    elif hour == "*" and (like_seconds or (second == "*" and is_number)):
+        yield (
+            f"{SIX_FIELDS}, so {week_day!r} is the day of week, while croniter reads it as "
+            "seconds; put seconds first, or write the names of the days"
+        )
 
 
 def _some_days(months: Iterable[int]) -> Iterable[date]:
@@ -357,6 +432,7 @@ class _Reader:
 
     field: Field
     text: str
+    doubts: tuple[str, ...] = ()
 
     def wrong(self, part: str, why: str) -> BadExpression:
         """Return the error for a part of the field."""
@@ -376,17 +452,29 @@ class _Reader:
     def _range(self, part: str) -> range:
         span, slash, step = part.partition("/")
         every = self._step(part, step) if slash else 1
-        least, most = self.field.least, self.field.most
         if span == "*":
-            return range(least, (6 if self.field is WEEK_DAYS else most) + 1, every)
-        first, dash, last = span.partition("-")
-        begin = self._value(part, first)
-        if not dash:
-            return range(begin, most + 1 if slash else begin + 1, every)
-        end = self._value(part, last)
-        if end < begin:
-            raise self.wrong(part, f"the range runs backwards; write {self._forwards(first, last)}")
-        return range(begin, end + 1, every)
+            begin, end = self.field.least, 6 if self.field is WEEK_DAYS else self.field.most
+        else:
+            first, dash, last = span.partition("-")
+            begin = self._value(part, first)
+            end = self._value(part, last) if dash else self.field.most if slash else begin
+            if end < begin:
+                forwards = self._forwards(first, last)
+                raise self.wrong(part, f"the range runs backwards; write {forwards}")
+        values = range(begin, end + 1, every)
+        if slash:
+            self._check_step(part, values)
+        return values
+
+    def _check_step(self, part: str, values: range) -> None:
+        """Doubt a step that is meant as an interval, such as ``*/90`` or ``*/45`` for minutes."""
+        field = self.field
+        size = 7 if field is WEEK_DAYS else field.most - field.least + 1
+        if values.step > size or (size / 2 < values.step < size and part.startswith("*")):
+            self.doubts += (
+                f"{field.name} {part!r} means only {_listed([str(one) for one in values])}: a step "
+                f"begins anew with each {PERIODS[field]}, and is no interval of {values.step}",
+            )
 
     def _forwards(self, first: str, last: str) -> str:
         highest = self.field.names[-1] if self.field.names else str(self.field.most)
@@ -406,9 +494,13 @@ class _Reader:
             return field.least + field.names.index(name)
         if field.names and name.isalpha():
             nearest = _nearest(name, field.names)
+            if name[:3] in (*MONTHS, *WEEKDAYS) and name[:3] not in field.names:
+                nearest = field.allowed  # it is in the wrong field, not misspelt
             raise self.wrong(
                 part, f"{text!r} is not the name of a {field.name}; expected {nearest}"
             )
+        if text == "?":
+            raise self.wrong(part, "'?' stands only for a whole day of month or day of week")
         if not (text.isascii() and text.isdigit()):
             raise self.wrong(part, f"{text!r} is not a number; expected {field.allowed}")
         value = int(text)

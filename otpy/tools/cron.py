@@ -18,14 +18,17 @@ from otpy.behaviours.application import Application
 from otpy.behaviours.child_spec import ChildSpec, child_spec
 from otpy.behaviours.supervisor import Flags, Supervisor
 from otpy.cron.default_ledger import DefaultDatabase
-from otpy.cron.entry import Planned, read_crontab, read_zone
+from otpy.cron.entry import Planned, doubts_about, read_crontab, read_schedule
 from otpy.cron.ledger import Database, Due, EntryRow, Ledger, SlotRow, slot_id
 from otpy.cron.scheduler import Cron, CronOptions, missed_slots, next_runs
 from otpy.cron.urls import ledger_of
-from otpy.machines.crontab import BadExpression, parse
+from otpy.cron.zones import read_zone
+from otpy.machines.crontab import REBOOT, BadExpression, parse
 from otpy.terms.errors import BadArgument, StoreError
+from otpy.terms.secrets import redacted
 from otpy.terms.values import is_list, is_tuple
 from otpy.tools.look.mistakes import INTERRUPTED, MISUSED
+from otpy.tools.look.text import clean, columns, pad
 from otpy.tools.run.target import NoTarget, find
 
 SHOWN_RUNS = 5  # next runs that "explain" lists
@@ -47,6 +50,7 @@ def add_command(commands: Any) -> None:
     explain.add_argument(
         "--days",
         default="either",
+        type=str.lower,
         choices=("either", "both"),
         help="whether both day fields must match, as in Oban and Quantum",
     )
@@ -67,10 +71,19 @@ def run_command(options: argparse.Namespace) -> int:
             return _list(options.target)
         return _run(options.target, options.entry, options.slot)
     except (NoTarget, BadArgument, BadExpression, StoreError) as error:
-        print(f"otpy cron: {error}", file=sys.stderr)
+        _warn(str(error))
         return MISUSED
     except KeyboardInterrupt:
         return INTERRUPTED
+
+
+def _say(text: str) -> None:
+    """Print a line. A reason or a name may come from outside, so its control codes are escaped."""
+    print(clean(text), flush=True)
+
+
+def _warn(text: str) -> None:
+    print(clean(f"otpy cron: {text}", keep="\n"), file=sys.stderr)
 
 
 # The crontabs of a tree.
@@ -115,15 +128,21 @@ def _in_child(spec: ChildSpec) -> Iterator[CronOptions]:
 
 
 def _explain(expression: str, zone: str, days: Any) -> int:
-    read, place = parse(expression, days), read_zone(zone)
-    print(f"{read.explain()}, {zone}")
+    text, named = read_schedule(expression, zone)
+    if text.strip().lower() == REBOOT:
+        _say("once per start of the cluster")
+        return 0
+    read, place = parse(text, days), read_zone(named)
+    _say(f"{read.explain()}, {place}")
+    for doubt in doubts_about(read, place):
+        _warn(doubt)
     at = datetime.now(UTC)
     for _ in range(SHOWN_RUNS):
         following = read.next_after(at, place)
         if following is None:
             break
         at = following
-        print(f"  {_time(at.astimezone(place))}")
+        _say(f"  {_time(at.astimezone(place))}")
     return 0
 
 
@@ -136,16 +155,19 @@ def _list(target: str) -> int:
             exists = database.exists()
             rows, last = _stored(database) if exists else ({}, {})
         if not exists:
-            print(f"otpy cron: no node has run this crontab{_where(database)}", file=sys.stderr)
+            _warn(f"no node has run this crontab{_where(database)}")
         for name, entry in planned.items():
             row = rows.get(name)
             one = entry if row is None else entry.at(row.schedule)
             coming = "paused" if row is not None and row.paused else _next(one, now)
             table.append((name, _schedule(one), coming, _last(one, last)))
-    widths = [max(len(row[column]) for row in table) for column in range(3)]
-    for line in table:
-        cells = [cell.ljust(width) for cell, width in zip(line, [*widths, 0], strict=True)]
-        print("  ".join(cells).rstrip())
+            for doubt in doubts_about(one.expression, one.zone):
+                _warn(f"{name}: {doubt}")
+    cleaned = [[clean(cell) for cell in row] for row in table]
+    widths = [max(columns(row[column]) for row in cleaned) for column in range(3)]
+    for line in cleaned:
+        cells = [pad(cell, width) for cell, width in zip(line, [*widths, 0], strict=True)]
+        _say("  ".join(cells).rstrip())
     return 0
 
 
@@ -168,7 +190,8 @@ def _database(options: CronOptions, crontab: dict[str, Planned]) -> Database:
 
 def _schedule(planned: Planned) -> str:
     entry = planned.entry
-    return entry.expression if entry.zone == "UTC" else f"{entry.expression} {entry.zone}"
+    text = " ".join(entry.expression.split())
+    return text if entry.zone == "UTC" else f"{text} {entry.zone}"
 
 
 def _next(planned: Planned, now: datetime) -> str:
@@ -183,7 +206,7 @@ def _last(planned: Planned, last: dict[str, SlotRow]) -> str:
         return "never"
     at = row.started or row.at or row.finished
     shown = "" if at is None else _time(at.astimezone(planned.zone))
-    reason = (row.reason or "").partition("\n")[0]
+    reason = redacted(row.reason or "").partition("\n")[0]
     return f"{shown} {row.state}" + (f": {reason}" if reason else "")
 
 
@@ -220,7 +243,7 @@ def _where(database: Database) -> str:
 
 def _slot(planned: Planned, text: str) -> Due:
     try:
-        at = datetime.fromisoformat(text)
+        at = datetime.fromisoformat(text.strip().upper())
     except ValueError:
         raise BadArgument(f"--slot {text!r}; expected a time such as 2026-01-31T09:00Z") from None
     at = at.replace(tzinfo=UTC) if at.tzinfo is None else at
@@ -251,12 +274,13 @@ def _await(ledger: Ledger, due: Due) -> int:
         node = (row.holder or "").partition("/")[0]
         text = {"waiting": "waits for a node", "claimed": f"runs on {node}"}.get(row.state)
         if text is None:
-            print(f"{row.id} {row.state} on {node}" + (f": {row.reason}" if row.reason else ""))
+            reason = f": {redacted(row.reason)}" if row.reason else ""
+            _say(f"{row.id} {row.state} on {node}{reason}")
             return 0 if row.state == "done" else 1
         if text != shown:
-            print(f"{row.id} {text}", flush=True)
+            _say(f"{row.id} {text}")
             shown = text
         if row.state == "waiting" and not _nodes(ledger):
-            print(f"{row.id} runs when a node starts: the last one has ended")
+            _say(f"{row.id} runs when a node starts: the last one has ended")
             return 1
         time.sleep(POLL_INTERVAL)

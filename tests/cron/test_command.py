@@ -18,6 +18,7 @@ from otpy.cron import Cron
 
 def good(): pass
 def bad(): raise LookupError("no data")
+def forged(): raise ValueError("bad row \\x1b[2J\\x9b0m\\rdone")
 def slow(): GO.wait()
 
 GO = threading.Event()
@@ -34,6 +35,7 @@ def nested():
 
 raft = [(Cron, {"crontab": CRONTAB, "ledger": "raft://jobs"})]
 broken = [(Cron, {"crontab": [("61 * * * *", good)], "ledger": "sqlite:///cron.db"})]
+forging = [(Cron, {"crontab": [("0 0 29 2 *", forged)], "ledger": "sqlite:///cron.db"})]
 without = []
 default = [(Cron, {"crontab": CRONTAB})]
 waiting = [(Cron, {"crontab": [("0 0 29 2 *", slow)], "ledger": "sqlite:///cron.db"})]
@@ -175,3 +177,16 @@ def test_bad_input_gets_one_line_that_says_what_to_do(otpy, shop, words, why):
 def test_a_ledger_in_a_raft_cluster_is_read_on_its_nodes(capsys, command):
     assert main(["cron", *command]) == 2
     assert "only the nodes of the cluster can read the ledger" in capsys.readouterr().err
+
+
+def test_the_reason_of_a_failure_cannot_control_the_terminal(otpy, shop, start_supervised):
+    start_supervised(shop.forging[0])
+    eventually(lambda: otpy("run", "cron_shop:forging", "cron_shop:forged")[0] == 1)
+    for words in (("run", "cron_shop:forging", "cron_shop:forged"), ("list", "cron_shop:forging")):
+        assert otpy(*words)[1][-1].endswith(r"bad row \x1b[2J\x9b0m\rdone")
+
+
+def test_explain_reads_a_zone_in_the_expression_and_names_doubts(otpy):
+    code, lines = otpy("explain", "CRON_TZ=asia/tokyo */90 9 * * ?")
+    assert (code, lines[0]) == (0, "at 09:00, every day, Asia/Tokyo")
+    assert lines[-1].startswith("otpy cron: minute '*/90' means only 0")

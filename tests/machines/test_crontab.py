@@ -4,13 +4,14 @@
 """
 
 import os
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from random import Random
 from zoneinfo import ZoneInfo
 
 import pytest
 
-from otpy.machines.crontab import NICKNAMES, BadExpression, parse
+from otpy.machines.crontab import NICKNAMES, BadExpression, Expression, parse
 
 GOLDEN = [
     # id, expression, zone, after, next runs; all local times
@@ -85,11 +86,19 @@ REFUSED = [
     ("1.5 * * * *", "minute '1.5': '1.5' is not a number"),
     ("0 0 30 2 *", "no such day in any year"),
     ("0 0 31 4,6 *", "no such day in any year"),
-    ("0 0 * * SAT-SUN", "runs backwards; write SAT,SUN"),
+    ("0 0 * * FRI-MON", "runs backwards; write FRI-SAT,SUN-MON"),
+    ("0 9 * * MON, WED", "has a blank beside a comma"),
+    ("0 9 ,17 * * *", "has a blank beside a comma"),
+    ("? * * * *", "'?' stands only for a whole day of month or day of week"),
+    ("0 12 * * ? *", "six fields begin with seconds, and do not end with seconds, a year or"),
+    ("* * * * * 30", "six fields begin with seconds, and do not end with seconds"),
+    ("0 9 * * * /usr/bin/backup", "a year or a command"),
+    ("0 0 12 * * ? 2027", "without a year"),
+    ("0 9 * MON *", "'MON' is not the name of a month; expected 1 to 12 or JAN to DEC"),
     ("0 22-2 * * *", "runs backwards; write 22-23,0-2"),
     ("* * * FOO *", "month 'FOO': 'FOO' is not the name of a month; expected"),
     ("0 0 * * SUNDAY", "expected SUN"),
-    ("@every 5m", "expected"),
+    ("@every 5m", "has no intervals"),
     ("@dayly", "expected @daily"),
 ]
 
@@ -99,6 +108,68 @@ def test_cron_80_to_85_a_bad_expression_is_explained(text, why):
     with pytest.raises(BadExpression) as refused:
         parse(text)
     assert why in str(refused.value)
+
+
+@pytest.mark.parametrize(
+    ("text", "classic"),
+    [
+        ("0 9 ? * MON", "0 9 * * MON"),
+        ("0 0 9 15 * ?", "0 0 9 15 * *"),
+        ("0 9 * * SAT-SUN", "0 9 * * 6,0"),
+        ("0 9 * * mon-sun", "0 9 * * *"),
+        ("0 9 * * TUE,5-0", "0 9 * * 0,2,5,6"),
+        ("0 9 * * MON-SUN/2", "0 9 * * 0,1,3,5"),
+        ("0 9 * * SUN-SUN", "0 9 * * 0"),
+        ("0 9 * * 0-0,7-0", "0 9 * * 0"),
+    ],
+)
+def test_the_spellings_of_other_tools(text, classic):
+    assert replace(parse(text), text=classic) == parse(classic)
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        ("*/90 * * * *", "minute '*/90' means only 0: a step begins anew with each hour"),
+        ("*/45 * * * *", "means only 0 and 45"),
+        ("5-59/120 * * * *", "means only 5"),
+        ("*/90 * * * * *", "second '*/90'"),
+        ("0 */36 * * *", "begins anew with each day"),
+        ("0 0 */30 * *", "means only 1 and 31"),
+        ("0 0 * * */14", "begins anew with each week"),
+        ("* * * * * */10", "croniter reads it as seconds"),
+        ("*/5 * * * * 0", "croniter reads it as seconds"),
+        ("0 0 9 ? * 2-6", "Quartz counts from 1"),
+    ],
+)
+def test_what_is_probably_meant_otherwise_is_doubted(text, why):
+    assert why in " ".join(parse(text).doubts)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *NICKNAMES,
+        "*/7 */5 */2 */6 */2",
+        "*/60 */24 * */12 *",
+        "*/10 * * * * *",
+        "0 */5 * * * 1-5",
+        "0 0 9 * * 0",
+        "0 0 9 ? * MON#2",
+    ],
+)
+def test_an_ordinary_expression_is_not_doubted(text):
+    assert parse(text).doubts == ()
+
+
+@pytest.mark.parametrize("text", ["*/5 2 * 3 0L", "* * 2 * 3 0L"])
+def test_the_search_gives_up_on_an_expression_that_lies_in_the_gap(text, monkeypatch):
+    searches = []
+    search = Expression._wall_from
+    monkeypatch.setattr(Expression, "_wall_from", lambda *on: searches.append(on) or search(*on))
+    after = datetime(2026, 1, 1, tzinfo=UTC)
+    assert parse(text).next_after(after, ZoneInfo("Europe/Berlin")) is None
+    assert len(searches) < 200
 
 
 def test_cron_01_every_form_of_a_field():

@@ -1,0 +1,55 @@
+"""With the manual's hook, jobs return Django's connections to its pool."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+MANUAL = Path(__file__).parents[2] / "docs" / "cron.md"
+PROGRAM = """
+import sys
+
+import django
+from django.conf import settings
+from psycopg.conninfo import conninfo_to_dict
+
+from otpy import cron, supervisor
+from otpy.testing import eventually
+
+given = conninfo_to_dict(sys.argv[1])
+options = {"pool": {"min_size": 1, "max_size": 1, "timeout": 10.0}}
+database = {"ENGINE": "django.db.backends.postgresql", "NAME": given.pop("dbname")}
+settings.configure(DATABASES={"default": {**database, "OPTIONS": {**given, **options}}})
+django.setup()
+
+HOOK
+
+def query():
+    with connections["default"].cursor() as cursor:
+        cursor.execute("SELECT 1")
+
+def fails():
+    query()
+    raise LookupError
+
+async def async_query():
+    await sync_to_async(query)()
+
+jobs = {"plain": query, "fails": fails, "async": async_query, "lambda": lambda: async_query()}
+crontab = [("0 0 29 2 *", job, {"name": name}) for name, job in jobs.items()]
+options = {"crontab": crontab, "around": ClosingConnections, "ledger": cron.MemoryLedger()}
+supervisor.start_link([(cron.Cron, options)], strategy="one_for_one")
+for name in [*jobs, *jobs]:
+    cron.run_now(name)
+    print(eventually(lambda: (row := cron.last_run(name)).finished and row.state, 60.0))
+"""
+
+
+def test_jobs_of_each_kind_share_a_pool_of_one_connection(postgres):
+    pytest.importorskip("django")
+    pytest.importorskip("psycopg_pool")
+    hook = MANUAL.read_text().partition("### Django")[2].split("```")[1].removeprefix("python")
+    command = [sys.executable, "-c", PROGRAM.replace("HOOK", hook), postgres.url()]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.stdout.split() == ["done", "failed", "done", "done"] * 2, done.stderr
