@@ -6,10 +6,10 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from time import monotonic as now
 
 from tests.endurance.nodes import Nodes
 from tests.endurance.promises import report
-from tests.endurance.records import now
 
 PARTS = [0.02, 0.1, 0.4, 1.0]  # of the longest disturbance
 

@@ -1,18 +1,16 @@
 """The program that each node runs: every subsystem at once, each with a little work.
 
-Its processes record what they did (``records.py``), and ``promises.py`` says what must hold. The
-driver sets ``ENDURANCE_FOLDER``, and ``OTPY_NAME`` as for every ``otpy run``.
+Its processes record what they did, and ``promises.py`` says what must hold.
 """
 
 import asyncio
-import json
 import os
 import sqlite3
+import time
 from pathlib import Path
 
 from otpy import (
     At,
-    ChildSpec,
     Cron,
     GenServer,
     GenStage,
@@ -50,17 +48,15 @@ from otpy.horde.dynamic_supervisor import DynamicSupervisor as Horde
 from otpy.horde.registry import Registry as HordeRegistry
 from otpy.runtime._current import current
 from otpy.terms.errors import CallExit, OtpyError
-from otpy.testing._cluster_node import refuse
-from tests.endurance.records import Recorder, now
+from otpy.testing import record
 
 FOLDER = Path(os.environ["ENDURANCE_FOLDER"])
 PACE = float(os.environ["ENDURANCE_PACE"])  # seconds between two pieces of a process's work
-NAME = os.environ["OTPY_NAME"]
+NAME = os.environ["ENDURANCE_NAME"]
 NODES = [f"{short}@127.0.0.1" for short in "abc"]
 OTHERS = [name for name in NODES if name != NAME]
 SESSIONS = range(6)
 EVERY = 10  # work that costs more is done once in so many times
-record = Recorder(FOLDER, NAME)
 leases = {}  # of this node's leaders, by election
 
 
@@ -90,19 +86,7 @@ class Worker(GenServer):
 
 
 class Founder(Worker):
-    """Creates what the cluster needs once, on its first node. The others wait for that."""
-
-    def begin(self):
-        founded = FOLDER / "founded"
-        if NODES[0] == NAME and not founded.exists():
-            while any(erpc.call(name, process.whereis, "ra") is None for name in NODES):
-                process.sleep(0.1)
-            ra.start_cluster("tally", Tally, NODES)
-            ra.start_cluster("cron", RaftLedger, NODES)
-            ra.start_cluster("elections", ra.Elections, NODES)
-            founded.touch()
-        while not founded.exists():
-            process.sleep(0.1)
+    """Starts the sessions once, on the first node."""
 
     def work(self):
         """Start the sessions when the supervisors of all nodes are there."""
@@ -142,7 +126,7 @@ class Led(Leader):
     def handle_info(self, message, state):
         if message == "work":
             process.send_after(self_pid(), "work", PACE)
-            before = now()
+            before = time.monotonic()
             if self.lease is not None and self.lease.valid():
                 kind, token = type(self).__name__, number_of(self.lease)
                 record("led", election=kind, token=token, since=before)
@@ -234,7 +218,9 @@ class Shipping(GenStage):
 
     def handle_events(self, events, from_, state):
         for number in events:
-            self.database.execute("INSERT OR IGNORE INTO handled VALUES (?, ?)", (number, now()))
+            self.database.execute(
+                "INSERT OR IGNORE INTO handled VALUES (?, ?)", (number, time.monotonic())
+            )
 
 
 # A horde of sessions.
@@ -270,55 +256,37 @@ class Session(GenServer):
 
 
 class Tally(ra.Machine):
-    """Counts the commands of each client, and which one came last."""
+    """Keeps the number of each command."""
 
     def init(self, config):
-        return {}
+        return []
 
-    def apply(self, meta, command, state):
-        client, number = command
-        count, _ = state.get(client, (0, 0))
-        effects = [ra.ReleaseCursor()] if meta.index % 500 == 0 else []
-        return {**state, client: (count + 1, number)}, count + 1, effects
+    def apply(self, meta, number, state):
+        state.append(number)
+        return state, len(state), [ra.ReleaseCursor()] if meta.index % 500 == 0 else []
 
 
-def start_ra():
-    """Start the Raft members, with fewer heartbeats than usual to spare the processor."""
+def raft():
+    """Return the child with the Raft members. Fewer heartbeats than usual spare the processor."""
     # Members keep the commands since their last snapshot in memory. The usual 20,000 of them would
     # hide for an hour whether anything else grows.
     timings = ra.Timings(heartbeat=0.3, election=1.8, snapshot_entries=500)
-    return ra.start_link(FOLDER / f"{NAME}.ra", timings=timings)
+    machines = {"tally": Tally, "cron": RaftLedger, "elections": ra.Elections}
+    clusters = [ra.ClusterSpec(name, machine, NODES) for name, machine in machines.items()]
+    return ra.child_spec(os.environ["ENDURANCE_DISK"], timings=timings, clusters=clusters)
 
 
-def whole(state):
-    """Return the state of the machine."""
-    return state
+def count(number):
+    """Send a command, and send it again if nobody knows whether it has counted."""
+    try:
+        return ra.process_command("tally", number, once=(NAME, number)).reply
+    except ra.MaybeDone:
+        return ra.process_command("tally", number, once=(NAME, number)).reply
 
 
-class Counting(Worker):
-    """Sends numbered commands. The number is in a file, so a killed process repeats its last."""
-
-    def begin(self):
-        self.file = FOLDER / f"{NAME}.number"
-        self.number = int(self.file.read_text()) if self.file.exists() else 0
-        self.is_done = self.number == 0
-
-    def work(self):
-        if self.is_done:
-            self.number += 1
-            new = FOLDER / f"{NAME}.next_number"
-            new.write_text(str(self.number))
-            new.rename(self.file)
-        command = (NAME, self.number)
-        try:
-            ra.process_command("tally", command, once=command)
-            self.is_done = True
-            record("counted", number=self.number)
-            if self.rounds % EVERY == 0:
-                record("tally", state=ra.consistent_query("tally", whole).value)
-        except (ra.NotDone, ra.MaybeDone) as error:
-            self.is_done = False
-            record("not_counted", number=self.number, why=str(error))
+def counted():
+    """Return the numbers of all commands."""
+    return ra.consistent_query("tally", list).value
 
 
 # Calls between all nodes, tasks, and short-lived processes.
@@ -455,48 +423,29 @@ def crontab(promise, *jobs):
     return [("*/5 * * * * *", job, {"name": job.__name__, **options}) for job in jobs]
 
 
-# Looking at the node, and cutting it off.
+# Looking at the node.
 
 
-class Watching(Worker):
-    """Writes what this node sees, so that the driver can compare all nodes."""
-
-    def work(self):
-        view = {
-            "at": now(),
-            "life": os.getpid(),
-            "nodes": sorted(node.list_()),
-            "global names": {name: repr(global_.whereis_name(name)) for name in ("orders",)},
-            "group": [repr(pid) for pid in pg.get_members("readers")],
-            "users": {
-                name: user["metas"] for name, user in presence.list_(Users, "readers").items()
-            },
-            "names of sessions": [
-                repr(gen_server.whereis(Via(horde.registry, ("sessions", number))))
-                for number in SESSIONS
-            ],
-            "raft leaders": [ra.lookup_leader(name) for name in ("tally", "cron", "elections")],
-            "sessions": sorted(number for _, number in registry.lookup("local", "session")),
-            "leads": sorted(name for name, lease in [*leases.items()] if lease.valid()),
-            "processes": len(current().node.procs),
-        }
-        new = FOLDER / f"{NAME}.next_view"
-        new.write_text(json.dumps(view))
-        new.rename(FOLDER / f"{NAME}.view")
+def view():
+    """Return what this node sees, so that the driver can compare all nodes."""
+    return {
+        "nodes": sorted(node.list_()),
+        "global names": {name: repr(global_.whereis_name(name)) for name in ("orders",)},
+        "group": [repr(pid) for pid in pg.get_members("readers")],
+        "users": {name: user["metas"] for name, user in presence.list_(Users, "readers").items()},
+        "names of sessions": [
+            repr(gen_server.whereis(Via(horde.registry, ("sessions", number))))
+            for number in SESSIONS
+        ],
+        "raft leaders": [ra.lookup_leader(name) for name in ("tally", "cron", "elections")],
+        "sessions": sorted(number for _, number in registry.lookup("local", "session")),
+        "leads": sorted(name for name, lease in [*leases.items()] if lease.valid()),
+    }
 
 
-class Cuts(Worker):
-    """Refuses the nodes that the driver has listed in a file."""
-
-    def begin(self):
-        self.refused = []
-
-    def work(self):
-        file = FOLDER / f"{NAME}.refused"
-        wanted = file.read_text().split() if file.exists() else []
-        if wanted != self.refused:
-            refuse(current().node, self.refused, wanted)
-            self.refused = wanted
+def processes():
+    """Return the number of this node's processes."""
+    return len(current().node.procs)
 
 
 def children():
@@ -505,8 +454,7 @@ def children():
     at_least = crontab("at_least_once", once_at_least)
     exactly = crontab("at_least_once", exactly_once)
     return [
-        (Cuts, None),
-        ChildSpec("ra", (start_ra, ()), shutdown=None),
+        raft(),
         pg.child_spec(),
         (PubSub, {"name": "news"}),
         Users,
@@ -532,8 +480,6 @@ def children():
                 "keep": 600.0,
             },
         ),
-        (Counting, None),
         (Calling, None),
         (News, None),
-        (Watching, None),
     ]

@@ -1,6 +1,5 @@
 """What must hold after a run, checked against the records of all nodes."""
 
-import re
 import sqlite3
 import time
 from bisect import bisect_right
@@ -10,7 +9,8 @@ from datetime import datetime
 from itertools import pairwise
 from statistics import median
 
-from tests.endurance.records import now, read
+from otpy.testing._drill_node import LOGGED
+from otpy.testing.records import Records
 
 AFTERWARDS = 8.0  # seconds after a disturbance in which a late error may belong to it
 STRICT = ("ByQuorum", "ByRaft")  # elections with never more than one valid lease
@@ -27,19 +27,19 @@ class Facts:
     """The records of a run, by kind, and when the cluster was disturbed."""
 
     def __init__(self, folder):
-        self.folder = folder
-        self.by_kind = defaultdict(list)
-        for fact in read(folder):
-            self.by_kind[fact["kind"]].append(fact)
-        self.disturbed = [
-            (fact["since"], fact["at"] + AFTERWARDS) for fact in self.by_kind["disturbed"]
-        ]
-        ends = [fact["since"] for fact in self.by_kind["disturbed"] if fact["what"] == "end"]
-        self.end = min(ends, default=now())
-        self.boot = time.time() - now()  # what the clocks on the wall showed then
+        self.shared = folder / "shared"
+        self.records = Records(folder / "records")
+        self.disturbed = [(fact["since"], fact["at"] + AFTERWARDS) for fact in self["disturbed"]]
+        ends = [fact["since"] for fact in self["disturbed"] if fact["what"] == "end"]
+        self.end = min(ends, default=time.monotonic())
+        self.boot = time.time() - time.monotonic()  # what the clocks on the wall showed then
 
     def __getitem__(self, kind):
-        return self.by_kind[kind]
+        """Return the records of a kind by time. ``life`` is the OS process that wrote one."""
+        return [
+            {"at": one.at, "node": one.node, "life": one.pid, "kind": kind, **one.details}
+            for one in sorted(self.records.of(kind), key=lambda one: one.at)
+        ]
 
     def calm(self, at, since=None):
         """Return whether nothing disturbed the cluster from ``since`` to ``at``."""
@@ -95,18 +95,7 @@ def steady_leaders(facts):
 
 def commands(facts):
     """Each command of the Raft cluster counts once, also those that were sent again."""
-    wrong = []
-    done = {}
-    for fact in sorted([*facts["counted"], *facts["tally"]], key=lambda fact: fact["at"]):
-        if fact["kind"] == "counted":
-            done[fact["node"]] = fact["number"]
-            continue
-        for name, (count, last) in fact["state"].items():
-            if count != last:
-                wrong.append(f"{name} sent {last} commands, and {count} count")
-        own = fact["state"].get(fact["node"], (0, 0))[1]
-        if own < done.get(fact["node"], 0):
-            wrong.append(f"{fact['node']} was told {done[fact['node']]}, and {own} are there")
+    wrong = [fact["wrong"] for fact in facts["tally"] if fact["wrong"]]
     wrong += [short(fact) for fact in facts["not_counted"] if facts.calm(fact["at"])]
     return len(facts["counted"]), wrong
 
@@ -141,7 +130,7 @@ def sessions(facts):
 
 def pipeline(facts):
     """Each order is shipped, wherever its producer and its consumers ended."""
-    with closing(sqlite3.connect(facts.folder / "orders.db")) as database:
+    with closing(sqlite3.connect(facts.shared / "orders.db")) as database:
         shipped = dict(database.execute("SELECT number, at FROM handled"))
     wrong = [f"order {number} is lost" for number in range(1, max(shipped, default=0))
              if number not in shipped]  # fmt: skip
@@ -154,7 +143,7 @@ def progress(facts):
     for fact in facts["led"]:
         instants[fact["election"]].append(fact["at"])
     for fact in facts["counted"]:
-        instants["commands of " + fact["node"]].append(fact["at"])
+        instants[f"commands of client {fact['client']}"].append(fact["at"])
     wrong = [text for what, times in instants.items() for text in stalls(facts, what, times)]
     return len(instants), wrong
 
@@ -174,7 +163,7 @@ def jobs(facts):
     ran = defaultdict(Counter)
     for fact in facts["job"]:
         ran[fact["entry"]][fact["slot"].partition("@")[2]] += 1
-    with closing(sqlite3.connect(facts.folder / "jobs.db")) as database:
+    with closing(sqlite3.connect(facts.shared / "jobs.db")) as database:
         for (slot,) in database.execute("SELECT slot FROM effect"):
             ran["exactly once"][slot.partition("@")[2]] += 1
     wrong = []
@@ -190,8 +179,8 @@ def jobs(facts):
 
 
 def stops(facts):
-    """A node that gets SIGTERM ends with exit code 0."""
-    return len(facts["stopped"]), [short(fact) for fact in facts["stopped"] if fact["code"] != 0]
+    """A node ends only when it is asked to, and then in time."""
+    return len(facts["stopped"]), [short(fact) for fact in facts["exited"]]
 
 
 def looks(facts):
@@ -201,15 +190,8 @@ def looks(facts):
 
 def errors(facts):
     """A node logs errors only when the cluster is disturbed."""
-    wrong, lines = [], 0
-    for path in sorted(facts.folder.glob("*.log")):
-        for line in path.read_text().splitlines():
-            lines += 1
-            if re.match(r"\d{4}-\S+ \S+ (ERROR|CRITICAL) ", line):
-                at = datetime.strptime(line[:23], "%Y-%m-%d %H:%M:%S,%f").timestamp()
-                if facts.calm(at - facts.boot):
-                    wrong.append(f"{path.stem}: {line}")
-    return lines, wrong
+    severe = [fact for fact in facts[LOGGED] if fact["level"] != "WARNING"]
+    return len(facts[LOGGED]), [short(fact) for fact in severe if facts.calm(fact["at"])]
 
 
 # Growth.

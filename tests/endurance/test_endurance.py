@@ -1,14 +1,15 @@
 """The long run in short, and whether its checks find mistakes."""
 
-import json
 import sqlite3
+import time
 from contextlib import closing
 
 import pytest
 
+from otpy.testing._drill_node import LOGGED
+from otpy.testing.records import append
 from tests.endurance import promises
 from tests.endurance.nodes import Nodes
-from tests.endurance.records import now
 
 PACE = 0.5  # seconds
 A, B = ("a@127.0.0.1", "b@127.0.0.1")
@@ -39,6 +40,12 @@ def fact(kind, at=100.0, **data):
     return {"kind": kind, "at": at, "node": A, "life": 1, **data}
 
 
+def write(folder, facts):
+    for one in map(dict, facts):
+        head = {name: one.pop(name) for name in ("kind", "at", "node")}
+        append(folder / "records", {**head, "key": None, "pid": one.pop("life"), "details": one})
+
+
 MISTAKES = {
     "the nodes disagree": (promises.agreement, [
         fact("disturbed", what="split", since=0.0, over=1.0, why="a sees nobody")]),
@@ -46,9 +53,8 @@ MISTAKES = {
     "two leases have one token": (promises.one_lease, [led(100, 1), led(101, 1, B)]),
     "a leader changes for no reason": (promises.steady_leaders, [
         led(100, None, election="ByName"), led(101, None, B, election="ByName")]),
-    "a command counts twice": (promises.commands, [fact("tally", state={A: [4, 3]})]),
-    "a command is lost": (promises.commands, [
-        fact("counted", number=3), fact("tally", 101.0, state={A: [2, 2]})]),
+    "the witness misses a command": (promises.commands, [fact("tally", wrong="1 lost")]),
+    "a command fails for no reason": (promises.commands, [fact("not_counted", why="timeout")]),
     "a call is handled twice": (promises.calls, [fact("miscounted", to=B, expected=1, count=2)]),
     "a call fails for no reason": (promises.calls, [fact("call_failed", to=B, why="noproc")]),
     "a message comes twice": (promises.news, [fact("repeated", of=B, last=2, number=2)]),
@@ -58,19 +64,19 @@ MISTAKES = {
     "a job runs twice": (promises.jobs, [
         fact("job", entry="at most once", slot="x@2026-01-01T00:00:00Z")] * 2),
     "a leader stands still": (promises.progress, [led(100, 1), led(200, 1)]),
-    "a stop takes too long": (promises.stops, [fact("stopped", of=A, code=4)]),
+    "a stop takes too long": (promises.stops, [fact("exited", text="a did not stop")]),
     "a look fails": (promises.looks, [fact("looked", command=["ls"], wrong="Traceback")]),
-    "a node logs an error": (promises.errors, []),
+    "a node logs an error": (promises.errors, [fact(LOGGED, level="ERROR", text="it failed")]),
 }  # fmt: skip
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_each_promise_finds_its_mistake(mistake, tmp_path):
     promise, facts = MISTAKES[mistake]
-    (tmp_path / "a.records").write_text("".join(json.dumps(one) + "\n" for one in facts))
-    (tmp_path / "a.log").write_text("2026-01-01 00:00:00,000 ERROR otpy: it has failed\n")
+    write(tmp_path, facts)
+    (tmp_path / "shared").mkdir()
     for name, table in (("orders", "handled (number, at)"), ("jobs", "effect (slot)")):
-        with closing(sqlite3.connect(tmp_path / f"{name}.db")) as database:
+        with closing(sqlite3.connect(tmp_path / "shared" / f"{name}.db")) as database:
             database.execute(f"CREATE TABLE {table}")
             if name == "orders":
                 database.executemany("INSERT INTO handled VALUES (?, ?)", [(1, 0.0), (3, 1.0)])
@@ -83,10 +89,16 @@ def test_each_promise_finds_its_mistake(mistake, tmp_path):
 def test_growth_is_found(what, tmp_path):
     steady = {"memory": 60_000_000, "threads": 40, "files": 30, "processes": 60, "busy": 1.0}
     uses = [
-        fact("uses", now() + at, of=A, pid=1, **steady | {what: steady[what] * (1 + at / 3600)})
+        fact(
+            "uses",
+            time.monotonic() + at,
+            of=A,
+            pid=1,
+            **steady | {what: steady[what] * (1 + at / 3600)},
+        )
         for at in range(0, 1200, 10)
     ]
-    (tmp_path / "a.records").write_text("".join(json.dumps(one) + "\n" for one in uses))
+    write(tmp_path, uses)
     _, wrong = promises.growth(promises.Facts(tmp_path))
     assert len(wrong) == 1
     assert what in wrong[0]
