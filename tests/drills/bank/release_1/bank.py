@@ -1,0 +1,72 @@
+"""A bank on Raft, in its first release. Every node runs the same children."""
+
+import os
+from dataclasses import dataclass
+
+from otpy import ra
+
+ACCOUNTS = 5
+TIMEOUT = 20.0  # seconds; for a busy machine
+
+
+@dataclass(frozen=True)
+class Deposit:
+    number: int
+    account: int
+    cents: int
+
+
+@dataclass
+class Account:
+    balance: int
+    bookings: int
+
+
+class Bank(ra.Machine):
+    def init(self, config):
+        return {"accounts": [Account(0, 0) for _ in range(ACCOUNTS)], "journal": []}
+
+    def apply(self, meta, command, state):
+        match command:
+            case Deposit(number=number, account=account, cents=cents):
+                return book(state, number, account, cents)
+            case _:
+                raise ValueError(f"unknown command {command!r}")
+
+
+def book(state, number, account, cents):
+    found = state["accounts"][account]
+    found.balance += cents
+    found.bookings += 1
+    state["journal"].append((number, cents))
+    return state, (cents, found.balance)
+
+
+def children():
+    nodes = os.environ["NODES"]
+    bank = ra.ClusterSpec("bank", Bank, int(nodes) if nodes.isdecimal() else nodes.split())
+    timings = ra.Timings(snapshot_entries=int(os.environ["SNAPSHOT"]), kept_entries=20)
+    return [ra.child_spec(os.environ["DATA"], timings=timings, clusters=[bank])]
+
+
+def request(number):
+    """Book an amount; return it with the new balance."""
+    deposit = Deposit(number=number, account=number % ACCOUNTS, cents=100 + number % 97)
+    return ra.process_command("bank", deposit, timeout=TIMEOUT).reply
+
+
+def summary(state):
+    return state["journal"], [(one.balance, one.bookings) for one in state["accounts"]]
+
+
+def books():
+    """Return the journal and the accounts of this node's member."""
+    return ra.local_query("bank", summary).value
+
+
+def leader():
+    return ra.consistent_query("bank", len).leader
+
+
+def voters():
+    return sum(one["status"] == "voter" for one in ra.members_info("bank").values())

@@ -1,0 +1,169 @@
+"""A bank on Raft through every operation: no answered command is lost or applied twice.
+
+Each drill has a short form, in which a fault lasts for some answers, and a long one, in which it
+also outlasts the time-outs of the mesh and is repeated.
+"""
+
+import time
+from collections import Counter
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from otpy import RemoteError, ra
+from otpy.testing import eventually
+
+RELEASES = [Path(__file__).parent / "bank" / f"release_{number}" for number in (1, 2)]
+NODES = "a@127.0.0.1 b@127.0.0.1 c@127.0.0.1"
+ACCOUNTS = 5
+PATIENT = 60.0  # seconds; for a busy machine
+
+
+@dataclass(frozen=True)
+class Form:
+    rounds: int
+    seconds: float  # the least length of a fault
+    answers: int  # during a fault, if a majority is left
+    snapshot_entries: int
+
+
+@pytest.fixture(
+    params=[
+        pytest.param(Form(1, 0.0, 20, 50), id="short"),
+        pytest.param(Form(3, 12.0, 200, 500), id="long", marks=pytest.mark.long),
+        pytest.param(Form(10, 0.0, 20, 20_000), id="often", marks=pytest.mark.long),
+    ]
+)
+def form(request):
+    return request.param
+
+
+class Bank:
+    """The bank under traffic."""
+
+    def __init__(self, drill, form, withdraw="", **options):
+        by_number = options.get("new_names") or options.get("network") == "netns"
+        env = {
+            "DATA": "{disk}",
+            "NODES": "3" if by_number else NODES,
+            "SNAPSHOT": form.snapshot_entries,
+            "WITHDRAW": withdraw,
+        }
+        self.form = form
+        self.d = drill("bank:children", releases=RELEASES, env=env, **options)
+        refusals = [ra.NotDone, ra.CommandFailed]
+        self.clients = self.d.clients(
+            "bank:request", interval=0.05, timeout=30.0, refusals=refusals
+        )
+
+    def rounds(self):
+        """Yield for each round, and wait after it until all clients are answered again."""
+        for number in range(self.form.rounds):
+            yield number
+            self.d.settle()
+
+    def a_while(self):
+        """Let a fault last, during which the bank must go on."""
+        time.sleep(self.form.seconds)
+        self.clients.wait(self.form.answers)
+
+    def leader(self):
+        return self.d.host(eventually(lambda: self.ask("a", "bank:leader"), PATIENT))
+
+    def ask(self, host, function):
+        try:
+            return self.d.call(host, function)
+        except RemoteError as error:
+            raise AssertionError(f"{host}: {error}") from None
+
+    def equal_books(self):
+        first, *others = (self.ask(host, "bank:books") for host in self.d.hosts)
+        assert others == [first, first]
+        return first
+
+    def audit(self, **limits):
+        """Check the witness's counts, and that the books of all members fit the answers."""
+        self.d.settle()
+        self.clients.stop()
+        self.leader()
+        journal, accounts = eventually(self.equal_books, PATIENT)
+        tally = self.clients.count(number for number, _ in journal)
+        print(tally, *Counter(one.answer[:200] for one in tally.failed).most_common(3), sep="\n  ")
+        tally.check(**{"named": "bank|no node", **limits})
+        expected, answers = [(0, 0)] * ACCOUNTS, {}
+        for number, cents in journal:
+            assert abs(cents) == 100 + number % 97
+            balance, bookings = expected[number % ACCOUNTS]
+            expected[number % ACCOUNTS] = balance + cents, bookings + 1
+            answers[number] = cents, balance + cents
+        assert accounts == expected
+        answered = {one.number: one for one in self.clients.requests if one.outcome == "answered"}
+        assert [one for one in answered.values() if one.answer != answers[one.number]] == []
+        last_sent = 0.0
+        for one in (answered[number] for number, _ in journal if number in answered):
+            assert one.ended > last_sent, f"{one} stands behind a command that was sent after it"
+            last_sent = max(last_sent, one.sent)
+        return journal
+
+
+NAMES = pytest.mark.parametrize("new_names", [False, True], ids=["same names", "new names"])
+
+
+@NAMES
+def test_all_nodes_stop_at_once_and_start_at_once(drill, form, new_names):
+    bank = Bank(drill, form, new_names=new_names)
+    for _ in bank.rounds():
+        bank.d.restart(during=form.seconds)
+        bank.clients.wait(form.answers)
+        bank.d.kill()
+    bank.audit(failed=None)
+
+
+@NAMES
+def test_the_leader_is_killed_again_and_again(drill, form, new_names):
+    bank = Bank(drill, form, new_names=new_names)
+    for _ in bank.rounds():
+        bank.d.kill(bank.leader(), bank.a_while)
+        for _ in range(3):
+            bank.d.kill(bank.leader())
+    bank.audit(failed=None)
+
+
+@NAMES
+def test_the_leader_is_replaced_by_a_host_with_an_empty_disk(drill, form, new_names):
+    bank = Bank(drill, form, new_names=new_names)
+    for _ in bank.rounds():
+        leader = bank.leader()
+        bank.d.replace(leader, bank.a_while)
+        eventually(lambda: bank.ask(leader, "bank:voters") == 3, PATIENT)  # noqa: B023
+    bank.audit(failed=None)
+
+
+def test_the_leader_freezes(drill, form):
+    bank = Bank(drill, form)
+    for _ in bank.rounds():
+        bank.d.freeze(bank.leader(), bank.a_while)
+    bank.audit(failed=None)
+
+
+@pytest.mark.parametrize("network", ["mesh", pytest.param("netns", marks=pytest.mark.long)])
+def test_a_split_moves_from_the_leader_over_all_hosts(drill, form, network):
+    bank = Bank(drill, form, network=network)
+    for _ in bank.rounds():
+        leader = bank.leader()
+        bank.d.split(sorted(bank.d.hosts, key=lambda host: host != leader), bank.a_while)
+    bank.audit(failed=None)
+
+
+def test_a_lost_majority_is_named_while_it_lasts(drill, form):
+    bank = Bank(drill, form)
+    d = bank.d
+
+    def until_it_is_named():
+        eventually(lambda: any("no leader" in line for line in d.problems()), PATIENT)
+        assert "'bank' has no leader" in d.logs("c")
+
+    d.kill(["a", "b"], until_it_is_named)
+    bank.audit(failed=None)
+    assert [line for line in d.problems() if "Raft" in line] == []
