@@ -6,7 +6,7 @@ on first use, so ``import otpy`` is cheap.
 
 from typing import TYPE_CHECKING, Any
 
-__version__ = "0.2.0.dev0"
+__version__ = "0.3.0.dev0"
 
 _ERRORS = (
     "AddressInUse",
@@ -95,6 +95,7 @@ _HOMES: dict[str, str] = {
     "PartitionSupervisor": "otpy.behaviours.partition_supervisor",
     **dict.fromkeys(("self_pid", "make_ref", "actor_ref"), "otpy.runtime.process"),
     "phash2": "otpy.machines.partition",
+    "formerly": "otpy.distribution.codec.former",
     "pykka_child": "otpy.bridges.pykka_",
     **dict.fromkeys(("Dns", "Gossip", "LocalDirectory", "Static"), "otpy.distribution.discovery"),
     # This module also loads what the commands call that look at a node.
@@ -205,6 +206,7 @@ if TYPE_CHECKING:
     from otpy.distribution import discovery as discovery
     from otpy.distribution import erpc as erpc
     from otpy.distribution import rpc as rpc
+    from otpy.distribution.codec.former import formerly as formerly
     from otpy.distribution.discovery import Dns as Dns
     from otpy.distribution.discovery import Gossip as Gossip
     from otpy.distribution.discovery import LocalDirectory as LocalDirectory
@@ -414,6 +416,7 @@ __all__ = [
     "election",
     "erpc",
     "ets",
+    "formerly",
     "gen_server",
     "gen_stage",
     "gen_statem",

@@ -12,6 +12,7 @@
 A state that is left out stays unchanged. ``timeout`` is in seconds.
 """
 
+import enum
 from collections.abc import Awaitable
 from typing import Any, Final, Generic, TypeVar
 
@@ -59,14 +60,18 @@ class Stop(msgspec.Struct, Generic[S_co], gc=False):
     reply: Any = UNSET
 
 
-class Ignore:
+class Ignore(enum.Enum):
     """The type of ``IGNORE``, which ``init`` returns to start no process."""
+
+    IGNORE = "ignore"  # as a member of an enum it is the same object on every node
 
     def __repr__(self) -> str:
         return "IGNORE"
 
+    __str__ = __repr__
 
-IGNORE: Final = Ignore()
+
+IGNORE: Final = Ignore.IGNORE
 
 # A callback may be a coroutine function. These types include awaitables, so that a callback
 # annotated with one may return the result of ``super()``.

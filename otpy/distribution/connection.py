@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, assert_never
 
 from otpy.distribution import handshake
-from otpy.distribution.codec import DecodeError
+from otpy.distribution.codec import Buffer, DecodeError, Form
 from otpy.distribution.inbox import Inbox
 from otpy.distribution.transport import BUSY_LIMIT, Link
 from otpy.machines.discovery import tcp
@@ -102,7 +102,7 @@ class Connection:
         self.traffic = Traffic()
         self.hidden = False  # true if one of the two nodes is hidden, which hides the connection
         self.understood: tuple[str, ...] = ()  # words in its hello: see ``handshake.UNDERSTOOD``
-        self.waiting: list[tuple[Signal, list[bytes]]] = []  # signals that wait for a session
+        self.waiting: list[tuple[Signal, list[Buffer]]] = []  # signals that wait for a session
         self.waiting_size = 0  # their bytes
         self.callers: list[Callable[[bool], None]] = []  # callbacks that wait for a session
         self.backoff = Backoff()
@@ -201,10 +201,10 @@ class Connection:
 
     # Signals and callers that wait for a session.
 
-    def send(self, signal: Signal, buffers: list[bytes]) -> None:
+    def send(self, signal: Signal, buffers: list[Buffer]) -> None:
         """Send a signal in the session, or keep it for the next one and open the link."""
         if self.link is not None and self.name in self.mesh.connected:
-            self.mesh.routing.queue(self.link, signal, buffers)
+            self.mesh.routing.queue(self.name, self.link, signal, buffers)
             return
         self.waiting.append((signal, buffers))
         self.waiting_size += sum(map(len, buffers))
@@ -217,7 +217,7 @@ class Connection:
         self._return_signals()
         self._notify(False)
 
-    def _take_waiting(self) -> list[tuple[Signal, list[bytes]]]:
+    def _take_waiting(self) -> list[tuple[Signal, list[Buffer]]]:
         waiting, self.waiting, self.waiting_size = self.waiting, [], 0
         return waiting
 
@@ -364,7 +364,8 @@ class Connection:
         if not self.hidden:  # a command that inspects the node is no peer in its metrics
             self.traffic = self.node.counts.traffic.setdefault(self.name, self.traffic)
         link.outbox.traffic = self.traffic
-        mesh.routing.began(self.name, link, self._take_waiting())
+        form = Form.MESSAGE if handshake.NAMED_FIELDS in self.understood else Form.RELEASED
+        mesh.routing.began(self.name, link, form, self._take_waiting())
         mesh.connected[self.name] = self
         self.node.connections.peer_up(creation, self.hidden, self.inspects)
         self._notify(True)

@@ -1,12 +1,12 @@
 """Large messages in pieces: cutting and reassembling them.
 
 A large message is a list of buffers. The first holds the encoded signal. The others are the long
-``bytes`` objects in it, to which the signal refers by number, so that they are neither copied nor
-encoded. Each piece belongs to one buffer. The first piece contains the sizes of all buffers.
+``bytes`` objects and arrays in it, to which the signal refers by number, so that they are neither
+copied nor encoded. Each piece belongs to one buffer. The first piece has the sizes of all buffers.
 """
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
@@ -24,19 +24,18 @@ class FragmentError(OtpyError, ValueError):
     """Raised for a piece that belongs to no message or does not fit into it."""
 
 
-def pieces(number: int, buffers: list[bytes]) -> Iterator[tuple[bytes, memoryview]]:
-    """The frames that carry a message, in order, each as its head and its part of a buffer."""
-    sizes = struct.pack(f">{len(buffers)}Q", *map(len, buffers))
-    head = _HEAD.pack(b"F", number, len(buffers)) + sizes
+def pieces(number: int, buffers: Sequence[bytes | memoryview]) -> Iterator[bytes]:
+    """The frames that carry a message, in order. A buffer may be replaced by a copy meanwhile."""
+    sizes = [*map(len, buffers)]
+    head = _HEAD.pack(b"F", number, len(sizes)) + struct.pack(f">{len(sizes)}Q", *sizes)
     later = _HEAD.pack(b"F", number, _LATER)
-    for buffer in buffers:
-        view = memoryview(buffer)
-        for start in range(0, len(view), PIECE_BYTES):
-            yield head, view[start : start + PIECE_BYTES]
+    for index, size in enumerate(sizes):
+        for start in range(0, size, PIECE_BYTES):
+            yield head + memoryview(buffers[index])[start : start + PIECE_BYTES]
             head = later
 
 
-def count(buffers: list[bytes]) -> int:
+def count(buffers: Sequence[bytes | memoryview]) -> int:
     """The number of frames that ``pieces`` yields."""
     return sum(-(-len(buffer) // PIECE_BYTES) for buffer in buffers)
 
@@ -54,16 +53,14 @@ class Growing:
         from otpy.distribution import raw_bytes  # ctypes takes 4 ms to import
 
         self._bytes = raw_bytes.unfilled(size)
-        self._at = raw_bytes.address(self._bytes)
-        self._copy = raw_bytes.copy
+        self._memory = raw_bytes.writable(self._bytes)
 
     def add(self, piece: memoryview | bytes) -> None:
         """Append a piece. Raises ``FragmentError`` if it is too long."""
         count = len(piece)
         if count > self.size - self.filled:
             raise FragmentError(f"{count} bytes; only {self.size - self.filled} are missing")
-        data = piece if isinstance(piece, bytes) else piece.tobytes()
-        self._copy(self._at + self.filled, data, count)  # releases the GIL
+        self._memory[self.filled : self.filled + count] = piece
         self.filled += count
 
     @property
@@ -80,7 +77,7 @@ class Growing:
 def join(chunks: list[bytes]) -> bytes:
     """Join the chunks and empty the list.
 
-    A long result is copied chunk by chunk, so that other threads run in between.
+    A long result is copied in steps, so that other threads run in between.
     """
     size = sum(map(len, chunks))
     if size < JOINED_AT_ONCE:
@@ -90,8 +87,22 @@ def join(chunks: list[bytes]) -> bytes:
     growing = Growing(size)
     chunks.reverse()
     while chunks:
-        growing.add(chunks.pop())
+        _add_in_steps(growing, memoryview(chunks.pop()))
     return growing.get()
+
+
+def copied(memory: memoryview) -> bytes:
+    """Return a copy of a buffer. A long one is copied in steps, as by ``join``."""
+    if len(memory) < JOINED_AT_ONCE:
+        return bytes(memory)
+    growing = Growing(len(memory))
+    _add_in_steps(growing, memory)
+    return growing.get()
+
+
+def _add_in_steps(growing: Growing, memory: memoryview) -> None:
+    for start in range(0, len(memory), JOINED_AT_ONCE):
+        growing.add(memory[start : start + JOINED_AT_ONCE])
 
 
 class Passing:

@@ -1,4 +1,4 @@
-"""The encoding of signals and frames; ``codec.py`` encodes the values in them.
+"""The encoding of signals and frames; ``codec`` encodes the values in them.
 
 A frame holds signals, and runs of messages from one process to another, in order. A large signal
 is sent by itself, followed by the long bytes objects in its payload.
@@ -13,6 +13,8 @@ from otpy.distribution.codec import (
     MIN_SEPARATE_BYTES,
     PLAIN,
     SIMPLE,
+    Buffer,
+    Form,
     Packing,
     Unreadable,
     array_head,
@@ -55,18 +57,26 @@ LENGTHY = (str, bytes)
 TRACED: tuple[type[Signal], ...] = (CallSignal, CastSignal, SpawnSignal)
 
 
-def _heads(missing: int) -> dict[type[Signal], msgspec.Raw]:
-    """The first bytes of each signal with a payload, if so many of its last fields are missing."""
-    return {
-        kind: msgspec.Raw(
-            array_head(1 + len(kind.__struct_fields__) - missing)
-            + write(kind.__struct_config__.tag)
-        )
-        for kind in PAYLOAD
-    }
+class Place(msgspec.Struct, frozen=True):
+    """Where the payload stands in the array of a kind of signal, which begins with ``tag``."""
+
+    tag: Any
+    index: int
+    traced: bool
+    reason: bool
 
 
-_HEADS, _UNTRACED = _heads(0), _heads(1)
+_PLACES = {
+    kind: Place(
+        kind.__struct_config__.tag,
+        1 + kind.__struct_fields__.index(name),
+        kind in TRACED,
+        name == "reason",
+    )
+    for kind, name in PAYLOAD.items()
+}
+_HEADS = [msgspec.Raw(array_head(count)) for count in range(16)]
+_values_of = msgspec.structs.astuple
 _HEAD, _MANY = bytes((0x95, STREAM)), b"\xdd"  # an array of five, its tag; an array of many
 
 
@@ -88,29 +98,27 @@ _decode_one = msgspec.msgpack.Decoder(Signal | Stream).decode
 _decode_frame = msgspec.msgpack.Decoder(list[Signal | Stream]).decode
 
 
-def encode_signal(signal: Signal) -> bytes:
+def encode_signal(signal: Signal, form: Form = Form.MESSAGE) -> bytes:
     """The bytes of a signal. Raises ``NotSendable``."""
-    return _encode_signal(signal, False, None)[0]
+    return bytes(encode_signal_apart(signal, form, None, False)[0])
 
 
-def encode_signal_apart(signal: Signal, outward: Callable[[Any], Any] | None = None) -> list[bytes]:
-    """The bytes of a signal, followed by the long bytes objects in its payload.
+def encode_signal_apart(
+    signal: Signal, form: Form, outward: Callable[[Any], Any] | None = None, apart: bool = True
+) -> list[Buffer]:
+    """The bytes of a signal, followed by the long buffers in its payload.
 
     ``outward`` changes the node name of pids and references in the payload. Raises ``NotSendable``.
     """
-    return _encode_signal(signal, True, outward)
-
-
-def _encode_signal(
-    signal: Signal, apart: bool, outward: Callable[[Any], Any] | None
-) -> list[bytes]:
     kind = type(signal)
-    name = PAYLOAD.get(kind)
-    untraced = kind in TRACED and signal.trace is None  # type: ignore[union-attr]  # see above
+    place = _PLACES.get(kind)
     try:
-        if name is None:
+        if place is None:
             return [write(signal)]
-        payload = getattr(signal, name)
+        fields = [place.tag, *_values_of(signal)]
+        if place.traced and fields[-1] is None:
+            del fields[-1]
+        payload = fields[place.index]
         plain = type_of(payload)
         if (
             plain in SIMPLE
@@ -118,42 +126,24 @@ def _encode_signal(
             and not (plain in LENGTHY and len(payload) >= MIN_SEPARATE_BYTES)
         ):
             try:
-                data = write(signal)
-                return [bytes((data[0] - 1,)) + data[1:-1] if untraced else data]
+                return [write(fields)]
             except OverflowError:
                 pass  # an int of more than 64 bits: packed below
-        out = Packing(apart)
-        out.outward = outward
+        out = Packing(form, apart)
+        if outward is not None:
+            out.outward = outward
+        if place.reason or (kind is ReplySignal and not fields[place.index - 1]):
+            out.reason = True
         items = out.items
-        items.append((_UNTRACED if untraced else _HEADS)[kind])
-        for field in kind.__struct_fields__[:-1] if untraced else kind.__struct_fields__:
-            if field == name:
-                out.put(payload)
-            else:
-                items.append(getattr(signal, field))
-        return out.buffers()
+        items.append(_HEADS[len(fields)])
+        items += fields[: place.index]
+        out.put(payload)
+        items += fields[place.index + 1 :]
+        return [out.get()] if out.parts is None else [out.get(), *out.parts]
     except BaseException as error:
         if ends_caller(error):
             raise
-        raise refusal("message" if name is None else what_of(name), error) from None
-
-
-def encode_small(signal: CallSignal | ReplySignal) -> bytes | None:
-    """The bytes of a call or an answer with a plain, short payload; None for any other."""
-    call = type(signal) is CallSignal
-    payload: Any = getattr(signal, "request" if call else "value")
-    if type(payload) in LENGTHY:
-        if len(payload) >= MIN_SEPARATE_BYTES:
-            return None
-    elif type(payload) not in PLAIN:
-        return None
-    try:
-        data = write(signal)
-    except (OverflowError, UnicodeEncodeError):
-        return None  # an int of more than 64 bits, or text that cannot be sent
-    if call and signal.trace is None:  # type: ignore[union-attr]  # see above
-        return bytes((data[0] - 1,)) + data[1:-1]
-    return data
+        raise refusal(what_of(PAYLOAD.get(kind, "body")), error) from None
 
 
 def what_of(name: str) -> str:
@@ -176,13 +166,13 @@ def encode_run(head: bytes, bodies: Sequence[bytes]) -> bytes:
     return join([head, len(bodies).to_bytes(4, "big"), *bodies])
 
 
-def open_signal(signal: Signal) -> Signal:
-    """Unpack the payload of a signal from ``read_frame``."""
+def open_signal(signal: Signal, shared: bool = False) -> Signal:
+    """Unpack the payload of a signal from ``read_frame``; ``shared`` is as in ``open_payload``."""
     name = PAYLOAD.get(type(signal))
     if name is not None:
         packed = getattr(signal, name)
         if type(packed) not in PLAIN:
-            msgspec.structs.force_setattr(signal, name, open_payload(packed))
+            msgspec.structs.force_setattr(signal, name, open_payload(packed, shared))
     return signal
 
 
@@ -223,7 +213,6 @@ __all__ = [
     "encode_run",
     "encode_signal",
     "encode_signal_apart",
-    "encode_small",
     "frame",
     "open_signal",
     "read_frame",

@@ -29,7 +29,11 @@ from otpy.runtime.view import NodeView
 from otpy.terms.pid import Creation
 
 T = TypeVar("T")
-UNDERSTOOD = ("zones",)  # times with their fold and the key or name of their zone: ``codec.py``
+NAMED_FIELDS = "values 2"  # it reads version 2 of the encoding: ``codec/format.py``
+UNDERSTOOD = (
+    "zones",  # times with their fold and the key or name of their zone
+    NAMED_FIELDS,
+)
 INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
 Members = list[tuple[str, str]]
 Reachable = list[str]

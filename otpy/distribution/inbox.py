@@ -7,8 +7,8 @@ another keep their order, so they wait until the message before them has been re
 are for the same process.
 
 A message is read on another thread if reading it runs code of a user's class, such as ``__eq__``
-of a dict key (``class_code.py``). That code may wait for a long time. Later signals wait for the
-message as they wait for a large one.
+of a dict key (``codec/class_code.py``). That code may wait for a long time. Later signals wait
+for the message as they wait for a large one.
 
 At the end of a session, messages that have not been read are lost, except those that can be read
 in a moment. The end cannot wait, because processes are notified of it, and no signal of the
@@ -26,13 +26,12 @@ import msgspec
 
 from otpy.distribution.codec import (
     PLAIN,
-    READER,
     DecodeError,
     RunsCode,
+    Unpacking,
     Unreadable,
     open_payload,
     why_unreadable,
-    with_parts,
 )
 from otpy.distribution.fragments import MIN_FREE_MEMORY, Assembly, FragmentError, Growing, Whole
 from otpy.distribution.frames import PAYLOAD, Stream, carries_unreadable, open_signal, read_frame
@@ -57,6 +56,7 @@ from otpy.terms.signals import (
     SpawnedSignal,
     SpawnSignal,
 )
+from otpy.terms.values import type_of
 
 # Delivering signals of another node, on the I/O thread.
 #
@@ -69,30 +69,25 @@ NO_THREAD = 0.1  # seconds until the next attempt when the system has no more th
 NO_FULL_COLLECTION = 1_000_003  # the garbage collector's third threshold while a message is read
 
 
-def opened(held: Signal | Stream) -> Signal | Stream:
+def opened(held: Signal | Stream, shared: bool = False) -> Signal | Stream:
     """Unpack the payload of a signal, or those of a run of messages.
 
-    Raises ``RunsCode`` on a shared thread. The signal is then unchanged.
+    Raises ``RunsCode`` on a ``shared`` thread. The signal is then unchanged.
     """
     if type(held) is not Stream:
-        return open_signal(held)  # type: ignore[arg-type]  # no Stream
-    bodies = [body if type(body) in PLAIN else open_payload(body) for body in held.bodies]
+        return open_signal(held, shared)  # type: ignore[arg-type]  # no Stream
+    if PLAIN.issuperset(map(type_of, held.bodies)):
+        return held
+    bodies = [body if type(body) in PLAIN else open_payload(body, shared) for body in held.bodies]
     msgspec.structs.force_setattr(held, "bodies", bodies)
     return held
 
 
 def _delivered(node: Node, held: Signal | Stream) -> bool:
-    """Deliver the most common signals; return False for others.
+    """Deliver a request or an answer to a green process of this thread; return False for others.
 
-    These are plain messages and casts, and plain requests and answers for a green process of this
-    thread. This does the same as ``hand_in``, in a fourth of the time.
+    The payload has been unpacked. This does the same as ``hand_in``, in a fourth of the time.
     """
-    if type(held) is Stream:
-        bodies = held.bodies
-        if not PLAIN.issuperset(map(type, bodies)):
-            return False
-        node.delivery.inbound_items(held.dest, [*map(Cast, bodies)] if held.cast else bodies)
-        return True
     if type(held) is ReplySignal and held.ok:
         value = held.value
     elif type(held) is CallSignal and held.kind == "call" and held.trace is None:
@@ -102,7 +97,7 @@ def _delivered(node: Node, held: Signal | Stream) -> bool:
     dest = held.dest
     pid = node.names.table.get(dest.name) if type(dest) is At else dest
     proc = node.procs.get(pid)  # type: ignore[arg-type]  # None is simply not found
-    if type(value) not in PLAIN or proc is None or not proc.alive:
+    if type(value) is Unreadable or proc is None or not proc.alive:
         return False
     if proc.sched is None or proc.sched is not THREAD.sched:
         return False
@@ -132,14 +127,14 @@ def hand_in_value(node: Node, peer: str, held: Signal | Stream, value: Any) -> N
 
 
 def _hand_in_stream(node: Node, peer: str, stream: Stream) -> None:
-    items: list[Any] = []
-    for body in stream.bodies:
-        if type(body) is Unreadable:
-            _unreadable(node, peer, "cast" if stream.cast else "message", body.why)
-        else:
-            items.append(Cast(body) if stream.cast else body)
+    items = stream.bodies
+    if Unreadable in set(map(type_of, items)):
+        for body in items:
+            if type(body) is Unreadable:
+                _unreadable(node, peer, "cast" if stream.cast else "message", body.why)
+        items = [body for body in items if type(body) is not Unreadable]
     try:
-        node.delivery.inbound_items(stream.dest, items)
+        node.delivery.inbound_items(stream.dest, [*map(Cast, items)] if stream.cast else items)
     except BaseException as error:  # a bad message must not end the I/O thread and with it the node
         if ends_caller(error):
             raise
@@ -224,7 +219,7 @@ class Apart:
 class Large:
     """A large message that is being read."""
 
-    def __init__(self, whole: Whole, names: Homeward | None) -> None:
+    def __init__(self, whole: Whole, names: Homeward | None, shared: bool) -> None:
         first = whole.buffers[0]
         self.signal, at = signal_around(first, whole.last or first)
         if names is not None:
@@ -233,18 +228,23 @@ class Large:
         self.at = 0  # position up to which it has been read
         self.parts = whole.buffers[1:]
         self.value: Any = Unreadable("no memory for it")
-        self.begin: Callable[[], Generator[int, None, Any]] | None = None
+        self.begin: Callable[[Unpacking], Generator[int, None, Any]] | None = None
         self.steps: Generator[int, None, Any] | None = None
         self.away = False  # true while another thread reads it
         if not whole.last:
             homeward = names.homeward if names is not None else None
             self.begin = partial(reading, first, at, homeward)
-            self.steps = self.begin()
+            self._begin(shared)
+
+    def _begin(self, shared: bool) -> None:
+        assert self.begin is not None
+        reader = Unpacking()
+        reader.parts, reader.shared = self.parts, shared
+        self.steps = self.begin(reader)
 
     def read(self) -> None:
         """Read the message from its beginning, on a thread that may wait."""
-        assert self.begin is not None
-        self.steps = self.begin()
+        self._begin(False)
         while not self.step():
             pass
 
@@ -257,8 +257,7 @@ class Large:
             return True
         try:
             Growing(MIN_FREE_MEMORY)
-            with with_parts(self.parts):
-                self.at = next(self.steps)
+            self.at = next(self.steps)
             return False
         except StopIteration as end:
             self.end(end.value)
@@ -307,30 +306,29 @@ class Inbox:
             for held in read_frame(frame[1:]):
                 if self.names is not None:
                     self.names.inward(held)
-                if self.lanes.lanes or not _delivered(self.node, held):
-                    self._take_signal(held, len(frame))
+                try:
+                    item = opened(held, self.shared)
+                except RunsCode:
+                    self._take_signal(held, self._apart(held), len(frame))
+                    continue
+                if self.lanes.lanes:
+                    self._take_signal(held, item, len(frame))
+                elif not _delivered(self.node, item):
+                    hand_in(self.node, self.peer, item)
         if self.backlog > self.longest_backlog:
             self._keep_up(len(frame))
 
-    def _take_signal(self, held: Signal | Stream, size: int) -> None:
-        item = self._opened(held)
-        if not self.lanes.lanes and type(item) is not Apart:
-            hand_in(self.node, self.peer, item)  # type: ignore[arg-type]  # no Apart
-        elif self.lanes.add(self._entry(held, item)):
+    def _take_signal(self, held: Signal | Stream, item: Apart | Signal | Stream, size: int) -> None:
+        """Queue a signal that may have to wait for a message that is being read."""
+        if self.lanes.add(self._entry(held, item)):
             self._hand_in_small()
         else:
             self.backlog += size // 8  # about: a frame has several
 
-    def _opened(self, held: Signal | Stream) -> Apart | Signal | Stream:
-        READER.shared = self.shared
-        try:
-            return opened(held)
-        except RunsCode:
-            item = Apart(held)
-            self._read_apart(item)
-            return item
-        finally:
-            READER.shared = False
+    def _apart(self, held: Signal | Stream) -> Apart:
+        item = Apart(held)
+        self._read_apart(item)
+        return item
 
     def _take_piece(self, frame: memoryview) -> None:
         try:
@@ -339,7 +337,7 @@ class Inbox:
             raise DecodeError(str(error)) from None
         if whole is None:
             return
-        large = Large(whole, self.names)
+        large = Large(whole, self.names, self.shared)
         del whole
         if self._to_nobody(large):
             hand_in_value(self.node, self.peer, large.signal, None)
@@ -421,14 +419,11 @@ class Inbox:
             item: Large | Apart = lane.item
             if type(item) is Large and self._to_nobody(item):
                 item.end(None)
-            READER.shared = self.shared
             try:
                 complete = item.step()
             except RunsCode:
                 self._read_apart(item)
                 return False
-            finally:
-                READER.shared = False
             if complete:
                 if type(item) is Large:
                     self.backlog -= item.size

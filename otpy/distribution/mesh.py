@@ -16,6 +16,7 @@ import threading
 from collections.abc import Callable
 
 from otpy.distribution import handshake
+from otpy.distribution.codec import Buffer
 from otpy.distribution.connection import Connection
 from otpy.distribution.discovery._strategy import Finding
 from otpy.distribution.membership import Membership
@@ -339,7 +340,7 @@ class Mesh:
 
     # For the routing.
 
-    def route_later(self, name: str, signal: Signal, buffers: list[bytes]) -> None:
+    def route_later(self, name: str, signal: Signal, buffers: list[Buffer]) -> None:
         """Send a signal that found no session, or keep it until there is one."""
         connection = self._known(name)
         may = name in self.connected or (self.may_dial(name) and self.auto.may(name))

@@ -8,10 +8,12 @@ order.
 
 import itertools
 from collections.abc import Callable
-from typing import Literal
+from typing import Any, Literal
 
+from otpy.distribution.codec import Buffer
 from otpy.distribution.fragments import count, pieces
 from otpy.distribution.frames import encode_run, frame, run_head
+from otpy.distribution.lending import Loan
 from otpy.distribution.transport import (
     BATCH_BYTES,
     BATCH_MESSAGES,
@@ -57,11 +59,12 @@ class Run:
 class Large:
     """A message that is sent in pieces."""
 
-    __slots__ = ("left", "pieces", "sender")
+    __slots__ = ("left", "loan", "pieces", "sender")
 
-    def __init__(self, number: int, sender: Pid | None, buffers: list[bytes]) -> None:
+    def __init__(self, number: int, sender: Pid | None, buffers: list[Buffer]) -> None:
         self.sender = sender
         self.left = count(buffers)
+        self.loan = buffers if isinstance(buffers, Loan) else None
         self.pieces = pieces(number, buffers)
 
 
@@ -105,7 +108,7 @@ class Outbox:
         return bool(self.items)
 
     def add(
-        self, sender: Pid | None, dest: Dest, buffers: list[bytes], origin: Pid | None = None
+        self, sender: Pid | None, dest: Dest, buffers: list[Buffer], origin: Pid | None = None
     ) -> None:
         """Queue one encoded signal. The lock is held.
 
@@ -113,7 +116,7 @@ class Outbox:
         signal then need not wait for large messages of other processes.
         """
         self.close_run()
-        data = buffers[0]
+        data: Any = buffers[0]  # bytes: only the others can be views
         if len(buffers) > 1 or len(data) > PIECE_BYTES:
             large = Large(next(self._numbers) & 0xFFFFFFFF, sender, buffers)
             self._add(large, sender or origin, dest, True)
@@ -176,17 +179,21 @@ class Outbox:
         Frames of small messages and pieces of large ones take turns.
         """
         items, taken = self.items, list[bytes | Run]()
-        piece: tuple[bytes, memoryview] | None = None
+        data: bytes | None = None
+        large: Large | None = None
         with self.lock:
             self._large_next = not self._large_next
             lane = items.turn() if self._large_next or not items.queue else None
             if lane is not None:
-                piece = self._piece(lane)
+                large, data = self._piece(lane)
             else:
                 self._take(taken)
-        if piece is None and not taken:
-            return None
-        data = b"".join(piece or (b"D", frame([_encoded(item) for item in taken])))
+        if large is not None and large.loan is not None:
+            large.loan.done()  # without the lock, because it wakes a process
+        if data is None:
+            if not taken:
+                return None
+            data = b"D" + frame([_encoded(item) for item in taken])
         self.traffic.sent += len(data)
         return data
 
@@ -206,16 +213,18 @@ class Outbox:
             taken.append(item)
             self._sent(_size(item))
 
-    def _piece(self, lane: LargeMessage[Item]) -> tuple[bytes, memoryview]:
+    def _piece(self, lane: LargeMessage[Item]) -> tuple[Large | None, bytes]:
+        """Return the message if this is its last piece, and the piece."""
         large = lane.item
         assert isinstance(large, Large)
-        head, part = next(large.pieces)
+        data = next(large.pieces)
         large.left -= 1
-        if not large.left:
-            self.items.done(lane)
-            if large.sender is not None:
-                self.on_pressure("free", large.sender)
-        return head, part
+        if large.left:
+            return None, data
+        self.items.done(lane)
+        if large.sender is not None:
+            self.on_pressure("free", large.sender)
+        return large, data
 
 
 def _encoded(item: bytes | Run) -> bytes:

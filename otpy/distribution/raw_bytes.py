@@ -1,17 +1,23 @@
 """Access to the memory of a ``bytes`` object, for code that creates it and fills it afterwards."""
 
 from collections.abc import Callable
-from ctypes import PYFUNCTYPE, c_ssize_t, c_void_p, memmove, py_object, pythonapi
+from ctypes import PYFUNCTYPE, c_char, c_ssize_t, c_void_p, py_object, pythonapi
 from typing import Any
 
 # Private prototypes, because the whole program shares the attributes of ``pythonapi``.
 _new: Any = PYFUNCTYPE(py_object, c_void_p, c_ssize_t)(("PyBytes_FromStringAndSize", pythonapi))
-address: Callable[[bytes], int]  # of the first byte
-address = PYFUNCTYPE(c_void_p, py_object)(("PyBytes_AsString", pythonapi))
-copy: Callable[[int, bytes, int], Any] = memmove  # to an address; other threads run meanwhile
+_address: Callable[[bytes], int]  # of the first byte
+_address = PYFUNCTYPE(c_void_p, py_object)(("PyBytes_AsString", pythonapi))
 
 
 def unfilled(size: int) -> bytes:
     """Return a ``bytes`` object whose content is undefined."""
     made: bytes = _new(None, size)
     return made
+
+
+def writable(data: bytes) -> memoryview:
+    """Return a view by which a ``bytes`` object can be changed. No other code may have it."""
+    memory: Any = (c_char * len(data)).from_address(_address(data))
+    memory.owner = data  # so that it lives as long as the view
+    return memoryview(memory).cast("B")

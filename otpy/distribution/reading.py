@@ -3,7 +3,7 @@
 msgspec decodes a message in one call, during which no other thread runs: up to a second for ten
 million small values. A message that arrived in pieces is therefore read here, by a generator that
 yields after every ``VALUES_PER_STEP`` values. It is no slower, because it creates the values
-directly, without the packed lists that ``codec.py`` unpacks.
+directly, without the packed lists that ``codec`` unpacks.
 
 Only the payload can be large. The other fields of a signal stand before it (``_skip`` passes over
 them) and after it (``_fields_behind`` finds them at the end of the bytes).
@@ -18,17 +18,9 @@ from typing import Any
 
 import msgspec
 
-from otpy.distribution.codec import (
-    BUILDERS,
-    DICT,
-    FROZENSET,
-    ITEMS_PER_STEP,
-    PID,
-    REF,
-    SET,
-    DecodeError,
-    array_head,
-)
+from otpy.distribution.codec import ITEMS_PER_STEP, DecodeError, Unpacking, array_head
+from otpy.distribution.codec.format import DICT, FROZENSET, JOINED, NATIVE, PID, REF, SET
+from otpy.distribution.codec.unpacking import BUILDERS, joined
 from otpy.distribution.frames import PAYLOAD, STREAM, TRACED, Stream, read_large
 from otpy.terms.pid import Pid
 from otpy.terms.signals import DownSignal, ExitSignal, ReplySignal, Signal, SpawnSignal
@@ -83,7 +75,7 @@ _BEGINNINGS = (0x95, 0xC0, 0xC2, 0xC3)  # first bytes of a pid, None, False and 
 
 
 def reading(
-    data: bytes, at: int, term: Callable[[Any], Any] | None = None
+    data: bytes, at: int, term: Callable[[Any], Any] | None, reader: Unpacking
 ) -> Generator[int, None, Any]:
     """Read the value that begins at ``at``. Yields the current position about every millisecond.
 
@@ -158,7 +150,7 @@ def reading(
                     raise DecodeError("a text or bytes object ends too early")
                 add(str(part, "utf-8") if first in _TEXTS else bytes(part))
                 at += length
-                _spend(steps, length >> 9)
+                _spend(steps, length >> (4 if tag == NATIVE else 9))
             else:
                 raise DecodeError(f"no value begins with {first:#x}")
             left -= 1
@@ -166,13 +158,13 @@ def reading(
                 if not outer:
                     if at > len(data):
                         raise DecodeError("the last text ends too early")
-                    return items[0]
-                value = _finished(tag, items, made, term)
+                    return reader.whole(items[0])
+                value = _finished(reader, tag, items, made, term)
                 tag, items, left, made = outer.pop()
                 add = items.append
                 add(value)
                 left -= 1
-            if len(items) >= ITEMS_PER_STEP and tag in _GROWING:
+            if tag == JOINED or (len(items) >= ITEMS_PER_STEP and tag in _GROWING):
                 made = _grown(tag, items, made)
         yield at
 
@@ -191,7 +183,11 @@ def _spend(steps: Any, count: int) -> None:
 
 
 def _grown(tag: int, items: list[Any], made: Any) -> Any:
-    """Move the items read so far into a large dict or set, so that the last step stays short."""
+    """Move the items read so far into a large container, so that the last step stays short."""
+    if tag == JOINED:
+        made = joined(made, items)
+        items.clear()
+        return made
     if tag != DICT:
         made = made or set[Any]()
         made.update(items)
@@ -204,13 +200,15 @@ def _grown(tag: int, items: list[Any], made: Any) -> Any:
     return made
 
 
-def _finished(tag: int, items: list[Any], made: Any, term: Callable[[Any], Any] | None) -> Any:
+def _finished(
+    reader: Unpacking, tag: int, items: list[Any], made: Any, term: Callable[[Any], Any] | None
+) -> Any:
     if made is not None:
         made = _grown(tag, items, made)
         if items:
             raise DecodeError("a key without a value")
         return frozenset(made) if tag == FROZENSET else made
-    value = BUILDERS[tag](items)
+    value = BUILDERS[tag](reader, items)
     return term(value) if term is not None and tag in (PID, REF) else value
 
 

@@ -16,9 +16,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from otpy.distribution.codec import PID, REF
+from otpy.distribution.codec import Buffer, Form
+from otpy.distribution.codec.format import PID, REF
 from otpy.distribution.frames import PAYLOAD, Stream, encode_signal_apart
-from otpy.distribution.routing import Routing, checked
+from otpy.distribution.routing import Routing
 from otpy.runtime.node import Node
 from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid, Ref
@@ -44,7 +45,7 @@ class Renamer:
 
     # Out.
 
-    def encode(self, signal: Signal) -> list[bytes]:
+    def encode(self, signal: Signal, form: Form) -> list[Buffer]:
         """Return ``encode_signal_apart`` of the translated signal. Raises ``NotSendable``."""
         payload = PAYLOAD.get(type(signal))
         changed: dict[str, Any] = {}
@@ -52,7 +53,7 @@ class Renamer:
             value = getattr(signal, field)
             if field != payload and isinstance(value, (Pid, Ref)):
                 changed[field] = self.outward(value)
-        return encode_signal_apart(msgspec.structs.replace(signal, **changed), self.outward)
+        return encode_signal_apart(msgspec.structs.replace(signal, **changed), form, self.outward)
 
     def outward(self, term: Any) -> Any:
         """The pid or reference with the name that other nodes know; any other value unchanged."""
@@ -101,16 +102,6 @@ class Renamer:
 class RenamedRouting(Routing):
     """The routing of a renamed node: every message is encoded as a signal of its own."""
 
-    renamer: Renamer
-
-    def encode(self, signal: Signal) -> list[bytes]:
-        """The bytes of a signal, with the names that other nodes know. Raises ``NotSendable``."""
-        return checked(self.renamer.encode(signal))
-
-    def sent_first(self, node: str, signal: Signal, session: int | None) -> bool:
-        """Return False: ``route`` sends every signal, because it translates the names."""
-        return False
-
     def send_now(self, sender: Pid, dest: Pid | At, data: bytes) -> None:
         """Send bytes, as ``route``."""
         self.stream(sender, dest, False, data)
@@ -126,10 +117,10 @@ def routing_of(mesh: "Mesh") -> tuple[Routing, Renamer | None]:
     node = mesh.node
     if node.original_identity == node.creation:
         return Routing(mesh), None
-    routing = RenamedRouting(mesh)
-    routing.renamer = Renamer(node.original_identity, node.name)
+    routing, renamer = RenamedRouting(mesh), Renamer(node.original_identity, node.name)
+    routing.encode = renamer.encode
     routing.barred_start = node.original_identity.started
-    return routing, routing.renamer
+    return routing, renamer
 
 
 def latest_incarnation(node: Node) -> Creation:

@@ -3,6 +3,9 @@
 A peer is busy if more than ``BUSY_LIMIT`` bytes wait for it. ``Connections.busy`` then has its
 name, and processes that send to it wait until less than half of that limit is left, as with
 Erlang's busy distribution port.
+
+A signal is encoded by its sender, in the form that the peer has asked for in its hello. Before a
+session the form is not known, so the signal is encoded in both.
 """
 
 import threading
@@ -12,18 +15,16 @@ from functools import partial
 from threading import get_ident
 from typing import TYPE_CHECKING, Any
 
-from otpy.distribution.codec import MIN_SEPARATE_BYTES, SIMPLE, encode_apart, write
-from otpy.distribution.frames import (
-    Stream,
-    encode_run,
-    encode_signal_apart,
-    encode_small,
-    run_head,
-)
+from otpy.distribution.codec import MIN_SEPARATE_BYTES, SIMPLE, Buffer, Form, encode_apart, write
+from otpy.distribution.fragments import copied
+from otpy.distribution.frames import Stream, encode_run, encode_signal_apart, run_head
+from otpy.distribution.lending import Loan, lent
 from otpy.distribution.outbox import MESSAGE_OVERHEAD, Pressure, closed_run
 from otpy.distribution.transport import MAX_MESSAGE, PIECE_BYTES, Link
 from otpy.runtime._current import THREAD, current_or_none
+from otpy.runtime.logger import logger
 from otpy.runtime.ports import Congested
+from otpy.runtime.process_state import absent, with_reason
 from otpy.runtime.signal_handlers import MAIN_THREAD, may_interrupt
 from otpy.terms.errors import NotSendable
 from otpy.terms.names import At
@@ -33,11 +34,18 @@ from otpy.terms.signals import CallSignal, CastSignal, Message, ReplySignal, Sig
 if TYPE_CHECKING:
     from otpy.distribution.mesh import Mesh
 
+LOG = logger("otpy.mesh")
 URGENT = frozenset((CallSignal, ReplySignal))  # a process waits for them
 CHECK_INTERVAL = 0.05  # seconds until signal handlers that were set since are noticed
 CHECK_EVERY = 64  # messages of the main thread between two checks, which cost as much as one each
 OVER = -1  # the number of no session
-Early = tuple[str, Signal, list[bytes]]  # node, signal and its bytes, sent without a session
+Early = tuple[str, Signal, list[Buffer]]  # node, signal and its bytes, sent without a session
+
+
+class BothForms(list[Buffer]):
+    """The buffers of a signal, and those for a released node or why it cannot get the signal."""
+
+    released: list[Buffer] | str
 
 
 class Routing:
@@ -51,6 +59,8 @@ class Routing:
         self.wire = mesh.wire
         self.unnotified = mesh.node.connections.sessions.unnotified
         self.up: dict[str, Link] = {}
+        self.forms: dict[str, Form] = {}  # of the nodes in ``up``
+        self.encode: Callable[[Signal, Form], list[Buffer]] = encode_signal_apart
         self.run = closed_run()  # the latest run of all links
         self.early: deque[Early] = deque()
         self.waiters: dict[Congested, list[Callable[[], None]]] = {}
@@ -62,31 +72,44 @@ class Routing:
 
     # From any thread.
 
-    def encode(self, signal: Signal) -> list[bytes]:
-        """The bytes of a signal. Raises ``NotSendable``."""
-        return checked(encode_signal_apart(signal))
-
     def route(self, node: str, signal: Signal, session: int | None = None) -> None:
         """Send a signal to another node. Connect first if the node is known but not connected.
 
         With a ``session`` number (``Sessions``) the signal is sent in that session or lost. Without
         a number it belongs to the session that is up for its sender when this is called.
         """
-        if type(signal) in URGENT and self.sent_first(node, signal, session):  # type: ignore[arg-type]
-            return
         sender = getattr(signal, "sender", None)
         if session is None and sender is not None:
             session = self._session_of(node, sender)
-        buffers = self.encode(signal)  # other processes may run meanwhile, and sessions end
+        form = self.forms.get(node)
+        # Other processes may run while the signal is encoded, and sessions end.
+        buffers = self._in_both_forms(signal) if form is None else self.encode(signal, form)
+        if len(buffers) > 1 or len(buffers[0]) > PIECE_BYTES:
+            buffers = lent(checked(buffers))
+        elif type(signal) in URGENT and form and self._sent_first(node, buffers[0], session):
+            return
         if self.interruptible():
             self.wire.soon(partial(self._route, node, signal, session, buffers))
         else:
             self._route(node, signal, session, buffers)
+        if type(buffers) is Loan:
+            buffers.settle(self.node, self.lock, node in self.up)
 
-    def sent_first(self, node: str, signal: CallSignal | ReplySignal, session: int | None) -> bool:
+    def _in_both_forms(self, signal: Signal) -> BothForms:
+        """Encode a signal for a node of any version. Raises ``NotSendable``."""
+        parts = checked(self.encode(signal, Form.MESSAGE))
+        both = BothForms(copied(part) if isinstance(part, memoryview) else part for part in parts)
+        try:
+            both.released = checked(self.encode(signal, Form.RELEASED))
+        except NotSendable as error:
+            death = with_reason(signal, ("not_sendable", str(error)))
+            both.released = str(error) if death is None else self.encode(death, Form.RELEASED)
+        return both
+
+    def _sent_first(self, node: str, data: Any, session: int | None) -> bool:
         """Send a small signal at once if nothing is queued; return whether it was sent.
 
-        This does the same as the rest of ``route``, in a third of the time.
+        This does the same as ``_route``, in a third of the time.
         """
         sched = THREAD.sched
         if THREAD.deferred_sends is not None or (sched is not None and sched.ready):
@@ -95,10 +118,30 @@ class Routing:
         if link is None or self.node.simulated or get_ident() == MAIN_THREAD:
             return False
         # A link has one session. If that is not over here, the link is not that of a later one.
-        if type(signal) is CallSignal and (session is None or self._is_over(node, session)):
-            return False
-        data = encode_small(signal)
-        return data is not None and link.send_first(data)
+        return (session is None or not self._is_over(node, session)) and link.send_first(data)
+
+    def _add(
+        self,
+        node: str,
+        link: Link,
+        signal: Signal,
+        buffers: list[Buffer],
+        origin: Pid | None = None,
+    ) -> None:
+        """Queue a signal in the form that the peer reads. The lock is held."""
+        if type(buffers) is BothForms and self.forms.get(node) is Form.RELEASED:
+            if isinstance(buffers.released, str):
+                self.wire.soon(partial(self._refuse, node, signal, buffers.released))
+                return
+            buffers = buffers.released
+        link.outbox.add(getattr(signal, "sender", None), signal.dest, buffers, origin)
+
+    def _refuse(self, node: str, signal: Signal, why: str) -> None:
+        """Drop a signal that its node turns out to be too old for. A call fails with the reason."""
+        LOG.error(
+            "%s: a %s to %s was dropped: %s", self.node.name, type(signal).__name__, node, why
+        )
+        self.node.delivery.emit(absent(signal, ("not_sendable", why)))
 
     def _session_of(self, node: str, sender: Pid) -> int:
         """Return the number of the session to which a signal belongs that is sent now.
@@ -122,7 +165,7 @@ class Routing:
             self._has_handlers = self._has_handlers or may_interrupt()
         return self._has_handlers
 
-    def _route(self, node: str, signal: Signal, session: int | None, buffers: list[bytes]) -> None:
+    def _route(self, node: str, signal: Signal, session: int | None, buffers: list[Buffer]) -> None:
         # The lock makes the look-up of the link and the queueing atomic. Otherwise a signal that
         # found no session could be overtaken by a later one of the same process that found one.
         sender = getattr(signal, "sender", None)
@@ -132,8 +175,9 @@ class Routing:
             if lost:
                 pass
             elif link is not None:
-                origin = origin_of(signal) if sender is None else None
-                link.outbox.add(sender, signal.dest, buffers, origin)
+                self._add(
+                    node, link, signal, buffers, origin_of(signal) if sender is None else None
+                )
             elif not self.closed:
                 self.early.append((node, signal, buffers))
         if lost:
@@ -196,8 +240,12 @@ class Routing:
             pass  # an int of more than 64 bits, or text that cannot be sent
         if data is None or len(data) > PIECE_BYTES:
             session = self._session_of(dest.node, sender)
-            buffers = encode_apart(body)  # other processes may run meanwhile, and sessions end
-            data = buffers[0]
+            form = self.forms.get(dest.node)
+            if form is None:
+                self.route(dest.node, _message(sender, dest, cast, body), session)
+                return
+            buffers = encode_apart(body, form)  # other processes may run, and sessions end
+            data = bytes(buffers[0])
             if len(buffers) > 1 or len(data) > PIECE_BYTES:
                 self._send_large(sender, dest, cast, body, checked(buffers), session)
                 return
@@ -261,18 +309,20 @@ class Routing:
         dest: Pid | At,
         cast: bool,
         body: Any,
-        buffers: list[bytes],
+        buffers: list[Buffer],
         session: int,
     ) -> None:
-        run = [encode_run(run_head(sender, dest, cast), buffers[:1]), *buffers[1:]]
+        run = lent([encode_run(run_head(sender, dest, cast), [bytes(buffers[0])]), *buffers[1:]])
         with self.lock:
             link = None if self._is_over(dest.node, session) else self.up.get(dest.node)
             if link is not None:
                 link.outbox.add(sender, dest, run)
         if link is None:
             self.route(dest.node, _message(sender, dest, cast, body), session)
-        else:
-            self.wire.push(link)
+            return
+        self.wire.push(link)
+        if type(run) is Loan:
+            run.settle(self.node, self.lock, True)
 
     def when_free(self, who: Congested, callback: Callable[[], None]) -> None:
         """Call ``callback`` once, as soon as ``who`` is not busy."""
@@ -290,20 +340,23 @@ class Routing:
         for name, signal, buffers in early:
             self.mesh.route_later(name, signal, buffers)
 
-    def queue(self, link: Link, signal: Signal, buffers: list[bytes]) -> None:
+    def queue(self, name: str, link: Link, signal: Signal, buffers: list[Buffer]) -> None:
         """Queue one signal on a link that is up."""
         with self.lock:
-            link.outbox.add(getattr(signal, "sender", None), signal.dest, buffers)
+            self._add(name, link, signal, buffers)
         self.wire.push(link)
 
-    def began(self, name: str, link: Link, waiting: list[tuple[Signal, list[bytes]]]) -> None:
+    def began(
+        self, name: str, link: Link, form: Form, waiting: list[tuple[Signal, list[Buffer]]]
+    ) -> None:
         """Open a link whose session is up. The signals that waited for it are sent first."""
         with self.lock:
             waiting.extend((signal, data) for node, signal, data in self.early if node == name)
             self.early = deque(item for item in self.early if item[0] != name)
             link.outbox.on_pressure = partial(self._on_pressure, name)
+            self.forms[name] = form
             for signal, buffers in waiting:
-                link.outbox.add(getattr(signal, "sender", None), signal.dest, buffers)
+                self._add(name, link, signal, buffers)
             link.release()
             self.up[name] = link
         if not link.outbox.full:
@@ -312,6 +365,7 @@ class Routing:
     def ended(self, name: str, link: Link | None) -> None:
         """Close a link whose session has ended or never began."""
         with self.lock:
+            self.forms.pop(name, None)
             if self.up.pop(name, None) is not None:
                 self.node.connections.sessions.end(name)
             if link is not None:
@@ -373,7 +427,7 @@ def origin_of(signal: Signal) -> Pid | None:
     return dead_in(signal)
 
 
-def checked(buffers: list[bytes]) -> list[bytes]:
+def checked(buffers: list[Buffer]) -> list[Buffer]:
     """Return the buffers of a message. Raises ``NotSendable`` if it is too long."""
     size = sum(map(len, buffers))
     if size > MAX_MESSAGE:

@@ -10,6 +10,7 @@
 | another value | an equal value; numbers of different types are not equal: Elixir's ``===``  |
 """
 
+import enum
 from collections.abc import Callable, Sequence
 from functools import partial
 from numbers import Number
@@ -29,16 +30,18 @@ Guard = Callable[..., Any]
 Matcher = Callable[[Any, Bound], bool]
 
 
-class Anything:
+class Anything(enum.Enum):
     """The type of ``ANY``."""
 
-    __slots__ = ()
+    ANY = "_"  # as a member of an enum it is the same object on every node
 
     def __repr__(self) -> str:
         return "ANY"
 
+    __str__ = __repr__
 
-ANY = Anything()
+
+ANY = Anything.ANY
 
 
 class Var(DataClass, frozen=True):

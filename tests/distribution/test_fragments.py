@@ -14,7 +14,7 @@ HEAD = struct.Struct(">cIH")
 
 
 def frames(number: int, buffers: list[bytes]) -> list[memoryview]:
-    return [memoryview(b"".join(piece)) for piece in pieces(number, buffers)]
+    return [memoryview(piece) for piece in pieces(number, buffers)]
 
 
 def first(number: int, *sizes: int, piece: bytes = b"x") -> memoryview:

@@ -60,8 +60,8 @@ class Reader:
 
     def send_large(self, sender: Pid, dest: Pid | At, body: Any) -> None:
         run = encode_run(run_head(sender, dest, False), [encode(body)])
-        for head, piece in pieces(next(self.numbers), [run]):
-            self.inbox.take(memoryview(head + bytes(piece)))
+        for piece in pieces(next(self.numbers), [run]):
+            self.inbox.take(memoryview(piece))
 
     def read_on(self) -> None:
         while self.jobs:
@@ -164,7 +164,7 @@ def test_a_session_that_ends_takes_along_what_would_take_long_to_read(reader: Re
     assert reader.got == ["rows", "behind it"]
     reader.inbox = Inbox(reader.node, "a@h", reader, None)  # type: ignore[arg-type]
     reader.inbox.last_steps = 20
-    reader.send_large(P, X, ROWS * 5)
+    reader.send_large(P, X, ROWS * 25)
     reader.send(Message(P, X, "behind it"))
     reader.inbox.close()
     reader.read_on()
@@ -176,8 +176,8 @@ def test_a_payload_that_cannot_be_read_spoils_only_that_message(reader: Reader) 
     data[50_000] = 0xC1  # begins no value
     answers: list[Signal] = []
     reader.here.signal = answers.append  # type: ignore[attr-defined]
-    for head, piece in pieces(1, [bytes(data)]):
-        reader.inbox.take(memoryview(head + bytes(piece)))
+    for piece in pieces(1, [bytes(data)]):
+        reader.inbox.take(memoryview(piece))
     reader.send(Message(P, X, "behind it"))
     reader.read_on()
     assert reader.got == ["behind it"]

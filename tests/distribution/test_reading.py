@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.distribution.codec import ITEMS_PER_STEP, encode, with_parts
+from otpy.distribution.codec import ITEMS_PER_STEP, Form, Unpacking, encode
 from otpy.distribution.frames import encode_run, encode_signal, encode_signal_apart, run_head
 from otpy.distribution.reading import reading, signal_around
 from otpy.terms.names import At
@@ -37,14 +37,15 @@ class Access(enum.Flag):
 
 def read(data: bytes, at: int = 0, parts: Any = ()) -> tuple[Any, int]:
     """The value, and in how many steps it was read."""
-    steps, count = reading(data, at), 1
-    with with_parts(list(parts)):
-        while True:
-            try:
-                next(steps)
-            except StopIteration as end:
-                return end.value, count
-            count += 1
+    reader = Unpacking()
+    reader.parts = parts
+    steps, count = reading(data, at, None, reader), 1
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            return end.value, count
+        count += 1
 
 
 @given(values)
@@ -151,6 +152,6 @@ def test_so_is_a_run_of_one_message() -> None:
 
 def test_long_bytes_objects_come_from_beside_the_message() -> None:
     body = [{"a": b"x" * 70_000}, b"y" * 80_000]
-    data, *parts = encode_signal_apart(Message(PID, OTHER, body))
+    data, *parts = encode_signal_apart(Message(PID, OTHER, body), Form.MESSAGE)
     assert len(data) < 1000
     assert read(data, signal_around(data, data)[1], parts)[0] == body

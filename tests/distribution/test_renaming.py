@@ -6,8 +6,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from otpy.distribution.codec import with_parts, write
+from otpy.distribution.codec import Form, Unpacking, write
 from otpy.distribution.frames import (
+    PAYLOAD,
     Stream,
     encode_run,
     frame,
@@ -31,21 +32,25 @@ THEIRS = Pid(7, "b@127.0.0.1", 8, 1)
 OLDER = Pid(6, NAME, 9, 1)  # of another node that once had the name
 
 
+def opened(held: Any, parts: list[Any]) -> Any:
+    reader, name = Unpacking(), PAYLOAD[type(held)]
+    reader.parts = parts
+    return msgspec.structs.replace(held, **{name: reader.unpack(getattr(held, name))})
+
+
 def told(signal: Signal) -> Any:
     """A signal as another node reads it."""
-    first, *parts = RENAMER.encode(signal)
+    first, *parts = RENAMER.encode(signal, Form.MESSAGE)
     held = read_large(first)
-    with with_parts(parts):
-        return open_signal(held)  # type: ignore[arg-type]  # it is no stream
+    return opened(held, parts)
 
 
 def read_back(signal: Signal) -> Any:
     """A signal as the node itself reads it."""
-    first, *parts = RENAMER.encode(signal)
+    first, *parts = RENAMER.encode(signal, Form.MESSAGE)
     held = read_large(first)
     RENAMER.inward(held)
-    with with_parts(parts):
-        return open_signal(held)  # type: ignore[arg-type]  # it is no stream
+    return opened(held, parts)
 
 
 def abroad(term: Any) -> Any:

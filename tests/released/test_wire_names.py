@@ -44,7 +44,7 @@ def changes(was: str, now: str | None) -> Iterator[str]:
         yield from (why for why in breaks if "another default" not in why)  # see the surface
     elif was.startswith("members ") and now.startswith("members "):
         yield from (f"has no member {name}" for name in {*was.split()} - {*now.split()})
-    elif was != now and not (was == "class" and now.startswith("fields")):
+    elif was != now and not (was == "class" and now.startswith(("fields", "members"))):
         yield f"was {was!r}, and is {now!r}"
 
 

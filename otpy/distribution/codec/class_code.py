@@ -20,7 +20,7 @@ _GENERATED = "__create_fn__."  # the functions that dataclasses writes
 
 
 @functools.cache
-def runs_code(kind: type[Any]) -> bool:
+def runs_code(kind: type[Any], fields: tuple[str, ...] = ()) -> bool:
     """Return whether code of the class runs when an instance is created, hashed or compared.
 
     Fields count with their own classes.
@@ -37,7 +37,7 @@ def runs_code(kind: type[Any]) -> bool:
         hasattr(value, "__set__") and not isinstance(value, types.MemberDescriptorType)
         for base in kind.__mro__
         for name, value in vars(base).items()
-        if not name.startswith("__")
+        if name in fields
     )
 
 
@@ -48,4 +48,6 @@ def _is_written(function: Any) -> bool:
     code = getattr(function, "__code__", None)
     if code is None:
         return True
-    return not code.co_qualname.startswith(_GENERATED) and function.__module__ != "enum"
+    if code.co_qualname.startswith(_GENERATED) or code.co_filename.startswith("<attrs generated"):
+        return False
+    return str(function.__module__).partition(".")[0] not in ("enum", "pydantic")

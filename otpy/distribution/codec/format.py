@@ -1,0 +1,92 @@
+"""The tags and limits of the encoding, and its errors.
+
+A scalar is encoded as it is. Any other value is a MessagePack array whose first item is a tag:
+
+| tag | items after it |
+|---|---|
+| ``TUPLE``, ``LIST``, ``SET``, ``FROZENSET`` | the members |
+| ``DICT`` | keys and values in turn |
+| ``PID``, ``REF`` | the fields |
+| ``BIG`` | an int of more than 64 bits, in hexadecimal digits |
+| ``NAMED`` | the name of a class or function, ``module:qualname`` |
+| ``DATA`` | the name of a class, and the values of its fields by position |
+| ``ENUM`` | the name of the class, and that of the member |
+| ``TEXT`` | the kind of a value such as a date, and its text |
+| ``BYTEARRAY`` | its bytes |
+| ``PART`` | the number of a long buffer that is sent beside the message |
+
+Version 2 of the encoding adds these tags. otpy 0.1 and 0.2 know only those above.
+
+| tag | items after it |
+|---|---|
+| ``RECORD`` | a shape, and the values of its fields |
+| ``ROWS`` | a list of instances: their shape, or None for tuples, and a list for each field |
+| ``NATIVE`` | a list that holds only scalars, lists and dicts, as bytes of plain MessagePack |
+| ``PAIRS`` | a dict: the list of its keys, and the list of its values |
+| ``JOINED`` | a long list or dict, in slices |
+| ``COLLECTION`` | the kind, such as "deque"; a list or dict; the ``maxlen`` or default factory |
+| ``ARRAY`` | of NumPy: dtype, shape (None for a scalar), whether in Fortran order, bytes |
+| ``MODULE`` | the name of the registry in a ``Via`` |
+| ``ERROR`` | one of otpy's exceptions: its class, ``args`` and attributes |
+| ``GRAPH``, ``SAME``, ``BLANK`` | a value with shared objects: see ``sharing.py`` |
+
+A shape names a class and its fields (``layouts.py``). It is written out with the first instance
+that is complete. Later instances have its number, which counts the shapes in that order.
+"""
+
+import enum
+
+import msgspec
+
+from otpy.terms.errors import OtpyError
+
+VERSION = 2
+TUPLE, LIST, DICT, SET, FROZENSET, PID, REF, BIG, NAMED, DATA, ENUM, TEXT = range(12)
+BYTEARRAY, PART = 12, 13
+RECORD, ROWS, NATIVE, PAIRS, JOINED, COLLECTION, ARRAY, MODULE, ERROR = range(14, 23)
+GRAPH, SAME, BLANK = 23, 24, 25
+
+MAX_DEPTH = 200
+# From this length on, bytes objects can be sent beside their container.
+MIN_SEPARATE_BYTES = 64 * 1024
+ITEMS_PER_STEP = 4096  # items that are encoded or read in one step, during which nothing else runs
+PLAIN: frozenset[type] = frozenset((str, int, float, bool, bytes, type(None)))  # packed unchanged
+Buffer = bytes | memoryview  # a view lends the memory of an array
+
+write = msgspec.msgpack.Encoder().encode
+read = msgspec.msgpack.Decoder().decode
+
+
+class Form(enum.Enum):
+    """The ways to encode a value."""
+
+    MESSAGE = "fields by name"
+    STORED = "fields by name, with their defaults"
+    RELEASED = "fields by position, and only the tags of version 1"
+    KEY = "fields by position, so that a value has the same bytes in every version"
+
+
+class DecodeError(OtpyError, ValueError):
+    """The bytes are not a value that this node can read."""
+
+
+class RunsCode(Exception):
+    """Reading a value would run code of its class on a thread where none may run."""
+
+
+class Unfit(Exception):
+    """Raised if a value cannot be packed. ``path`` leads to that value, last step first."""
+
+    def __init__(self, why: str, *path: str) -> None:
+        super().__init__(why)
+        self.why = why
+        self.path = [*path]
+
+
+def array_head(count: int) -> bytes:
+    """The MessagePack header of an array of ``count`` items."""
+    if count < 16:
+        return bytes((0x90 | count,))
+    if count < 1 << 16:
+        return b"\xdc" + count.to_bytes(2, "big")
+    return b"\xdd" + count.to_bytes(4, "big")

@@ -1,0 +1,126 @@
+"""``formerly``, by which a class declares what it was called and which fields it had."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, TypeVar
+
+from otpy.distribution.codec.layouts import CHANGES, Changes, Conversion, new_layout
+from otpy.distribution.codec.naming import add_former_names, module_name
+from otpy.terms.errors import BadArgument
+from otpy.terms.texts import shown
+
+T = TypeVar("T", bound=Callable[..., Any])
+
+
+def formerly(
+    name: str | Sequence[str] = (),
+    *,
+    fields: Mapping[str, str | Sequence[str]] | None = None,
+    convert: Mapping[str, Callable[..., Any]] | None = None,
+    removed: str | Sequence[str] = (),
+    order: Sequence[str] | None = None,
+) -> Callable[[T], T]:
+    """Declare how a class has changed, so that its old values can still be read.
+
+    Put it above ``@dataclass``::
+
+        @formerly("shop.models:Purchase", fields={"payee": "receiver"}, removed=["fax"],
+                  convert={"cents": lambda price: round(price * 100)})
+        @dataclass
+        class Order:
+            payee: str
+            cents: int
+
+    ``name`` is the former ``module:Class``, or only ``Class`` if the module is the same. Several
+    names are given in a list, the oldest first. Any class or function may have a former name.
+
+    ``fields`` gives the former name, or names, of each renamed field.
+
+    ``convert`` gives a function for a field that old values lack. Its parameters name the old
+    fields that it needs. A function with a parameter for its own field gets every value, old or
+    new, and must leave a new one as it is.
+
+    ``removed`` lists fields that are gone, whose values may be dropped.
+
+    ``order`` lists the fields that the class had, in their order, for values that are written by
+    position: keys, and the data and messages of otpy 0.2 and earlier.
+
+    Raises ``BadArgument``.
+    """
+    names = _strings("name", name)
+    changes = Changes(
+        {new: _strings("fields", old) for new, old in _pairs("fields", fields)},
+        {new: _conversion(new, function) for new, function in _pairs("convert", convert)},
+        frozenset(_strings("removed", removed)),
+        None if order is None else _strings("order", order),
+    )
+
+    def declare(target: T) -> T:
+        if changes != Changes():
+            _check(target, changes)
+            setattr(target, CHANGES, changes)
+        if names:
+            add_former_names(target, [_qualified(one, target) for one in reversed(names)])
+        return target
+
+    return declare
+
+
+def _strings(option: str, given: Any) -> tuple[str, ...]:
+    found: Any = (given,) if isinstance(given, str) else given
+    if isinstance(found, (list, tuple, set, frozenset)):
+        items: tuple[Any, ...] = tuple(found)  # pyright: ignore[reportUnknownArgumentType]
+        if all(isinstance(item, str) and item and "|" not in item for item in items):
+            return items
+    hint = "; write @formerly(...) with arguments" if callable(given) else ""
+    raise BadArgument(
+        f"formerly: {option}={shown(given)}; expected a name or a list of names{hint}"
+    )
+
+
+def _pairs(option: str, given: Mapping[str, Any] | None) -> Iterable[tuple[str, Any]]:
+    if given is not None and not isinstance(given, Mapping):
+        raise BadArgument(f"formerly: {option}={shown(given)}; expected a dict by field name")
+    return (given or {}).items()
+
+
+def _qualified(name: str, target: Any) -> str:
+    if name.count(":") == 1:
+        return name
+    if name.isidentifier():
+        return f"{module_name(target.__module__)}:{name}"
+    raise BadArgument(f"formerly: the name {name!r}; expected 'package.module:Class' or 'Class'")
+
+
+def _conversion(field: str, function: Any) -> Conversion:
+    code = getattr(function, "__code__", None)
+    if code is None or code.co_posonlyargcount or hasattr(function, "__wrapped__"):
+        raise BadArgument(
+            f"formerly: convert has {shown(function)} for {field!r}; expected a function whose "
+            "parameters name old fields, such as lambda price: round(price * 100)"
+        )
+    bound = hasattr(function, "__self__")
+    return Conversion(function, code.co_varnames[bound : code.co_argcount + code.co_kwonlyargcount])
+
+
+def _check(target: Any, changes: Changes) -> None:
+    """Raise ``BadArgument`` unless the changes fit the fields that the class has now."""
+    layout = new_layout(target) if isinstance(target, type) else None
+    where = f"formerly on {getattr(target, '__qualname__', shown(target))}"
+    if layout is None or (layout.open and layout.names):
+        raise BadArgument(f"{where}: it has no fields of its own; put @formerly above @dataclass")
+    for name in (*changes.renamed, *changes.converted):
+        if name not in layout.names:
+            raise BadArgument(f"{where}: {name!r} is not a field; the keys are the present names")
+    former = [old for olds in changes.renamed.values() for old in olds]
+    gone = [*former, *changes.removed]
+    for name in gone:
+        if name in layout.names or gone.count(name) > 1:
+            raise BadArgument(f"{where}: the name {name!r} would stand for two fields")
+    sources = [name for one in changes.converted.values() for name in one.sources]
+    order = changes.order or ()
+    for name in order:
+        if name not in (*layout.names, *gone, *sources) or order.count(name) > 1:
+            raise BadArgument(
+                f"{where}: order has {name!r}; expected each field once, by its present or former "
+                "name, or as a removed or converted one"
+            )

@@ -1,0 +1,391 @@
+"""The fields of a data class: their names and defaults, how to read them, how to make an instance.
+
+Data classes are dataclasses, msgspec Structs, NamedTuples, attrs classes and pydantic models. An
+instance is made from its fields without ``__init__`` and without validation, because both have run
+where the value was made. Only a Struct cannot be made like that, and runs ``__post_init__`` again.
+"""
+
+import collections
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from functools import cached_property
+from operator import attrgetter
+from types import FunctionType, SimpleNamespace
+from typing import Any, Literal
+
+import msgspec
+
+from otpy.behaviours._requests import Request
+from otpy.distribution.codec.format import Unfit
+from otpy.distribution.codec.naming import names_of
+
+CHANGES = "__otpy_changes__"  # the attribute that ``formerly`` sets
+# A pydantic model holds these beside its fields. They travel as further fields.
+UNSET, EXTRA, PRIVATE = "$unset", "$extra", "$private"
+_EMPTY: tuple[Any, ...] = (
+    *(list, dict, set, tuple, frozenset, str, bytes, bytearray, int, float, bool),
+    *(collections.deque, collections.Counter, collections.OrderedDict),
+)  # factories whose result is always the same
+_new: Callable[[Any], Any] = object.__new__
+_new_tuple: Any = tuple.__new__
+
+
+class Default(msgspec.Struct, frozen=True):
+    """The default of a field. ``make`` gets the values of the fields before it, by name."""
+
+    make: Callable[[dict[str, Any]], Any]
+    fixed: bool  # true if it is always the same, and no code of the class's author makes it
+
+
+def _constant(value: Any) -> Default:
+    return Default(lambda _: value, True)
+
+
+def _made_by(factory: Callable[[], Any]) -> Default:
+    return Default(lambda _: factory(), any(factory is known for known in _EMPTY))
+
+
+class Conversion(msgspec.Struct, frozen=True):
+    """A function that makes the value of a field from the old fields named in ``sources``."""
+
+    function: Callable[..., Any]
+    sources: tuple[str, ...]
+
+
+class Changes(msgspec.Struct, frozen=True):
+    """The changes of a class's fields that ``formerly`` has declared."""
+
+    renamed: dict[str, tuple[str, ...]] = {}
+    converted: dict[str, Conversion] = {}
+    removed: frozenset[str] = frozenset()
+    order: tuple[str, ...] | None = None
+
+
+def changes_of(kind: type) -> Changes:
+    """The declared changes of a class, with those of the fields that it inherits."""
+    found: list[Changes] = [vars(base)[CHANGES] for base in kind.__mro__ if CHANGES in vars(base)]
+    found.reverse()
+    return Changes(
+        {name: old for one in found for name, old in one.renamed.items()},
+        {name: how for one in found for name, how in one.converted.items()},
+        frozenset(name for one in found for name in one.removed),
+        found[-1].order if CHANGES in vars(kind) else None,
+    )
+
+
+class Layout:
+    """The fields of a class whose instances keep them as attributes, such as a dataclass."""
+
+    released = True  # whether otpy 0.1 and 0.2 read such classes
+    can_be_blank = True  # whether an instance can exist before the values of its fields
+
+    def __init__(
+        self, kind: type[Any], names: Iterable[str], defaults: dict[str, Default], frozen: bool
+    ) -> None:
+        self.kind = kind
+        self.names = tuple(names)
+        self.defaults = defaults
+        self.frozen = frozen
+        self.changes = changes_of(kind)
+        self.open = False  # true if instances may have attributes beside the fields
+        self.shapes: dict[bool, bytes] = {}  # by whether they have the defaults
+        self.warned = False  # true once an unknown field has been logged
+        self.values = self._reader()
+
+    def _reader(self) -> Callable[[Any], Sequence[Any]]:
+        """Return the function that reads the values of an instance's fields."""
+        names = self.names
+        if len(names) > 1:
+            return attrgetter(*names)
+        return lambda value: [getattr(value, name) for name in names]
+
+    @cached_property
+    def text(self) -> str:
+        """The name of the class, with its former names. Raises ``Unfit``."""
+        return names_of(self.kind)
+
+    def hashed(self) -> Literal["fields", "identity", "never"]:
+        """Return what the hash of an instance depends on."""
+        function: Any = self.kind.__hash__
+        return (
+            "never" if function is None else "identity" if function is object.__hash__ else "fields"
+        )
+
+    def checked_values(self, value: Any) -> Sequence[Any]:
+        """Do as ``values``, but raise ``Unfit`` for a missing field or a further attribute."""
+        for name in getattr(value, "__dict__", ()) if self.open else ():
+            if name not in self.names:
+                kind = self.kind
+                text = f"no field of {kind.__module__}.{kind.__qualname__}; make that a dataclass"
+                raise Unfit(text, f".{name}")
+        try:
+            return self.values(value)
+        except (AttributeError, KeyError):
+            for name in self.names:
+                if name.isidentifier() and not hasattr(value, name):
+                    raise Unfit("the field has no value", f".{name}") from None
+            raise
+
+    @cached_property
+    def make(self) -> Callable[..., Any]:
+        """The function that makes an instance from the values of its fields, in order."""
+        # Written out for each class, as ``dataclasses`` does: a loop takes four times as long.
+        setter: Any = self.kind.__setattr__
+        plain = setter is object.__setattr__
+        line = "    made.{0} = _{1}\n" if plain else "    put(made, {0!r}, _{1})\n"
+        arguments = ", ".join(f"_{number}" for number in range(len(self.names)))
+        lines = "".join(line.format(name, number) for number, name in enumerate(self.names))
+        scope: dict[str, Any] = {"new": self._new(), "kind": self.kind, "put": object.__setattr__}
+        exec(f"def make({arguments}):\n    made = new(kind)\n{lines}    return made", scope)
+        make: Callable[..., Any] = scope["make"]
+        return make
+
+    def _new(self) -> Callable[[Any], Any]:
+        return _new
+
+    def blank(self) -> Any:
+        """Return an instance whose fields ``fill`` sets later."""
+        return self._new()(self.kind)
+
+    def fill(self, blank: Any, values: Sequence[Any]) -> None:
+        """Set the fields of an instance from ``blank``."""
+        for name, value in zip(self.names, values, strict=True):
+            object.__setattr__(blank, name, value)
+
+
+class TupleLayout(Layout):
+    """The fields of a NamedTuple."""
+
+    can_be_blank = False
+
+    def _reader(self) -> Callable[[Any], Sequence[Any]]:
+        return lambda value: tuple.__getitem__(value, slice(None))  # pyright: ignore[reportUnknownLambdaType, reportUnknownMemberType]
+
+    @cached_property
+    def make(self) -> Callable[..., Any]:
+        """The function that makes an instance, without the class's own ``__new__``."""
+        kind = self.kind
+        return lambda *values: _new_tuple(kind, values)  # pyright: ignore[reportUnknownLambdaType]
+
+
+class StructLayout(Layout):
+    """The fields of a msgspec Struct."""
+
+    def __init__(self, kind: type[Any]) -> None:
+        names: tuple[str, ...] = kind.__struct_fields__
+        defaults = {
+            name: _made_by(default.factory) if _is_factory(default) else _constant(default)
+            for name, default in zip(names[::-1], kind.__struct_defaults__[::-1], strict=False)
+            if default is not msgspec.NODEFAULT
+        }
+        super().__init__(kind, names, defaults, kind.__struct_config__.frozen)
+        self.can_be_blank = not hasattr(kind, "__post_init__")
+
+    def hashed(self) -> Literal["fields", "identity", "never"]:
+        """Return what the hash depends on. All Structs inherit one function, which may raise."""
+        if isinstance(self.kind.__hash__, FunctionType):
+            return "fields"
+        if not self.kind.__struct_config__.eq:
+            return "identity"
+        return "fields" if self.frozen else "never"
+
+    @cached_property
+    def make(self) -> Callable[..., Any]:
+        """The function that makes an instance. The class itself is it, unless it wants keywords."""
+        kind, names = self.kind, self.names
+        if kind.__match_args__ == names:
+            return kind
+        return lambda *values: kind(**dict(zip(names, values, strict=True)))  # pyright: ignore[reportUnknownLambdaType, reportUnknownArgumentType]
+
+    def blank(self) -> Any:
+        """Return an instance with None in each field."""
+        return self.make(*[None] * len(self.names))
+
+    def fill(self, blank: Any, values: Sequence[Any]) -> None:
+        """Set the fields of an instance from ``blank``."""
+        for name, value in zip(self.names, values, strict=True):
+            msgspec.structs.force_setattr(blank, name, value)
+
+
+def _is_factory(default: Any) -> bool:
+    kind = default.__class__
+    return bool(kind.__name__ == "Factory" and kind.__module__.startswith("msgspec"))
+
+
+class AttrsLayout(Layout):
+    """The fields of an attrs class."""
+
+    released = False
+
+    def __init__(self, kind: type[Any]) -> None:
+        fields = kind.__attrs_attrs__
+        nothing = sys.modules["attr"].NOTHING
+        defaults = {one.name: _attrs_default(one) for one in fields if one.default is not nothing}
+        frozen = kind.__setattr__.__name__ == "_frozen_setattrs"
+        super().__init__(kind, (one.name for one in fields), defaults, frozen)
+
+    def _new(self) -> Callable[[Any], Any]:
+        cache = "_attrs_cached_hash"  # ``__init__`` sets it, for a class with ``cache_hash``
+        if cache not in getattr(getattr(self.kind.__hash__, "__code__", None), "co_names", ()):
+            return _new
+
+        def new(kind: Any) -> Any:
+            made = _new(kind)
+            object.__setattr__(made, cache, None)
+            return made
+
+        return new
+
+
+def _attrs_default(field: Any) -> Default:
+    default, convert = field.default, field.converter
+    if not isinstance(default, sys.modules["attr"].Factory):
+        plain = _constant(default)
+    elif default.takes_self:
+        plain = Default(lambda known: default.factory(SimpleNamespace(**known)), False)
+    else:
+        plain = _made_by(default.factory)
+    if convert is None or not callable(convert):
+        return plain
+    return Default(lambda known: convert(plain.make(known)), False)
+
+
+class ModelLayout(Layout):
+    """The fields of a pydantic model, followed by the rest of its state."""
+
+    released = False
+
+    def __init__(self, kind: type[Any]) -> None:
+        fields: dict[str, Any] = kind.model_fields
+        self.fields = tuple(fields)
+        defaults = {
+            name: _model_default(one) for name, one in fields.items() if not one.is_required()
+        }
+        rest = {UNSET: _constant(())}
+        if kind.model_config.get("extra") == "allow":
+            rest[EXTRA] = _made_by(dict)
+        if kind.__private_attributes__:
+            rest[PRIVATE] = _made_by(dict)
+        frozen = bool(kind.model_config.get("frozen"))
+        super().__init__(kind, (*fields, *rest), defaults | rest, frozen)
+
+    @cached_property
+    def text(self) -> str:
+        """The name of the class. That of ``Page[int]`` falls back on ``Page``."""
+        origin = self.kind.__pydantic_generic_metadata__["origin"]
+        if origin is None:
+            return names_of(self.kind)
+        try:
+            own = names_of(self.kind)
+        except Unfit:  # it was subscripted inside a function
+            return names_of(origin)
+        return names_of(origin) if "|" in own or own.count(":") > 1 else f"{own}|{names_of(origin)}"
+
+    def _reader(self) -> Callable[[Any], Sequence[Any]]:
+        fields, extra, private = self.fields, EXTRA in self.names, PRIVATE in self.names
+
+        def values(model: Any) -> list[Any]:
+            given = model.__pydantic_fields_set__
+            found = [*map(vars(model).__getitem__, fields)]
+            found.append(tuple(name for name in fields if name not in given))
+            if extra:
+                found.append(model.__pydantic_extra__)
+            if private:
+                found.append(model.__pydantic_private__)
+            return found
+
+        return values
+
+    @cached_property
+    def make(self) -> Callable[..., Any]:
+        """The function that makes an instance, as unpickling does."""
+
+        def make(*values: Any) -> Any:
+            made = self.blank()
+            self.fill(made, values)
+            return made
+
+        return make
+
+    def fill(self, blank: Any, values: Sequence[Any]) -> None:
+        """Set the state of an instance from ``blank``."""
+        state = dict(zip(self.names, values, strict=True))
+        unset, extra, private = state.pop(UNSET), state.pop(EXTRA, None), state.pop(PRIVATE, None)
+        object.__setattr__(blank, "__dict__", state)
+        object.__setattr__(blank, "__pydantic_fields_set__", {*state, *(extra or ())} - {*unset})
+        if self.kind.__pydantic_root_model__:
+            return
+        for name, attribute in self.kind.__private_attributes__.items():
+            if private is not None and name not in private:
+                factory = attribute.default_factory
+                default = attribute.get_default() if factory is None else factory()
+                if default is not sys.modules["pydantic_core"].PydanticUndefined:
+                    private[name] = default
+        object.__setattr__(blank, "__pydantic_extra__", extra)
+        object.__setattr__(blank, "__pydantic_private__", private)
+
+
+def _model_default(field: Any) -> Default:
+    factory = field.default_factory
+    if factory is None:
+        return Default(lambda _: field.get_default(), True)  # a copy, if it is mutable
+    if getattr(field, "default_factory_takes_validated_data", False):
+        return Default(factory, False)
+    return _made_by(factory)
+
+
+def _dataclass_layout(kind: type[Any]) -> Layout:
+    from dataclasses import MISSING, fields  # takes long to import; here the program has done it
+
+    defaults: dict[str, Default] = {}
+    for field in fields(kind):
+        if field.default is not MISSING:
+            defaults[field.name] = _constant(field.default)
+        elif field.default_factory is not MISSING:
+            defaults[field.name] = _made_by(field.default_factory)
+    frozen = kind.__dataclass_params__.frozen
+    layout = Layout(kind, (field.name for field in fields(kind)), defaults, frozen)
+    layout.open = "__dataclass_fields__" not in vars(kind)
+    return layout
+
+
+def new_layout(kind: type[Any]) -> Layout | None:
+    """Return the layout of a data class; None for any other class."""
+    if issubclass(kind, msgspec.Struct):
+        return StructLayout(kind)
+    named: Any = getattr(kind, "_fields", None)
+    if issubclass(kind, tuple) and named is not None:
+        defaults: dict[str, Any] = getattr(kind, "_field_defaults", {})  # pyright: ignore[reportUnknownArgumentType]
+        return TupleLayout(kind, named, {n: _constant(v) for n, v in defaults.items()}, True)  # pyright: ignore[reportUnknownArgumentType]
+    new: Any = kind.__new__  # pyright: ignore[reportUnknownMemberType, reportUnknownVariableType]
+    if new is not object.__new__:  # an exception or a list holds more than its fields
+        return None
+    return _layout_of_object(kind)  # pyright: ignore[reportUnknownArgumentType]
+
+
+def _layout_of_object(kind: type[Any]) -> Layout | None:
+    if hasattr(kind, "__dataclass_fields__"):
+        return _dataclass_layout(kind)
+    if hasattr(kind, "__pydantic_root_model__") and hasattr(kind, "model_fields"):
+        return ModelLayout(kind)
+    layout: Layout
+    if hasattr(kind, "__attrs_attrs__"):
+        layout = AttrsLayout(kind)
+        layout.open = "__attrs_attrs__" not in vars(kind)
+    elif issubclass(kind, Request):
+        layout = Layout(kind, (), {}, True)  # a request without fields  # pyright: ignore[reportUnknownArgumentType]
+        layout.open = True
+    else:
+        return None
+    return layout
+
+
+LAYOUTS: dict[type, Layout] = {}
+
+
+def layout_of(kind: type[Any]) -> Layout | None:
+    """Do as ``new_layout``, once for each class."""
+    layout = LAYOUTS.get(kind)
+    if layout is None and (layout := new_layout(kind)) is not None:
+        layout = LAYOUTS.setdefault(kind, layout)
+    return layout

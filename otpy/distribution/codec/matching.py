@@ -1,0 +1,196 @@
+"""Matching the fields that a value was written with to those that its class has on this node.
+
+Each field of the class takes, in this order:
+
+1. the written field of the same name, or one with which it has a former name in common;
+2. the result of its conversion, if all the fields that the function needs were written;
+3. its default.
+
+A field that gets none of these makes the value unreadable. A written field that nothing takes, and
+that the class has not declared as removed, is *unknown*.
+"""
+
+import sys
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import msgspec
+
+from otpy.distribution.codec.class_code import runs_code
+from otpy.distribution.codec.format import DecodeError
+from otpy.distribution.codec.layouts import UNSET, Layout, layout_of
+from otpy.distribution.codec.naming import loaded, newest
+from otpy.runtime._current import ends_caller
+from otpy.terms.texts import text_of
+
+MAX_PLANS = 4096  # plans that are kept
+Getter = Callable[[Sequence[Any], dict[str, Any]], Any]  # of the written and the earlier values
+_read_shape = msgspec.msgpack.Decoder(tuple[str, list[str], dict[str, bytes]]).decode
+
+
+class Unknown(msgspec.Struct, frozen=True):
+    """A written field that the class lacks here. ``default`` is the writer's, as a key's bytes."""
+
+    position: int
+    name: str
+    default: bytes | None
+
+
+class Plan:
+    """The way from the values of one shape to an instance. Raises ``DecodeError``."""
+
+    def __init__(self, layout: Layout, written: Sequence[str], defaults: dict[str, bytes]) -> None:
+        self.layout = layout
+        self.count = len(written)
+        kind: Any = layout.kind
+        self.runs_code = runs_code(kind, layout.names)
+        self.converts = False
+        self.used: set[int] = set()  # positions of the written values that reach the instance
+        self._written = [field.split("|") for field in written]
+        self._positions = {names[0]: position for position, names in enumerate(self._written)}
+        self._taken = self._match()
+        self._getters = [(name, self._getter(name)) for name in layout.names]
+        self.unknown = [
+            Unknown(position, names[0], defaults.get(names[0]))
+            for position, names in enumerate(self._written)
+            if position not in self.used
+            and layout.changes.removed.isdisjoint(names)
+            and names[0] != UNSET
+        ]
+        same = not self.converts and tuple(self._positions) == layout.names
+        self.make: Callable[..., Any] = layout.make if same else self._adapted
+        # A module may be loaded again, with a new class under the old name.
+        self.module_name, top = layout.kind.__module__, layout.kind.__qualname__.partition(".")[0]
+        self.module = sys.modules.get(self.module_name)
+        self.scope: dict[str, Any] = getattr(self.module, "__dict__", {})
+        self.top, self.found = top, self.scope.get(top)
+
+    @property
+    def name(self) -> str:
+        """The name of the class, for errors."""
+        return f"{self.layout.kind.__module__}:{self.layout.kind.__qualname__}"
+
+    def _match(self) -> dict[str, int]:
+        """Return the position of the written value for each field that has one."""
+        names, renamed = self.layout.names, self.layout.changes.renamed
+        taken = {name: self._positions[name] for name in names if name in self._positions}
+        for name in names:
+            own = {name, *renamed.get(name, ())}
+            for position, written in enumerate(self._written):
+                if name not in taken and position not in taken.values() and own & {*written}:
+                    taken[name] = position
+        return taken
+
+    def _getter(self, name: str) -> Getter:
+        position = self._taken.get(name)
+        conversion = self.layout.changes.converted.get(name)
+        if conversion is not None and (position is None or name in conversion.sources):
+            sources = {one: self._position_of(one) for one in conversion.sources}
+            if None not in sources.values():
+                return self._converting(name, conversion.function, sources)
+        if position is not None:
+            self.used.add(position)
+            return lambda values, _: values[position]
+        default = self.layout.defaults.get(name)
+        if default is None:
+            raise DecodeError(
+                f"the value of {self.name} lacks the field {name!r}, which has no default here; "
+                "give the field a default, or declare its former name with @formerly"
+            )
+        self.runs_code = self.runs_code or not default.fixed
+        return lambda _, known: default.make(known)
+
+    def _position_of(self, name: str) -> int | None:
+        """Return the position of a written field, by any name that it has or had."""
+        former = (at for at, names in enumerate(self._written) if name in names)
+        return self._taken.get(name, next(former, None))
+
+    def _converting(
+        self, name: str, function: Callable[..., Any], sources: dict[str, Any]
+    ) -> Getter:
+        self.converts = self.runs_code = True
+        self.used.update(sources.values())
+
+        def convert(values: Sequence[Any], _: dict[str, Any]) -> Any:
+            try:
+                return function(**{source: values[at] for source, at in sources.items()})
+            except BaseException as error:
+                if ends_caller(error):
+                    raise
+                why = f"{type(error).__name__}: {text_of(error)}"
+                raise DecodeError(f"converting {name!r} of {self.name} raised {why}") from None
+
+        return convert
+
+    def arranged(self, values: Sequence[Any]) -> list[Any]:
+        """Return the values of the class's fields, in order, from the written ones."""
+        known: dict[str, Any] = {}
+        for name, getter in self._getters:
+            known[name] = getter(values, known)
+        if UNSET in known:  # pydantic remembers which fields have their default
+            unset, taken, converted = known[UNSET], self._taken, self.layout.changes.converted
+            known[UNSET] = tuple(
+                name
+                for name in known
+                if (
+                    self._written[taken[name]][0] in unset
+                    if name in taken
+                    else name not in converted
+                )
+            )
+        return [*known.values()]
+
+    def _adapted(self, *values: Any) -> Any:
+        return self.layout.make(*self.arranged(values))
+
+
+_plans: dict[Any, Plan] = {}
+
+
+def plan_for(shape: Any) -> Plan:
+    """The plan for a shape, or for the name of a class and its number of values by position.
+
+    Raises ``DecodeError``. A failure is not kept, because the module may be imported later.
+    """
+    plan = _plans.get(shape)
+    if (
+        plan is not None
+        and plan.scope.get(plan.top) is plan.found
+        and sys.modules.get(plan.module_name) is plan.module
+    ):
+        return plan
+    if type(shape) is bytes:
+        names, fields, defaults = _read_shape(shape)
+        plan = Plan(_layout(names), fields, defaults)
+    else:
+        plan = _by_position(*shape)
+    if len(_plans) >= MAX_PLANS:
+        _plans.clear()
+    _plans[shape] = plan
+    return plan
+
+
+def _layout(names: Any) -> Layout:
+    kind = loaded(names)
+    layout = layout_of(kind) if isinstance(kind, type) else None
+    if layout is None:
+        raise DecodeError(f"{newest(names)} is not a data class")
+    return layout
+
+
+def positions_of(layout: Layout) -> list[str]:
+    """The names of the values that are written by position: the declared order, then the rest."""
+    order, renamed = layout.changes.order or (), layout.changes.renamed
+    later = [name for name in layout.names if {name, *renamed.get(name, ())}.isdisjoint(order)]
+    return [*order, *later]
+
+
+def _by_position(name: Any, count: int) -> Plan:
+    layout = _layout(name)
+    fields = positions_of(layout)
+    if count > len(fields):
+        raise DecodeError(
+            f"{name} has {len(fields)} fields here and {count} there; the value has no field "
+            "names, so declare its fields with @formerly(order=[...])"
+        )
+    return Plan(layout, fields[:count], {})

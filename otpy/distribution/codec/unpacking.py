@@ -1,0 +1,371 @@
+"""Making values from what MessagePack has decoded, the innermost first.
+
+An instance or name that cannot be made here becomes a ``Missing``, which replaces the instance
+around it in turn. The whole value is refused only if a ``Missing`` is left at the end. So a field
+that this node does not know can be dropped, although its class is unknown, too.
+"""
+
+import enum
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from otpy.distribution.codec import format as tags
+from otpy.distribution.codec.arrays import made_array
+from otpy.distribution.codec.class_code import runs_code
+from otpy.distribution.codec.format import (
+    PID,
+    PLAIN,
+    REF,
+    TUPLE,
+    DecodeError,
+    RunsCode,
+    read,
+    write,
+)
+from otpy.distribution.codec.layouts import LAYOUTS
+from otpy.distribution.codec.matching import Plan, plan_for
+from otpy.distribution.codec.naming import (
+    LateModule,
+    loaded,
+    loaded_function,
+    loaded_module,
+    newest,
+    oldest,
+)
+from otpy.distribution.codec.packing import COLLECTIONS, key_or_none
+from otpy.distribution.codec.text_values import FROM_TEXT
+from otpy.runtime.logger import logger
+from otpy.terms.errors import OtpyError
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.texts import shown
+from otpy.terms.values import is_tuple, type_of
+
+LOG = logger("otpy.mesh")
+_SEQUENCES = (list, tuple, set, frozenset, deque)
+_MAPPINGS = (dict, *COLLECTIONS.values())
+
+
+class Missing:
+    """Stands for a value that cannot be made here. ``key`` has its bytes, if they are known."""
+
+    def __init__(self, error: DecodeError, key: bytes | None = None) -> None:
+        self.why = str(error)
+        self.key = key
+
+
+class Unpacking:
+    """The state of reading one value."""
+
+    parts: Sequence[bytes] = ()  # the buffers that were sent beside the value
+    shared = False  # true on a thread that must not run code of users' classes
+    exact = False  # true if no unknown field may be dropped
+    # Set only when a value needs them.
+    shapes: list[bytes] | None = None
+    missing = False  # true once there is a ``Missing``
+    objects: dict[int, Any] | None = None  # of a graph, by number
+    blanks: dict[int, Any]  # of the graph, still packed
+    unfilled = 0  # blanks that objects hold already
+    postponed: list[tuple[Plan, Any, Sequence[Any]]]  # conversions that wait for the blanks
+
+    def unpack(self, value: Any) -> Any:
+        """Return the value for what MessagePack has decoded, or a ``Missing``."""
+        if type_of(value) is not list:
+            if type_of(value) in PLAIN:
+                return value
+            raise DecodeError(f"a {type_of(value).__name__} stands where no such value may")
+        tag = value[0]
+        if tag == PID:
+            return Pid(value[1], value[2], value[3], value[4])
+        if tag == REF:
+            return Ref(*value[1:])
+        items = [item if type_of(item) in PLAIN else self.unpack(item) for item in value[1:]]
+        return tuple(items) if tag == TUPLE else BUILDERS[tag](self, items)
+
+    def whole(self, value: Any) -> Any:
+        """Return a value that has been unpacked. Raises ``DecodeError`` if a part is missing."""
+        if self.missing and (missing := _missing_in([value])) is not None:
+            raise DecodeError(missing.why)
+        return value
+
+    def miss(self, error: DecodeError, key: bytes | None = None) -> Missing:
+        """Return the ``Missing`` for a value that cannot be made."""
+        self.missing = True
+        return Missing(error, key)
+
+    def shape(self, shape: Any) -> bytes:
+        """Return the shape that an instance has or refers to, and number a new one."""
+        if self.shapes is None:
+            self.shapes = []
+        if type(shape) is not bytes:
+            found: bytes = self.shapes[shape]
+            return found
+        if shape not in self.shapes:
+            self.shapes.append(shape)
+        return shape
+
+    def instance(self, shape: Any, values: Sequence[Any]) -> Any:
+        """Return an instance from its written values, or a ``Missing``."""
+        try:
+            plan = plan_for(shape)
+            if len(values) != plan.count:
+                raise DecodeError(f"{len(values)} values for {plan.count} fields of {plan.name}")
+            if self.shared and plan.runs_code:
+                raise RunsCode
+            if self.missing and (missing := _missing_in(values[at] for at in plan.used)):
+                return Missing(DecodeError(missing.why))
+            if plan.unknown:
+                self._drop_unknown(plan, values)
+            if self.unfilled and plan.converts and plan.layout.can_be_blank:
+                blank = plan.layout.blank()
+                self.postponed.append((plan, blank, values))
+                return blank
+            return plan.make(*values)
+        except DecodeError as error:
+            return self.miss(error)
+
+    def _drop_unknown(self, plan: Plan, values: Sequence[Any]) -> None:
+        """Warn of fields that the class lacks. An exact reader raises ``DecodeError`` instead."""
+        if self.exact:
+            for field in plan.unknown:
+                value = values[field.position]
+                key = value.key if isinstance(value, Missing) else key_or_none(value)
+                if key is None or key != field.default:
+                    raise DecodeError(
+                        f"the value of {plan.name} has the field {field.name!r}, which the class "
+                        "lacks on this node; deploy the newer class here, or declare the field as "
+                        "removed with @formerly"
+                    )
+        elif not plan.layout.warned:
+            plan.layout.warned = True
+            LOG.warning(
+                "values of %s arrive with fields that the class lacks on this node, and are read "
+                "without them: %s",
+                plan.name,
+                ", ".join(field.name for field in plan.unknown),
+            )
+
+    def graph(self, packed: list[Any]) -> Any:
+        """Return the value of a ``GRAPH``: see ``sharing.py``."""
+        _, self.shapes, blanks, *entries = packed
+        objects = self.objects = {}
+        self.postponed = []
+        self.blanks = dict(zip(blanks[::2], blanks[1::2], strict=True))
+        for number, entry in zip(entries[::2], entries[1::2], strict=True):
+            made = self.unpack(entry)
+            if self.missing and (missing := _missing_in([made])) is not None:
+                if number in objects:  # other objects hold its blank already
+                    raise DecodeError(missing.why)
+                made = missing
+            if number in objects:
+                self._fill(objects[number], made)
+                self.unfilled -= 1
+            else:
+                objects[number] = made
+        for plan, blank, values in self.postponed:
+            plan.layout.fill(blank, plan.arranged(values))
+        return objects[0]
+
+    def same(self, number: int) -> Any:
+        """Return an object of the graph, or a blank for it if its turn has not come."""
+        if self.objects is None:
+            raise DecodeError("a shared object outside of a graph")
+        if number not in self.objects:
+            self.objects[number] = self.whole(self.unpack(self.blanks[number]))
+            self.unfilled += 1
+        return self.objects[number]
+
+    def _fill(self, blank: Any, made: Any) -> None:
+        kind = type_of(blank)
+        if self.postponed and self.postponed[-1][1] is made:
+            plan, _, values = self.postponed[-1]
+            self.postponed[-1] = (plan, blank, values)
+        elif kind in LAYOUTS:
+            LAYOUTS[kind].fill(blank, LAYOUTS[kind].values(made))
+        elif kind is list or kind is deque:
+            blank.extend(made)
+        elif kind is set:
+            blank.update(made)
+        else:
+            for key, value in made.items():  # ``update`` of a Counter adds
+                blank[key] = value
+
+
+def _missing_in(values: Iterable[Any]) -> Missing | None:
+    """Return a ``Missing`` among some values or in their containers."""
+    left, seen = [*values], set[int]()
+    while left:
+        value = left.pop()
+        kind = type_of(value)
+        if kind is Missing:
+            missing: Missing = value
+            return missing
+        if (kind in _SEQUENCES or kind in _MAPPINGS) and id(value) not in seen:
+            seen.add(id(value))
+            left += value if kind in _SEQUENCES else (*value, *value.values())
+    return None
+
+
+def _made_record(reader: Unpacking, items: list[Any]) -> Any:
+    return reader.instance(reader.shape(items.pop(0)), items)
+
+
+def _made_data(reader: Unpacking, items: list[Any]) -> Any:
+    return reader.instance((items.pop(0), len(items)), items)
+
+
+def _made_rows(reader: Unpacking, items: list[Any]) -> list[Any]:
+    shape, *columns = items
+    if set(map(type_of, columns)) != {list} or len(set(map(len, columns))) > 1:
+        raise DecodeError("rows without a list for each field")
+    if shape is None:
+        return [*zip(*columns, strict=True)]
+    shape = reader.shape(shape)
+    try:
+        plan = plan_for(shape)
+    except DecodeError as error:
+        return [reader.miss(error)] * len(columns[0])
+    if plan.unknown or plan.converts or reader.missing or len(columns) != plan.count:
+        return [reader.instance(shape, row) for row in zip(*columns, strict=True)]
+    if reader.shared and plan.runs_code:
+        raise RunsCode
+    return [*map(plan.make, *columns)]
+
+
+def _made_blank(reader: Unpacking, items: list[Any]) -> Any:
+    layout = plan_for(reader.shape(items[0])).layout
+    if not layout.can_be_blank:
+        raise DecodeError(f"a circle cannot lead through a {layout.kind.__qualname__}")
+    return layout.blank()
+
+
+def joined(whole: Any, slices: Iterable[Any]) -> Any:
+    """Add slices to a list or dict, which is None before the first."""
+    for one in slices:
+        if whole is None:
+            whole = one
+        elif type_of(whole) is dict:
+            whole.update(one)
+        else:
+            whole += one
+    return whole
+
+
+def _made_named(reader: Unpacking, items: list[Any]) -> Any:
+    (names,) = items
+    try:
+        return loaded_function(names)
+    except DecodeError as error:
+        return reader.miss(error)
+
+
+def _made_enum(reader: Unpacking, items: list[Any]) -> Any:
+    names, member = items
+    try:
+        kind = loaded(names)
+        if not (isinstance(kind, type) and issubclass(kind, enum.Enum)):
+            raise DecodeError(f"{newest(names)} is not an enum")
+        if reader.shared and runs_code(kind):
+            raise RunsCode
+        if is_tuple(member):
+            if not issubclass(kind, enum.Flag):
+                raise DecodeError(f"{newest(names)} is not a flag")
+            (bits,) = member
+            return kind(bits)
+        if member not in kind.__members__:
+            raise DecodeError(f"{newest(names)} has no member {shown(member):.80} on this node")
+        return kind[member]
+    except DecodeError as error:
+        return reader.miss(error, write((tags.ENUM, oldest(str(names)), member)))
+
+
+def _made_collection(reader: Unpacking, items: list[Any]) -> Any:
+    name, content, option = items
+    kind = COLLECTIONS.get(name)
+    if isinstance(option, Missing):
+        return option
+    if kind is None:
+        return reader.miss(DecodeError(f"this version of Python has no {shown(name):.40}"))
+    if type_of(content) is not (list if kind is deque else dict):
+        raise DecodeError(f"a {name} of a {type_of(content).__name__}")
+    if kind is deque:
+        return deque(content, option)
+    return defaultdict(option, content) if kind is defaultdict else kind(content)
+
+
+def _made_array(reader: Unpacking, items: list[Any]) -> Any:
+    description, shape, fortran, data = items
+    if type(data) is not bytes:
+        raise DecodeError("an array without bytes")
+    memory: Any
+    if any(data is part for part in reader.parts):  # nothing else has this bytes object
+        from otpy.distribution import raw_bytes  # ctypes takes 4 ms to import
+
+        memory = raw_bytes.writable(data)
+    else:
+        memory = bytearray(data)
+    try:
+        return made_array(description, shape, fortran, memory)
+    except DecodeError as error:
+        return reader.miss(error)
+
+
+def _made_module(reader: Unpacking, items: list[Any]) -> Any:
+    (name,) = items
+    module = loaded_module(name)
+    if module is None and reader.exact:
+        return reader.miss(
+            DecodeError(f"{name} is not loaded on this node; import it here as well")
+        )
+    return module or LateModule(name)
+
+
+def _made_error(reader: Unpacking, items: list[Any]) -> Any:
+    kind, args, state = items
+    if reader.missing and (missing := _missing_in(items)) is not None:
+        return missing
+    if not (isinstance(kind, type) and issubclass(kind, OtpyError)):
+        raise DecodeError(f"{shown(kind):.80} is not an exception of otpy")
+    if reader.shared and kind.__module__.partition(".")[0] != "otpy":
+        raise RunsCode
+    error = kind.__new__(kind)
+    error.args = args
+    vars(error).update(state)
+    return error
+
+
+def _made_part(reader: Unpacking, items: list[Any]) -> bytes:
+    number = items[0]
+    if type(number) is not int or not 0 <= number < len(reader.parts):
+        raise DecodeError(f"a part {shown(number):.40} that did not come")
+    return reader.parts[number]
+
+
+# By tag: the function that makes a value from the items after the tag.
+BUILDERS: dict[int, Callable[[Unpacking, list[Any]], Any]] = {
+    TUPLE: lambda _, items: tuple(items),
+    tags.LIST: lambda _, items: items,
+    tags.DICT: lambda _, items: dict(zip(items[::2], items[1::2], strict=True)),
+    tags.SET: lambda _, items: set(items),
+    tags.FROZENSET: lambda _, items: frozenset(items),
+    PID: lambda _, items: Pid(*items),
+    REF: lambda _, items: Ref(*items),
+    tags.BIG: lambda _, items: int(items[0], 16),
+    tags.NAMED: _made_named,
+    tags.DATA: _made_data,
+    tags.ENUM: _made_enum,
+    tags.TEXT: lambda _, items: FROM_TEXT[items[0]](*items[1:]),
+    tags.BYTEARRAY: lambda _, items: bytearray(items[0]),
+    tags.PART: _made_part,
+    tags.RECORD: _made_record,
+    tags.ROWS: _made_rows,
+    tags.NATIVE: lambda _, items: read(items[0]),
+    tags.PAIRS: lambda _, items: dict(zip(items[0], items[1], strict=True)),
+    tags.JOINED: lambda _, items: joined(None, items),
+    tags.COLLECTION: _made_collection,
+    tags.ARRAY: _made_array,
+    tags.MODULE: _made_module,
+    tags.ERROR: _made_error,
+    tags.SAME: lambda reader, items: reader.same(items[0]),
+    tags.BLANK: _made_blank,
+}
