@@ -39,10 +39,10 @@ def entries(node: Node, own: bool) -> Iterator[dict[str, Any]]:
                 leads=False,
                 schedule=planned.entry.expression,
                 zone=planned.entry.zone,
-                next=_text(scheduler.due_at.get(name)),
-                last=_text(_slot(scheduler.last.get(name))),
+                next=_text(scheduler.timetable.due_at.get(name)),
+                last=_text(_slot(scheduler.timetable.last.get(name))),
                 running=running.count(name),
-                paused=name in scheduler.paused,
+                paused=name in scheduler.timetable.paused,
                 silent=scheduler.silent,
             )
 

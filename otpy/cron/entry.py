@@ -95,7 +95,8 @@ class Entry:
     @property
     def terms(self) -> Terms:
         """The options that decide about slots in the ledger."""
-        return Terms(self.promise, self.overlap, self.queue, self.max_attempts)
+        latest = max(self.max_lateness, LEAST_GRACE) + self.jitter
+        return Terms(self.promise, self.overlap, self.queue, self.max_attempts, latest)
 
     @property
     def schedule(self) -> str:

@@ -18,7 +18,7 @@ from otpy.cron.entry import Planned
 from otpy.cron.job_body import Attempt, Runner
 from otpy.cron.job_code import CODE_ENDED, CodeOfNode, JobCode
 from otpy.cron.job_problems import JobProblems
-from otpy.cron.ledger import Claim, Database, End, State, Turn
+from otpy.cron.ledger import Claim, End, Ledger, State, Turn
 from otpy.cron.options import CronOptions
 from otpy.cron.slot import Slot, SlotTransaction
 from otpy.machines.cron import YEAR
@@ -97,14 +97,15 @@ class Jobs:
         options: CronOptions,
         planned: Mapping[str, Planned],
         paused: Container[str],
-        database: Database,
+        ledger: Ledger,
         record: Callable[[End], None],
     ) -> None:
         self.node = node
         self.me = current()
         self.planned = planned
         self.paused = paused
-        self.database = database
+        self.ledger = ledger
+        self.database = ledger.database
         self.record = record
         self.around = options.get("around")
         limits = options.get("queues", {})
@@ -197,9 +198,9 @@ class Jobs:
         runner = self.runners.get(claim.name)
         if runner is None:
             runner = self.runners[claim.name] = Runner(entry.job, self.around)
-        database = self.database
+        ledger = self.ledger
         slot = Slot(
-            claim.name, claim.at, claim.attempt, claim.id, lambda: SlotTransaction(database, claim)
+            claim.name, claim.at, claim.attempt, claim.id, lambda: SlotTransaction(ledger, claim)
         )
         body = Attempt(runner, slot)
         try:
@@ -216,7 +217,7 @@ class Jobs:
         self.code.add(job.code)
         job.body, job.pid, job.began = body, proc.pid, self.node.clock.now()
         if claim.at is not None and claim.attempt == 1:
-            job.late = (database.now() - claim.at).total_seconds()
+            job.late = (self.database.now() - claim.at).total_seconds()
         if entry.timeout is not None:
             job.limit_timer = self.timer(TIME_LIMIT, job, entry.timeout)
         if entry.overlap in WAITING_OVERLAPS:

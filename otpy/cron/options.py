@@ -15,6 +15,7 @@ class CronOptions(TypedDict, total=False):
 
     crontab: Required[Any]
     ledger: Any
+    schema: str | None
     queues: dict[str, int]
     around: Any
     name: str

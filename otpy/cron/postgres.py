@@ -3,123 +3,340 @@
 Whether a slot is due is judged by the server's clock, so a node whose clock is fast runs nothing
 early. A transaction begins with a lock that all ledgers of the database share. The lock ends with
 the transaction, so a pooler may stand between.
+
+The server ends a transaction whose client falls silent, and so frees its locks. It counts a client
+as idle only between two messages of the simple protocol, not within a pipeline. So values are bound
+here, and several statements travel as one message.
 """
 
+import re
+import threading
 import time
-from collections.abc import Generator, Sequence
-from contextlib import contextmanager
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from itertools import chain
+from typing import TYPE_CHECKING, Any, Final
 
-from otpy.cron.ledger import FORMAT, SCHEMA, Database
+from otpy.cron.database import (
+    SCHEMA,
+    STATE_FORMAT,
+    TABLES,
+    WAITING_INDEX,
+    Database,
+    Row,
+    check_format,
+    stored_format,
+)
 from otpy.election.postgres import NO_RIGHT, database_of
-from otpy.terms.errors import StoreError, StoreRefused
+from otpy.runtime.logger import logger
+from otpy.terms.errors import BadArgument, StoreError, StoreRefused
+from otpy.terms.secrets import trimmed
+from otpy.terms.texts import shown
 from otpy.terms.values import INFINITE
 
 if TYPE_CHECKING:
     from otpy.election._postgres_connection import Connection
 
-REQUEST_TIMEOUT = 5.0  # seconds that each request may take
+LOG = logger("otpy.cron")
 LOCK_NUMBER = 0x6F747079  # "otpy": the number of the advisory lock
-# A slot that a crash of the server could set back to "waiting" would run twice.
-BEGIN = f"""
-SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
-SET LOCAL synchronous_commit = on;
-SET LOCAL statement_timeout = '{REQUEST_TIMEOUT:g}s';
-SELECT pg_advisory_xact_lock({LOCK_NUMBER});
+LONGEST_NAME = 63  # bytes of an identifier
+TABLE = re.compile(rf"\b({'|'.join(TABLES)})\b(?!\.)")
+
+# Seconds. A node that waits for the lock outlasts a silent holder.
+IDLE_TIMEOUT = 3.0  # for which the server waits for the holder of the ledger's locks
+LOCK_TIMEOUT = 4.0  # for which a statement waits for a lock
+STATEMENT_TIMEOUT = 4.5
+TRANSACTION_TIMEOUT = 60.0  # of the ledger's own, where the server knows that limit
+HEARTBEAT_INTERVAL = 1.0  # between two signs of life in a job's transaction
+LONGEST_TIMEOUT = 2**31 - 1  # milliseconds that the server accepts
+
+# SQLSTATEs.
+READ_ONLY = "25006"
+NO_SCHEMA = "3F000"
+LOCK_NOT_AVAILABLE = "55P03"
+PROTOCOL_VIOLATION = "08P01"  # of every error that PgBouncer raises itself
+
+RIGHTS = ("SELECT", "INSERT", "UPDATE", "DELETE")
+GRANT = f"GRANT {', '.join(RIGHTS)} ON {', '.join(TABLES)} TO ..."
+CLOCK: Final = "SELECT extract(epoch FROM clock_timestamp())::float8"
+# Nodes of otpy 0.2 set no limit, so a silent one would keep the lock for hours.
+END_SILENT_HOLDER: Final = """
+SELECT pg_terminate_backend(pid) FROM pg_locks JOIN pg_stat_activity USING (pid)
+WHERE locktype = 'advisory' AND granted AND (classid, objid, objsubid) = (0, %(lock)s, 1)
+AND datname = current_database() AND application_name = current_setting('application_name')
+AND wait_event_type = 'Client' AND state_change < now() - %(seconds)s * interval '1 second'
+"""
+# The schemas with a ledger that the search path does not lead to, and whether a role owns each.
+OTHER_LEDGERS = """
+SELECT nspname::text, nspname IN (SELECT rolname FROM pg_roles)
+FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+WHERE relname = ? AND pg_class.oid IS DISTINCT FROM to_regclass(?) ORDER BY 1
 """
 
 
 class PostgresTransaction:
-    """A transaction."""
+    """A transaction. Each round trip has a deadline of its own."""
 
-    def __init__(self, connection: "Connection") -> None:
+    def __init__(self, database: "PostgresDatabase", connection: "Connection") -> None:
+        import psycopg
+        from psycopg.rows import tuple_row
+
+        self.database = database
         self.connection = connection
+        self._cursor = psycopg.ClientCursor(connection, row_factory=tuple_row)
+        self._unsent: list[str] = []
 
-    def rows(self, sql: str, *values: Any) -> list[tuple[Any, ...]]:
+    def rows(self, sql: str, *values: Any) -> list[Row]:
         """Return the rows of a query."""
-        return self.connection.execute(_query(sql), values).fetchall()
+        self.change(sql, *values)
+        return self._cursor.fetchall()
 
     def change(self, sql: str, *values: Any) -> int:
         """Make a change, and return the number of rows."""
-        return self.connection.execute(_query(sql), values).rowcount
+        self.write(sql, *values)
+        message, self._unsent = ";\n".join(self._unsent), []
+        self.connection.until = time.monotonic() + self.database.request_timeout
+        self._cursor.execute(message.encode(self.connection.info.encoding))
+        while self._cursor.nextset():
+            pass
+        return self._cursor.rowcount
 
-    def each(self, sql: str, values: Sequence[tuple[Any, ...]]) -> None:
-        """Make a change for each tuple of values."""
+    def write(self, sql: str, *values: Any) -> None:
+        """Make a change with the next round trip."""
         if values:
-            with self.connection.cursor() as cursor:
-                cursor.executemany(_query(sql), values)
+            query = self.database.qualified(sql.replace("?", "\0")).replace("%", "%%")
+            self._unsent.append(self._cursor.mogrify(query.replace("\0", "%s").encode(), values))
+        else:
+            self._unsent.append(self.database.qualified(sql))
 
-
-def _has_tables(made: PostgresTransaction) -> bool:
-    return made.rows("SELECT to_regclass('otpy_cron_number') IS NOT NULL") == [(True,)]
-
-
-def _check_format(made: PostgresTransaction) -> None:
-    found = made.rows("SELECT value FROM otpy_cron_number WHERE name = 'format'")
-    if found and found[0][0] > FORMAT:
-        raise StoreRefused(f"a later version of otpy made this ledger (format {found[0][0]})")
-
-
-def _query(sql: str) -> bytes:
-    return sql.replace("?", "%s").encode()
+    def limit(self, **seconds: float) -> None:
+        """Set time limits of the server for this transaction."""
+        for name, limit in seconds.items():
+            self.write(f"SET LOCAL {name} = {min(round(limit * 1000), LONGEST_TIMEOUT)}")
 
 
 class PostgresDatabase(Database):
-    """A PostgreSQL database. Raises ``BadArgument`` if libpq cannot understand the URL."""
+    """A PostgreSQL database. Raises ``BadArgument`` if libpq cannot understand the URL.
 
-    def __init__(self, url: str) -> None:
-        self._url = url
+    Without ``schema`` the role's search path leads to the tables.
+    """
+
+    has_snapshots = True
+
+    def __init__(self, url: str, schema: str | None = None) -> None:
+        self.url = url
+        self.schema = schema
         self._connections = database_of(url)
         self._ahead: float | None = None  # seconds from the monotonic clock to the server's
+        self._is_checked = False  # whether what only deserves a warning has been looked at
+        self._heartbeat: _Heartbeat | None = None
+
+    def in_schema(self, schema: object) -> "PostgresDatabase":
+        name = trimmed(schema) if isinstance(schema, str) else ""
+        if not (name.isprintable() and 0 < len(name.encode()) <= LONGEST_NAME):
+            raise BadArgument(
+                f"schema={shown(schema)}; expected a name of 1 to {LONGEST_NAME} bytes"
+            )
+        return PostgresDatabase(self.url, name)
+
+    def qualified(self, sql: str) -> str:
+        """Return a statement with the schema before each table."""
+        if self.schema is None:
+            return sql
+        return TABLE.sub(lambda found: f"{self._quoted_schema}.{found[0]}", sql)
+
+    @property
+    def _quoted_schema(self) -> str:
+        return '"{}"'.format((self.schema or "").replace('"', '""'))
+
+    # The tables.
 
     def open(self) -> None:
+        if not self._is_checked:
+            self._check_pooler()
         with self.transaction() as made:
-            if _has_tables(made):
-                _check_format(made)
-                return  # without the right to create them, the statements would fail all the same
-            try:
-                for statement in SCHEMA:
-                    made.change(statement)
-                made.change("INSERT INTO otpy_cron_number VALUES ('format', ?)", FORMAT)
-            except Exception as error:
-                if getattr(error, "sqlstate", None) != NO_RIGHT:
-                    raise
-                schema = ";\n".join(SCHEMA)
-                raise StoreRefused(f"{error}. Its owner must run:\n{schema};") from None
+            if not all(self._has(made, *TABLES)):
+                self._create(made)
+            wanted = [(self.qualified(table), right) for table in TABLES for right in RIGHTS]
+            rights = ", ".join(["has_table_privilege(?, ?)"] * len(wanted))
+            if not all(made.rows(f"SELECT {rights}", *chain.from_iterable(wanted))[0]):
+                raise StoreRefused(f"PostgreSQL: the role lacks a right. {self._grant}")
+            check_format(stored_format(made))
+            others = [] if self._is_checked else self._others(made)
+            prefix = "" if self.schema is None else f"{self._quoted_schema}."
+            has_index = self._is_checked or all(self._has(made, f"{prefix}otpy_cron_waiting"))
+        if others:
+            LOG.warning("%s", _beside(others))
+        if not has_index:
+            self._add_index()
+        self._is_checked = True
 
     def exists(self) -> bool:
-        with self.transaction() as made:
-            return _has_tables(made)
+        with self.reading() as made:
+            return all(self._has(made, *TABLES))
+
+    def _has(self, made: PostgresTransaction, *names: str) -> Row:
+        found = ", ".join(["to_regclass(?) IS NOT NULL"] * len(names))
+        return made.rows(f"SELECT {found}", *map(self.qualified, names))[0]
+
+    def _others(self, made: PostgresTransaction) -> list[Row]:
+        return [] if self.schema is not None else made.rows(OTHER_LEDGERS, TABLES[-1], TABLES[-1])
+
+    def _create(self, made: PostgresTransaction) -> None:
+        """Create the tables, unless another role has done so in a schema of its own."""
+        ((is_own, is_chosen, is_missing),) = made.rows(
+            "SELECT current_schema() = current_user, "
+            "(SELECT source = 'client' FROM pg_settings WHERE name = 'search_path'), "
+            "NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = ?)",
+            self.schema,
+        )
+        others = self._others(made)
+        by_accident = not is_chosen and (is_own or any(is_of_role for _, is_of_role in others))
+        if others and by_accident and not any(self._has(made, *TABLES)):
+            raise StoreRefused(_beside(others))
+        statements = [*SCHEMA, STATE_FORMAT]
+        if self.schema is not None and is_missing:
+            statements.insert(0, f"CREATE SCHEMA {self._quoted_schema}")
+        try:
+            for statement in statements[:-1]:
+                made.write(statement)
+            made.change(statements[-1])
+        except Exception as error:
+            if getattr(error, "sqlstate", None) not in (NO_RIGHT, NO_SCHEMA):
+                raise
+            script = self.qualified(";\n".join([*statements, GRANT]))
+            raise StoreRefused(f"{error}. Its owner must run:\n{script};") from None
+        LOG.info("cron has created its tables in PostgreSQL")
+
+    def _add_index(self) -> None:
+        """Add the index that ledgers of otpy 0.2 lack, if the role may."""
+        try:
+            with self.transaction() as made:
+                made.write(WAITING_INDEX)
+        except StoreError as error:
+            cause, index = error.__cause__ or error, self.qualified(WAITING_INDEX)
+            LOG.info("cron cannot add an index that speeds up backfills (%s): %s", cause, index)
+
+    def _check_pooler(self) -> None:
+        """Refuse a pooler that passes single statements but no transaction.
+
+        PgBouncer has one code for all its errors, so one failure could also be an outage.
+        """
+        for tries_left in (1, 0):
+            self._connected()
+            try:
+                with self.reading():
+                    return
+            except StoreError as error:
+                cause = error.__cause__
+                if _state(cause) != PROTOCOL_VIOLATION:
+                    raise
+                if not tries_left:
+                    raise StoreRefused(
+                        f"{error}. Cron needs transactions: give PgBouncer pool_mode = transaction"
+                    ) from cause
+
+    @property
+    def _grant(self) -> str:
+        usage = (
+            "" if self.schema is None else f"GRANT USAGE ON SCHEMA {self._quoted_schema} TO ...; "
+        )
+        return f"The owner of the tables must run: {usage}{self.qualified(GRANT)};"
+
+    # Transactions.
 
     @contextmanager
     def transaction(self, exclusive: bool = True) -> Generator[PostgresTransaction, None, None]:
+        if not exclusive:
+            with self._of_job() as made:
+                yield made
+            return
+        with self.reading() as made:
+            # A slot that a crash of the server could set back to "waiting" would run twice.
+            made.write("SET LOCAL synchronous_commit = on")
+            made.change(f"SELECT pg_advisory_xact_lock({LOCK_NUMBER})")
+            yield made
+
+    @contextmanager
+    def reading(self) -> Generator[PostgresTransaction, None, None]:
         import psycopg
 
         connection = self._connected()
+        made = PostgresTransaction(self, connection)
+        made.write("BEGIN ISOLATION LEVEL READ COMMITTED")
+        made.limit(
+            idle_in_transaction_session_timeout=IDLE_TIMEOUT,
+            lock_timeout=LOCK_TIMEOUT,
+            statement_timeout=STATEMENT_TIMEOUT,
+        )
+        if connection.info.server_version >= 120000:  # for a client that reads no answer
+            made.limit(tcp_user_timeout=IDLE_TIMEOUT)
+        if connection.info.server_version >= 170000:
+            made.limit(transaction_timeout=TRANSACTION_TIMEOUT)
+        try:
+            yield made
+            made.change("COMMIT")
+        except (psycopg.Error, TimeoutError) as error:
+            raise self._error(error) from error
+        except BaseException:
+            self._connections.close()
+            raise
+
+    def _error(self, error: Exception) -> StoreError:
+        """Give up the connection after an error, and return what to raise."""
+        state, why = _state(error), str(error).strip()
+        if state in (None, READ_ONLY):  # the next connection may lead to another server
+            return StoreError(self._connections.failed(why))
+        self._connections.close()
+        if state == NO_RIGHT:
+            return StoreRefused(f"PostgreSQL: {why}. {self._grant}")
+        if state == LOCK_NOT_AVAILABLE:
+            values = {"lock": LOCK_NUMBER, "seconds": IDLE_TIMEOUT}
+            with suppress(StoreError):  # the role may lack the right
+                self._connections.ask(END_SILENT_HOLDER, values, self.request_timeout)
+            why += "; pg_stat_activity shows the session that holds the lock"
+        return StoreError(f"PostgreSQL: {why}")
+
+    @contextmanager
+    def _of_job(self) -> Generator[PostgresTransaction, None, None]:
+        """Return a transaction whose statements may take any time, and raise psycopg's errors."""
+        import psycopg
+
+        connection = self._connected()
+        made = PostgresTransaction(self, connection)
+        connection.until = time.monotonic() + self.request_timeout
+        has_begun = False
         try:
             with connection.transaction():
-                if exclusive:
-                    connection.execute(BEGIN.encode())
-                else:
-                    connection.until = INFINITE  # the user's statements may take any time
-                yield PostgresTransaction(connection)
-                connection.until = time.monotonic() + REQUEST_TIMEOUT
-        except BaseException as error:
-            if connection.pgconn.transaction_status != psycopg.pq.TransactionStatus.IDLE:
-                self._connections.close()
-            if exclusive and isinstance(error, (psycopg.Error, TimeoutError)):
-                raise StoreError(f"PostgreSQL: {str(error).strip()}") from error
-            raise  # as the user's own statements raised it
+                made.limit(idle_in_transaction_session_timeout=self.idle_limit)
+                # These notice a host that vanishes in the middle of a pipeline or a COPY.
+                made.write("SET LOCAL tcp_keepalives_idle = 5; SET LOCAL tcp_keepalives_count = 5")
+                made.change("SET LOCAL tcp_keepalives_interval = 2")
+                has_begun, connection.until = True, INFINITE
+                # What the ledger writes here locks the row of the slot, for which others wait.
+                made.limit(idle_in_transaction_session_timeout=IDLE_TIMEOUT)
+                made.limit(lock_timeout=LOCK_TIMEOUT)
+                self._heartbeat = _Heartbeat(connection)
+                try:
+                    yield made
+                finally:
+                    connection.until = time.monotonic() + self.request_timeout
+                    self._heartbeat.stop()
+        except (psycopg.Error, TimeoutError) as error:
+            if has_begun:
+                raise
+            raise self._error(error) from error
+
+    @property
+    def may_conflict(self) -> bool:
+        return self._heartbeat is None or self._heartbeat.isolation != "read committed"
 
     def _connected(self) -> "Connection":
         """Return a connection that works, and compare the clocks."""
-        ask = "SELECT extract(epoch FROM clock_timestamp())::float8"
-        (((server,),),) = self._connections.ask(ask, {}, REQUEST_TIMEOUT)
+        (((server,),),) = self._connections.ask(CLOCK, {}, self.request_timeout)
         self._ahead = server - time.monotonic()
-        connection = self._connections.connected(time.monotonic() + REQUEST_TIMEOUT)
-        connection.until = time.monotonic() + REQUEST_TIMEOUT
-        return connection
+        return self._connections.connected(time.monotonic() + self.request_timeout)
 
     def now(self) -> datetime:
         if self._ahead is None:
@@ -127,7 +344,53 @@ class PostgresDatabase(Database):
         return datetime.fromtimestamp(time.monotonic() + (self._ahead or 0.0), UTC)
 
     def again(self) -> "PostgresDatabase":
-        return PostgresDatabase(self._url)
+        return PostgresDatabase(self.url, self.schema)
 
     def close(self) -> None:
         self._connections.close()
+
+
+class _Heartbeat:
+    """Keeps the transaction of a job from counting as idle while its program runs.
+
+    ``SHOW`` takes no snapshot, so the job can still choose its isolation level.
+    """
+
+    def __init__(self, connection: "Connection") -> None:
+        self.connection = connection
+        self.isolation: str | None = None
+        self._stopped = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="otpy-cron-heartbeat", daemon=True)
+        self._thread.start()
+
+    def _run(self) -> None:
+        import psycopg
+        from psycopg.pq import PipelineStatus, TransactionStatus
+        from psycopg.rows import tuple_row
+
+        connection, idle = self.connection, (TransactionStatus.INTRANS, TransactionStatus.INERROR)
+        while not self._stopped.wait(HEARTBEAT_INTERVAL) and not connection.closed:
+            with suppress(psycopg.Error, TimeoutError):  # the job's next statement fails too
+                info = connection.info
+                if info.transaction_status in idle and info.pipeline_status == PipelineStatus.OFF:
+                    cursor = psycopg.ClientCursor(connection, row_factory=tuple_row)
+                    ((self.isolation,),) = cursor.execute("SHOW transaction_isolation").fetchall()
+
+    def stop(self) -> None:
+        """End the heartbeat, and wait until it has left the connection."""
+        self._stopped.set()
+        self._thread.join()
+
+
+def _state(error: BaseException | None) -> str | None:
+    return getattr(error, "sqlstate", None)
+
+
+def _beside(others: list[Row]) -> str:
+    schema = others[0][0]
+    return (
+        f"the schema {schema!r} of this database has a ledger of cron that this role's search_path "
+        "does not lead to. With a ledger for each role, each would run every slot. To share that "
+        f'one, give Cron the option {{"schema": "{schema}"}}; for a separate application, name '
+        "its own schema"
+    )

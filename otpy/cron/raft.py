@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from otpy import ra
-from otpy.cron.ledger import SCHEMA, Database
+from otpy.cron.database import SCHEMA, Database, check_format, stored_format
 from otpy.cron.sqlite import SqliteTransaction
 from otpy.machines.cron_ledger import LOCK_TIME, Changes, whole
 from otpy.ra._requests import store_errors
@@ -41,15 +41,16 @@ class RaftDatabase(Database):
 
     def __init__(self, cluster: str = CLUSTER) -> None:
         self.cluster = cluster
-        self._who = ""
+        self._who = ""  # names the latest transaction
+        self._may_hold_lock = False  # for a transaction of which a command went unanswered
         self._version = -1  # of the copy; -1 if it has to be made anew
         self._copy: sqlite3.Connection | None = None
         self._clock: Clock | None = None
         self._ahead = 0.0  # seconds from this node's monotonic clock to the leader's
 
     def open(self) -> None:
-        with self.transaction():
-            pass
+        with self.transaction() as made:
+            check_format(stored_format(made))
 
     def exists(self) -> bool:
         self.open()
@@ -68,7 +69,9 @@ class RaftDatabase(Database):
             copy.execute("BEGIN")
             yield SqliteTransaction(copy)
             changes = _changes(copy)
-            if self._command("commit", changes) != "committed":
+            answer = self._command("commit", changes)
+            self._may_hold_lock = False
+            if answer != "committed":
                 raise StoreError(f"{self._name}: the transaction took more than {LOCK_TIME:g} s")
             copy.execute("COMMIT")
             self._version += bool(changes)
@@ -82,35 +85,51 @@ class RaftDatabase(Database):
 
     def _begin(self) -> sqlite3.Connection:
         """Lock the ledger, and bring the copy up to date."""
-        if self._clock is None:
-            node = current().node
-            self._clock, self._who = node.clock, f"{node.entropy.getrandbits(64):x}"
-        until = self._clock.now() + 2 * LOCK_TIME
+        node = current().node
+        if self._may_hold_lock:
+            self._command("commit", {})
+        # With a new name, a late commit of the transaction before cannot pass for one of this.
+        self._who, self._may_hold_lock = f"{node.entropy.getrandbits(64):x}", True
+        until = node.clock.now() + 2 * LOCK_TIME
+        copied: Changes | None = None
         while True:
             answer: Any = self._command("begin", self._version)
             if answer == "behind":
-                self._read_all()
+                copied = self._read_all(copied)
             elif answer != "locked":
                 break
-            elif self._clock.now() > until:
+            elif node.clock.now() > until:
                 raise StoreError(f"{self._name}: other nodes keep the ledger locked")
             else:
                 process.sleep(LOCK_PAUSE)
         time, missed = answer
-        self._ahead = time - self._clock.now()
+        self._clock, self._ahead = node.clock, time - node.clock.now()
         copy = self._connected()
         for changes in missed:
             _write(copy, changes)
         self._version += len(missed)
         return copy
 
-    def _read_all(self) -> None:
+    def _read_all(self, copied: Changes | None) -> Changes:
+        """Copy all rows, and return them.
+
+        If the copy has the rows ``copied``, only the difference is written. That is quick enough to
+        catch up with busy nodes.
+        """
         with store_errors(self.cluster):
-            self._version, rows = ra.consistent_query(self.cluster, whole).value
-        copy = self._connected()
-        for table in KEYS:
-            copy.execute(f"DELETE FROM {table}")
-        _write(copy, rows)
+            version, rows = ra.consistent_query(
+                self.cluster, whole, timeout=self.request_timeout
+            ).value
+        copy, self._version = self._connected(), -1
+        if copied is None:
+            for table in KEYS:
+                copy.execute(f"DELETE FROM {table}")
+            copied = {}
+        changes: Changes = dict.fromkeys(copied.keys() - rows.keys())
+        _write(copy, changes | {key: row for key, row in rows.items() if copied.get(key) != row})
+        self._version = version
+        found: Changes = rows
+        return found
 
     @may_use_files
     def _connected(self) -> sqlite3.Connection:
@@ -133,6 +152,7 @@ class RaftDatabase(Database):
     def _unlock(self) -> None:
         try:
             self._command("commit", {})
+            self._may_hold_lock = False
         except StoreError:
             pass  # the lock ends by itself
 

@@ -6,10 +6,11 @@ Every node may run it. When a slot is due, each node tries to claim it in the le
 succeeds. So no leader is needed, and a slot that all nodes were down for is found afterwards.
 """
 
-import heapq
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from datetime import datetime, timedelta
 from difflib import get_close_matches
+from functools import partial
+from logging import ERROR, WARNING
 from typing import Any
 
 from otpy.behaviours import gen_server
@@ -17,7 +18,10 @@ from otpy.behaviours.child_spec import ChildSpec, check_may_start
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok, Reply
 from otpy.cron import _listing
+from otpy.cron.claims import Due, End, Verdicts
+from otpy.cron.database import EPOCH, Database, chunks, instant
 from otpy.cron.default_ledger import DefaultDatabase
+from otpy.cron.deploy import Deployment
 from otpy.cron.entry import (
     Planned,
     log_doubts,
@@ -25,26 +29,18 @@ from otpy.cron.entry import (
     rescheduled,
 )
 from otpy.cron.jobs import Jobs
-from otpy.cron.ledger import (
-    EPOCH,
-    Database,
-    Due,
-    End,
-    EntryRow,
-    Ledger,
-    Turn,
-    Verdicts,
-    full_id,
-    slot_id,
-)
+from otpy.cron.ledger import MAX_STEP, Ledger, Turn
 from otpy.cron.options import CronOptions, QuietOptions, check_options
+from otpy.cron.peers import ANSWER, Peers
+from otpy.cron.pruning import Pruning
 from otpy.cron.slot import Slot, SlotLost
+from otpy.cron.timetable import MAX_SLOTS, Timetable, missed_slots, next_runs
 from otpy.cron.urls import ledger_of
-from otpy.machines.cron import delay, plan
 from otpy.machines.crontab import BadExpression
 from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From
 from otpy.terms.errors import (
     BadArgument,
@@ -65,12 +61,13 @@ POLL_INTERVAL = 1.0  # between two polls for what other nodes have written
 RETRY_INTERVAL = 1.0  # between two attempts to use a ledger that does not answer
 CLAIM_TIME = 15.0  # after which another node takes over the slots of one that is silent
 KEEP_ROWS_TIME = 30 * 86_400.0  # for which rows of slots that have ended are kept
-PRUNE_INTERVAL = 86_400.0  # between two removals of old rows
+QUICK_TURN = 2.0  # a transaction that takes less may have more work the next time
 SHUTDOWN_TIMEOUT = 30.0  # for which jobs may go on when the process is shut down
 LAST_SECOND = 1.0  # of these, kept for the ledger
+LAST_ATTEMPTS_TIME = 5.0  # for which a process that stops tries to record the ends of its jobs
 SET_BACK = timedelta(seconds=1)  # by which a clock goes back before that is taken for a change
 
-MAX_SLOTS = 10_000  # of one request
+LEAST_STEP = 10  # entries or slots of one transaction
 MAX_ROWS = 1_000_000  # of one request
 
 
@@ -79,6 +76,7 @@ class Cron(GenServer["Scheduler"]):
 
     - ``ledger``: ``sqlite:///FILE``, ``postgresql://...`` or ``raft``. By default a file in
       ``~/.otpy/cron``, which all programs of the user share whose jobs come from the same folder.
+    - ``schema``: the schema of the tables in PostgreSQL. By default the role's search path decides.
     - ``queues``: how many jobs of a queue run at once on this node, such as ``{"reports": 2}``; 100
       for a queue that is not named.
     - ``around``: a function that returns a context manager, inside which each attempt of each job
@@ -129,6 +127,9 @@ class Cron(GenServer["Scheduler"]):
         match message:
             case str() if message == TICK:
                 state.tick()
+            case (str(word), str(node), entries) if word == ANSWER:
+                if state.peers.answered(node, entries):
+                    state.poll_now()
             case _:
                 state.jobs.handle(message)
 
@@ -142,8 +143,8 @@ class Cron(GenServer["Scheduler"]):
 class Scheduler:
     """The state of one ``Cron`` process.
 
-    Each ``tick`` is one transaction of the ledger. What it changes in this state, and which jobs it
-    starts, follows only when that has succeeded.
+    Each ``tick`` is one transaction of the ledger, with a bounded amount of work. The next one
+    follows at once if work is left. Jobs start only when their claims have been committed.
     """
 
     def __init__(self, options: CronOptions, planned: dict[str, Planned]) -> None:
@@ -151,27 +152,29 @@ class Scheduler:
         self.planned = planned
         self.terms = {name: one.entry.terms for name, one in self.planned.items()}
         self.poll_time = options.get("poll", POLL_INTERVAL)
-        self.keep = options.get("keep", KEEP_ROWS_TIME)
         self.shutdown = options.get("shutdown", SHUTDOWN_TIMEOUT)
         claim_time = options.get("claim_time", CLAIM_TIME)
         self.renewal = claim_time / 3
         self.database: Database = ledger_of(options, planned)
-        self.holder = text_of_pid(process.self_pid())
-        self.ledger = Ledger(self.database, self.holder, claim_time)
+        holder, name = text_of_pid(process.self_pid()), options.get("name", NAME)
+        self.ledger = Ledger(self.database, holder, claim_time)
+        self.timetable = Timetable(planned)
+        self.deployment = Deployment(self.node, str(name), holder, self.timetable)
+        self.roster = self.deployment.roster
+        self.peers = Peers(self.node, name, planned)
+        keep = options.get("keep", KEEP_ROWS_TIME)
+        self.pruning = Pruning(self.node, str(name), self.database, keep, self.roster.known_entries)
+        paused = self.timetable.paused
+        self.jobs = Jobs(self.node, options, planned, paused, self.ledger, self.record)
+        self.problem = Problem(self.node, LOG, "cron_ledger", str(name))
         self.is_open = False
-        self.paused: set[str] = set()
-        self.last: dict[str, datetime] = {}  # the last slot of each entry that was dealt with
-        self.heap: list[tuple[datetime, str]] = []
-        self.due_at: dict[str, datetime] = {}  # of each entry; other items of the heap are old
-        self.found: dict[str, tuple[Planned, datetime, datetime | None]] = {}  # by ``after``
-        self.seen = 0  # the number of the last change of an entry that this process knows
+        self.step = MAX_STEP  # smaller after a failure, which too much work may have caused
         self.ends: list[End] = []  # not in the ledger yet
-        self.jobs = Jobs(self.node, options, planned, self.paused, self.database, self.record)
         self.next_delayed: datetime | None = None
         self.may_wait = True  # whether a slot may wait for the end of a job
         self.now = EPOCH  # by the ledger's clock, at the last tick
-        self.next_poll = self.next_renewal = self.next_prune = float("-inf")
-        self.started = not self.reboots()
+        self.next_poll = self.next_renewal = float("-inf")
+        self.started = not self.deployment.reboots
         self.silent = False
         self.timer: Ref | None = None
         self.woken = False
@@ -182,43 +185,55 @@ class Scheduler:
             self.enter()
         except StoreRefused:
             raise
-        except StoreError:
-            pass  # the first tick tries again, and says so
+        except StoreError as error:
+            self.failed(error)
         self.wake()
-
-    def reboots(self) -> list[str]:
-        """Return the entries that run once per start of the cluster."""
-        return [name for name, one in self.planned.items() if one.expression is None]
 
     # Time.
 
     def tick(self) -> None:
         """Do what is due, and come back when something is."""
         self.woken = False
+        began = self.node.clock.now()
+        self.limit_job_transactions()
         try:
-            if not self.is_open:
-                self.enter()
+            self.enter()
             self.turn()
-            if self.silent:
-                self.silent = False
-                LOG.info("%s: the ledger of cron answers again", self.node.name)
         except StoreError as error:
-            self.report_silence(error)
+            self.failed(error)
+            left = min(RETRY_INTERVAL, self.poll_time) - (self.node.clock.now() - began)
+        else:
+            if self.node.clock.now() >= self.pruning.next_step:
+                self.pruning.step()
+            left = self.seconds_until_due()
         if self.timer is not None:
             process.cancel_timer(self.timer)
-        self.timer = process.send_after(process.self_pid(), TICK, self.seconds_until_due())
+        self.timer = process.send_after(process.self_pid(), TICK, max(0.0, left))
 
-    def report_silence(self, error: StoreError) -> None:
-        """Log that the ledger does not answer, once until it does."""
-        if not self.silent:
-            self.silent = True
-            LOG.warning("%s: cron cannot use its ledger: %s", self.node.name, error)
+    def failed(self, error: StoreError) -> None:
+        """Report that the ledger cannot be used, and check everything when it is back."""
+        self.silent, self.is_open = True, False
+        self.next_poll = self.next_renewal = float("-inf")
+        self.step = max(LEAST_STEP, self.step // 2)
+        self.deployment.forget()
+        text = f"{self.node.name}: cron cannot use its ledger, so no job starts: {error}"
+        self.problem.report(text, ERROR if isinstance(error, StoreRefused) else WARNING)
+
+    def limit_job_transactions(self) -> None:
+        """End the transactions of jobs that keep the ledger locked without need."""
+        for database, (_, pid) in list(self.ledger.job_transactions.items()):
+            database.enforce_limit(pid is not None and pid not in self.node.procs)
 
     def wake(self) -> None:
         """Have a tick after the messages that have arrived already."""
         if not self.woken:
             self.woken = True
             process.send(process.self_pid(), TICK)
+
+    def poll_now(self) -> None:
+        """Have a tick that reads everything."""
+        self.next_poll = self.next_renewal = float("-inf")
+        self.wake()
 
     def record(self, end: End) -> None:
         """Have the end of a job written to the ledger."""
@@ -227,185 +242,113 @@ class Scheduler:
 
     def seconds_until_due(self) -> float:
         """Return the seconds until something is due."""
-        if self.silent:
-            return min(RETRY_INTERVAL, self.poll_time)
-        left = min(self.next_poll, self.next_renewal) - self.node.clock.now()
-        times = [self.heap[0][0]] if self.heap else []
-        if self.next_delayed is not None:
-            times.append(self.next_delayed)
-        if times:
-            left = min(left, (min(times) - self.database.now()).total_seconds())
-        return max(0.0, left)
+        if self.deployment.pending or not self.deployment.has_joined:
+            return 0.0
+        first = min(self.next_poll, self.next_renewal, self.pruning.next_step)
+        left = first - self.node.clock.now()
+        if (at := self.next_due()) is not None:
+            left = min(left, (at - self.database.now()).total_seconds())
+        return left
+
+    def next_due(self) -> datetime | None:
+        """Return when the next slot is due, or may run, by the ledger's clock."""
+        times = (self.timetable.next_due(), self.next_delayed)
+        return min((at for at in times if at is not None), default=None)
+
+    # Transactions.
 
     def enter(self) -> None:
-        """Connect to the ledger, and record the crontab."""
-        self.database.open()
-        with self.ledger.turn() as turn:
-            turn.enter({name: one.entry.schedule for name, one in self.planned.items()})
-            rows, self.seen = turn.entries(), turn.number("change")
-        self.now = self.database.now()
-        self.apply(rows)
-        self.is_open = True
-        if isinstance(self.database, DefaultDatabase):
+        """Connect to the ledger and record the crontab, as far as that is necessary."""
+        deployment = self.deployment
+        if not self.is_open:
+            self.database.open()
+            self.is_open = True
+        if deployment.has_joined:
+            return
+        if deployment.identity is None and isinstance(self.database, DefaultDatabase):
             where = "%s: the ledger of cron is %s, for the programs of this user on this host"
             LOG.info(where, self.node.name, self.database.path)
+        with self.ledger.turn() as turn:
+            found = deployment.join(turn)
+        deployment.joined(*found, instant(turn.now))
+        self.next_poll = self.next_renewal = float("-inf")
+        self.committed()
+        while deployment.has_joined and deployment.pending:
+            with self.ledger.turn() as turn:
+                if deployment.follow(turn, renews=False):
+                    deployment.write_pending(turn, self.step)
+            self.committed()
 
     def turn(self) -> None:
         """Do one transaction: record what has ended, and claim what is due."""
-        clock = self.node.clock.now()
-        now = self.database.now()
+        clock, now = self.node.clock.now(), self.database.now()
         if now < self.now - SET_BACK:
-            self.replan(now)
+            LOG.warning("%s: the clock of cron was set back to %s", self.node.name, now)
+            self.timetable.set_back(now)
         self.now = now
-        due = self.due(now)
-        polls, renews, prunes = (
-            clock >= one for one in (self.next_poll, self.next_renewal, self.next_prune)
-        )
-        if not (due or polls or renews or self.ends or self.is_delayed_due(now)):
+        deployment, first = self.deployment, self.next_due()
+        polls, renews = clock >= self.next_poll, clock >= self.next_renewal
+        is_due = first is not None and first <= now
+        settles = polls or renews or is_due or bool(deployment.pending)
+        if not (settles or self.ends):
             return
-        ends = list(self.ends)
-        claims = self.jobs.claims()
-        start, seen = None, self.seen
-        settles = due or polls or renews or self.may_wait or self.is_delayed_due(now)
-        settles = settles or any(end.state == "waiting" for end in ends)
+        ends, claims = list(self.ends), self.jobs.claims()
+        settles = settles or self.may_wait or any(end.state == "waiting" for end in ends)
+        due: list[Due] = []
         verdicts = None
         with self.ledger.turn() as turn:
-            for end in ends:
-                turn.finish(end)
+            if not deployment.follow(turn, renews or not self.started):
+                return
+            turn.finish_all(ends)
             if renews:
-                turn.renew(claims)
+                turn.renew(claims, self.roster.has_old_nodes)
                 self.jobs.review(turn)
-            if renews or not self.started:
-                start = turn.live()
-                if start is not None and not self.started:
-                    due += [Due(name, f"start {start}", None, True) for name in self.reboots()]
-            changed = turn.entries(seen) if due or polls else []
-            if changed:
-                seen = turn.number("change")
-                due = self.still_due(due, changed)
+            if deployment.pending:
+                deployment.write_pending(turn, self.step)
+            else:
+                due = self.timetable.due(instant(turn.now), self.step)
+            starts = not self.started and self.roster.start is not None
+            if starts:
+                due += [
+                    Due(one, f"start {self.roster.start}", None, True) for one in deployment.reboots
+                ]
             if due:
-                seen = turn.add(due)
-            if settles:
-                verdicts = turn.settle(claims, self.terms, self.jobs.room())
-            if prunes:
-                turn.prune(self.keep)
+                turn.add(due)
+            if settles or due or deployment.pending:
+                room, surveys = self.jobs.room(), polls or renews
+                verdicts = turn.settle(claims, self.terms, room, polls=surveys, step=self.step)
         # The transaction has succeeded.
         del self.ends[: len(ends)]
-        self.seen = seen
-        self.started = self.started or start is not None
-        if due or polls:
+        self.started = self.started or starts
+        if due and not deployment.pending:
+            deployment.seen = turn.number("change")
+        for name, last in {one.name: one.at for one in due if one.at is not None}.items():
+            self.timetable.go_on(name, last)
+        if polls or renews:
             self.next_poll = clock + self.poll_time
+            self.peers.check(self.roster.nodes)
         if renews:
             self.next_renewal = clock + self.renewal
-        if prunes:
-            self.next_prune = clock + PRUNE_INTERVAL
-        self.apply(changed)
-        for one in due:
-            if one.at is not None:
-                self.last[one.name] = one.at
-                if one.reason is not None:
-                    self.jobs.emit(
-                        "skipped", one.name, full_id(one.name, one.slot, True), one.reason
-                    )
-        for name in dict.fromkeys(one.name for one in due):
-            self.schedule(name)
+        if self.node.clock.now() - clock < QUICK_TURN:
+            self.step = min(2 * self.step, MAX_STEP)
+        self.silent = False
+        self.problem.clear(f"{self.node.name}: the ledger of cron answers again")
+        self.committed()
         if verdicts is not None:
             self.carry_out(verdicts)
 
-    def is_delayed_due(self, now: datetime) -> bool:
-        """Return whether the next attempt of a job may begin."""
-        return self.next_delayed is not None and self.next_delayed <= now
-
-    def apply(self, rows: Iterable[EntryRow]) -> None:
-        """Take up what the ledger says of entries: pauses, schedules, slots of other nodes."""
-        for row in rows:
-            planned = self.planned.get(row.name)
-            if planned is None:
-                continue
-            if row.schedule != planned.entry.schedule:
-                try:
-                    self.planned[row.name] = planned.at(row.schedule)
-                except ValueError as error:  # a later version may know more
-                    LOG.error("%s: %s keeps its schedule: %s", self.node.name, row.name, error)
-            (self.paused.add if row.paused else self.paused.discard)(row.name)
-            self.last[row.name] = min(row.last, self.now)  # a clock may have been set back
-            self.schedule(row.name)
-
-    def replan(self, now: datetime) -> None:
-        """Plan all entries anew, because the clock was set back.
-
-        Slots that have run are in the ledger, so they do not run again.
-        """
-        LOG.warning("%s: the clock of cron was set back to %s", self.node.name, now)
-        for name, last in self.last.items():
-            self.last[name] = min(last, now)
-            self.schedule(name)
-
-    def schedule(self, name: str) -> None:
-        """Plan the next slot of an entry."""
-        planned = self.planned[name]
-        self.due_at.pop(name, None)
-        if planned.expression is None or name in self.paused:
-            return
-        following = self.after(planned, self.last[name])
-        if following is not None:
-            at = self.due_at[name] = time_of(planned, following)
-            heapq.heappush(self.heap, (at, name))
-
-    def after(self, planned: Planned, slot: datetime) -> datetime | None:
-        """Return the slot of an entry after ``slot``, without a search if that was the last one."""
-        name = planned.entry.name
-        known = self.found.get(name)
-        if known is not None and known[0] is planned and known[1] == slot:
-            return known[2]
-        expression = planned.expression
-        following = None if expression is None else expression.next_after(slot, planned.zone)
-        self.found[name] = (planned, slot, following)
-        return following
-
-    # Slots.
-
-    def due(self, now: datetime) -> list[Due]:
-        """Return the slots that are due, also those that are left out.
-
-        The entries stay in the heap until the ledger has the slots.
-        """
-        found: list[Due] = []
-        late: list[tuple[datetime, str]] = []
-        while self.heap and self.heap[0][0] <= now:
-            item = heapq.heappop(self.heap)
-            if self.due_at.get(item[1]) == item[0]:
-                late.append(item)
-        for item in late:
-            heapq.heappush(self.heap, item)
-        for name in dict.fromkeys(name for _, name in late):
-            planned = self.planned[name]
-            first = self.after(planned, self.last[name])
-            if first is not None:
-                second = self.after(planned, first)
-                found += due_slots(planned, self.last[name], (first, second), now)
-        return found
-
-    def still_due(self, due: list[Due], changed: Iterable[EntryRow]) -> list[Due]:
-        """Return the slots that no other node has dealt with, and whose entry did not change."""
-        rows = {row.name: row for row in changed}
-
-        def is_due(one: Due) -> bool:
-            row = rows.get(one.name)
-            if row is None or one.at is None:
-                return True
-            same = row.schedule == self.planned[one.name].entry.schedule
-            return same and not row.paused and one.at > row.last
-
-        return [one for one in due if is_due(one)]
+    def committed(self) -> None:
+        """Report what the transactions have ended without running it."""
+        self.deployment.committed()
+        closed, self.ledger.closed = self.ledger.closed, []
+        for id_, name, state, reason in closed:
+            if state != "skipped":
+                LOG.error("%s: %s is %s: %s", self.node.name, id_, state, reason)
+            self.jobs.emit(state, name, id_, reason)
 
     def carry_out(self, verdicts: Verdicts) -> None:
         """Do what the ledger's transaction has decided."""
         self.next_delayed, self.may_wait = verdicts.next_delayed, verdicts.others_open
-        for id_, name, state, reason in verdicts.others:
-            if state != "skipped":
-                LOG.error("%s: %s is %s: %s", self.node.name, id_, state, reason)
-            self.jobs.emit(state, name, id_, reason)
         for claim, reason in verdicts.lost:
             self.jobs.stop(claim, reason)
         for claim in verdicts.run:
@@ -415,28 +358,42 @@ class Scheduler:
 
     def end(self) -> None:
         """Let the jobs finish, and hand on those that cannot."""
-        until = self.node.clock.now() + self.shutdown - LAST_SECOND
-        while self.jobs.claims() and (left := until - self.node.clock.now()) > 0:
-            self.jobs.wait(min(left, self.renewal))
+        clock = self.node.clock
+        until = clock.now() + self.shutdown - LAST_SECOND
+        while self.jobs.claims() and (left := until - clock.now()) > 0:
+            self.jobs.wait(min(left, self.renewal, RETRY_INTERVAL if self.silent else left))
             self.write_down()
         self.jobs.give_up()
+        until = min(until, clock.now() + LAST_ATTEMPTS_TIME)
         if not self.ends:  # the others notice that this node has left, at the latest by its silence
             self.database.request_timeout = LAST_SECOND
-        self.write_down(leave=True)
+        while not self.write_down(leave=True) and (self.ends or self.ledger.is_unsure):
+            if clock.now() + RETRY_INTERVAL > until:
+                ended = ", ".join(f"{end.claim.id} ({end.state})" for end in self.ends[:10])
+                text = "%s: cron stops, but its ledger will take these for interrupted: %s"
+                LOG.error(text, self.node.name, ended or "slots that it has claimed just now")
+                break
+            process.sleep(RETRY_INTERVAL)
         self.database.close()
 
-    def write_down(self, leave: bool = False) -> None:
+    def write_down(self, leave: bool = False) -> bool:
         """Record ends, and keep the claims of the jobs that go on while this process stops."""
+        self.limit_job_transactions()
         try:
             with self.ledger.turn() as turn:
-                for end in self.ends:
-                    turn.finish(end)
-                turn.renew(self.jobs.claims())
+                turn.finish_all(self.ends)
+                turn.renew(self.jobs.claims(), self.roster.has_old_nodes)
                 if leave:
-                    turn.leave()
-            self.ends.clear()
+                    self.deployment.leave(turn)
+                else:
+                    self.roster.stay(turn)
         except StoreError as error:
-            self.report_silence(error)
+            self.failed(error)
+            return False
+        self.silent = False
+        self.ends.clear()
+        self.committed()
+        return True
 
     # Questions.
 
@@ -457,10 +414,9 @@ class Scheduler:
                         None if name is None else self.known(name).entry.name, most
                     )
                 case ("request", name, slot):
-                    return self.change(name, lambda turn: turn.request([Due(name, slot, None)]))
+                    return self.request(name, [Due(name, slot, None)])
                 case ("backfill", name, since, until):
-                    missed = missed_slots(self.known(name), since, until)
-                    return self.change(name, lambda turn: turn.request(missed))
+                    return self.request(name, missed_slots(self.known(name), since, until))
                 case ("pause", name, paused):
                     return self.change(name, lambda turn: turn.pause(name, paused))
                 case ("reschedule", name, expression, zone):
@@ -474,14 +430,38 @@ class Scheduler:
         except (StoreError, BadArgument) as error:
             return error
 
-    def change(self, name: Any, change: Callable[[Turn], Any]) -> Any:
-        """Change what the ledger says of an entry, and poll it at once."""
+    def request(self, name: Any, slots: list[Due]) -> int:
+        """Ask for slots to be run, in steps; return how many are new."""
         self.known(name)
-        with self.ledger.turn() as turn:
-            result = change(turn)
+        return sum(
+            self.change(name, partial(Turn.request, due=part)) for part in chunks(slots, MAX_STEP)
+        )
+
+    def change(self, name: Any, change: Callable[[Turn], Any]) -> Any:
+        """Change what the ledger says of an entry, and poll it at once.
+
+        If the answer to the commit is lost, the change is made again, which does no harm.
+        """
+        self.known(name)
+        results: list[Any] = []
+        while True:
+            attempts = len(results)
+            try:
+                self.enter()
+                with self.ledger.turn() as turn:
+                    results.append(change(turn))
+                break
+            except StoreError as error:
+                self.failed(error)
+                self.wake()
+                if len(results) > attempts and len(results) == 1:
+                    continue
+                if results:
+                    error.add_note("The ledger may have stored the request; see cron.runs().")
+                raise
         self.next_poll = float("-inf")
         self.wake()
-        return result
+        return results[0]
 
     def known(self, name: Any) -> Planned:
         """Return an entry. Raises ``BadArgument``."""
@@ -495,69 +475,6 @@ def check_count(what: str, count: object, most: int) -> None:
     """Raise ``BadArgument`` unless a request asks for a number of things up to ``most``."""
     if not is_whole(count, 0) or count > most:
         raise BadArgument(f"{what}={shown(count)}; expected an int from 0 to {most}")
-
-
-# Slots.
-
-
-def time_of(planned: Planned, slot: datetime) -> datetime:
-    """Return when a slot is to run, with its jitter."""
-    entry = planned.entry
-    if not entry.jitter:
-        return slot
-    return slot + timedelta(seconds=delay(entry.name, slot, entry.jitter))
-
-
-def due_slots(
-    planned: Planned, last: datetime, following: tuple[datetime, datetime | None], now: datetime
-) -> list[Due]:
-    """Return the due slots of an entry in their order, also those that are left out.
-
-    ``following`` are the two slots after ``last``.
-    """
-    expression, zone, entry = planned.expression, planned.zone, planned.entry
-    first, second = following
-    until = max(first, now - timedelta(seconds=entry.jitter))
-    grace = timedelta(seconds=entry.grace)
-    if until - first < grace and (second is None or second > until):  # as nearly always
-        return [Due(entry.name, slot_id(first), first)]
-    if expression is None:
-        return []
-    found = plan(expression, zone, last, until, entry.policy)
-    kept = len(found.run) > 1 or any(until - at >= grace for at in found.run)
-    due = [Due(entry.name, slot_id(at), at, kept) for at in found.run]
-    for number, at in enumerate(found.left_out):
-        reason = "missed, and so were earlier ones" if found.more and number == 0 else "missed"
-        due.append(Due(entry.name, slot_id(at), at, reason=reason))
-    return sorted(due, key=lambda one: one.slot)
-
-
-def missed_slots(planned: Planned, since: datetime, until: datetime) -> list[Due]:
-    """Return the slots after ``since`` and not after ``until``.
-
-    Raises ``BadArgument`` for too many.
-    """
-    expression, name = planned.expression, planned.entry.name
-    found: list[Due] = []
-    at = None if expression is None else expression.next_after(since, planned.zone)
-    while expression is not None and at is not None and at <= until:
-        if len(found) == MAX_SLOTS:
-            raise BadArgument(f"more than {MAX_SLOTS} slots between {since} and {until}")
-        found.append(Due(name, slot_id(at), at))
-        at = expression.next_after(at, planned.zone)
-    return found
-
-
-def next_runs(planned: Planned, now: datetime, count: int) -> list[datetime]:
-    """Return the next runs of an entry after ``now``, in its time zone."""
-    found: list[datetime] = []
-    while planned.expression is not None and len(found) < count:
-        following = planned.expression.next_after(now, planned.zone)
-        if following is None:
-            break
-        now = following
-        found.append(now.astimezone(planned.zone))
-    return found
 
 
 def explained(planned: Planned) -> str:

@@ -1,21 +1,19 @@
 """The slot that a job is given, and its transaction."""
 
+import time
 from collections.abc import Callable
+from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any
+from typing import Any, TypeVar
 
-from otpy.cron.ledger import (
-    Claim,
-    Database,
-    End,
-    Ledger,
-    Transaction,
-    Turn,
-)
-from otpy.terms.errors import (
-    OtpyError,
-)
+from otpy.cron.ledger import Claim, End, Ledger, Turn
+from otpy.runtime._current import current_or_none
+from otpy.terms.errors import OtpyError, StoreError, StoreRefused
+
+T = TypeVar("T")
+LEAST_IDLE_LIMIT = 6.0  # seconds for which a job's transaction may be silent, with any claim_time
+RETRY_INTERVAL = 0.5  # seconds between two attempts to reach the ledger
 
 
 class SlotLost(OtpyError):
@@ -47,25 +45,62 @@ class Slot:
 
 
 class SlotTransaction:
-    """The transaction in which a job's effect and its end are committed."""
+    """The transaction in which a job's effect and its end are committed.
 
-    def __init__(self, database: Database, claim: Claim) -> None:
-        self.database = database.again()
+    It waits for a ledger that is out of reach as long as the claim is sure to last: when it begins,
+    and when the answer to its commit is lost.
+    """
+
+    def __init__(self, ledger: Ledger, claim: Claim) -> None:
+        self.of_cron = ledger
         self.claim = claim
+        self.database = ledger.database.again()
+        self.database.idle_limit = max(ledger.claim_time, LEAST_IDLE_LIMIT)
+        self.ledger = Ledger(self.database, ledger.holder)
 
     def __enter__(self) -> Any:
-        self._made = self.database.transaction(exclusive=False)
-        self._transaction: Transaction = self._made.__enter__()
-        return self._transaction.connection
+        me, inside = current_or_none(), self.of_cron.job_transactions
+        with ExitStack() as cleanup:
+            cleanup.callback(self.database.close)
+            cleanup.callback(inside.pop, self.database, None)
+            # A renewal that is under way must end before this transaction takes its snapshot.
+            with self.of_cron.renewing if self.database.has_snapshots else nullcontext():
+                inside[self.database] = self.claim, None if me is None else me.pid
+            self._patiently(self._begin)
+            self._cleanup = cleanup.pop_all()
+        return self._made.connection
 
-    def __exit__(self, *error: Any) -> None:
-        try:
-            if error[0] is None:
-                turn = Turn(Ledger(self.database), self._transaction)
-                if not turn.finish(End(self.claim, "done")):
-                    lost = SlotLost(f"{self.claim.id} belongs to another node by now")
-                    self._made.__exit__(SlotLost, lost, None)
-                    raise lost
-            self._made.__exit__(*error)
-        finally:
-            self.database.close()
+    def _begin(self) -> None:
+        self._open = self.database.transaction(exclusive=False)
+        self._made = self._open.__enter__()
+
+    def __exit__(self, kind: Any, error: BaseException | None, traceback: Any) -> None:
+        with self._cleanup:
+            if error is not None and not (isinstance(error, SystemExit) and not error.code):
+                self._open.__exit__(kind, error, traceback)
+                return
+            try:
+                if not Turn(self.ledger, self._made).finish(End(self.claim, "done")):
+                    raise SlotLost(f"{self.claim.id} belongs to another node by now")
+            except BaseException as failure:
+                self._open.__exit__(type(failure), failure, failure.__traceback__)
+                raise
+            try:
+                self._open.__exit__(None, None, None)
+            except Exception:
+                if not self._patiently(self._is_done):
+                    raise
+
+    def _is_done(self) -> bool:
+        with self.ledger.turn() as turn:
+            return turn.is_done(self.claim)
+
+    def _patiently(self, action: Callable[[], T]) -> T:
+        until = time.monotonic() + self.database.idle_limit
+        while True:
+            try:
+                return action()
+            except StoreError as error:
+                if isinstance(error, StoreRefused) or time.monotonic() >= until:
+                    raise
+            time.sleep(RETRY_INTERVAL)

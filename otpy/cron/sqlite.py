@@ -1,23 +1,32 @@
 """A ledger in an SQLite file: for one host, or for several with a shared disk that locks files.
 
-``MemoryDatabase`` is its twin in memory, for simulations.
+The file may be the application's own, so its header and its journal mode are left alone.
+
+No server stands between the programs, so nobody can take the lock from one that is frozen. Within
+a program, ``Cron`` rolls back the transaction of a job that is idle or dead.
+
+``MemoryDatabase`` is the twin in memory, for simulations.
 """
 
 import os
+import re
 import sqlite3
+import threading
 import time
-from collections.abc import Generator, Sequence
-from contextlib import contextmanager
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
-from otpy.cron.ledger import FORMAT, SCHEMA, Database
+from otpy.cron.database import SCHEMA, STATE_FORMAT, Database, Row, check_format, stored_format
 from otpy.runtime import resources
 from otpy.runtime._current import current_or_none
+from otpy.runtime.logger import logger
 from otpy.runtime.marks import may_use_files
-from otpy.terms.errors import StoreError, StoreRefused
+from otpy.terms.errors import OtpyError, StoreError, StoreRefused
 
-APPLICATION_ID = 0x6F747079  # "otpy", which marks the file; see PRAGMA application_id
+LOG = logger("otpy.cron")
 LASTING = (  # errors that do not pass by themselves
     sqlite3.SQLITE_CANTOPEN,
     sqlite3.SQLITE_CORRUPT,
@@ -25,8 +34,11 @@ LASTING = (  # errors that do not pass by themselves
     sqlite3.SQLITE_PERM,
     sqlite3.SQLITE_READONLY,
 )
-LOCK_TIMEOUT = 5.0  # seconds that a transaction waits for those of other programs
-LOCK_PAUSE = 0.001  # seconds until a transaction in memory tries again
+LOCKED = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
+LOCK_PAUSE = 0.002  # seconds until a transaction tries again to begin
+CREATION_TIME = 10.0  # seconds for which an empty file may be one that another program creates
+RUNNING_TIME = 0.5  # seconds after its last sign for which a statement may still be running
+PROGRESS_STEPS = 100_000  # of SQLite's virtual machine, between two signs of a running statement
 
 
 class SqliteTransaction:
@@ -35,7 +47,7 @@ class SqliteTransaction:
     def __init__(self, connection: sqlite3.Connection) -> None:
         self.connection = connection
 
-    def rows(self, sql: str, *values: Any) -> list[tuple[Any, ...]]:
+    def rows(self, sql: str, *values: Any) -> list[Row]:
         """Return the rows of a query."""
         return self.connection.execute(sql, values).fetchall()
 
@@ -43,9 +55,9 @@ class SqliteTransaction:
         """Make a change, and return the number of rows."""
         return self.connection.execute(sql, values).rowcount
 
-    def each(self, sql: str, values: Sequence[tuple[Any, ...]]) -> None:
-        """Make a change for each tuple of values."""
-        self.connection.executemany(sql, values)
+    def write(self, sql: str, *values: Any) -> None:
+        """Make a change."""
+        self.connection.execute(sql, values)
 
 
 class SqliteDatabase(Database):
@@ -54,67 +66,178 @@ class SqliteDatabase(Database):
     def __init__(self, path: str) -> None:
         self.path = path
         self._connection: sqlite3.Connection | None = None
+        self._file: tuple[int, int] | None = None  # the device and the inode of the connection's
+        self._active_at: float | None = None  # of a job's open transaction; by the monotonic clock
+        self._ended: str | None = None  # why that was rolled back
+        self._ending = threading.Lock()
 
     def open(self) -> None:
         folder = os.path.dirname(os.path.abspath(self.path))
         if not os.path.isdir(folder):
             raise StoreRefused(f"{self.path}: there is no folder {folder}")
-        self._create()
+        was_emptied = False
+        with suppress(OSError):
+            found = os.stat(self.path)
+            was_emptied = not found.st_size and time.time() - found.st_mtime > CREATION_TIME
+        if not self._create():
+            return
+        if was_emptied:
+            LOG.warning("%s was empty, so cron begins a new ledger without earlier runs", self.path)
+        else:
+            LOG.info("cron has created a new ledger in %s", self.path)
 
     def exists(self) -> bool:
         return os.path.exists(self.path) and self._has_tables()
 
     def _has_tables(self) -> bool:
         with self.transaction() as made:
-            return bool(made.rows("SELECT 1 FROM sqlite_master WHERE name = 'otpy_cron_slot'"))
+            return _has_tables(made)
 
-    def _create(self) -> None:
+    def _create(self) -> bool:
+        """Create what is missing; return whether the ledger is new."""
         with self.transaction() as made:
-            ((application,),) = made.rows("PRAGMA application_id")
-            ((version,),) = made.rows("PRAGMA user_version")
-            if application == APPLICATION_ID and version > FORMAT:
-                raise StoreRefused(
-                    f"{self.path}: a later version of otpy wrote this ledger (format {version})"
-                )
-            for statement in SCHEMA:
-                made.change(statement)
-            if application == 0 and version == 0:  # else the file also serves something else
-                made.change(f"PRAGMA application_id = {APPLICATION_ID}")
-                made.change(f"PRAGMA user_version = {FORMAT}")
+            is_new = not _has_tables(made)
+            made.write(SCHEMA[-1])
+            try:
+                check_format(stored_format(made))
+            except StoreRefused as error:
+                raise StoreRefused(f"{self.path}: {error}") from None
+            for statement in (*SCHEMA, STATE_FORMAT):
+                made.write(statement)
+        return is_new
 
     def _connect(self) -> sqlite3.Connection:
-        return sqlite3.connect(
-            self.path, timeout=LOCK_TIMEOUT, isolation_level=None, check_same_thread=False
+        connection = sqlite3.connect(
+            self.path, timeout=self.request_timeout, isolation_level=None, check_same_thread=False
         )
+        try:
+            # Otherwise a power cut could undo the claim of a job that has begun.
+            connection.execute("PRAGMA synchronous = EXTRA")
+            connection.execute("PRAGMA fullfsync = ON")
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    def _identity(self) -> tuple[int, int] | None:
+        try:
+            found = os.stat(self.path)
+        except OSError:
+            return None
+        return found.st_dev, found.st_ino
+
+    def _connected(self) -> sqlite3.Connection:
+        """Return a connection to the file that has the path now, as others who open it do."""
+        if self._connection is None or self._identity() != self._file:
+            self.close()
+            self._connection = self._connect()
+            self._file = self._identity()
+            if current_or_none() is not None:
+                resources.own(self._connection)
+        return self._connection
 
     @contextmanager
     def transaction(self, exclusive: bool = True) -> Generator[SqliteTransaction, None, None]:
         try:
-            if self._connection is None:
-                self._connection = self._connect()
-                if current_or_none() is not None:
-                    resources.own(self._connection)
-            connection = self._connection
+            connection = self._connected()
             self._begin(connection)
         except sqlite3.Error as error:
             raise self._error(error) from error
         try:
-            yield SqliteTransaction(connection)
+            if exclusive:
+                yield SqliteTransaction(connection)
+            else:
+                with self._watched(connection):
+                    yield SqliteTransaction(connection)
             connection.execute("COMMIT")
         except BaseException as error:
-            if connection.in_transaction:
-                connection.execute("ROLLBACK")
+            with suppress(sqlite3.Error):  # the connection may be closed, or the file gone
+                connection.rollback()
             if exclusive and isinstance(error, sqlite3.Error):
                 raise self._error(error) from error
             raise  # as the user's own statements raised it
 
     def _begin(self, connection: sqlite3.Connection) -> None:
-        """Begin a transaction, after those of other connections."""
-        connection.execute("BEGIN IMMEDIATE")
+        """Begin a transaction, after those of other connections.
+
+        SQLite's own waiting tries too seldom to find the gaps that a busy node leaves.
+        """
+        until = time.monotonic() + self.request_timeout
+        connection.execute("PRAGMA busy_timeout = 0")
+        try:
+            while True:
+                try:
+                    connection.execute("BEGIN IMMEDIATE")
+                    return
+                except sqlite3.OperationalError as error:
+                    if _code(error) not in LOCKED or time.monotonic() > until:
+                        raise
+                time.sleep(LOCK_PAUSE)
+        finally:
+            connection.execute(f"PRAGMA busy_timeout = {round(self.request_timeout * 1000)}")
+
+    @contextmanager
+    def _watched(self, connection: sqlite3.Connection) -> Generator[None, None, None]:
+        """Let ``enforce_limit`` end the transaction of a job. Raises ``StoreError`` if it has."""
+
+        def is_active(*_: object) -> None:
+            self._active_at = time.monotonic()
+
+        is_active()
+        connection.set_trace_callback(is_active)
+        connection.set_progress_handler(is_active, PROGRESS_STEPS)
+        try:
+            yield
+        except sqlite3.Error:
+            if self._ended is None:
+                raise
+        finally:
+            with self._ending, suppress(sqlite3.ProgrammingError):  # the job may have closed it
+                self._active_at = None
+                connection.set_trace_callback(None)
+                connection.set_progress_handler(None, 0)
+        if self._ended is not None:
+            raise StoreError(f"{self.path}: slot.transaction() was rolled back: {self._ended}")
+
+    def enforce_limit(self, is_abandoned: bool) -> None:
+        with self._ending:
+            connection, active_at = self._connection, self._active_at
+            if connection is None or active_at is None or self._ended is not None:
+                return
+            if is_abandoned:
+                self._ended = "its job was killed"
+            elif time.monotonic() - active_at > self.idle_limit:
+                self._ended = f"it kept the ledger locked, idle, for over {self.idle_limit:g} s"
+            else:
+                return
+            try:
+                if time.monotonic() - active_at < RUNNING_TIME:
+                    connection.interrupt()
+                # Outside a transaction the job's next statements would commit one by one.
+                connection.execute("PRAGMA query_only = ON")
+                connection.rollback()
+            except sqlite3.Error:  # the interrupted statement has not ended yet
+                self._ended = None
 
     def _error(self, error: sqlite3.Error) -> StoreError:
-        primary = getattr(error, "sqlite_errorcode", 0) & 0xFF
-        return (StoreRefused if primary in LASTING else StoreError)(f"{self.path}: {error}")
+        code = _code(error)
+        if code in LOCKED:
+            holders = " or ".join(map(str, self._lock_holders()))
+            who = f"the OS process {holders}" if holders else "another connection"
+            return StoreError(
+                f"{self.path}: {error}: {who} does not end its transaction. If that program is "
+                "frozen, let it continue or kill it"
+            )
+        return (StoreRefused if code in LASTING else StoreError)(f"{self.path}: {error}")
+
+    def _lock_holders(self) -> list[int]:
+        """Return the other programs that have locked the file, where Linux tells."""
+        found: set[int] = set()
+        for path in (self.path, f"{self.path}-shm"):
+            with suppress(OSError):
+                lock = rf"POSIX +ADVISORY +\w+ +(\d+) +\w+:\w+:{os.stat(path).st_ino} "
+                found.update(map(int, re.findall(lock, Path("/proc/locks").read_text())))
+        return sorted(found - {os.getpid()})
 
     def now(self) -> datetime:
         return datetime.fromtimestamp(time.time(), UTC)
@@ -125,6 +248,9 @@ class SqliteDatabase(Database):
     def close(self) -> None:
         connection, self._connection = self._connection, None
         if connection is not None:
+            with suppress(OtpyError):  # it may belong to no process, or to another one
+                if current_or_none() is not None:
+                    resources.disown(connection)
             connection.close()
 
 
@@ -139,16 +265,11 @@ class MemoryDatabase(SqliteDatabase):
     def _connect(self) -> sqlite3.Connection:
         return sqlite3.connect(self.path, isolation_level=None, check_same_thread=False, uri=True)
 
-    def _begin(self, connection: sqlite3.Connection) -> None:
-        until = time.monotonic() + LOCK_TIMEOUT
-        while True:
-            try:
-                return super()._begin(connection)
-            except sqlite3.OperationalError as error:  # SQLite itself waits only for files
-                locked = error.sqlite_errorcode & 0xFF == sqlite3.SQLITE_LOCKED
-                if not locked or time.monotonic() > until:
-                    raise
-                time.sleep(LOCK_PAUSE)
+    def _identity(self) -> None:
+        return None
+
+    def _lock_holders(self) -> list[int]:
+        return []
 
     def open(self) -> None:
         self._create()
@@ -158,3 +279,12 @@ class MemoryDatabase(SqliteDatabase):
 
     def again(self) -> "MemoryDatabase":
         return MemoryDatabase(self.path)
+
+
+def _has_tables(made: SqliteTransaction) -> bool:
+    return bool(made.rows("SELECT 1 FROM sqlite_master WHERE name = 'otpy_cron_slot'"))
+
+
+def _code(error: sqlite3.Error) -> int:
+    """Return the primary result code of an error."""
+    return getattr(error, "sqlite_errorcode", 0) & 0xFF

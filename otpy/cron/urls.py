@@ -21,9 +21,9 @@ EXPECTED = (
 
 def ledger_of(options: Mapping[str, Any], crontab: Mapping[str, Planned]) -> Database:
     """Return the database of a ``Cron`` with these options. Raises what ``open_database`` does."""
-    if options.get("ledger") is None:
-        return DefaultDatabase(crontab.values())
-    return open_database(options["ledger"])
+    ledger, schema = options.get("ledger"), options.get("schema")
+    database = DefaultDatabase(crontab.values()) if ledger is None else open_database(ledger)
+    return database if schema is None else database.in_schema(schema)
 
 
 def open_database(ledger: object) -> Database:

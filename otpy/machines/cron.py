@@ -23,9 +23,12 @@ delays them and never removes them.
 | new, with "queue"               | waits, but is left out if another one waits                |
 | new, with "replace"             | ends the run that goes on, and takes the place of one that |
 |                                 | waits                                                      |
+
+While the node of that run is silent, a new slot stays new, until the node speaks or is taken for
+dead. A slot that has not begun within ``max_lateness`` is left out wherever it waits.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta, tzinfo
 from typing import Literal
@@ -38,6 +41,7 @@ Promise = Literal["at_most_once", "at_least_once"]
 MAX_ROWS = 100  # slots that are left out with a row of their own, after one outage
 FIRST_WINDOW = timedelta(seconds=60)  # the first window in which the latest slots are looked for
 MAX_NODE_DEATHS = 20  # nodes that may die while they run one slot, before it is given up
+DIED = "its node died"  # the reason of a slot whose claim has lapsed
 YEAR = 365 * 86_400.0  # seconds
 
 
@@ -70,6 +74,13 @@ def plan(
     late = max(last, now - timedelta(seconds=policy.grace))
     recent, _ = latest(expression, zone, late, now, int(policy.grace) + 1)
     missed, more = latest(expression, zone, last, late, MAX_ROWS + policy.max_runs)
+    return plan_of([*missed, *recent], now, policy, more)
+
+
+def plan_of(due: Sequence[datetime], now: datetime, policy: Policy, more: bool = False) -> Plan:
+    """Return what to do with slots that are due, given in their order."""
+    late = now - timedelta(seconds=policy.grace)
+    missed, recent = [slot for slot in due if slot <= late], [slot for slot in due if slot > late]
     oldest = now - timedelta(seconds=policy.max_lateness)
     wanted = [slot for slot in missed if slot >= oldest]
     if policy.catch_up == "all":
@@ -130,7 +141,7 @@ def delay(name: str, slot: datetime, jitter: float) -> float:
 
 # What becomes of the open rows.
 
-Status = Literal["new", "waiting", "delayed", "running", "lapsed"]
+Status = Literal["new", "waiting", "delayed", "running", "silent", "lapsed"]
 Verdict = Literal["run", "wait", "skip", "interrupt", "fail", "replace"]
 
 
@@ -139,6 +150,7 @@ class OpenSlot:
     """A slot that has not ended.
 
     It is *delayed* until the time of its next attempt, and *lapsed* if its node died while it ran.
+    It is *silent* if its claim has run out, but its node may have had no chance to renew it.
     """
 
     name: str
@@ -146,6 +158,7 @@ class OpenSlot:
     status: Status
     attempt: int = 0  # the number of the last one that has begun
     kept: bool = False
+    is_late: bool = False  # it has not begun within ``max_lateness``
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,6 +169,7 @@ class Terms:
     overlap: Overlap = "skip"
     queue: str = "default"
     max_attempts: int = 1
+    max_lateness: float | None = None  # seconds from the planned time to the latest start
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,10 +202,10 @@ class _Decisions:
         self.waiting: dict[str, OpenSlot] = {}  # of each entry the one that is not kept
         known = [one for one in slots if one.name in terms]
         for one in known:
-            if one.status == "running":
+            if one.status in ("running", "silent"):
                 self.running.setdefault(one.name, []).append(one)
         for one in known:
-            if one.status != "running":
+            if one.status not in ("running", "silent"):
                 self.decide(one, terms[one.name])
 
     def add(self, slot: OpenSlot, verdict: Verdict, reason: str | None = None) -> None:
@@ -199,14 +213,19 @@ class _Decisions:
 
     def decide(self, one: OpenSlot, terms: Terms) -> None:
         if one.status == "lapsed" and terms.promise == "at_most_once":
-            self.add(one, "interrupt", "its node died")
+            self.add(one, "interrupt", DIED)
             return
         if one.status == "lapsed" and one.attempt >= terms.max_attempts + MAX_NODE_DEATHS:
             self.add(one, "fail", f"its node died in each of {one.attempt} attempts")
             return
-        overlaps = terms.overlap == "allow"
-        if one.status == "new" and not (one.kept or overlaps) and self.is_left_out(one, terms):
+        if one.is_late:
+            self.add(one, "skip", "it was later than max_lateness")
             return
+        overlaps = terms.overlap == "allow"
+        if one.status == "new" and not (one.kept or overlaps):
+            is_open = any(other.status == "silent" for other in self.running.get(one.name, ()))
+            if is_open or self.is_left_out(one, terms):
+                return
         busy = not overlaps and one.name in self.running
         if one.status != "delayed" and not busy and self.room.get(terms.queue, 0) > 0:
             self.room[terms.queue] -= 1

@@ -132,6 +132,12 @@ class Expression:
     elapsed: bool  # whether it follows elapsed time, instead of the time of day
     doubts: tuple[str, ...] = ()  # where its author has probably meant something else
 
+    @property
+    def times(self) -> tuple[object, ...]:
+        """A value that is equal for two spellings of the same expression."""
+        days = self.month_days, self.months, self.week_days, self.both_days
+        return self.seconds, self.minutes, self.hours, *days, self.elapsed
+
     # The next run.
 
     def next_after(self, after: datetime, zone: tzinfo = UTC) -> datetime | None:

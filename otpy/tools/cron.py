@@ -20,7 +20,8 @@ from otpy.behaviours.supervisor import Flags, Supervisor
 from otpy.cron.default_ledger import DefaultDatabase
 from otpy.cron.entry import Planned, doubts_about, read_crontab, read_schedule
 from otpy.cron.ledger import Database, Due, EntryRow, Ledger, SlotRow, slot_id
-from otpy.cron.scheduler import Cron, CronOptions, missed_slots, next_runs
+from otpy.cron.scheduler import Cron, CronOptions
+from otpy.cron.timetable import missed_slots, next_runs
 from otpy.cron.urls import ledger_of
 from otpy.cron.zones import read_zone
 from otpy.machines.crontab import REBOOT, BadExpression, parse

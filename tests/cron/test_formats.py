@@ -28,9 +28,6 @@ def test_a_ledger_of_a_later_version_is_refused(ledger):
     with closing(open_database(ledger)) as database:
         database.open()
         with database.transaction() as made:
-            if ledger.startswith("sqlite"):
-                made.change("PRAGMA user_version = 2")
-            else:
-                made.change("UPDATE otpy_cron_number SET value = 2 WHERE name = 'format'")
+            assert made.change("UPDATE otpy_cron_number SET value = 2 WHERE name = 'format'")
         with pytest.raises(StoreRefused, match=r"a later version of otpy .* \(format 2\)"):
             database.open()

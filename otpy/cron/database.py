@@ -1,0 +1,189 @@
+"""The database under a ledger: what it must provide, and the tables, which are the same in each.
+
+Nodes of two versions share a ledger during a deploy, and a role may lack the right to change the
+tables. So format 1 gets no further tables or columns. ``otpy_cron_number`` holds whatever else
+the ledger has to remember.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager
+from datetime import UTC, datetime, timedelta
+from typing import Any, ClassVar, Protocol, TypeVar
+
+from otpy.terms.errors import BadArgument, StoreRefused
+from otpy.terms.texts import shown
+
+T = TypeVar("T")
+Row = tuple[Any, ...]
+
+FORMAT = 1  # of the tables
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+MICROSECOND = timedelta(microseconds=1)
+MAX_VALUES = 950  # in the list of one statement; SQLite before 3.32 takes 999 parameters
+TABLES = ("otpy_cron_entry", "otpy_cron_slot", "otpy_cron_node", "otpy_cron_number")
+# The ledger works without this index, but then each slot of a backfill costs a sort of the others.
+WAITING_INDEX = """CREATE INDEX IF NOT EXISTS otpy_cron_waiting
+        ON otpy_cron_slot (state, name, kept, COALESCE(at, 0), slot) WHERE state = 'waiting'"""
+SCHEMA = (
+    """CREATE TABLE IF NOT EXISTS otpy_cron_entry (
+        name TEXT PRIMARY KEY, given TEXT NOT NULL, schedule TEXT NOT NULL,
+        last BIGINT NOT NULL, paused INTEGER NOT NULL, change BIGINT NOT NULL)""",
+    "CREATE INDEX IF NOT EXISTS otpy_cron_changed ON otpy_cron_entry (change)",
+    """CREATE TABLE IF NOT EXISTS otpy_cron_slot (
+        name TEXT NOT NULL, slot TEXT NOT NULL, at BIGINT, state TEXT NOT NULL,
+        attempt INTEGER NOT NULL, kept INTEGER NOT NULL, holder TEXT, until BIGINT,
+        started BIGINT, finished BIGINT, reason TEXT, PRIMARY KEY (name, slot))""",
+    "CREATE INDEX IF NOT EXISTS otpy_cron_open ON otpy_cron_slot (state)",
+    "CREATE INDEX IF NOT EXISTS otpy_cron_old ON otpy_cron_slot (finished)",
+    "CREATE INDEX IF NOT EXISTS otpy_cron_last ON otpy_cron_slot (name, finished)",
+    WAITING_INDEX,
+    """CREATE TABLE IF NOT EXISTS otpy_cron_node (
+        holder TEXT PRIMARY KEY, alive_until BIGINT NOT NULL, start BIGINT)""",
+    "CREATE TABLE IF NOT EXISTS otpy_cron_number (name TEXT PRIMARY KEY, value BIGINT NOT NULL)",
+)
+STATE_FORMAT = f"INSERT INTO otpy_cron_number VALUES ('format', {FORMAT}) ON CONFLICT DO NOTHING"
+
+
+def micros(instant: datetime) -> int:
+    """Return an instant as the ledger stores it."""
+    return (instant - EPOCH) // MICROSECOND
+
+
+def instant(number: int) -> datetime:
+    """Return the instant that the ledger stores as ``number``."""
+    return EPOCH + MICROSECOND * number
+
+
+def span(seconds: float) -> int:
+    """Return a duration in the ledger's unit."""
+    return round(seconds * 1_000_000)
+
+
+class Transaction(Protocol):
+    """A transaction of the database. Placeholders are ``?``."""
+
+    def rows(self, sql: str, *values: Any) -> list[Row]:
+        """Return the rows of a query."""
+        ...
+
+    def change(self, sql: str, *values: Any) -> int:
+        """Make a change, and return the number of rows."""
+        ...
+
+    def write(self, sql: str, *values: Any) -> None:
+        """Make a change without a round trip: it may travel with the next statement."""
+        ...
+
+    @property
+    def connection(self) -> Any:
+        """The connection of the driver, for users' own statements."""
+        ...
+
+
+class Database(ABC):
+    """A database that can hold a ledger. Its methods raise ``StoreError``."""
+
+    needs_node: ClassVar[bool] = False  # whether only the nodes of a cluster can use it
+    has_snapshots: ClassVar[bool] = False  # whether a job's transaction runs beside the ledger's
+    request_timeout = 5.0  # seconds for a request to a store that may be out of reach
+    idle_limit = 15.0  # seconds for which a job's transaction may be silent
+
+    @abstractmethod
+    def open(self) -> None:
+        """Connect, and create the tables if they are missing. It is called after each failure.
+
+        Raises ``StoreRefused`` if that cannot succeed later either.
+        """
+
+    @abstractmethod
+    def exists(self) -> bool:
+        """Return whether the ledger has been created."""
+
+    @abstractmethod
+    def transaction(self, exclusive: bool = True) -> AbstractContextManager[Transaction]:
+        """Return a transaction; two exclusive ones never run at the same time.
+
+        One that is not exclusive is for the statements of a job.
+        """
+
+    def reading(self) -> AbstractContextManager[Transaction]:
+        """Return a transaction that only reads, and keeps no other one waiting if it can."""
+        return self.transaction()
+
+    @property
+    def may_conflict(self) -> bool:
+        """True while a job's transaction might fail if another one changed the row of its slot."""
+        return False
+
+    def enforce_limit(self, is_abandoned: bool) -> None:  # noqa: B027 - a server does so itself
+        """Roll back a job's transaction, from another thread, if it is idle or its job is dead."""
+
+    def in_schema(self, schema: object) -> "Database":
+        """Return this database with its tables in a schema. Raises ``BadArgument``."""
+        raise BadArgument(f"schema={shown(schema)}; only a ledger in PostgreSQL has a schema")
+
+    @abstractmethod
+    def now(self) -> datetime:
+        """Return the time by which slots are due."""
+
+    @abstractmethod
+    def again(self) -> "Database":
+        """Return the same database with a connection of its own, for another thread."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Close the connection."""
+
+
+def check_format(version: int) -> None:
+    """Raise ``StoreRefused`` for a ledger of a later format."""
+    if version > FORMAT:
+        raise StoreRefused(f"a later version of otpy made this ledger (format {version})")
+
+
+def stored_format(made: Transaction) -> int:
+    """Return the format that the ledger states, or 0 if it states none."""
+    found = made.rows("SELECT value FROM otpy_cron_number WHERE name = 'format'")
+    return int(found[0][0]) if found else 0
+
+
+# Statements about many rows. Each has ``{}`` in the place of a list.
+
+
+def chunks(items: Sequence[T], size: int = MAX_VALUES) -> Iterator[Sequence[T]]:
+    """Yield the items in parts of at most ``size``."""
+    return (items[at : at + size] for at in range(0, len(items), size))
+
+
+def _places(count: int) -> str:
+    return ", ".join("?" * count)
+
+
+def insert_all(made: Transaction, sql: str, rows: Sequence[Row]) -> None:
+    """Insert rows, of which no two have the same key."""
+    if rows:
+        one = f"({_places(len(rows[0]))})"
+        for part in chunks(rows, MAX_VALUES // len(rows[0])):
+            values = [value for row in part for value in row]
+            made.write(sql.format(", ".join([one] * len(part))), *values)
+
+
+def update_all(made: Transaction, sql: str, rows: Iterable[Row]) -> None:
+    """Make a change for each row of values, whose last one is a name in the statement's list.
+
+    Rows that differ only in the name share a statement.
+    """
+    groups: dict[Row, list[str]] = {}
+    for row in rows:
+        groups.setdefault(row[:-1], []).append(row[-1])
+    for values, names in groups.items():
+        for part in chunks(names):
+            made.write(sql.format(_places(len(part))), *values, *part)
+
+
+def select_all(made: Transaction, sql: str, names: Sequence[str]) -> list[Row]:
+    """Return the rows of a query for a list of names."""
+    return [
+        row for part in chunks(names) for row in made.rows(sql.format(_places(len(part))), *part)
+    ]

@@ -1,0 +1,287 @@
+"""Keep the entries of the ledger in line with the crontabs that nodes run.
+
+An entry is *pending* while the ledger lacks it, or has it with another schedule than the one in
+force. That follows a start, the coming or going of a node with a newer crontab, and a ledger that
+has lost its rows. Transactions work the pending entries off in steps.
+
+| the ledger has the entry  | slots that are due and have no row yet                              |
+|---------------------------|---------------------------------------------------------------------|
+| not at all                | none: a new entry has no past                                       |
+| in another spelling       | run as if nothing had changed                                       |
+| with other times          | run if both schedules have them; those of the old one are left out  |
+| as removed by a deploy    | are left out                                                        |
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from datetime import datetime, timedelta
+
+from otpy.cron.claims import Due
+from otpy.cron.database import FORMAT, instant, micros, update_all
+from otpy.cron.entry import Planned
+from otpy.cron.ledger import EntryRow, Turn
+from otpy.cron.roster import Roster
+from otpy.cron.timetable import Timetable, left_out, slots_of
+from otpy.machines.cron import MAX_ROWS, latest, plan_of
+from otpy.machines.cron_deploy import renamed
+from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
+from otpy.runtime.problems import Problem
+
+LOG = logger("otpy.cron")
+DEPLOY_TIME = 900.0  # seconds for which nodes may disagree about a schedule without a warning
+MAX_WARNINGS = 10  # about single entries, of one transaction
+SECOND = timedelta(seconds=1)
+
+
+class Deployment:
+    """The crontab of one ``Cron`` in the ledger.
+
+    What a transaction has read is taken up at once. After a failure ``forget`` must be called, and
+    after a commit ``committed``.
+    """
+
+    def __init__(self, node: Node, name: str, holder: str, timetable: Timetable) -> None:
+        self.node = node
+        self.timetable = timetable
+        planned = timetable.planned
+        self.schedules = {name: one.entry.schedule for name, one in planned.items()}
+        self.reboots = [name for name, one in planned.items() if one.expression is None]
+        self.roster = Roster(holder, self.schedules, self.reboots)
+        self.stored: dict[str, EntryRow] = {}
+        self.pending: dict[str, None] = {}
+        self.has_joined = False
+        self.identity: int | None = None  # of the ledger
+        self.seen = 0  # the number of the last change of an entry that this process knows
+        self.disagreement = Problem(node, LOG, "cron_schedules_differ", name)
+        self._overrides: Mapping[str, str] = {}
+        self._start: int | None = None  # as committed
+        self._warnings: list[str] = []  # for after the commit
+
+    def forget(self) -> None:
+        """Drop the conclusions of a transaction that has failed."""
+        self.roster.version, self.roster.start = -1, self._start
+        self._warnings.clear()
+
+    def committed(self) -> None:
+        """Log what the transaction has found."""
+        self._start = self.roster.start
+        for text in self._warnings[:MAX_WARNINGS]:
+            LOG.warning("%s: %s", self.node.name, text)
+        if (more := len(self._warnings) - MAX_WARNINGS) > 0:
+            LOG.warning("%s: cron has %d more such warnings", self.node.name, more)
+        self._warnings.clear()
+
+    def wanted(self, name: str) -> str:
+        """Return the schedule of an entry that is in force."""
+        return self._overrides.get(name) or self.schedules[name]
+
+    # Joining.
+
+    def join(self, turn: Turn) -> tuple[list[EntryRow], int, int]:
+        """Record this node; return the arguments of ``joined``, for after the commit."""
+        was_reset = self.identity is not None and not self.is_same_ledger(turn)
+        if not turn.number("id"):
+            turn.set_number("id", self.node.entropy.getrandbits(62) + 1)
+            turn.set_number("format", FORMAT)
+        self.roster.join(turn)
+        self.roster.live(turn)
+        rows = turn.entries()
+        if self.identity is None:
+            self._warn_of_new_names(rows)
+        elif was_reset or not self.stored.keys() <= {row.name for row in rows}:
+            rows = self._restore(turn, rows)
+        return rows, turn.number("id"), turn.number("change")
+
+    def joined(self, rows: list[EntryRow], identity: int, seen: int, now: datetime) -> None:
+        """Take up all entries of the ledger."""
+        self.has_joined, self.identity, self.seen = True, identity, seen
+        self.stored.clear()
+        self._take(rows, now)
+        self._find_pending()
+
+    def is_same_ledger(self, turn: Turn) -> bool:
+        """Return False if the ledger has been emptied, replaced or set back since ``join``."""
+        return turn.number("id") == self.identity and turn.number("change") >= self.seen
+
+    def _restore(self, turn: Turn, rows: list[EntryRow]) -> list[EntryRow]:
+        """Write which slots have been dealt with, so that they do not run again."""
+        self._warnings.append(
+            "the ledger of cron has lost rows: it was emptied, deleted or set back. This node "
+            "writes its entries and running jobs again. Earlier runs are missing from the history, "
+            "slots that were waiting may be lost, and an attempt that has ended may be repeated"
+        )
+        last, change = self.timetable.last, turn.count("change")
+        behind = {row.name for row in rows if last.get(row.name, row.last) > row.last}
+        update_all(
+            turn.made,
+            "UPDATE otpy_cron_entry SET last = ?, change = ? WHERE name IN ({})",
+            [(micros(last[name]), change, name) for name in sorted(behind)],
+        )
+        return [replace(row, last=last[row.name]) if row.name in behind else row for row in rows]
+
+    def _warn_of_new_names(self, rows: Sequence[EntryRow]) -> None:
+        stored = {row.name: row.given for row in rows}
+        new = {name: one for name, one in self.schedules.items() if name not in stored}
+        paused = {row.name for row in rows if row.paused}
+        for name, old in renamed(new, self.roster.own, stored, self.roster.others()).items():
+            pause = ", and it is not paused as the old one is" if old in paused else ""
+            self._warnings.append(
+                f"the cron entry {name!r} is new, but looks like {old!r} under another name. If "
+                "it is the same job, each slot runs twice while nodes with the old name run. "
+                f"Slots that the old one has missed are not caught up{pause}. To keep its "
+                f'identity, give the entry the option {{"name": "{old}"}}'
+            )
+
+    # Following the ledger.
+
+    def follow(self, turn: Turn, renews: bool) -> bool:
+        """Take up what others have changed. Return False if this node must join again."""
+        if not self.is_same_ledger(turn):
+            self.has_joined = False
+        elif renews or turn.number("nodes") != self.roster.version:
+            self.has_joined = self.roster.live(turn)
+        if self.has_joined:
+            self._take(turn.entries(self.seen), instant(turn.now))
+            self.seen = turn.number("change")
+            if self.roster.overrides is not self._overrides:
+                self._find_pending()
+        return self.has_joined
+
+    def _take(self, rows: Sequence[EntryRow], now: datetime) -> None:
+        """Take up what the ledger says of entries: pauses, schedules, slots of other nodes."""
+        timetable = self.timetable
+        for row in rows:
+            name = row.name
+            if name not in self.schedules:
+                continue
+            before, self.stored[name] = self.stored.get(name), row
+            is_news = before is None or before.schedule != row.schedule
+            if is_news and row.schedule != timetable.planned[name].entry.schedule:
+                try:
+                    timetable.planned[name] = timetable.planned[name].at(row.schedule)
+                except ValueError as error:  # a later version may know more
+                    LOG.error("%s: %s keeps its schedule: %s", self.node.name, name, error)
+            (timetable.paused.add if row.paused else timetable.paused.discard)(name)
+            timetable.go_on(name, min(row.last, now))  # a clock may have been set back
+            if row.given == self.wanted(name):
+                self.pending.pop(name, None)
+            else:
+                self.pending[name] = None
+
+    def _find_pending(self) -> None:
+        self._overrides = self.roster.overrides
+        self.pending = {
+            name: None
+            for name in self.schedules
+            if name not in self.stored or self.stored[name].given != self.wanted(name)
+        }
+        if not self._overrides:
+            self.disagreement.clear()
+            return
+        name, schedule = next(iter(self._overrides.items()))
+        self.disagreement.report(
+            f"{self.node.name}: the cron entry {name!r} runs by {_text(schedule)} of a newer "
+            f"crontab on another node, not by {_text(self.schedules[name])}. Finish the deploy or "
+            "take it back; if these are different jobs, give them different names",
+            after=DEPLOY_TIME,
+        )
+
+    # Changing the ledger.
+
+    def write_pending(self, turn: Turn, most: int) -> None:
+        """Write some pending entries. ``follow`` takes them up in the next transaction."""
+        self._write(turn, {name: self.wanted(name) for name in [*self.pending][:most]}, most)
+
+    def leave(self, turn: Turn) -> None:
+        """Remove this node, and give nodes of otpy 0.2 the schedules back that it has displaced."""
+        schedules = self.roster.leave(turn)
+        if schedules and self.is_same_ledger(turn):
+            self._take(turn.entries(self.seen), instant(turn.now))
+            self._write(turn, schedules, len(schedules) * 2 * MAX_ROWS)
+
+    def _write(self, turn: Turn, schedules: Mapping[str, str], most: int) -> None:
+        """Give entries these schedules, until about ``most`` slots have been recorded."""
+        now = instant(turn.now)
+        rows: list[EntryRow] = []
+        due: list[Due] = []
+        for name, schedule in schedules.items():
+            row = self.stored.get(name)
+            if row is None:
+                rows.append(self._new(name, schedule, now))
+            elif row.given and _has_same_times(self.timetable.planned[name], row.given, schedule):
+                by_hand = row.schedule != row.given
+                last = self.timetable.last[name]
+                rows.append(
+                    EntryRow(
+                        name, row.schedule if by_hand else schedule, last, row.paused, schedule
+                    )
+                )
+            else:
+                rows.append(EntryRow(name, schedule, now, row.paused, schedule))
+                due += [] if row.paused else self._slots_at_change(row, schedule, now)
+            if len(due) >= most:
+                break
+        before = {row.name: self.stored[row.name].given for row in rows if row.name in self.stored}
+        self.roster.displace(turn, before)
+        turn.put_entries(rows)
+        turn.add_slots(due)
+
+    def _new(self, name: str, schedule: str, now: datetime) -> EntryRow:
+        """Return the row of a new entry, or of one that the ledger has lost."""
+        timetable = self.timetable
+        if name not in timetable.last:
+            return EntryRow(name, schedule, now, False, schedule)
+        present = timetable.planned[name].entry.schedule
+        return EntryRow(name, present, timetable.last[name], name in timetable.paused, schedule)
+
+    def _slots_at_change(self, row: EntryRow, schedule: str, now: datetime) -> list[Due]:
+        """Return the slots that an entry's old schedule leaves behind, and warn of lost ones."""
+        name, old = row.name, self.timetable.planned[row.name]
+        new = _read(old, schedule)
+        if old.expression is None or new is None or new.expression is None:
+            return []
+        most = MAX_ROWS + old.entry.max_runs
+        times, more = latest(old.expression, old.zone, self.timetable.last[name], now, most)
+        both = [at for at in times if row.given and _has(new, at)]
+        lost = {*times} - {*both}
+        since = self.roster.displaced_since(name, row.given)
+        if since is not None:
+            own, _ = latest(new.expression, new.zone, instant(since), now, MAX_ROWS)
+            lost.update(at for at in own if not _has(old, at))
+        reason = "a deploy changed the schedule" if row.given else "no crontab had the entry"
+        if lost:
+            self._warnings.append(
+                f"the cron entry {name!r} runs by {_text(schedule)} from now on. Slots up to "
+                f"{max(lost):%Y-%m-%d %H:%M:%S} UTC were left out, because {reason}; "
+                "cron.run_now or cron.backfill makes up for them"
+            )
+        due = slots_of(new, plan_of(both, now, new.entry.policy, more and not lost), now)
+        return due + left_out(name, sorted(lost)[-MAX_ROWS:], reason, more)
+
+
+def _read(planned: Planned, schedule: str) -> Planned | None:
+    """Return an entry with another schedule, or None if only a later version can read that."""
+    try:
+        return planned if schedule == planned.entry.schedule else planned.at(schedule)
+    except ValueError:
+        return None
+
+
+def _has_same_times(planned: Planned, schedule: str, other: str) -> bool:
+    one, two = _read(planned, schedule), _read(planned, other)
+    if one is None or two is None:
+        return False
+    if one.expression is None or two.expression is None:
+        return one.expression is two.expression
+    return one.zone == two.zone and one.expression.times == two.expression.times
+
+
+def _has(planned: Planned, slot: datetime) -> bool:
+    expression = planned.expression
+    return expression is not None and expression.next_after(slot - SECOND, planned.zone) == slot
+
+
+def _text(schedule: str) -> str:
+    expression, zone, *_ = [*schedule.split(" | "), ""]
+    return repr(expression if zone == "UTC" else f"{expression} {zone}")

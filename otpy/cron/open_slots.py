@@ -1,0 +1,294 @@
+"""One decision about the open slots of the ledger: read some of them, decide, and write.
+
+The work is bounded, however many slots wait. It covers the slots that are new or claimed, and the
+waiting ones of only these entries: those with a new or lapsed slot, those whose job has just
+ended, and the first ones of the backlog. The number of round trips does not grow with the slots.
+
+``machines/cron.py`` makes the decisions.
+"""
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+from otpy.cron.claims import Claim, Closed, State, Verdicts, full_id
+from otpy.cron.database import chunks, instant, micros, select_all, span, update_all
+from otpy.machines.cron import Decision, OpenSlot, Status, Verdict, decide
+from otpy.machines.cron_backlog import Backlog
+
+if TYPE_CHECKING:
+    from otpy.cron.ledger import Turn
+
+ALONE, KEPT, REQUESTED = range(3)  # the values of the column ``kept``
+LONG = 16  # waiting slots of an entry beyond which only the first ones are read
+MAX_LAPSED = 20  # claims that one transaction takes over; each costs a round trip
+MAX_PARTS = 150  # of one query that is put together; SQLite limits their number
+LONG_LINE = 100  # ready entries of a queue beyond which an entry that is due again goes first
+COLUMNS = "name, slot, at, state, attempt, kept, until, holder, reason"
+WAITING = f"SELECT {COLUMNS} FROM otpy_cron_slot WHERE state = 'waiting'"
+STATES: Mapping[Verdict, State] = {
+    "wait": "waiting",
+    "skip": "skipped",
+    "interrupt": "interrupted",
+    "fail": "failed",
+}
+CLAIM = "state = 'claimed', attempt = ?, holder = ?, until = ?, started = ?, reason = NULL"
+PUT = "state = ?, finished = ?, until = ?, reason = ?"
+
+
+@dataclass(slots=True)
+class _Row:
+    name: str
+    slot: str
+    at: int | None
+    state: str
+    attempt: int
+    kept: int
+    until: int | None
+    holder: str | None
+    reason: str | None
+
+    @property
+    def claim(self) -> Claim:
+        at = None if self.at is None else instant(self.at)
+        return Claim(self.name, self.slot, at, self.attempt)
+
+
+class Settlement:
+    """The decision of one transaction. It starts at most about ``step`` slots of the backlog."""
+
+    def __init__(self, turn: "Turn", backlog: Backlog, room: Mapping[str, int], step: int) -> None:
+        self.turn = turn
+        self.made = turn.made
+        self.now = turn.now
+        self.holder = turn.ledger.holder
+        self.backlog = backlog
+        self.terms = backlog.terms
+        self.room = dict(room)
+        self.step = step
+        self.verdicts = Verdicts([], [], None, False)
+        self.again: list[int] = []  # times at which there is more to decide
+
+    def survey(self, names: Sequence[str] | None = None) -> None:
+        """Bring the backlog up to date, for some entries or all."""
+        sql = (
+            "SELECT name, MIN(COALESCE(until, 0)), COUNT(*), MIN(COALESCE(at, 0)) "
+            "FROM otpy_cron_slot WHERE state = 'waiting' {} GROUP BY name"
+        )
+        if names is None:
+            rows = self.made.rows(sql.format(""))
+        else:
+            rows = select_all(self.made, sql.format("AND name IN ({})"), names)
+        gone = set(self.backlog.names() if names is None else names)
+        self.backlog.long -= gone
+        for name, ready_at, count, _ in sorted(rows, key=lambda row: (row[3], row[0])):
+            if name in self.terms:
+                gone.discard(name)
+                self.backlog.put(name, ready_at, self.now)
+                if count > LONG:
+                    self.backlog.long.add(name)
+        for name in gone:
+            self.backlog.remove(name)
+
+    def settle(self, claims: Collection[Claim], ended: Iterable[str]) -> Verdicts:
+        """Decide, and claim the slots that run here. ``claims`` are those that run here already."""
+        rows = self._read(f"SELECT {COLUMNS} FROM otpy_cron_slot WHERE state IN ('new', 'claimed')")
+        rows = [row for row in self._check_claims(claims, rows) if row.name in self.terms]
+        statuses = self._judge([row for row in rows if row.state == "claimed"], claims)
+        running = {name for (name, _), status in statuses.items() if status != "lapsed"}
+        new = dict.fromkeys(row.name for row in rows if row.state == "new")
+        lapsed = [name for (name, _), status in statuses.items() if status == "lapsed"]
+        self.backlog.next_ready(self.now)
+        first = islice(self.backlog.first(self.room, running), self.step)
+        names = [*dict.fromkeys([*new, *lapsed, *first, *filter(self.terms.__contains__, ended)])]
+        rows += self._waiting(names)
+        rows.sort(key=lambda row: (self._rank(row, new), row.at or 0, row.slot))
+        by_key = {(row.name, row.slot): row for row in rows}
+        slots = [self._open_slot(row, statuses.get(key)) for key, row in by_key.items()]
+        self._write(decide(slots, self.terms, self.room), by_key)
+        self._update_backlog(names, rows)
+        running.update(claim.name for claim in self.verdicts.run)
+        if next(self.backlog.first(self.room, running), None) is not None:
+            self.again.append(self.now)
+        if (ready_at := self.backlog.next_ready(self.now)) is not None:
+            self.again.append(ready_at)
+        self.verdicts.next_delayed = instant(min(self.again)) if self.again else None
+        self.verdicts.others_open = bool(self.backlog) or any(
+            row.state == "new" or (row.state == "claimed" and row.holder != self.holder)
+            for row in rows
+        )
+        return self.verdicts
+
+    def _read(self, sql: str, *values: Any) -> list[_Row]:
+        return [_Row(*row) for row in self.made.rows(sql, *values)]
+
+    # The claims of this node.
+
+    def _check_claims(self, claims: Collection[Claim], rows: list[_Row]) -> list[_Row]:
+        """Find the claims that are lost, and restore those that the ledger has forgotten."""
+        mine = {
+            (row.name, row.slot, row.attempt): row
+            for row in rows
+            if row.state == "claimed" and row.holder == self.holder
+        }
+        missing: list[Claim] = []
+        for claim in claims:
+            row = mine.get((claim.name, claim.slot, claim.attempt))
+            if row is None:
+                missing.append(claim)
+            elif row.reason is not None:
+                self.verdicts.lost.append((claim, row.reason))
+        for part in chunks(missing, MAX_PARTS):
+            which = " OR ".join(["(name = ? AND slot = ?)"] * len(part))
+            keys = [value for claim in part for value in (claim.name, claim.slot)]
+            found = self._read(f"SELECT {COLUMNS} FROM otpy_cron_slot WHERE {which}", *keys)
+            by_key = {(row.name, row.slot): row for row in found}
+            for claim in part:
+                row = by_key.get((claim.name, claim.slot))
+                if row is None or row.attempt < claim.attempt:
+                    rows = [one for one in rows if (one.name, one.slot) != (claim.name, claim.slot)]
+                    rows.append(self._restore(claim))
+                elif (row.state, row.attempt) != ("done", claim.attempt):  # by slot.transaction()
+                    self.verdicts.lost.append((claim, "another node has taken it for dead"))
+        return rows
+
+    def _restore(self, claim: Claim) -> _Row:
+        """Write a claim again that was lost with the tables, or in a failover."""
+        at, until = None if claim.at is None else micros(claim.at), self.turn.until
+        kept = KEPT if at is None else ALONE
+        values = (claim.name, claim.slot, at, "claimed", claim.attempt, kept, until, self.holder)
+        self.made.write(
+            f"INSERT INTO otpy_cron_slot ({COLUMNS}, started) VALUES (?, ?, ?, ?, ?, ?, ?, ?, "
+            "NULL, ?) ON CONFLICT (name, slot) DO UPDATE SET state = 'claimed', finished = NULL, "
+            "attempt = excluded.attempt, until = excluded.until, holder = excluded.holder, "
+            "reason = NULL",
+            *values,
+            self.now,
+        )
+        return _Row(*values, None)
+
+    # Reading.
+
+    def _judge(self, rows: list[_Row], claims: Collection[Claim]) -> dict[tuple[str, str], Status]:
+        """Return the status of each claimed slot."""
+        found: dict[tuple[str, str], Status] = {(row.name, row.slot): "running" for row in rows}
+        expired = [row for row in rows if (row.until or 0) <= self.now]
+        if not expired:
+            return found
+        # A node does not renew the row of a job that is inside ``slot.transaction()``.
+        alive, own = self.turn.reliable_holders() - {self.holder}, set(claims)
+        expired = [
+            row
+            for row in expired
+            if row.holder not in alive and not (row.holder == self.holder and row.claim in own)
+        ]
+        trusts_at = self.turn.ledger.trusts_at
+        for number, row in enumerate(expired):
+            is_dead = trusts_at <= self.now and number < MAX_LAPSED
+            found[row.name, row.slot] = "lapsed" if is_dead else "silent"
+            if not is_dead:
+                self.again.append(max(trusts_at, self.now))
+        return found
+
+    def _waiting(self, names: list[str]) -> list[_Row]:
+        """Return the waiting slots of entries; of those that have many only the first ones."""
+        short = [name for name in names if name not in self.backlog.long]
+        rows = [_Row(*row) for row in select_all(self.made, f"{WAITING} AND name IN ({{}})", short)]
+        parts: list[tuple[str, int, int, int]] = []
+        for name in filter(self.backlog.long.__contains__, names):
+            terms = self.terms[name]
+            overlaps = terms.overlap == "allow"
+            most = min(self.room.get(terms.queue, 0), self.step) + 1 if overlaps else 2
+            for kept in (ALONE, KEPT, REQUESTED):
+                # A slot that waits for its next attempt keeps new ones out, so it is read too.
+                until = self.now if kept or overlaps else 2**62
+                parts.append((name, kept, until, most))
+        one = (
+            f"SELECT * FROM ({WAITING} AND name = ? AND kept = ? AND COALESCE(until, 0) <= ? "
+            "ORDER BY COALESCE(at, 0), slot LIMIT ?) AS part"
+        )
+        for part in chunks(parts, MAX_PARTS):
+            values = [value for each in part for value in each]
+            rows += self._read(" UNION ALL ".join([one] * len(part)), *values)
+        return rows
+
+    def _rank(self, row: _Row, new: Collection[str]) -> int:
+        """Return the group in which a slot gets room; within a group the earliest goes first."""
+        if row.kept == REQUESTED and row.at is not None and row.name in self.backlog.long:
+            return 2
+        is_long = self.backlog.length(self.terms[row.name].queue) > LONG_LINE
+        return 0 if is_long and row.name in new else 1
+
+    def _open_slot(self, row: _Row, status: Status | None) -> OpenSlot:
+        if row.state == "new":
+            status = "new"
+        elif status is None:
+            status = "delayed" if (row.until or 0) > self.now else "waiting"
+        is_planned = row.kept != REQUESTED and row.holder is not None and not row.attempt
+        limit = self.terms[row.name].max_lateness if is_planned else None
+        is_late = limit is not None and row.at is not None and row.at + span(limit) < self.now
+        return OpenSlot(row.name, row.slot, status, row.attempt, bool(row.kept), is_late)
+
+    # Writing.
+
+    def _write(self, decisions: list[Decision], rows: Mapping[tuple[str, str], _Row]) -> None:
+        """Carry out decisions in the ledger, and in ``rows``."""
+        changes: dict[str, list[tuple[Any, ...]]] = {}
+        replaced: list[tuple[Any, ...]] = []
+        for decision in decisions:
+            row, reason = rows[decision.slot.name, decision.slot.slot], decision.reason
+            if decision.verdict == "replace":
+                replaced.append((reason, row.slot, row.name))
+                continue
+            values: tuple[Any, ...]
+            if decision.verdict == "run":
+                state: State = "claimed"
+                sets, values = CLAIM, (row.attempt + 1, self.holder, self.turn.until, self.now)
+            else:
+                state = STATES[decision.verdict]
+                times = (None, self.now) if state == "waiting" else (self.now, None)
+                sets, values = PUT, (state, *times, reason)
+            if row.state != "claimed":
+                changes.setdefault(sets, []).append((*values, row.slot, row.name))
+            elif not self._take_over(row, sets, values):
+                row.state = "done"
+                continue
+            row.state, row.until = state, None
+            if state == "claimed":
+                row.attempt, row.holder = row.attempt + 1, self.holder
+                self.room[self.terms[row.name].queue] -= 1
+                self.verdicts.run.append(row.claim)
+            elif reason is not None:
+                id_ = full_id(row.name, row.slot, row.at is not None)
+                self.turn.closed.append(Closed(id_, row.name, state, reason))
+        which = "slot = ? AND name IN ({})"
+        for sets, each in changes.items():
+            update_all(self.made, f"UPDATE otpy_cron_slot SET {sets} WHERE {which}", each)
+        sql = f"UPDATE otpy_cron_slot SET reason = ? WHERE state = 'claimed' AND {which}"
+        update_all(self.made, sql, replaced)
+
+    def _take_over(self, row: _Row, sets: str, values: tuple[Any, ...]) -> bool:
+        """Change a claimed row, unless its job commits ``slot.transaction()`` just now."""
+        sql = f"UPDATE otpy_cron_slot SET {sets} WHERE name = ? AND slot = ? AND state = 'claimed'"
+        return bool(self.made.change(sql, *values, row.name, row.slot))
+
+    def _update_backlog(self, names: list[str], rows: list[_Row]) -> None:
+        times: dict[str, list[int]] = {name: [] for name in names}
+        for row in rows:
+            if row.state == "waiting":
+                times[row.name].append(row.until or 0)
+        for claim in self.verdicts.run:
+            self.backlog.remove(claim.name)
+        unknown: list[str] = []
+        for name, waiting in times.items():
+            if name in self.backlog.long and min(waiting, default=self.now + 1) > self.now:
+                unknown.append(name)
+            elif waiting:
+                self.backlog.put(name, min(waiting), self.now)
+                if len(waiting) > LONG:
+                    self.backlog.long.add(name)
+            else:
+                self.backlog.remove(name)
+        if unknown:
+            self.survey(unknown)

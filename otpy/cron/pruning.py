@@ -1,0 +1,67 @@
+"""The removal of old rows, in transactions of its own between which jobs go on."""
+
+from collections.abc import Callable, Collection
+
+from otpy.cron.database import Database
+from otpy.cron.ledger import MAX_STEP, Ledger
+from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
+from otpy.runtime.problems import Problem
+from otpy.terms.errors import StoreError
+
+LOG = logger("otpy.cron")
+
+# Seconds.
+PRUNE_INTERVAL = 86_400.0  # between two removals of all old rows
+RETRY_INTERVAL = 5.0  # after a step that has failed
+LEAST_PAUSE = 0.02  # between two steps, in which other nodes can use the ledger
+STEP_TIME = 0.25  # that a step should take at most
+FAILURE_TIME = 60.0  # for which steps may fail without a warning
+
+MAX_ROWS = 10_000  # of one step
+
+
+class Pruning:
+    """The progress of one node. ``known`` returns the entries that a running node has."""
+
+    def __init__(
+        self,
+        node: Node,
+        name: str,
+        database: Database,
+        keep: float,
+        known: Callable[[], Collection[str]],
+    ) -> None:
+        self.node = node
+        self.ledger = Ledger(database)  # a failure here says nothing about other nodes
+        self.keep = keep
+        self.known = known
+        self.problem = Problem(node, LOG, "cron_pruning", name)
+        self.next_step = float("-inf")  # by the node's clock
+        self.rows = MAX_STEP
+
+    def step(self) -> None:
+        """Remove some rows, and plan the next step."""
+        clock = self.node.clock
+        try:
+            with self.ledger.turn() as turn:
+                began = clock.now()
+                count = turn.prune(self.keep, self.rows)
+                took = clock.now() - began
+                if count < self.rows:
+                    count += turn.abandon(self.keep, self.known(), self.rows - count)
+        except StoreError as error:
+            text = f"{self.node.name}: cron cannot remove old rows from its ledger: {error}"
+            self.problem.report(text, after=FAILURE_TIME)
+            self.rows = max(1, self.rows // 8)
+            self.next_step = clock.now() + RETRY_INTERVAL
+            return
+        self.problem.clear()
+        if count < self.rows:
+            self.rows, self.next_step = MAX_STEP, clock.now() + PRUNE_INTERVAL
+            return
+        if took < STEP_TIME / 2:
+            self.rows = min(2 * self.rows, MAX_ROWS)
+        elif took > STEP_TIME:
+            self.rows = max(self.rows // 2, min(self.rows, MAX_STEP // 8))
+        self.next_step = clock.now() + max(took, LEAST_PAUSE)

@@ -1,0 +1,248 @@
+"""The nodes that use a ledger, and the crontab of each.
+
+| row                                  | content                                                   |
+|--------------------------------------|-----------------------------------------------------------|
+| ``otpy_cron_node``                   | until when a node counts as alive, and its cluster's start|
+| number "node HOLDER"                 | the id of its crontab; a node of otpy 0.2 has no such row |
+| number "crontab ID"                  | when a node last ran that crontab                         |
+| number "nodes"                       | counts the nodes that have come and gone                  |
+| entry "@crontab ID", with change 0   | JSON: ``given`` has the schedules, ``schedule`` those of  |
+|                                      | otpy 0.2 that they displaced; ``last`` is the arrival     |
+
+``machines/cron_deploy.py`` draws the conclusions.
+"""
+
+import hashlib
+import json
+from collections.abc import Mapping
+
+from otpy.cron.database import select_all, update_all
+from otpy.cron.ledger import Turn
+from otpy.machines.cron_deploy import MEMORY, Crontab, in_force, removed
+
+NODE, CRONTAB, STORED = "node ", "crontab ", "@crontab "
+
+
+class Roster:
+    """The view that one ``Cron`` has of the others.
+
+    ``reboots`` are its entries that run once per start of the cluster.
+    """
+
+    def __init__(self, holder: str, schedules: Mapping[str, str], reboots: list[str]) -> None:
+        self.holder = holder
+        self.reboots = reboots
+        self.text = json.dumps(schedules, sort_keys=True)
+        self.id = int.from_bytes(hashlib.sha256(self.text.encode()).digest()[:7])
+        self.own = Crontab(schedules, 0, 0)
+        self.crontabs: dict[int, Crontab] = {}
+        self.links: dict[str, int] = {}  # the crontab of each holder
+        self.nodes: dict[str, tuple[int, int | None]] = {}  # until when each lives, and its start
+        self.version = -1  # the counter "nodes" when the rows were read
+        self.start: int | None = None  # the number of the cluster's start, once it is known
+        self._first_seen: dict[str, int] | None = None  # until when others lived, at the beginning
+        self._overrides: tuple[list[tuple[int, int]], dict[str, str]] = ([], {})
+
+    @property
+    def has_old_nodes(self) -> bool:
+        """True while nodes of otpy 0.2 use the ledger."""
+        return not self.nodes.keys() <= self.links.keys()
+
+    @property
+    def overrides(self) -> dict[str, str]:
+        """The schedules of newer crontabs that hold in place of this one's.
+
+        It is the same object as long as the same crontabs run.
+        """
+        running = sorted((id_, self.crontabs[id_].arrived) for id_ in self._running())
+        if running != self._overrides[0]:
+            found = in_force(self.own, [self.crontabs[id_] for id_, _ in running])
+            self._overrides = running, found
+        return self._overrides[1]
+
+    def _running(self) -> set[int]:
+        return {*self.links.values()} & self.crontabs.keys()
+
+    def others(self) -> list[Crontab]:
+        """Return the other crontabs that the ledger remembers."""
+        return [one for id_, one in self.crontabs.items() if id_ != self.id]
+
+    def known_entries(self) -> set[str]:
+        """Return the entries that a running node has."""
+        return {name for id_ in self._running() for name in self.crontabs[id_].schedules}
+
+    def displaced_since(self, name: str, schedule: str) -> int | None:
+        """Return when a crontab arrived that gave an entry this schedule and was taken back."""
+        times = [
+            one.arrived
+            for one in self.others()
+            if one.schedules.get(name) == schedule and one.arrived > self.own.arrived
+        ]
+        return min(times, default=None)
+
+    def join(self, turn: Turn) -> None:
+        """Record this node's crontab."""
+        self._read(turn)
+        known = self.crontabs.get(self.id)
+        alive = [
+            self.crontabs[id_].arrived
+            for holder, id_ in self.links.items()
+            if id_ in self.crontabs and self.nodes.get(holder, (0,))[0] > turn.now
+        ]
+        is_remembered = known is not None and known.seen >= turn.now - MEMORY
+        if known is None or not (is_remembered and max(alive, default=0) >= known.arrived):
+            arrived = max([turn.now, *(one.arrived + 1 for one in self.crontabs.values())])
+            turn.made.write(
+                "INSERT INTO otpy_cron_entry (name, given, schedule, last, paused, change) "
+                "VALUES (?, ?, '{}', ?, 0, 0) "
+                "ON CONFLICT (name) DO UPDATE SET last = excluded.last",
+                f"{STORED}{self.id}",
+                self.text,
+                arrived,
+            )
+            turn.count("nodes")
+
+    def live(self, turn: Turn) -> bool:
+        """Mark this node as alive, and remove dead ones. Return False if it must join again."""
+        self._read(turn)
+        if self.id not in self.crontabs:
+            return False
+        self.own = self.crontabs[self.id]
+        self.own.seen = turn.now
+        turn.set_number(f"{CRONTAB}{self.id}", turn.now)
+        if self.holder not in self.links:
+            self.links[self.holder] = self.id
+            turn.set_number(f"{NODE}{self.holder}", self.id)
+            turn.count("nodes")
+        if self.start is None:  # a transaction that seemed to fail may have stored it
+            self.start = self.nodes.get(self.holder, (0, None))[1]
+        self.nodes[self.holder] = (turn.until, self.start)
+        if turn.ledger.trusts_at <= turn.now:
+            for holder in sorted({*self.nodes, *self.links}):
+                if self.nodes.get(holder, (0,))[0] <= turn.now:
+                    self._remove(turn, holder)
+        self._forget(turn)
+        if self.start is None:
+            self.start = self._find_start(turn)
+        self.stay(turn)
+        self.version = turn.number("nodes")
+        return True
+
+    def stay(self, turn: Turn) -> None:
+        """Mark this node as alive."""
+        turn.made.write(
+            "INSERT INTO otpy_cron_node (holder, alive_until, start) VALUES (?, ?, ?) "
+            "ON CONFLICT (holder) DO UPDATE SET alive_until = excluded.alive_until, "
+            "start = excluded.start",
+            self.holder,
+            turn.until,
+            self.start,
+        )
+
+    def leave(self, turn: Turn) -> dict[str, str]:
+        """Remove this node. Return the schedules that nodes of otpy 0.2 must get back."""
+        self._read(turn)
+        turn.set_number(f"{CRONTAB}{self.id}", turn.now)
+        self._remove(turn, self.holder)
+        if not self.has_old_nodes:
+            return {}
+        known = self.known_entries()
+        return {name: one for name, one in self._displaced(turn).items() if name not in known}
+
+    def displace(self, turn: Turn, schedules: Mapping[str, str]) -> None:
+        """Remember overwritten schedules for nodes of otpy 0.2, which state theirs only once."""
+        if not self.has_old_nodes:
+            return
+        theirs = {
+            name: schedule
+            for name, schedule in schedules.items()
+            if schedule and all(one.schedules.get(name) != schedule for one in self.others())
+        }
+        if theirs:
+            text = json.dumps(self._displaced(turn) | theirs)
+            sql = "UPDATE otpy_cron_entry SET schedule = ? WHERE name = ?"
+            turn.made.write(sql, text, f"{STORED}{self.id}")
+
+    def _displaced(self, turn: Turn) -> dict[str, str]:
+        sql = "SELECT schedule FROM otpy_cron_entry WHERE name = ?"
+        rows = turn.made.rows(sql, f"{STORED}{self.id}")
+        found: dict[str, str] = json.loads(rows[0][0]) if rows else {}
+        return found
+
+    def _read(self, turn: Turn) -> None:
+        rows = turn.made.rows(
+            "SELECT 'node', holder, alive_until, start FROM otpy_cron_node UNION ALL "
+            "SELECT 'number', name, value, NULL FROM otpy_cron_number UNION ALL "
+            "SELECT 'crontab', name, last, NULL FROM otpy_cron_entry WHERE change = 0"
+        )
+        self.nodes = {row[1]: (row[2], row[3]) for row in rows if row[0] == "node"}
+        numbers: dict[str, int] = {row[1]: row[2] for row in rows if row[0] == "number"}
+        self.links = {
+            name.removeprefix(NODE): id_ for name, id_ in numbers.items() if name.startswith(NODE)
+        }
+        arrivals = {int(row[1].removeprefix(STORED)): row[2] for row in rows if row[0] == "crontab"}
+        schedules = {id_: one.schedules for id_, one in self.crontabs.items()}
+        schedules[self.id] = self.own.schedules
+        unknown = [f"{STORED}{id_}" for id_ in arrivals if id_ not in schedules]
+        sql = "SELECT name, given FROM otpy_cron_entry WHERE name IN ({})"
+        for name, text in select_all(turn.made, sql, unknown):
+            schedules[int(name.removeprefix(STORED))] = json.loads(text)
+        self.crontabs = {
+            id_: Crontab(schedules[id_], arrived, numbers.get(f"{CRONTAB}{id_}", arrived))
+            for id_, arrived in arrivals.items()
+        }
+
+    def _remove(self, turn: Turn, holder: str) -> None:
+        turn.made.write("DELETE FROM otpy_cron_node WHERE holder = ?", holder)
+        turn.made.write("DELETE FROM otpy_cron_number WHERE name = ?", f"{NODE}{holder}")
+        turn.count("nodes")
+        self.nodes.pop(holder, None)
+        self.links.pop(holder, None)
+
+    def _forget(self, turn: Turn) -> None:
+        """Remove crontabs that nobody has run for long, and mark the entries that went with them.
+
+        A crontab that has just arrived leaves that to later, when it is known to have stayed.
+        """
+        if turn.now - self.own.arrived <= MEMORY:
+            return
+        running = self._running()
+        for id_, old in list(self.crontabs.items()):
+            if id_ in running or old.seen >= turn.now - MEMORY:
+                continue
+            del self.crontabs[id_]
+            turn.made.write("DELETE FROM otpy_cron_entry WHERE name = ?", f"{STORED}{id_}")
+            turn.made.write("DELETE FROM otpy_cron_number WHERE name = ?", f"{CRONTAB}{id_}")
+            names = [] if self.has_old_nodes else removed(old, self.crontabs.values())
+            sql = "UPDATE otpy_cron_entry SET given = '' WHERE name IN ({})"
+            update_all(turn.made, sql, [(name,) for name in names])
+
+    def _find_start(self, turn: Turn) -> int | None:
+        """Return the number of the cluster's start, or None if that is not known yet.
+
+        A cluster starts with the first node that runs while no other one of its application does.
+        These may all have died just before this one began. So it waits until one of them gives a
+        sign of life, or all have been removed.
+        """
+        others = {
+            holder: (until, start)
+            for holder, (until, start) in self.nodes.items()
+            if holder != self.holder and start is not None
+        }
+        if self._first_seen is None:
+            self._first_seen = {holder: until for holder, (until, _) in others.items()}
+        crontabs = {holder: self.crontabs.get(self.links.get(holder, -1)) for holder in others}
+        related = {
+            holder: one
+            for holder, one in crontabs.items()
+            if one is None or one.is_related(self.own)
+        }
+        alike = [
+            holder
+            for holder, one in related.items()
+            if one is None or not one.schedules.keys().isdisjoint(self.reboots)
+        ]
+        if not related:
+            return turn.count("start")
+        spoken = [one for one in alike or related if self._first_seen.get(one) != others[one][0]]
+        return max((others[one][1] for one in spoken), default=None)

@@ -1,0 +1,87 @@
+"""Decisions about the crontabs that share a ledger, as those of two releases do during a deploy.
+
+| question                              | answer                                                   |
+|---------------------------------------|----------------------------------------------------------|
+| which expression of an entry holds    | that of the newest crontab that a node runs              |
+| which crontab is newer                | the one that arrived later; a restart is no arrival      |
+| which belong to one application       | those that have an entry in common                       |
+| which entries were removed            | those of a crontab that a newer one without them has     |
+|                                       | replaced, once it has been unused for ``MEMORY``         |
+
+Times are microseconds.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+
+MEMORY = 3600 * 1_000_000  # for which a crontab that no node runs may come back as if it had stayed
+
+
+@dataclass(slots=True)
+class Crontab:
+    """The schedules of a crontab by name, when it arrived, and when a node last ran it."""
+
+    schedules: Mapping[str, str]
+    arrived: int
+    seen: int
+
+    def is_related(self, other: "Crontab") -> bool:
+        """Return whether two crontabs have an entry in common."""
+        return not self.schedules.keys().isdisjoint(other.schedules)
+
+
+def in_force(own: Crontab, running: Iterable[Crontab]) -> dict[str, str]:
+    """Return the schedules of a node's own entries that newer running crontabs override."""
+    found: dict[str, str] = {}
+    for other in sorted(running, key=lambda one: one.arrived):
+        if other.arrived > own.arrived:
+            found.update(
+                {name: one for name, one in other.schedules.items() if name in own.schedules}
+            )
+    return {name: one for name, one in found.items() if one != own.schedules[name]}
+
+
+def removed(old: Crontab, others: Collection[Crontab]) -> list[str]:
+    """Return the entries that a deploy has removed with a crontab that nobody runs any more.
+
+    Without a successor the application is only down, and catches up when it is back.
+    """
+    if not any(
+        one.arrived > max(old.arrived, old.seen - MEMORY)
+        and one.seen > old.seen + MEMORY // 2
+        and (one.is_related(old) or not one.schedules)
+        for one in others
+    ):
+        return []
+    return [name for name in old.schedules if not any(name in one.schedules for one in others)]
+
+
+def renamed(
+    new: Mapping[str, str], own: Crontab, stored: Mapping[str, str], others: Iterable[Crontab]
+) -> dict[str, str]:
+    """Return for each entry that seems to be an old one under a new name the old name.
+
+    ``new`` are the entries that the ledger sees for the first time, ``stored`` those that it has.
+    """
+    gone = {name: one for name, one in stored.items() if one and name not in own.schedules}
+    schedules = sorted(own.schedules.values())
+    earlier = {
+        name
+        for other in others
+        if other.is_related(own) or sorted(other.schedules.values()) == schedules
+        for name in other.schedules
+    }
+    by_function = {name.partition(":")[2]: name for name in gone if ":" in name}
+    by_module = {(name.partition(":")[0], one): name for name, one in gone.items() if ":" in name}
+    by_schedule = {one: name for name, one in gone.items() if name in earlier}
+    found: dict[str, str] = {}
+    for name, schedule in new.items():
+        module, _, function = name.partition(":")
+        old = (
+            by_function.get(function or name)
+            or by_module.get((module, schedule))
+            or by_schedule.get(schedule)
+        )
+        if old is not None:
+            found[name] = old
+    return found
