@@ -5,13 +5,18 @@ Only the latest lease server of a node can write; later writes of an earlier one
 
 import hashlib
 import os
+import sys
 import threading
+import zlib
 from collections.abc import Generator, Iterable
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
-from otpy.distribution.codec import DecodeError, decode, encode_key, encode_released
+import msgspec
+
+from otpy.distribution.codec import decode, encode_key, encode_released
+from otpy.distribution.codec.format import BIG
 from otpy.distribution.file_lock import FileLock
 from otpy.machines.lease_granter import Record
 from otpy.runtime.arguments import checked_path
@@ -27,6 +32,7 @@ from otpy.terms.values import is_whole
 
 LOCK = "lock"
 FORMAT = "otpy lease 1"
+CHECKSUM = "otpy lease checksum 1"
 SUFFIX = ".lease"
 FLOOR = "floor"  # the file with the greatest token of all names that were dropped
 CLOSE_TIMEOUT = 1.0  # seconds that a stopping node waits for its disk
@@ -107,7 +113,7 @@ class Directory:
         with draft.open("wb") as file:
             file.write(data)
             file.flush()
-            os.fsync(file.fileno())
+            _sync_file(file.fileno())
         draft.replace(path)
         _sync(self.path)
 
@@ -126,13 +132,27 @@ def _make(directory: Path) -> None:
         _sync(one.parent)
 
 
+def _sync_file(descriptor: int) -> None:
+    if sys.platform == "darwin":  # where ``fsync`` leaves the data in the cache of the drive
+        import fcntl
+
+        with suppress(OSError):  # not every file system has it
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+            return
+    os.fsync(descriptor)
+
+
 def _sync(directory: Path) -> None:
     """Sync the entries of a directory to the disk."""
     entry = os.open(directory, os.O_RDONLY)
     try:
-        os.fsync(entry)
+        _sync_file(entry)
     finally:
         os.close(entry)
+
+
+class UnusableStateDir(NodeError, OSError):
+    """A ``state_dir`` cannot be used, for example because its disk is read-only."""
 
 
 class StoredLeases(NamedTuple):
@@ -216,7 +236,8 @@ class LeaseStore:
             raise OSError(f"{self.folder} is in the hands of a later lease server")
 
     def _bring(self, file: str, content: Any) -> None:
-        self.folder.put(file, encode_released((FORMAT, self.node, content), "record"))
+        data = encode_released((FORMAT, self.node, content), "record")
+        self.folder.put(file, _sealed(data, file == FLOOR))
 
     def _record(self, file: str) -> Record:
         found = self._read(file)
@@ -233,8 +254,8 @@ class LeaseStore:
 
     def _read(self, file: str) -> Any:
         try:
-            found: Any = decode(self.folder.read(file))
-        except DecodeError as error:
+            found: Any = decode(_unsealed(self.folder.read(file), file == FLOOR))
+        except ValueError as error:
             raise self._bad(file, f"is damaged ({error})") from error
         match found:
             case (str(form), str(node), content) if form == FORMAT:
@@ -249,6 +270,53 @@ class LeaseStore:
             f"state_dir of {self.node}: {self.folder}/{file} {what}; expected what this node wrote."
             " If it is lost, remove the node from the quorums before it starts without it"
         )
+
+
+# The checksum. Releases without one must still read the file after a roll-back, and they accept no
+# further field. But they ignore what follows the digits in the encoding of a long integer. So one
+# number is written as ``[BIG, digits, CHECKSUM, crc]``, where ``crc`` is that of the plain file.
+
+_pack, _unpack = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder().decode
+
+
+def _carrier(file: list[Any], is_floor: bool) -> tuple[list[Any], int]:
+    """Return the list with the number that carries the checksum, and its place there.
+
+    The number is the floor, or the version of a record's quorum.
+    """
+    return (file, 3) if is_floor else (file[3][3], 2)
+
+
+def _sealed(data: bytes, is_floor: bool) -> bytes:
+    """Return the bytes of a file with their checksum."""
+    file = _unpack(data)
+    crc = zlib.crc32(_pack(file))
+    items, place = _carrier(file, is_floor)
+    number = items[place]
+    items[place] = [BIG, f"{number:x}" if isinstance(number, int) else number[1], CHECKSUM, crc]
+    return _pack(file)
+
+
+def _unsealed(data: bytes, is_floor: bool) -> bytes:
+    """Return the bytes of a file without the checksum, if it has one. Raises ``ValueError``."""
+    try:
+        file = _unpack(data)
+        items, place = _carrier(file, is_floor)
+        carried = items[place]
+    except (ValueError, TypeError, LookupError):
+        file, items, place, carried = None, [], 0, None
+    match carried:
+        case [tag, str(digits), label, crc]:
+            number = int(digits, 16)
+            items[place] = number if number < 2**63 else [BIG, digits]
+            plain = _pack(file)
+            if (tag, label, crc) != (BIG, CHECKSUM, zlib.crc32(plain)):
+                raise ValueError("its checksum is wrong")
+            return plain
+        case _ if CHECKSUM.encode() in data:
+            raise ValueError("its checksum is not in its place")
+        case _:
+            return data
 
 
 def _file(name: Any) -> str:

@@ -10,7 +10,7 @@ from typing import Any, Final, Literal, Protocol
 from otpy.behaviours import gen_server
 from otpy.cluster._lease_candidates import SERVER, Candidacy
 from otpy.cluster._lease_server import LeaseRestarter
-from otpy.cluster._lease_store import Folder, LeaseStore, StoredLeases
+from otpy.cluster._lease_store import Folder, LeaseStore, StoredLeases, UnusableStateDir
 from otpy.distribution.codec import encode
 from otpy.machines.lease import HOLDING
 from otpy.machines.lease_holders import Holders
@@ -159,7 +159,8 @@ class Leases:
                         f"({error.strerror}); expected a directory that this user can write to, "
                         "such as a volume of the container"
                     )
-                    raise OSError(error.errno, text, error.filename) from None
+                    kind = UnusableStateDir if type(error) is OSError else OSError
+                    raise kind(error.errno, text, error.filename) from None
                 raise
         gen_server.start(LeaseRestarter, self)
         self.node.before_stop(self._give_back)

@@ -22,6 +22,7 @@ from otpy.distribution.connection import Connection
 from otpy.distribution.transport import Transport
 from otpy.machines.overlapping_partitions import OverlappingPartitions, Reconnect
 from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
 from otpy.runtime.view import Answers, NodeView
 from otpy.terms.pid import Creation
 
@@ -158,7 +159,10 @@ class Membership:
             for connection in self._visible()
             if connection.session
         }
-        for part in self.overlaps.check(self.node.clock.now(), heard):
+        voters = self.node.connections.raft_voters() if self.overlaps.broken else []
+        parted = self.overlaps.check(self.node.clock.now(), heard, voters)
+        self._report_spared()
+        for part in parted:
             self.node.events.emit("overlapping_partitions", peer=part.peer, unseen=part.unseen)
             LOG.warning(
                 "%s: session with %s ended and not reopened, to prevent overlapping partitions: "
@@ -168,6 +172,18 @@ class Membership:
                 part.unseen,
             )
             self.connected[part.peer].end(OVERLAPPING)
+
+    def _report_spared(self) -> None:
+        problem = Problem(self.node, LOG, "overlapping_partition", "mesh", outlives=True)
+        if not self.overlaps.spared:
+            problem.clear("no session is kept in an overlapping partition any more")
+            return
+        first, second = self.overlaps.spared[0]
+        problem.report(
+            f"{first} and {second} do not see each other. {self.node.name} stays connected to "
+            "both, because Raft needs them for its majority. Until the network is repaired, the "
+            "nodes may disagree about global names and locks"
+        )
 
 
 # Asking the connected nodes for their connections.

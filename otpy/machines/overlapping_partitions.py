@@ -17,16 +17,19 @@ before that one reports it. So
   automatically (``machines/discovery.py``), so it may be disconnected from other nodes by choice;
 - a deliberate disconnect does not make a broken pair, so it causes no further ones. The two nodes
   that cannot reach each other keep trying. Once they are connected, they report each other,
-  and all nodes reconnect.
+  and all nodes reconnect;
+- a node keeps the session with a member of one of its Raft clusters if it would otherwise be
+  connected to no majority of that cluster. Raft needs no fully connected groups, and would stop.
 
 | event                                 | effect                                               |
 |---------------------------------------|------------------------------------------------------|
 | a session begins or ends              | ``Reconnect`` to the nodes that may return           |
 | a peer sends its report               | the same                                             |
 | check finds a pair that stayed broken | ``Disconnect`` from the peer that started later      |
+| the same, and Raft needs that peer    | none; ``spared`` has the pair                        |
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
@@ -64,6 +67,7 @@ class OverlappingPartitions(msgspec.Struct):
     excluded: dict[str, Creation] = msgspec.field(
         default_factory=dict[str, Creation]
     )  # disconnected by us
+    spared: list[Pair] = msgspec.field(default_factory=list[Pair])  # by the latest check
 
     def reachable(self) -> list[str]:
         """Return the nodes that are connected or excluded, to be reported to the peers."""
@@ -106,21 +110,34 @@ class OverlappingPartitions(msgspec.Struct):
 
     # The periodic check.
 
-    def check(self, now: float, heard: Mapping[str, float]) -> list[Disconnect]:
+    def check(
+        self, now: float, heard: Mapping[str, float], voters: Sequence[Collection[str]] = ()
+    ) -> list[Disconnect]:
         """Check all pairs, and disconnect from one peer of each that has been broken for too long.
 
-        ``heard`` has the time of each peer's last sign of life. Call this periodically.
+        ``heard`` has the time of each peer's last sign of life. ``voters`` has the other voters of
+        each Raft cluster in which this node has a vote. Call this periodically.
         """
         self.broken = {pair: self.broken.get(pair, now) for pair in self._pairs()}
         parted: list[Disconnect] = []
+        self.spared = []
         for (first, second), since in self.broken.items():
             if first not in self.peers or second not in self.peers:
                 continue  # disconnected in this check
             seen_until = min(heard.get(first, since), heard.get(second, since))
-            if min(now, seen_until) >= since + self.settle:
+            if min(now, seen_until) < since + self.settle:
+                continue
+            if any(self._needs(second, others) for others in voters):
+                self.spared.append((first, second))
+            else:
                 self.excluded[second] = self.peers.pop(second).incarnation
                 parted.append(Disconnect(second, first))
         return parted
+
+    def _needs(self, peer: str, others: Collection[str]) -> bool:
+        """Return whether this node and the other connected voters are no majority without one."""
+        connected = sum(name in self.peers for name in others)  # as many as with this node for it
+        return peer in others and 2 * connected <= len(others) + 1
 
     def _pairs(self) -> list[Pair]:
         """Return the broken pairs of peers, each with the peer that started first in front."""

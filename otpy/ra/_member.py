@@ -453,11 +453,13 @@ class MemberState:
                 return False
             addresses.announce(self.node.connections.counted())
             return True
-        if asks and addresses.has_moved:
-            addresses.announce([node])
+        if asks:  # it has just started
+            self.transfers.cancel(name)
+            if addresses.has_moved:
+                addresses.announce([node])
         if addresses.place(name, node) and name == self.raft.leader:
             self.role_changed(False, node)
-        self.do("peer_up", name)  # it has just started, or is in reach again
+        self.do("peer_up", name)
         return True
 
     def check_health(self) -> None:

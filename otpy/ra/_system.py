@@ -93,6 +93,14 @@ class Members:
         if self.disk is not None:
             self.disk.stop()
 
+    def other_voters(self) -> list[tuple[str, ...]]:
+        """Return the nodes of the other voters of each cluster in which this node has a vote."""
+        return [
+            member.addresses.nodes_of(member.raft.others())
+            for member in list(self.table.values())
+            if member.raft.me in member.raft.members.voters
+        ]
+
     def metrics(self, cluster: str) -> dict[str, Any] | None:
         """Return figures of a member without asking it; None if it does not run."""
         member = self.table.get(cluster)
@@ -217,6 +225,7 @@ class SystemState:
         self.disk.start()
         node.after_stop(lambda _: self.disk.stop())
         self.members.disk = self.disk
+        node.connections.raft_voters = self.members.other_voters
         node.listings["raft"] = partial(_listing.clusters, node, self.members)
         self.pids: dict[Pid, str] = {}
         self.crashes: dict[str, deque[float]] = {}

@@ -18,6 +18,7 @@ from otpy.ra._errors import RaftStoreError
 from otpy.runtime import process
 from otpy.runtime.spawning import spawn
 from otpy.terms.pid import Pid
+from otpy.terms.reasons import SHUTDOWN
 
 TAG = "ra_piece"
 
@@ -61,6 +62,11 @@ class Transfers:
         before = self.sending.get(to)
         if before is None or not process.alive(before):
             self.sending[to] = spawn(self._send, to, term)
+
+    def cancel(self, to: str) -> None:
+        """End the transfer to a member that has restarted, and so has lost the first pieces."""
+        if (sender := self.sending.pop(to, None)) is not None:
+            process.exit(sender, SHUTDOWN)
 
     def _send(self, to: str, term: int) -> None:
         cluster = self.addresses.cluster

@@ -1,6 +1,7 @@
 """The connections of a node: its peers, their sessions, node monitors and busy peers."""
 
 import threading
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -206,6 +207,8 @@ class Connections:
         self.end_readers: dict[Pid, None] = {}  # the processes that receive ``NodeEnded``
         self.since: dict[str, float] = {}  # when each session began
         self.inspectors: dict[str, None] = {}  # the peers that only inspect this node
+        # Returns the other voters of each Raft cluster in which this node has a vote.
+        self.raft_voters: Callable[[], list[tuple[str, ...]]] = list
 
     def visible(self) -> list[str]:
         """Return the connected nodes that share names, locks, leases and groups with this one."""

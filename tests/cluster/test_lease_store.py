@@ -1,7 +1,9 @@
 """The disk of a granter: what is on it when, after a crash or beside another program."""
 
+import errno
 import multiprocessing
 import os
+import shutil
 import subprocess
 import sys
 import threading
@@ -243,6 +245,43 @@ def test_a_floor_that_cannot_be_read_is_not_taken_for_none(
     (tmp_path / FLOOR).write_bytes(content)
     with pytest.raises(NodeError, match=why):
         LeaseStore(Directory(tmp_path), NAME).load()
+
+
+def test_no_flipped_bit_changes_what_a_file_says(tmp_path: Path) -> None:
+    store = LeaseStore(Directory(tmp_path), NAME)
+    incarnation = store.load().incarnation
+    store.write(incarnation, record("x", 21))
+    store.drop(incarnation, [], 20)
+    sound = left(store, tmp_path)
+    for file in (*tmp_path.glob("*.lease"), tmp_path / FLOOR):
+        data = file.read_bytes()
+        for bit in range(8 * len(data)):
+            damaged = bytearray(data)
+            damaged[bit // 8] ^= 1 << bit % 8
+            file.write_bytes(damaged)
+            found = attempt(tmp_path)
+            assert file.name in found or left(store, tmp_path) == sound, bit
+            assert file.read_bytes() == damaged
+        file.write_bytes(data)
+
+
+def test_a_stored_file_with_a_checksum_opens_for_ever(tmp_path: Path) -> None:
+    stored = Path(__file__).parents[1] / "formats" / "otpy-lease-checksum-1"
+    store = LeaseStore(Directory(shutil.copytree(stored, tmp_path / "state")), NAME)
+    assert store.load()[1:] == ((record("x", 21),), 20)
+    store.close()
+
+
+def test_a_read_only_disk_is_an_error_of_the_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(self: Directory) -> bool:
+        raise OSError(errno.EROFS, "Read-only file system", str(self.path / LOCK))
+
+    monkeypatch.setattr(Directory, "take", refuse)
+    with Node(NAME) as node, pytest.raises(NodeError, match=r"state_dir of .*Read-only") as raised:
+        global_.start(node, state_dir=tmp_path)
+    assert isinstance(raised.value, OSError)
 
 
 def test_a_record_of_another_kind_is_refused(tmp_path: Path) -> None:

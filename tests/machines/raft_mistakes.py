@@ -6,6 +6,7 @@ Most of these mistakes have happened to somebody: in ra, in etcd, in Redis-Raft,
 from otpy.machines.raft import Raft
 from otpy.machines.raft_log import Log, Snapshot
 from otpy.machines.raft_messages import Appended, Vote
+from otpy.machines.raft_state import Done, Identity
 from otpy.machines.replicated import Replicated
 
 
@@ -120,7 +121,7 @@ class SnapshotsWithoutMembers(Raft):
         super().take_snapshot(index, data)
         if self.snapshot is not None:
             one = self.snapshot[0]
-            first = type(one.members)(("m1", "m2", "m3"))
+            first = type(one.members)(("m1@h", "m2@h", "m3@h"))
             self.snapshot = (Snapshot(one.index, one.term, first, one.data), False)
 
 
@@ -130,6 +131,19 @@ class WaitsForACandidateThatWaits(Raft):
     def on_pre_vote(self, answer):
         if answer.term <= self.term:
             super().on_pre_vote(answer)
+
+
+class TakesTheIdentityOfItsPredecessor(Raft):
+    def __init__(self, born, *args):
+        super().__init__(Identity(born.name), *args)
+
+
+class ReportsARemovalBeforeItIsCommitted(Raft):
+    def settle_members(self):
+        super().settle_members()
+        if self.removal is not None:
+            self.effects.append(Done(self.removal[0], ("ok", self.removal[1], self.term)))
+            self.removal = None
 
 
 class AppliesRepeatedCommands(Replicated):

@@ -3,11 +3,13 @@
 After every event the promises of the algorithm are checked, and at the end the history that the
 clients saw. Each seed draws its own world: how often things break, how late messages are, how many
 entries fit into one. In half of the worlds a fault soon follows each election.
+In some worlds members lose their disks or are replaced, and in some they restart at new addresses.
 """
 
 import heapq
 import random
 from collections import Counter
+from types import SimpleNamespace
 
 import msgspec
 
@@ -22,9 +24,12 @@ from otpy.machines.raft_messages import (
     pack,
     read_membership,
 )
+from otpy.machines.raft_replication import BULK_BYTES
 from otpy.machines.raft_state import (
     Apply,
     Done,
+    Forgot,
+    Identity,
     Load,
     Read,
     ReadsLost,
@@ -36,6 +41,7 @@ from otpy.machines.raft_state import (
     Write,
 )
 from otpy.machines.replicated import Command, Machine, Replicated, read_command, write_command
+from otpy.ra._addresses import Addresses
 
 from .linearizable import linearizable, observed, register
 
@@ -116,8 +122,9 @@ class Disk:
 class Member:
     """A member's core, its disk and its state, while it runs."""
 
-    def __init__(self, world, name, disk):
-        self.world, self.name, self.disk = world, name, disk
+    def __init__(self, world, born, disk):
+        self.world, self.born, self.name, self.disk = world, born, born.name, disk
+        self.node = born.name  # its address
         self.first_members = disk.snapshot.members
         self.checkpoint = None  # index, term and state, written at a stop
         self.life = 0
@@ -138,8 +145,12 @@ class Member:
             self.state.load(self.disk.snapshot.data)
         self.snapshot_at = self.disk.snapshot.index
         self.raft = world.kind(
-            self.name, self.disk.stored(), self.now(), world.dice.random(), world.timings
+            self.born, self.disk.stored(), self.now(), world.dice.random(), world.timings
         )
+        node = SimpleNamespace(name=self.node, clock=SimpleNamespace(wall=self.now))
+        self.addresses = Addresses(node, "cluster", "uid", self.born)
+        if world.moves:
+            world.announce(self)
         if self.checkpoint is not None:
             index, term, data = self.checkpoint
             if self.raft.resume(index, term):
@@ -154,6 +165,11 @@ class Member:
             self.checkpoint = (index, self.raft.log.term(index), self.state.dump())
         self.raft = None
         self.life += 1
+
+    @property
+    def end(self):
+        """What the log of a candidate must reach for this member's vote."""
+        return max(self.disk.end, (self.born.term, self.born.index))
 
     def now(self):
         return self.world.now * self.skew
@@ -210,7 +226,7 @@ class Member:
             self.do("read", [key])
         elif raft.takes_commands:
             self.asked[raft.log.last + 1] = (raft.term, key)
-            noise = [Command(0.0, ENCODE(0))] * self.world.noise
+            noise = [Command(0.0, ENCODE(0), answer=self.world.padding)] * self.world.noise
             self.do("propose", [write_command(one) for one in (command, *noise)])
 
     def receive(self, life, message):
@@ -246,8 +262,12 @@ class Member:
                 self.reads.append((keys, index))
             case ReadsLost():
                 pass  # the client asks again
-            case Done(_, result):
-                world.results[result if isinstance(result, str) else "ok"] += 1
+            case Done(key, result):
+                world.results[result if isinstance(result, str) else result[0]] += 1
+                world.changed(self, key, result)
+            case Forgot(name):
+                lost = world.forgets or world.members[name].born.index
+                check(lost, name, "is wrongly said to have lost entries")
             case RoleChanged():
                 pass
 
@@ -331,9 +351,15 @@ class World:
         self.changes = dice.choice((0.0, 0.0, 0.3))  # seconds between changes of the members
         self.checkpoints = seed % 3 == 0
         self.late = seed % 2 == 0  # members note writes as late as they may
+        self.fate = fate = random.Random(f"fate {seed}")
+        self.replaces = fate.random() < 0.3  # members lose their disks, or are replaced
+        self.moves = fate.random() < 0.25  # members restart at other addresses
+        self.padding = bytes(BULK_BYTES if fate.random() < 0.2 else 0)  # of the noise
+        self.replacement = None  # that is under way
         for name, value in given.items():  # a world made for one kind of mistake
             assert hasattr(self, name)
             setattr(self, name, value)
+        self.replaces &= not self.changes and not forgets
         self.timings = msgspec.structs.replace(TIMINGS, message_entries=self.chunk)
         self.loss = 0.03  # of messages
         self.cut, self.leaders, self.truth, self.counts = set(), {}, {}, {}
@@ -341,7 +367,7 @@ class World:
         self.floors = {}  # the last entry that was applied anywhere when a read was first asked
         self.history, self.waiting, self.results = [], {}, Counter()
         self.members, self.names = {}, 0
-        names = tuple(f"m{number}" for number in range(1, size + 1))
+        names = tuple(f"m{number}@h" for number in range(1, size + 1))
         for name in names:
             self.add(name, Membership(names))
         self.begin()
@@ -350,10 +376,15 @@ class World:
         self.later(0.3, self.harm, None)
         if self.changes:
             self.later(0.5, self.change, None)
+        if self.replaces:
+            self.later(0.2, self.operate)
 
-    def add(self, name, membership):
+    def add(self, name, membership, term=0, index=0):
         self.names += 1
-        self.members[name] = member = Member(self, name, Disk(Snapshot(0, 0, membership)))
+        member = Member(self, Identity(name, term, index), Disk(Snapshot(0, 0, membership)))
+        if name in self.members:
+            member.node = self.members[name].node
+        self.members[name] = member
         member.start()
 
     def begin(self):
@@ -419,8 +450,8 @@ class World:
             disk = member.disk
             if not disk.has(index, entry):
                 end = disk.end
-                votes = {other for other, one in self.members.items() if one.disk.end <= end}
-                if len(votes) > 1 and name in (members := disk.members).voters:
+                votes = {other for other, one in self.members.items() if one.end <= end}
+                if len(votes) > 1 and name in votes and name in (members := disk.members).voters:
                     elected = len(votes.intersection(members.voters)) >= members.majority
                     check(not elected, name, "could lead without the committed entry", index)
 
@@ -429,8 +460,21 @@ class World:
         for _ in range(0 if fate < self.loss else 2 if fate < 0.06 else 1):
             if (sender, to) not in self.cut and to in self.members:
                 delay = self.dice.choice((0.001, 0.005, 0.005, self.tail)) * self.dice.random()
-                member = self.members[to]
-                self.later(delay, member.receive, member.life, message)
+                address, tag = self.members[sender].addresses.route(to)
+                self.later(delay, self.receive, address.node, tag, message)
+
+    def receive(self, node, tag, message):
+        """Give a message to the member that is at an address now, if it is meant for that one."""
+        for member in self.members.values():
+            if member.node == node and tag in member.addresses.tags:
+                member.receive(member.life, message)
+
+    def announce(self, member):
+        """Exchange addresses between a member and those that it reaches."""
+        for other in self.members.values():
+            if other is not member and other.raft and (member.name, other.name) not in self.cut:
+                other.addresses.place(member.name, member.node)
+                member.addresses.place(other.name, other.node)
 
     # Faults.
 
@@ -459,7 +503,58 @@ class World:
 
     def restart(self, member):
         if member.raft is None and self.members.get(member.name) is member:
+            if self.replacement and self.replacement.emptied is member:
+                return
+            if self.moves and self.fate.random() < 0.5:
+                self.move(member)
             member.start()
+
+    def move(self, member):
+        """Give a member a new address, or swap it with that of another one that is down."""
+        down = [one for one in self.members.values() if one.raft is None and one is not member]
+        if down and self.fate.random() < 0.7:
+            other = self.fate.choice(down)
+            member.node, other.node = other.node, member.node
+        else:
+            member.node = f"n{self.count}@h"
+        self.results["moved"] += 1
+
+    def operate(self):
+        """Take a step in the replacement of a member, whose disk may be lost, or begin one."""
+        self.later(self.fate.random() * 0.06, self.operate)
+        leader, plan = self.leader(), self.replacement
+        if leader is None or leader.paused_until > self.now:
+            return
+        changes = [entry[2] for _, entry in sorted(self.truth.items()) if entry[1] == MEMBERS]
+        whole = changes and len(read_membership(changes[-1]).voters) == len(self.members)
+        if plan is None:
+            busy = any(one.raft and one.raft.changes for one in self.members.values())
+            if whole and not busy and self.now < LENGTH:
+                victim = self.fate.choice(list(self.members.values()))
+                emptied = victim if self.fate.random() < 0.5 else None
+                self.replacement = SimpleNamespace(name=victim.name, emptied=emptied, made=False)
+                if emptied is not None:
+                    emptied.stop()
+                    self.results["emptied"] += 1
+        elif not plan.made:
+            leader.do("retire", plan, plan.name)
+        elif whole:
+            self.replacement = None
+        elif not leader.raft.changes:
+            leader.do("add", None, plan.name, self.fate.choice(("now", "later", "later")))
+
+    def changed(self, leader, key, result):
+        """Delete the data of a member that is being replaced as soon as its removal is reported."""
+        plan = self.replacement
+        if plan and key is plan and not plan.made and (result == "not_member" or result[0] == "ok"):
+            plan.made = True
+            born = (leader.raft.term, leader.raft.commit)
+            self.later(0.0, self.make_empty, plan.name, *born)
+
+    def make_empty(self, name, term, index):
+        self.members[name].stop()
+        self.add(name, Membership(()), term, index)
+        self.results["replaced"] += 1
 
     def heal(self):
         """End all faults, so that the members elect in time.
@@ -476,13 +571,16 @@ class World:
         heapq.heapify(self.queue)
         self.hang, self.tail, self.grudge, self.loss = 0.001, 0.005, 0, 0
         away = None
-        if not self.changes and self.dice.random() < 0.4:
+        if not self.changes and self.dice.random() < 0.4 and not self.replaces:
             away = self.dice.choice(list(self.members.values()))  # a majority must do without it
             away.stop()
         for member in self.members.values():
             member.paused_until = 0.0
             if member is not away:
                 self.restart(member)
+        for member in self.members.values():
+            if self.moves and member.raft is not None:
+                self.announce(member)
 
     def leader(self):
         """Return a member that believes that it leads; another one may be right."""
@@ -503,12 +601,12 @@ class World:
         if leader is not None and leader.paused_until <= self.now:
             names = list(leader.raft.members.names)
             if what < 0.3 and len(names) < 5:
-                name = f"m{self.names + 1}"
+                name = f"m{self.names + 1}@h"
                 self.add(name, Membership(()))
                 leader.do("add", name, name, self.dice.choice(("now", "later")))
             elif what < 0.7 and len(names) > 2:
                 name = self.dice.choice(names)
-                leader.do("remove", name, name)
+                leader.do(self.fate.choice(("remove", "retire")), name, name)
             else:
                 leader.do("transfer", "transfer", self.dice.choice(names))
         if elected is None:

@@ -84,6 +84,17 @@ def test_who_is_kept_out_is_let_in_when_the_other_is_gone() -> None:
     assert machine.down("1") == [Reconnect("2")]
 
 
+def test_the_centre_of_a_star_keeps_the_majority_of_its_raft_cluster() -> None:
+    leaves = ("1", "2", "3", "4")
+    machine = between(*leaves)
+    for name in leaves:
+        machine.on_report(name, [])
+    machine.check(0.0, {}, [leaves])
+    assert len(machine.check(1.0, dict.fromkeys(leaves, 1.0), [leaves])) == 2
+    assert machine.check(2.0, dict.fromkeys(leaves, 2.0), [leaves]) == []
+    assert machine.spared == [("1", "4")]
+
+
 def test_a_node_that_takes_no_part_breaks_no_pair() -> None:
     machine = between("1", "2", "3")
     machine.on_report("3", None)

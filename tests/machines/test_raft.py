@@ -23,10 +23,11 @@ from otpy.machines.raft_messages import (
     read,
     read_entries,
 )
-from otpy.machines.raft_replication import IN_FLIGHT
+from otpy.machines.raft_replication import BULK_IN_FLIGHT, IN_FLIGHT
 from otpy.machines.raft_state import (
     Apply,
     Done,
+    Identity,
     Load,
     Read,
     ReadsLost,
@@ -739,6 +740,81 @@ def test_raft_52_a_member_learns_of_its_removal_when_it_is_committed():
     removed = Removed(2, "a", 2)
     assert removed in bench.receive(Appended(2, "b", 2, 0))
     assert bench.receive(AskPreVote(2, "c", 1, 1, 1)) == [removed]
+
+
+def test_a_removal_waits_for_a_majority_of_the_rest_and_is_reported_when_committed():
+    group = Group()
+    group.elect("a")
+    group.cut = {"b"}  # which was heard a moment ago
+    group.do("a", "retire", 1, "c")
+    group.play(1.0)
+    assert group.results == {1: ("no_majority", ("b",))}
+    assert group.rafts["a"].members == ABC
+    group.cut = set()
+    group.play(0.3)
+    group.lost = [("b", Append)]
+    group.do("a", "retire", 2, "c")
+    assert 2 not in group.results
+    group.play(0.3)
+    assert group.results[2] == ("ok", 2, 1)
+    assert group.rafts["a"].commit == 2
+
+
+def test_an_empty_member_gives_nothing_to_those_that_take_it_for_its_predecessor():
+    bench = Bench(term=0, members=Membership(()), me=Identity("c", 3, 10))
+    assert [type(one) for one in bench.receive(append(2, 0, 0, [command(2)]))] == [Refused]
+    assert bench.receive(AskPreVote(4, "b", 9, 3, 1)) == [PreVote(3, "c", 1, False)]
+    assert bench.receive(AskPreVote(4, "b", 10, 3, 2)) == [PreVote(3, "c", 2, True)]
+    bench.receive(Removed(3, "a", 10))
+    assert bench.raft.role == "follower"
+
+
+def test_an_empty_member_does_not_stand_by_a_membership_of_the_past():
+    bench = Bench(term=0, members=Membership(()), me=Identity("a", 3, 10))
+    alone = (1, MEMBERS, pack(Membership(("a",))))
+    bench.receive(Append(3, "b", 0, 0, pack([alone]), 1, 0))
+    bench.written()
+    bench.do("tick", after=60.0)
+    assert (bench.raft.role, bench.raft.term) == ("follower", 3)
+
+
+def test_a_member_that_was_restored_from_a_backup_catches_up():
+    group = Group()
+    group.elect("a")
+    backup = group.disks["c"]
+    group.do("a", "propose", [b"x"] * 3)
+    group.add("c", backup)
+    group.play(0.3)
+    assert (group.leaders, group.rafts["a"].term, len(group.logs())) == (["a"], 1, 1)
+
+
+def test_a_second_snapshot_is_sent_as_soon_as_the_first_is_acknowledged():
+    bench = Bench(snapshot=Snapshot(5, 1, ABC), timings=Timings(kept_entries=0)).elect()
+    bench.receive(Refused(2, "c", 5, 0, 0, 0))
+    assert bench.of(SendSnapshot) == [SendSnapshot("c", 2)]
+    bench.written()
+    bench.receive(Appended(2, "b", 6, 0))
+    bench.do("snapshot_taken", 6, b"state")
+    bench.written()
+    bench.receive(Appended(2, "c", 5, 0))
+    assert bench.of(SendSnapshot) == [SendSnapshot("c", 2)]
+
+
+def test_long_entries_are_sent_once_within_a_window_and_beside_free_heartbeats():
+    bench = Bench().elect()
+    bench.commit_all()
+    bench.receive(Appended(2, "c", 1, 0))
+    bench.do("propose", [bytes(2 << 20)] * 10)
+
+    def sent_to_c():
+        return [one.message for one in bench.of(Send) if one.to == "c"]
+
+    assert 0 < sum(len(one.entries) for one in sent_to_c()) < 2 * BULK_IN_FLIGHT
+    for _ in range(20):  # until long after c counts as silent, and is probed
+        bench.receive(Appended(2, "b", 1, 0))
+        bench.do("tick", after=0.11)
+        assert [one.entries for one in sent_to_c()] == [b"", b""]
+        assert sent_to_c()[0].before == 0
 
 
 # Handing over.

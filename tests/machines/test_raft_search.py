@@ -21,6 +21,7 @@ BATCHES = 20
 MORE = 10_000
 CALM = {"changes": 0, "hang": 0.03, "noise": 0, "snapshots": 0}
 FOUR = {"size": 4, "changes": 0.1, "grudge": 0.5, "mercy": 0.01, "pace": 0.25, "tail": 0.06}
+REPLACING = {"changes": 0, "replaces": True}
 FOUND = [
     (mistakes.VotesBeforeTheDiskHasIt, 0, {}),
     (mistakes.AcknowledgesBeforeTheDiskHasIt, 0, {}),
@@ -38,6 +39,8 @@ FOUND = [
     (mistakes.SnapshotsWithoutMembers, 33, {}),
     (mistakes.CountsAnswersToEarlierRounds, 735, {**CALM, "tail": 0.8, "pace": 0.7, "grudge": 0}),
     (mistakes.ChangesMembersBeforeItsFirstEntry, 2602, {**CALM, **FOUR}),
+    (mistakes.TakesTheIdentityOfItsPredecessor, 0, REPLACING),
+    (mistakes.ReportsARemovalBeforeItIsCommitted, 0, REPLACING),
 ]
 
 
@@ -54,6 +57,12 @@ def test_a_mistake_is_found(mistake, first, given):
     seeds = range(first, first + MORE)
     seed = next(seed for seed in seeds if World(seed, kind=mistake, **given).run())
     assert World(seed, **given).run() is None
+
+
+def test_the_worlds_have_emptied_replaced_and_moved_members():
+    worlds = [World(seed) for seed in range(30)]
+    assert [world.run() for world in worlds] == [None] * 30
+    assert all(any(w.results[what] for w in worlds) for what in ("emptied", "replaced", "moved"))
 
 
 def test_a_seed_plays_the_same_world_again():

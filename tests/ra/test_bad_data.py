@@ -141,9 +141,6 @@ def test_a_command_of_a_class_that_the_leader_lacks_is_refused(nodes, monkeypatc
     with pytest.raises(ra.CommandFailed, match=r"the leader cannot read the command: .*Other"):
         nodes.add(1)
     with nodes["a"].attached():
-        monkeypatch.setattr(
-            ra, "encode_released", lambda value, *_: bad if value == 1 else encode(value)
-        )
         ra.pipeline_command("counter", 1, "c")
         assert "cannot read" in process.receive(ra.Rejected, timeout=10).why
     monkeypatch.undo()

@@ -1,10 +1,11 @@
 """Members that join and leave."""
 
+import shutil
 import threading
 
 import pytest
 
-from otpy import At, process, ra, sys
+from otpy import At, gen_server, process, ra, sys
 from otpy.ra import _transfers
 from otpy.ra._system import Members
 from otpy.runtime._current import current
@@ -95,6 +96,93 @@ def test_rbet_13_a_change_right_after_an_election_waits_until_it_is_allowed(node
         nodes.run("a", ra.transfer_leadership, "counter", nodes.name(short))
         nodes.run(short, ra.add_member, "counter", nodes.name("c"))
         nodes.run(short, ra.leave_and_delete_server, "counter", nodes.name("c"))
+
+
+@pytest.mark.parametrize(
+    "change", [ra.remove_member, ra.replace_member, ra.leave_and_delete_server]
+)
+@with_timings(election=1.0)
+def test_a_change_that_would_cost_the_majority_is_refused(nodes, change):
+    nodes.counter()
+    nodes.run("b", ra.stop_server, "counter")
+    nodes.add(5)
+    with pytest.raises(ra.NotDone, match=r"no_majority.*no answer from b@.*force=True"):
+        nodes.run("a", change, "counter", nodes.name("c"), timeout=30.0)
+    assert nodes.add(1, "c", timeout=30.0).reply == 6
+
+
+def test_a_forced_removal_deletes_no_data_before_it_is_committed(nodes):
+    nodes.counter()
+    nodes.run("b", ra.stop_server, "counter")
+    nodes.add(5)
+    with pytest.raises(ra.MaybeDone, match="the removal is not committed"):
+        nodes.run(
+            "a", ra.leave_and_delete_server, "counter", nodes.name("c"), force=True, timeout=1.0
+        )
+    assert nodes.run("c", ra.key_metrics, "counter")["last_index"] >= 2
+    nodes.run("b", ra.restart_server, "counter")
+    assert nodes.add(1, timeout=30.0).reply == 6
+    assert nodes.run("a", ra.members, "counter")[0] == nodes.names("ab")
+
+
+def test_members_are_replaced_while_commands_arrive(nodes):
+    nodes.counter()
+    everyone, answered, done = [At("counter", name) for name in nodes.names()], [], False
+
+    def send():
+        while not done:
+            answered.append(nodes.run("a", ra.process_command, everyone, 1, timeout=60.0).reply)
+
+    sender = threading.Thread(target=send)
+    sender.start()
+    try:
+        for short in "abc":  # the first one leads
+            nodes.run(short, ra.replace_member, "counter", nodes.name(short), timeout=60.0)
+            eventually(lambda short=short: len(nodes.raft(short).members.voters) == 3, 60.0)
+    finally:
+        done = True
+        sender.join()
+    assert answered == list(range(1, len(answered) + 1))
+    assert [nodes.value(short) for short in "abc"] == [len(answered)] * 3
+
+
+def problems(node):
+    return {one["kind"]: one["text"] for one in node.problems.current()}
+
+
+@with_timings(election=1.0)
+def test_a_member_whose_folder_was_wiped_is_named_until_it_is_replaced(nodes):
+    nodes.counter()
+    nodes.run("c", gen_server.stop, "ra")
+    shutil.rmtree(nodes.folder / "c")
+    nodes.start("c")
+    text = eventually(lambda: problems(nodes["a"]).get("raft_member_missing"), 30.0)
+    assert "has lost its data; call ra.replace_member('counter', 'c@127.0.0.1')" in text
+    nodes.run("a", ra.replace_member, "counter", nodes.name("c"))
+    eventually(lambda: not problems(nodes["a"]), 30.0)
+
+
+def test_a_member_that_was_restored_from_a_backup_is_named_and_catches_up(nodes, caplog):
+    nodes.counter()
+    nodes.run("c", gen_server.stop, "ra")
+    shutil.copytree(nodes.folder / "c", nodes.folder / "backup")
+    nodes.start("c")
+    nodes.add(5)
+    eventually(lambda: nodes.raft("a").peers[nodes.name("c")].match == 2, 30.0)
+    nodes.run("c", gen_server.stop, "ra")
+    nodes.run("c", ra.start, nodes.folder / "backup", timings=nodes.timings)
+    assert nodes.run("c", ra.local_query, "counter", value, index=2, timeout=30.0).value == 5
+    assert "on c@127.0.0.1 has lost entries up to 2 that it had acknowledged" in caplog.text
+
+
+@with_timings(snapshot_entries=5)
+def test_a_state_that_no_snapshot_can_hold_is_named_and_the_log_is_kept(nodes):
+    nodes.store(nodes.name("a")).max_snapshot_bytes = 3
+    nodes.counter("a")
+    for _ in range(6):
+        nodes.add(1)
+    assert "a snapshot can have 3" in eventually(lambda: problems(nodes["a"])).popitem()[1]
+    assert (nodes.add(1).reply, nodes.raft("a").snapshot_index) == (7, 0)
 
 
 class Gate:
