@@ -159,8 +159,10 @@ class Membership:
             for connection in self._visible()
             if connection.session
         }
-        voters = self.node.connections.raft_voters() if self.overlaps.broken else []
-        parted = self.overlaps.check(self.node.clock.now(), heard, voters)
+        overlaps = self.overlaps
+        voters = self.node.connections.raft_voters() if overlaps.broken or overlaps.excluded else []
+        self._rejoin(overlaps.readmit(voters), changed=False)
+        parted = overlaps.check(self.node.clock.now(), heard, voters)
         self._report_spared()
         for part in parted:
             self.node.events.emit("overlapping_partitions", peer=part.peer, unseen=part.unseen)

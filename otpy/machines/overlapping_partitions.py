@@ -20,6 +20,7 @@ before that one reports it. So
   and all nodes reconnect;
 - a node keeps the session with a member of one of its Raft clusters if it would otherwise be
   connected to no majority of that cluster. Raft needs no fully connected groups, and would stop.
+  For the same reason it reconnects to such members when it loses the majority later.
 
 | event                                 | effect                                               |
 |---------------------------------------|------------------------------------------------------|
@@ -134,10 +135,20 @@ class OverlappingPartitions(msgspec.Struct):
                 parted.append(Disconnect(second, first))
         return parted
 
+    def readmit(self, voters: Sequence[Collection[str]]) -> list[Reconnect]:
+        """Reconnect to the excluded voters of each Raft cluster whose majority is out of reach."""
+        needed = [
+            name
+            for others in voters
+            if 2 * (1 + sum(one in self.peers for one in others)) <= len(others) + 1
+            for name in others
+        ]
+        return [Reconnect(name) for name in needed if self.excluded.pop(name, None) is not None]
+
     def _needs(self, peer: str, others: Collection[str]) -> bool:
         """Return whether this node and the other connected voters are no majority without one."""
-        connected = sum(name in self.peers for name in others)  # as many as with this node for it
-        return peer in others and 2 * connected <= len(others) + 1
+        remaining = 1 + sum(name in self.peers and name != peer for name in others)
+        return peer in others and 2 * remaining <= len(others) + 1
 
     def _pairs(self) -> list[Pair]:
         """Return the broken pairs of peers, each with the peer that started first in front."""

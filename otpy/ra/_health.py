@@ -53,11 +53,7 @@ def _why_leaderless(raft: Raft, addresses: Addresses) -> str:
     away = [one for one in voters if one != node.name and one not in node.peers]
     if not away:
         return f"{text}; a majority of its members must run: {', '.join(voters)}"
-    return (
-        f"{text}; it is not connected to {', '.join(away)}. If the log says that sessions were "
-        "ended to prevent overlapping partitions, start all nodes with "
-        "prevent_overlapping_partitions=False"
-    )
+    return f"{text}; it is not connected to {', '.join(away)}"
 
 
 def _report_silent(problem: Problem, cluster: str, silent: Sequence[str]) -> None:

@@ -93,6 +93,9 @@ def test_the_centre_of_a_star_keeps_the_majority_of_its_raft_cluster() -> None:
     assert len(machine.check(1.0, dict.fromkeys(leaves, 1.0), [leaves])) == 2
     assert machine.check(2.0, dict.fromkeys(leaves, 2.0), [leaves]) == []
     assert machine.spared == [("1", "4")]
+    assert machine.readmit([leaves]) == []
+    machine.down("4")
+    assert machine.readmit([leaves]) == [Reconnect("2"), Reconnect("3")]
 
 
 def test_a_node_that_takes_no_part_breaks_no_pair() -> None:

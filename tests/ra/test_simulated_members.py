@@ -51,5 +51,9 @@ def test_a_majority_survives_the_prevention_of_overlapping_partitions(shape):
         assert any(answers(sim, node) for node in FIVE)
         kinds = {one["kind"] for one in sim.nodes[FIVE[0]].problems.current()}
         assert "overlapping_partition" in kinds
+        if shape == "star":  # a node that was cut off takes the place of one that dies
+            sim.kill(max(sim.nodes[FIVE[0]].peers))
+            sim.let_pass(20.0)
+            assert answers(sim, FIVE[0])
     finally:
         sim.close()
