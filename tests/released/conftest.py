@@ -29,7 +29,7 @@ class Member:
         told = {"cookie": "the cookie of both versions", "directory": str(folder / "nodes")}
         if options.pop("durable", False):
             told["state_dir"] = str(folder / f"state-{short}")
-        program = "import mixed_node; mixed_node.main()"
+        program = f"import {options.pop('imports', 'mixed_node')}, mixed_node; mixed_node.main()"
         with self._log.open("a") as log:
             self._process = subprocess.Popen(
                 [sys.executable, "-c", program, self.name, json.dumps(told | options)],
