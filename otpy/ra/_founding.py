@@ -316,7 +316,8 @@ class Joining:
         elif view.silent:
             replaced = view.silent[0]
         else:
-            self.forming.pop(self.cluster, None)  # a spare node has no problem
+            if all(node in self.node.peers for node in view.names):
+                self.forming.pop(self.cluster, None)  # a spare node has no problem
             return "a member to replace"
         self.forming.setdefault(self.cluster, "this node is joining")
         if replaced is not None:

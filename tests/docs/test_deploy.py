@@ -6,6 +6,7 @@ import shlex
 import signal
 import subprocess
 import sys
+from contextlib import ExitStack
 from itertools import pairwise
 from pathlib import Path
 
@@ -58,6 +59,45 @@ def test_run_18_each_command_line_runs_and_stops_within_its_time(platform, tmp_p
     assert bool(server.asked) == any(word.startswith("dns:") for word in words)
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has several loopback addresses")
+def test_the_pods_of_the_stateful_set_keep_their_state_at_new_addresses(tmp_path, own_cluster):
+    (manifest,) = [text for text in PAGE.split("```") if "kind: StatefulSet" in text]
+    _, _, *words = json.loads(re.search(r"command: (\[.*?\])", manifest, re.DOTALL)[1])
+    module, port = block("python statefulset").replace("/data/raft", "raft"), free_port()
+    for total, last in enumerate([(11, 12, 13), (13, 14, 11)], 1):
+        hosts = [f"127.0.0.{number}" for number in last]
+        found = ",".join(f"app@{host}:{port}" for host in hosts)
+        with ExitStack() as stack:
+            runs = []
+            for pod, host in enumerate(hosts):
+                (volume := tmp_path / f"app-{pod}").mkdir(exist_ok=True)
+                (volume / "counter.py").write_text(module + (CLIENT if pod == 0 else ""))
+                here = {"app@$(POD_IP)": f"app@{host}", "0.0.0.0:8080": f"{host}:{free_port()}"}
+                given = [
+                    f"static:{found}" if word.startswith("dns:") else here.get(word, word)
+                    for word in words
+                ]
+                runs.append(Running(volume, *given, "--port", str(port)))
+                stack.callback(runs[-1].close)
+            runs[0].until(f"the total is {total}")
+
+
+CLIENT = """
+import sys
+from otpy import Task
+
+
+def count():
+    while True:
+        try:
+            total = ra.process_command("hits", 1, timeout=60.0).reply
+        except ra.NotDone:
+            continue
+        return print(f"the total is {total}", file=sys.stderr, flush=True)
+
+
+children.append((Task, count))
+"""
 HOSTS = {"alpha": "127.0.0.1", "beta": "127.0.0.2", "gamma": "127.0.0.3"}
 
 

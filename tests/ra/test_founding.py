@@ -132,6 +132,7 @@ def test_a_node_with_a_new_name_and_no_data_replaces_the_one_that_is_gone(pods):
     pods.cluster.start("d")
     pods["c"].stop()
     pods.boot("d")
+    assert pods.add(0, "d", timeout=60.0).reply == 5  # it waits until the node has joined
     pods.await_voters("abd")
     assert pods.value("d") == 5
 
