@@ -1,6 +1,9 @@
 """PostgreSQL as the store of a drill."""
 
 import signal
+from contextlib import suppress
+
+import psycopg
 
 from otpy.testing import DrillStore, eventually
 from tests.election.servers import postgres
@@ -37,3 +40,31 @@ class PostgresStore(DrillStore):
 
     def close(self):
         self.server.close()
+
+
+class PooledStore(PostgresStore):
+    """A server behind PgBouncer in transaction mode. It is back when PgBouncer reaches it."""
+
+    def __init__(self):
+        super().__init__()
+        self.pooler = postgres.Pooler(self.server)
+
+    def address(self):
+        return "127.0.0.1", self.pooler.port
+
+    def start(self):
+        super().start()
+        eventually(self._answers, 60.0)  # PgBouncer pauses after a failed connection
+
+    def _answers(self):
+        with suppress(psycopg.OperationalError):
+            return self.pooler.sql("SELECT 1")
+
+    def fail_over(self):
+        super().fail_over()
+        old, self.pooler = self.pooler, postgres.Pooler(self.server)
+        old.close()
+
+    def close(self):
+        self.pooler.close()
+        super().close()
