@@ -1,21 +1,21 @@
 """The elector: a process beside each candidate, which takes part in the election for it.
 
 It runs the machine of ``machines/election.py`` and never blocks, so a term ends in time whatever
-the store does. Two more processes, each with a thread, do what blocks: the *clerk* makes the
-requests, and the *lookout* waits until the holder may have changed. A request that hangs ends
-the clerk, and the next clerk goes on with the same session.
+the store does. Its *requester* and its *watcher* (``_requests.py``) do what blocks. A request that
+hangs ends the requester, and the next requester goes on with the same session.
 
-| message to the elector              | sent by                                     |
-|-------------------------------------|---------------------------------------------|
-| ``Answer``                          | the clerk                                   |
-| ``CheckHolder``                     | the lookout, or a store in this node        |
-| ``Surrendered``, ``Resign``, ``Here`` | the candidate's process                   |
-| ``Down``                            | its end; its code has stopped by then       |
+| message to the elector                | sent by                                  |
+|---------------------------------------|------------------------------------------|
+| ``Answer``                            | the requester                            |
+| ``CheckHolder``                       | the watcher, or a store in this node     |
+| ``Surrendered``, ``Resign``, ``Here`` | the candidate's process                  |
+| ``Down``                              | its end; its code has stopped by then    |
 
 The candidate gets ``Follows``, ``Refused``, ``Leads``, ``LostTerm``, ``AreYouHere`` and
 ``LeaderChanged``.
 """
 
+import logging
 import math
 from dataclasses import dataclass
 from functools import partial
@@ -26,33 +26,31 @@ from otpy.behaviours._children import stop_trees
 from otpy.cluster.global_ import end_holders
 from otpy.cluster.lease import NO_TOKEN, NoToken
 from otpy.election import _listing
-from otpy.election.store import Acquired, Holder, Lost, Now, Store, StoreElection, Taken
-from otpy.machines.election import Candidate, Effect, Elected, Ended, Request, Term, Why
+from otpy.election._requests import GRACE, Answer, CheckHolder, Request, serve, watch
+from otpy.election.store import Acquired, Holder, Lost, Now, StoreElection, Taken
+from otpy.machines.election import FOREVER, Candidate, Effect, Elected, Ended, Term, Why
 from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import Process
 from otpy.runtime.spawning import launch
-from otpy.terms.errors import NotDistributed, ReceiveTimeout, StoreError, StoreRefused
+from otpy.terms.errors import ReceiveTimeout, StoreError, StoreRefused
 from otpy.terms.messages import Down
 from otpy.terms.names import pid_of_text, text_of_pid
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import name_text, pid_text
 from otpy.terms.reasons import KILL
+from otpy.terms.secrets import redacted
 from otpy.terms.texts import shown, text_of
 
 LOG = logger("otpy.election")
 START_TIMEOUT = 1.0  # seconds for which the start of a candidate waits for the first answer
-CLERK_GRACE = 0.25  # of a request's time: how long it may take longer before its clerk is killed
-SHORTEST_PAUSE = 0.05  # seconds of the lookout's first pause when changes follow each other
-LONGEST_PAUSE = 1.0  # seconds of its later pauses, at most
+MAX_CAUSE = 10_000  # characters of a store's error, which may contain SQL to run
 OBSERVER_INTERVAL = 0.5  # seconds between polls while nobody leads, or a poll is local
-WATCH_LEASES = 12  # ttls of one wait of the lookout, which costs a request in some stores
-WATCH_TIMEOUT = 60.0  # seconds of one wait in an election without a ttl
 # Seconds after the end for which connections to the store stay open. To close them is work for the
 # server and this host, at the moment in which the next leader asks for the key.
 LINGER_TIME = 0.1
-FOREVER = float("inf")
 
 
 class Lease:
@@ -145,19 +143,6 @@ class LeaderChanged:
     name: Any
     leader: Pid | str | None
     token: int | NoToken
-
-
-@dataclass(frozen=True, slots=True)
-class Answer:
-    """The result of the clerk's request with that number, or the error that it raised."""
-
-    number: int
-    result: Any
-
-
-@dataclass(frozen=True, slots=True)
-class CheckHolder:
-    """The holder may have changed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -261,14 +246,19 @@ class Elector:
         self.name = self.election.name
         self.candidate = Candidate(self.election.seconds, self.now())
         self.pid = leader  # until it runs
-        self.lookout: Pid | None = None
-        self.clerk: tuple[Pid, Ref] | None = None
-        self.asked: tuple[int, str, float] | None = None  # number, request, when to give it up
+        self.watcher: Pid | None = None
+        self.requester: tuple[Pid, Ref] | None = None
+        self.asked: tuple[int, Request, float] | None = None  # with its number and deadline
         self.numbers = 0
         self.answered = False  # whether the candidate knows the result of the first request
         self.start_until = self.now() + START_TIMEOUT
         self.follows = False  # whether the log says that another process leads
-        self.silent = False  # whether the log says that the store does not answer
+        self.silent = False  # whether the latest request has failed
+        self.may_hold = False  # whether a request without an answer may have left the key to it
+        self.token: int | None = None  # of its latest term
+        # A URL that was given in place of the name must not get into events and metrics.
+        self.label = redacted(str(name_text(self.name)))
+        self.problem = Problem(self.node, LOG, "election_store", self.label, owner=leader)
         self.seen: tuple[Any, ...] | None = None  # the holder that an observer was notified of
         self.heard = self.now()  # when the candidate last handled a message
         self.since = self.heard  # when its latest term began
@@ -282,11 +272,13 @@ class Elector:
         """Take part until the candidate's process has ended and nothing of it is left."""
         leader = process.monitor(self.leader)
         process.flag(trap_exit=True)
-        self.start_lookout()
+        self.start_watcher()
         try:
-            while not (self.candidate.over and self.asked is None):
+            while True:
                 self.notify_candidate(self.candidate.tick(self.now()))
                 self.ask()
+                if self.candidate.over and self.asked is None and not self.may_hold:
+                    break
                 try:
                     message = process.receive(timeout=self.seconds_until_due())
                 except ReceiveTimeout:
@@ -297,17 +289,17 @@ class Elector:
                     self.handle(message)
         finally:
             self.node.own(Elections).electors.pop(self.leader, None)
-        if self.lookout is not None:
-            timer.kill_after(LINGER_TIME, self.lookout)
-        if self.clerk is not None:
-            timer.kill_after(LINGER_TIME, self.clerk[0])
+        if self.watcher is not None:
+            timer.kill_after(LINGER_TIME, self.watcher)
+        if self.requester is not None:
+            timer.kill_after(LINGER_TIME, self.requester[0])
 
-    def start_lookout(self) -> None:
-        """Start the lookout, and end the one before it."""
-        if self.lookout is not None:
-            process.exit(self.lookout, KILL)
+    def start_watcher(self) -> None:
+        """Start the watcher, and end the one before it."""
+        if self.watcher is not None:
+            process.exit(self.watcher, KILL)
         candidate = text_of_pid(self.leader)
-        self.lookout = process.spawn_link(_watch, self.election, candidate, self.pid)
+        self.watcher = process.spawn_link(watch, self.election, candidate, self.pid)
 
     def seconds_until_due(self) -> float | None:
         """Return the seconds until something is due."""
@@ -329,11 +321,16 @@ class Elector:
         if self.asked is not None:
             if now < self.asked[2]:
                 return
-            if self.clerk is not None:
-                process.exit(self.clerk[0], KILL)
-                process.demonitor(self.clerk[1], flush=True)
-                self.clerk = None
+            if self.requester is not None:
+                process.exit(self.requester[0], KILL)
+                process.demonitor(self.requester[1], flush=True)
+                self.requester = None
             self.failed(StoreError("no answer in time"))
+            return
+        if self.candidate.over:
+            if self.may_hold:  # one attempt; after that the key is left to its ttl
+                self.may_hold = False
+                self.send("withdraw", None, self.candidate.timeout, now)
             return
         ask = self.candidate.next(now)
         if ask is None:
@@ -341,17 +338,23 @@ class Elector:
         if ask.what == "renew" and self.stalls(now):
             self.notify_candidate(self.candidate.stall(now))
             return
-        what: Request | str = ask.what
+        what: Request = ask.what
         if not self.options.candidate and ask.what == "acquire":
             what = "holder"
         if ask.what == "release" and ask.session is None:
             self.candidate.released(now)
             return
-        if self.clerk is None:
-            self.clerk = process.spawn(_serve, self.election, self.leader, self.pid, monitor=True)
+        self.send(what, ask.session, ask.timeout, now)
+
+    def send(self, what: Request, session: Any, timeout: float, now: float) -> None:
+        """Pass a request to the requester, a new one if there is none."""
+        if self.requester is None:
+            self.requester = process.spawn(
+                serve, self.election, self.leader, self.pid, monitor=True
+            )
         self.numbers += 1
-        self.asked = (self.numbers, what, now + ask.timeout * (1 + CLERK_GRACE))
-        process.send(self.clerk[0], (self.numbers, what, ask.session, ask.timeout))
+        self.asked = (self.numbers, what, now + timeout * (1 + GRACE))
+        process.send(self.requester[0], (self.numbers, what, session, timeout))
 
     def stalls(self, now: float) -> bool:
         """Return whether the candidate's callback runs for too long; ask it to show otherwise."""
@@ -366,9 +369,11 @@ class Elector:
         now = self.now()
         match message:
             case Answer(number, result) if self.asked is not None and number == self.asked[0]:
-                what = self.asked[1]
-                self.asked = None
-                self.answer(what, result, now)
+                if isinstance(result, Exception):
+                    self.failed(result)
+                else:
+                    what, self.asked = self.asked[1], None
+                    self.answer(what, result, now)
             case CheckHolder() | (str("lease_lost"), _):
                 self.candidate.changed(now)
             case Surrendered():
@@ -377,8 +382,10 @@ class Elector:
                 self.notify_candidate(self.candidate.resign(now))
             case Here():
                 self.heard = now
-            case Down(ref=ref, reason=reason) if self.clerk is not None and ref == self.clerk[1]:
-                self.clerk = None
+            case Down(ref=ref, reason=reason) if (
+                self.requester is not None and ref == self.requester[1]
+            ):
+                self.requester = None
                 if self.asked is not None:
                     self.failed(StoreError(f"the request ended with {text_of(reason)}"))
             case _:
@@ -387,12 +394,8 @@ class Elector:
     def answer(self, what: str, result: Any, now: float) -> None:
         """Handle the answer to a request."""
         candidate = self.candidate
-        if isinstance(result, StoreError):
-            self.failed(result)
-            return
-        if self.silent:
-            self.silent = False
-            LOG.info("%s: the store of %r answers again", self.node.name, self.name)
+        self.silent = self.may_hold = False
+        self.problem.clear(f"{self.node.name}: the store of {shown(self.name)} answers again")
         self.first(Follows(self.pid))  # the start is over before ``elected`` runs
         match what, result:
             case "acquire", Acquired():
@@ -418,28 +421,40 @@ class Elector:
             case _:
                 candidate.released(now)
 
-    def failed(self, error: StoreError) -> None:
+    def failed(self, error: Exception) -> None:
         """Handle a request without a usable answer."""
-        self.asked = None
-        if isinstance(error, StoreRefused) and not self.answered:
-            self.first(Refused(self.pid, str(error)))
-        elif not self.silent and self.candidate.state != "over":
-            self.silent = True
-            LOG.warning(
-                "%s: the store of %r gives no answer (%s); trying again until it does",
-                self.node.name,
-                self.name,
-                error,
-            )
-            self.start_lookout()  # it may wait for the same server, which would take far longer
+        asked, self.asked = self.asked, None
+        is_refused = isinstance(error, StoreRefused)
+        why = text_of(error, MAX_CAUSE) if isinstance(error, StoreError) else shown(error)
+        what = None if asked is None or is_refused else asked[1]
+        if what == "acquire" or (what == "release" and self.candidate.state != "over"):
+            self.may_hold = self.candidate.ttl < FOREVER
+        if is_refused and not self.answered:
+            self.first(Refused(self.pid, why))
+        elif self.candidate.state != "over":
+            self.report(error, why)
         term = self.candidate.term
         if term is not None:
             left = None if term.until == math.inf else max(0.0, term.until - self.now())
-            self.emit("renewal_failed", term.token, seconds_left=left, reason=str(error))
+            self.emit("renewal_failed", term.token, seconds_left=left, reason=why)
         self.notify_candidate(self.candidate.failed(self.now(), self.node.entropy.random()))
         self.first(Follows(self.pid))
 
     # Notifications of the candidate and others.
+
+    def report(self, error: Exception, why: str) -> None:
+        """State why the store cannot be used."""
+        store = f"{self.node.name}: the store of {shown(self.name)}"
+        if isinstance(error, StoreRefused):
+            self.problem.report(f"{store} refuses this candidate: {why}", logging.ERROR)
+        else:
+            self.problem.report(
+                f"{store} gives no answer ({why}); trying again until it does",
+                exc_info=None if isinstance(error, StoreError) else error,
+            )
+        if not self.silent:
+            self.silent = True
+            self.start_watcher()  # it may wait for the same server, which would take far longer
 
     def first(self, message: FromElector) -> None:
         """Send the candidate the result of the first request, once."""
@@ -460,9 +475,23 @@ class Elector:
                     self.follows = False
                     token = "" if term.token is None else f" with token {term.token}"
                     LOG.info("%s leads %r%s", self.node.name, self.name, token)
+                    self.check_token(term.token)
                 case Ended(term, why):
                     process.send(self.leader, LostTerm(self.pid, why))
                     self.surrendered(term, why)
+
+    def check_token(self, token: int | None) -> None:
+        """Warn if a new term has a smaller token than this candidate's term before it."""
+        earlier, self.token = self.token, token
+        if earlier is not None and token is not None and token < earlier:
+            LOG.warning(
+                "%s: the token of %r has gone back from %d to %d, so its store has lost data; "
+                "whatever keeps the greatest token will refuse this leader until it is reset",
+                self.node.name,
+                self.name,
+                earlier,
+                token,
+            )
 
     def observed(self, holder: Holder | None) -> None:
         """Notify an observer of a new leader."""
@@ -492,66 +521,8 @@ class Elector:
         """Emit a telemetry event of this election."""
         self.node.events.emit(
             event,
-            election=name_text(self.name),
+            election=self.label,
             pid=pid_text(self.leader),
             token=token,
             **data,
         )
-
-
-# The two processes that may block.
-
-
-def _serve(election: StoreElection, leader: Pid, elector: Pid) -> None:
-    """Make requests until the elector ends."""
-    process.link(elector)
-    store: Store[Any] | None = None
-    while True:
-        number, what, session, timeout = process.receive(tuple)
-        result: Any
-        try:
-            if store is None:
-                store = election.store(text_of_pid(leader), current().node.clock.boottime)
-            match what:
-                case "acquire":
-                    result = store.acquire(session, timeout)
-                case "renew":
-                    result = store.renew(session, timeout)
-                case "release":
-                    result = store.release(session, timeout)
-                case _:
-                    result = store.holder(timeout)
-        except StoreError as error:
-            result = error
-        except Exception as error:
-            LOG.exception("a request to the store of %r raised", election.name)
-            result = StoreError(shown(error))
-        process.send(elector, Answer(number, result))
-
-
-def _watch(election: StoreElection, candidate: str, elector: Pid) -> None:
-    """Notify the elector when the holder may have changed."""
-    node = current().node
-    watch = election.watch(candidate, node.clock.boottime)
-    if watch is None:
-        process.sleep(FOREVER)
-        return
-    seconds = WATCH_LEASES * election.seconds if election.seconds < FOREVER else WATCH_TIMEOUT
-    pause = 0.0
-    while True:
-        began = node.clock.now()
-        try:
-            changed = watch.wait(seconds)
-        except (StoreError, NotDistributed):  # the clerk reports it
-            changed, pause = False, max(SHORTEST_PAUSE, pause)
-        except Exception:
-            if pause < LONGEST_PAUSE:  # then it has been logged often enough
-                LOG.exception("the wait for another holder of %r raised", election.name)
-            changed, pause = False, max(SHORTEST_PAUSE, pause)
-        if changed:
-            process.send(elector, CheckHolder())
-        if changed and node.clock.now() - began > LONGEST_PAUSE:
-            pause = 0.0
-        elif changed or pause:
-            process.sleep(pause)
-            pause = min(LONGEST_PAUSE, max(SHORTEST_PAUSE, 2 * pause))

@@ -1,25 +1,30 @@
 """JSON over HTTP for the stores that speak it, with a deadline for each request.
 
-A request goes to one endpoint. If that gives no answer, ``StoreError`` is raised and the next
-request goes to the next endpoint. Sockets belong to the current process, so killing it ends a wait.
+A request goes to one server: one address of one endpoint. If that gives no answer, ``StoreError``
+is raised and the next request goes to the next server (``_route.py``). Sockets belong to the
+current process, so killing it ends a wait.
 """
 
 import http.client
 import json
-import os
+import re
 import socket
 import ssl
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
+from otpy.election._credentials import TlsFiles
+from otpy.election._credentials import tls_context as tls_context
+from otpy.election._route import Route, is_socket_path, route_to, share_of
 from otpy.runtime import resources
 from otpy.terms.errors import BadArgument, StoreError
-from otpy.terms.texts import shown
-from otpy.terms.values import INFINITE
+from otpy.terms.secrets import trimmed
+from otpy.terms.texts import shown, shown_address
+from otpy.terms.values import INFINITE, is_iterable
 
 READ_BYTES = 65_536  # bytes read at once
 LARGEST_ANSWER = 16 << 20  # bytes of an answer; the answers of an election are far smaller
@@ -44,7 +49,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """The address of one server."""
+    """The URL of a server. ``host`` may be the path of a Unix socket."""
 
     tls: bool
     host: str
@@ -52,6 +57,8 @@ class Endpoint:
     path: str = ""
 
     def __str__(self) -> str:
+        if is_socket_path(self.host):
+            return f"unix://{self.host}"
         host = f"[{self.host}]" if ":" in self.host else self.host
         return f"http{'s' if self.tls else ''}://{host}:{self.port}{self.path}"
 
@@ -61,22 +68,35 @@ def endpoint(what: str, url: object, port: int | None, tls: bool = False) -> End
 
     Without ``port`` a URL that has none leads to 80 or 443.
     """
-    example = f"http{'s' * tls}://10.0.0.1:{port or (443 if tls else 80)}"
-    expected = f"{what}={shown(url)}: expected a URL such as {example}"
-    if not (isinstance(url, str) and url.strip()):
-        raise BadArgument(expected)
-    text = url.strip()
+    found = _parsed(url, port, tls)
+    if found is None:
+        raise _bad_url(what, url, port, tls)
+    return found
+
+
+def _parsed(url: object, port: int | None, tls: bool) -> Endpoint | None:
+    text = trimmed(url) if isinstance(url, str) else ""
     try:
         parts = urlsplit(text if "://" in text else f"http{'s' * tls}://{text}")
         given = parts.port
     except ValueError:
-        raise BadArgument(expected) from None
-    odd = parts.username or parts.query or parts.fragment
-    if parts.scheme not in ("http", "https") or not parts.hostname or odd:
-        raise BadArgument(expected)
+        return None
+    if parts.username or parts.password or parts.query or parts.fragment:
+        return None
+    if parts.scheme == "unix" and parts.path and not parts.netloc:
+        return Endpoint(False, parts.path, 0)
+    if parts.scheme not in ("http", "https") or not parts.hostname:
+        return None
     is_tls = parts.scheme == "https"
     port = given or port or (443 if is_tls else 80)
     return Endpoint(is_tls, parts.hostname, port, parts.path.rstrip("/"))
+
+
+def _bad_url(what: str, url: object, port: int | None, tls: bool) -> BadArgument:
+    example = f"http{'s' * tls}://10.0.0.1:{port or (443 if tls else 80)}"
+    has_secret = isinstance(url, str) and ("@" in url or "?" in url)
+    more = "; a user, a password or a token is an option of its own" if has_secret else ""
+    return BadArgument(f"{what}={shown_address(url)}: expected a URL such as {example}{more}")
 
 
 def frozen_urls(
@@ -85,10 +105,9 @@ def frozen_urls(
     """Return the URLs as a value that never changes. Raises ``BadArgument``."""
     if urls is None or isinstance(urls, str):
         return urls
-    try:
-        return tuple(urls)
-    except TypeError:
-        raise BadArgument(f"{what}({option}={shown(urls)}): expected URLs") from None
+    if isinstance(urls, bytes) or not is_iterable(urls):
+        raise BadArgument(f"{what}({option}={shown_address(urls)}): expected URLs")
+    return tuple(urls)
 
 
 def endpoints_of(
@@ -99,58 +118,38 @@ def endpoints_of(
     option: str = "endpoints",
 ) -> tuple[Endpoint, ...]:
     """Return the endpoints for URLs in a list or separated by commas. Raises ``BadArgument``."""
-    given = urls.split(",") if isinstance(urls, str) else urls
-    found = tuple(endpoint(f"{what}: {option}", url, port, tls) for url in given)
-    if not found:
-        raise BadArgument(f"{what}({option}=[]): expected at least one URL")
-    return found
-
-
-def tls_context(
-    ca: str | None = None,
-    cert: str | None = None,
-    key: str | None = None,
-    names: tuple[str, str, str] = ("ca", "cert", "key"),
-) -> ssl.SSLContext:
-    """Return the TLS settings for these files. Raises ``BadArgument`` if one cannot be used.
-
-    ``names`` are the names that the user knows the files by.
-    """
-    for name, path in zip(names, (ca, cert, key), strict=True):
-        if path is not None and not (isinstance(path, str) and os.path.isfile(path)):
-            raise BadArgument(f"{name}={shown(path)}: there is no such file")
-    if key is not None and cert is None:
-        _, of_cert, of_key = names
-        raise BadArgument(
-            f"{of_key}= without {of_cert}=: expected the certificate that belongs to it"
-        )
-    try:
-        context = ssl.create_default_context(cafile=ca)
-        if ca is not None:
-            # Python 3.13 refuses an authority whose certificate lacks optional extensions, though
-            # earlier versions, etcdctl and kubectl accept it. Chain and host are verified anyway.
-            context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        if cert is not None:
-            context.load_cert_chain(cert, key)
-    except (OSError, ssl.SSLError) as error:
-        files = ", ".join(f"{n}={f!r}" for n, f in zip(names, (ca, cert, key), strict=True) if f)
-        raise BadArgument(f"TLS files {files}: {error}") from None
-    return context
+    named = f"{what}: {option}"
+    if not isinstance(urls, str):
+        if not urls:
+            raise BadArgument(f"{what}({option}=[]): expected at least one URL")
+        return tuple(endpoint(named, url, port, tls) for url in urls)
+    found = [_parsed(url, port, tls) for url in re.split(r"[,\n]", urls) if trimmed(url)]
+    if not found or None in found:
+        raise _bad_url(named, urls, port, tls)  # as a whole, because a password may have a comma
+    return tuple(one for one in found if one is not None)
 
 
 class Http:
     """A connection to one of several endpoints, kept open between requests."""
 
-    def __init__(self, endpoints: Sequence[Endpoint], tls: ssl.SSLContext | None = None) -> None:
+    def __init__(
+        self, endpoints: Sequence[Endpoint], tls: ssl.SSLContext | TlsFiles | None = None
+    ) -> None:
         self.endpoints = tuple(endpoints)
-        self.tls = tls  # for the next connection; a certificate may be replaced at any time
-        self._at = 0
+        self.tls = tls or TlsFiles(None, None, None)
+        self._server: tuple[int, str | None] = (0, None)  # the latest endpoint and its address
         self._connection: http.client.HTTPConnection | None = None
+        self._context: ssl.SSLContext | None = None  # of the latest connection
 
     @property
     def endpoint(self) -> Endpoint:
-        """The endpoint of the next request."""
-        return self.endpoints[self._at % len(self.endpoints)]
+        """The endpoint of the latest request."""
+        return self.endpoints[self._server[0]]
+
+    @property
+    def route(self) -> Route:
+        """What the current node knows about the servers."""
+        return route_to([(one.host, one.port) for one in self.endpoints])
 
     def ask(
         self,
@@ -162,12 +161,15 @@ class Http:
     ) -> Answer:
         """Make a request, with ``body`` as JSON. Raises ``StoreError`` without an answer."""
         until = time.monotonic() + timeout
+        if self._connection is not None and self._context is not self._tls():
+            self.close()  # a server judges a certificate at each request, and it has been replaced
+        index = None if self._connection is None else self._server[0]
         while True:
             kept, self._connection = self._connection, None
             try:
-                connection = kept or self._connect(until)
+                connection = kept or self._connect(until, index)
                 response = self._send(connection, method, path, body, headers, until)
-            except (http.client.RemoteDisconnected, ConnectionError) as error:
+            except (http.client.RemoteDisconnected, ConnectionError, ssl.SSLEOFError) as error:
                 if kept is not None:
                     kept.close()
                     continue  # the server had closed the idle connection
@@ -181,6 +183,8 @@ class Http:
             except (OSError, http.client.HTTPException) as error:
                 connection.close()
                 raise self._failed(error) from None
+            if kept is None:
+                self.route.works(*self._server)
             if response.will_close:
                 connection.close()
             else:
@@ -197,7 +201,7 @@ class Http:
         *,
         first: float,
         silence: float = INFINITE,
-    ) -> Iterator[bytes]:
+    ) -> Generator[bytes, None, None]:
         """Yield the lines of an answer that goes on, until it ends or ``seconds`` have passed.
 
         The first item is the status as bytes. Raises ``StoreError`` as ``ask``, also if the answer
@@ -232,8 +236,8 @@ class Http:
                 raise self._failed(error) from None
 
     def next_endpoint(self) -> None:
-        """Use the next endpoint from now on."""
-        self._at += 1
+        """Prefer the other servers from now on."""
+        self.route.failed(*self._server)
         self.close()
 
     def close(self) -> None:
@@ -242,17 +246,55 @@ class Http:
         if kept is not None:
             kept.close()
 
-    def _connect(self, until: float) -> http.client.HTTPConnection:
-        at, left = self.endpoint, _left(until)
-        if at.tls:
-            connection: http.client.HTTPConnection = http.client.HTTPSConnection(
-                at.host, at.port, timeout=left, context=self.tls or ssl.create_default_context()
-            )
-        else:
-            connection = http.client.HTTPConnection(at.host, at.port, timeout=left)
-        connection.connect()
-        connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        resources.own(connection.sock)
+    def _tls(self) -> ssl.SSLContext | None:
+        """Return the TLS settings for the endpoint as they are now, or None if it has no TLS."""
+        if not self.endpoint.tls:
+            return None
+        try:
+            return self.tls.context() if isinstance(self.tls, TlsFiles) else self.tls
+        except BadArgument as error:
+            raise StoreError(str(error)) from None
+
+    def _connect(self, until: float, index: int | None = None) -> http.client.HTTPConnection:
+        """Connect to the first address that takes it, of this endpoint or else of the best one."""
+        route = self.route
+        if index is None:
+            index = route.hosts()[0]
+        self._server = (index, None)
+        at, self._context = self.endpoint, self._tls()
+        *others, last = addresses = route.addresses(index, until)
+        for tried, address in enumerate(others):
+            try:
+                return self._connect_to(at, address, share_of(until, len(addresses) - tried))
+            except OSError:
+                if time.monotonic() >= until:
+                    raise
+                route.failed(index, address)
+        return self._connect_to(at, last, until)
+
+    def _connect_to(self, at: Endpoint, address: str, until: float) -> http.client.HTTPConnection:
+        self._server = (self._server[0], address)
+        is_unix = is_socket_path(address)
+        family = (
+            socket.AF_UNIX if is_unix else socket.AF_INET6 if ":" in address else socket.AF_INET
+        )
+        sock = resources.own(socket.socket(family))
+        try:
+            sock.settimeout(_left(until))
+            if is_unix:
+                sock.connect(address)
+            else:
+                sock.connect(socket.getaddrinfo(address, at.port, family, socket.SOCK_STREAM)[0][4])
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if self._context is not None:
+                sock.settimeout(_left(until))
+                sock = resources.own(self._context.wrap_socket(sock, server_hostname=at.host))
+        except BaseException:
+            sock.close()
+            raise
+        connection = http.client.HTTPConnection("localhost" if is_unix else at.host, at.port or 80)
+        connection.default_port = 443 if at.tls else 80  # the header "Host" leaves it out
+        connection.sock = sock
         return connection
 
     def _send(
@@ -273,15 +315,22 @@ class Http:
             connection.request(method, self.endpoint.path + path, data, given)
             _limit(connection, until)
             return connection.getresponse()
+        except ValueError as error:
+            connection.close()
+            if isinstance(error, OSError):
+                raise
         except BaseException:
             connection.close()
             raise
+        # The text of that error would show the header, which has the token.
+        raise http.client.HTTPException("the token or the URL has characters that HTTP forbids")
 
     def _failed(self, error: Exception) -> StoreError:
-        at = self.endpoint
+        at, address = self.endpoint, self._server[1]
         self.next_endpoint()
-        why = "no answer in time" if isinstance(error, TimeoutError) else str(error) or repr(error)
-        return StoreError(f"{at}: {why}")
+        is_silent = isinstance(error, TimeoutError) and address is not None
+        why = "no answer in time" if is_silent else str(error) or repr(error)
+        return StoreError(f"{at}{'' if address in (None, at.host) else f' ({address})'}: {why}")
 
 
 def _read(

@@ -18,7 +18,7 @@ def elections(found: "Elections", own: bool) -> Iterator[dict[str, Any]]:
         kind = type(elector.election).__name__.removesuffix("Election").lower()
         yield item(
             elector.node,
-            elector.name,
+            elector.label if isinstance(elector.name, str) else elector.name,
             kind,
             None if term is None else elector.leader,
             seconds=None if term is None else elector.now() - elector.since,

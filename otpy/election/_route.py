@@ -92,7 +92,7 @@ class Route:
         """Put a host last, and among its addresses the one that has failed."""
         self._failed[host] = self._failed[host, address] = next(self._failures)
 
-    def works(self, host: int, address: str) -> None:
+    def works(self, host: int, address: str | None) -> None:
         """Put a host first, and among its addresses the one that has answered."""
         if self._failed:
             self._failed[host] = self._failed[host, address] = -next(self._failures)

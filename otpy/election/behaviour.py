@@ -19,7 +19,6 @@ from otpy.behaviours.results import UNSET, Next, NoReply
 from otpy.election import _elector
 from otpy.election._elector import (
     AreYouHere,
-    CheckHolder,
     Elections,
     Follows,
     FromElector,
@@ -31,6 +30,7 @@ from otpy.election._elector import (
     Resign,
     Surrendered,
 )
+from otpy.election._requests import CheckHolder, look_up
 from otpy.election.names import GlobalElection
 from otpy.election.store import StoreElection
 from otpy.runtime import process
@@ -41,7 +41,7 @@ from otpy.runtime.names import where
 from otpy.runtime.process import Dest
 from otpy.terms.errors import BadArgument, NoProcess
 from otpy.terms.messages import Exit
-from otpy.terms.names import Global, pid_of_text, text_of_pid
+from otpy.terms.names import Global, pid_of_text
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL, is_word
 from otpy.terms.texts import shown
@@ -233,8 +233,9 @@ def store_election(election: Election) -> StoreElection:
 def leader(election: Election | type[Leader[Any]], timeout: float = 5.0) -> Pid | str | None:
     """Return the present leader, or None: a process, or a text if another program leads.
 
-    The answer may be out of date, so it decides nothing. Raises ``StoreError`` if the store does
-    not answer within ``timeout`` seconds; in a coroutine ``WouldBlockLoop``.
+    The answer may be out of date, so it decides nothing. Each call connects to the store anew.
+    Raises ``StoreError`` if none of its servers answers within ``timeout`` seconds; in a coroutine
+    ``WouldBlockLoop``.
     """
     check_may_wait("election.leader")
     check_seconds("timeout", timeout)
@@ -245,8 +246,7 @@ def leader(election: Election | type[Leader[Any]], timeout: float = 5.0) -> Pid 
         found = store_election(asked)
     else:
         raise BadArgument(f"leader({shown(election)}): expected an election or a Leader class")
-    me = current()
-    holder = found.store(text_of_pid(me.pid), me.node.clock.boottime).holder(timeout)
+    holder = look_up(found, timeout)
     return None if holder is None else pid_of_text(holder.candidate)
 
 

@@ -8,7 +8,11 @@ agent answers. When the key is free, the candidate makes a session.
 |-----------|-------------------------------------------------------------------------|
 | `acquire` | read the key; if it is free, make a session and lock the key with it    |
 | `renew`   | renew the session, which says nothing about the key; read the key       |
-| `release` | end the session, which frees the key at once                            |
+| `release` | unlock the key, which frees it at once; end the session                 |
+
+A session also ends before its time when its agent leaves the cluster, as in a restart, and the
+holder may not learn of that. So each session has a *lock delay* as long as a term: if it ends while
+it holds the key, nobody gets the key for that long.
 
 The *token* is the key's ``ModifyIndex`` after it was locked. ``LockIndex`` is none, because anybody
 can write the key while it is held, and that sets it to 0.
@@ -17,22 +21,23 @@ The key has the flags that Consul's own locks have, so ``Consul("warmer/.lock")`
 ``consul lock warmer`` exclude each other.
 """
 
-import os
-import ssl
 from base64 import b64decode, b64encode
 from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass, field
+from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from otpy.election._http import (
-    Answer,
-    Endpoint,
-    Http,
-    endpoints_of,
-    frozen_urls,
-    tls_context,
+from otpy.election._credentials import (
+    Credential,
+    File,
+    Secret,
+    TlsFiles,
+    checked_file,
+    checked_secret,
+    variable,
 )
+from otpy.election._http import Answer, Endpoint, Http, endpoints_of, frozen_urls
 from otpy.election.store import (
     Acquired,
     Holder,
@@ -47,12 +52,15 @@ from otpy.election.store import (
 )
 from otpy.machines.election import DEADLINES_PER_TTL
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
+from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown
 
 PORT = 8500
 LEAST_TTL = 10.0  # seconds of a ttl that a server accepts unless its ``session_ttl_min`` is lower
+LONGEST_TTL = 86_400.0  # seconds of a ttl that a server accepts
+LONGEST_LOCK_DELAY = 60.0  # seconds; Consul shortens a longer one
 LOCK_FLAGS = 0x2DDCCBC058A50C18  # of a key that is a lock, in Consul's own client
-DELAYED_RETRY = 0.2  # of the ttl until the next attempt at a free key that may not be locked yet
+DELAYED_RETRY = 0.1  # of a term until the next attempt at a free key that may not be locked yet
 JITTER_DIVISOR = 16  # Consul makes a wait longer by up to this part of it
 WATCH_TRUST_TTLS = 1.5  # ttls for which a waiting candidate relies on what its watch has seen
 
@@ -66,26 +74,28 @@ VARIABLES = {
 }
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class Consul(StoreElection):
     """An election by the key ``name``: ``Consul("warmer", "http://127.0.0.1:8500")``.
 
-    ``endpoints`` are the URLs of agents of one datacenter, in a list or separated by commas. The
-    other options are a ``token`` for servers with access rules, the files ``ca``, ``cert`` and
+    ``endpoints`` are the URLs of agents of one datacenter, in a list or separated by commas;
+    ``unix:///PATH`` is a socket. The other options are a ``token`` for servers with access rules
+    (a str, the ``Path`` of a file, or a function that returns it), the files ``ca``, ``cert`` and
     ``key`` for TLS, and the ``namespace`` (Consul Enterprise). What is not given comes from
     Consul's variables: ``CONSUL_HTTP_ADDR``, ``CONSUL_HTTP_SSL``, ``CONSUL_HTTP_TOKEN``,
-    ``CONSUL_CACERT``, ``CONSUL_CLIENT_CERT``, ``CONSUL_CLIENT_KEY``, ``CONSUL_NAMESPACE``.
+    ``CONSUL_HTTP_TOKEN_FILE``, ``CONSUL_CACERT``, ``CONSUL_CLIENT_CERT``, ``CONSUL_CLIENT_KEY``,
+    ``CONSUL_NAMESPACE``.
 
-    Consul replaces a silent leader after up to twice the ``ttl``. It refuses one of less than 10
-    seconds, unless ``session_ttl_min`` in the configuration of its servers is lower.
+    Consul replaces a silent leader after up to three times the ``ttl``. It refuses one of less than
+    10 seconds, unless ``session_ttl_min`` in the configuration of its servers is lower.
     """
 
     endpoints: str | Sequence[str] | None = None
     _: KW_ONLY
-    token: str | None = field(default=None, repr=False)
-    ca: str | None = None
-    cert: str | None = None
-    key: str | None = None
+    token: Secret | None = field(default=None, repr=False)
+    ca: File | None = None
+    cert: File | None = None
+    key: File | None = None
     namespace: str | None = None
     ttl: float = LEAST_TTL
     seen: SeenHolder = field(default_factory=SeenHolder, init=False, repr=False, compare=False)
@@ -95,31 +105,52 @@ class Consul(StoreElection):
         if {"", ".", ".."} & set(self.name.split("/")):
             raise BadArgument(f"Consul({shown(self.name)}): expected a key such as 'jobs/warmer'")
         check_ttl("Consul", self.ttl, self.least_ttl, "a server never accepts less")
-        for name, variable in VARIABLES.items():
-            if getattr(self, name) is None:
-                object.__setattr__(self, name, os.environ.get(variable) or None)
-        for name in ("token", "ca", "cert", "key", "namespace"):
-            given = getattr(self, name)
-            if given is not None and not (isinstance(given, str) and given.isprintable() and given):
-                what = "..." if name == "token" else shown(given)
-                raise BadArgument(f"Consul({name}={what}): expected a str of one line, not empty")
-        object.__setattr__(self, "endpoints", frozen_urls("Consul", self.endpoints))
-        self.connection()
+        given: dict[str, Any] = {
+            name: variable(other) if getattr(self, name) is None else getattr(self, name)
+            for name, other in VARIABLES.items()
+        }
+        if given["token"] is None and (file := variable("CONSUL_HTTP_TOKEN_FILE")):
+            given["token"] = Path(file)
+        checked = {
+            "endpoints": frozen_urls("Consul", given["endpoints"]),
+            "token": checked_secret("Consul", "token", given["token"]),
+            "namespace": _namespace(given["namespace"]),
+            **{name: checked_file("Consul", name, given[name]) for name in ("ca", "cert", "key")},
+        }
+        for name, value in checked.items():
+            object.__setattr__(self, name, value)
+        agents, tls = self.connection()
+        if any(agent.tls for agent in agents):
+            tls.context()  # raises if a file cannot be used
 
-    def connection(self) -> tuple[tuple[Endpoint, ...], ssl.SSLContext | None]:
+    @property
+    def seconds(self) -> float:
+        """The ttl, but no more than the lock delay can cover."""
+        return min(float(self.ttl), LONGEST_LOCK_DELAY)
+
+    def connection(self) -> tuple[tuple[Endpoint, ...], TlsFiles]:
         """Return the agents and the TLS settings. Raises ``BadArgument``."""
         urls = f"127.0.0.1:{PORT}" if self.endpoints is None else self.endpoints
-        tls = os.environ.get("CONSUL_HTTP_SSL", "").lower() in ("1", "t", "true")
-        agents = endpoints_of("Consul", urls, PORT, tls)
-        if any(agent.tls for agent in agents):
-            return agents, tls_context(self.ca, self.cert, self.key)
-        return agents, None
+        tls = (variable("CONSUL_HTTP_SSL") or "").lower() in ("1", "t", "true")
+        return endpoints_of("Consul", urls, PORT, tls), TlsFiles(self.ca, self.cert, self.key)
 
     def store(self, candidate: str, now: Now) -> "ConsulStore":
         return ConsulStore(self, candidate, now)
 
     def watch(self, candidate: str, now: Now) -> "ConsulWatch":
         return ConsulWatch(self, candidate, now)
+
+
+def _namespace(given: object) -> str | None:
+    if given is None:
+        return None
+    if isinstance(given, str) and trimmed(given) and trimmed(given).isprintable():
+        return trimmed(given)
+    raise BadArgument(f"Consul(namespace={shown(given)}): expected a str of one line, not empty")
+
+
+class _ServerError(StoreError):
+    """An agent has answered with the status 500, which it also has for a bad request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +171,8 @@ class Api:
     def __init__(self, election: Consul, now: Now) -> None:
         self.http = Http(*election.connection())
         self.name, self.ttl, self.now = election.name, election.ttl, now
-        self._headers = {"X-Consul-Token": election.token} if election.token else {}
+        self.lock_delay = election.seconds
+        self._token = Credential("token", election.token, now)
         self._namespace = {"ns": election.namespace} if election.namespace else {}
 
     def key(self, until: float) -> Key:
@@ -156,11 +188,24 @@ class Api:
         return key, int(answer.headers["X-Consul-Index"] or 0)
 
     def create_session(self, until: float) -> str:
-        """Make a session that only its ttl can end, not the health of an agent."""
+        """Make a session that does not depend on the health of an agent."""
+        try:
+            return self._create_session(self.ttl, until)
+        except _ServerError:
+            if LEAST_TTL <= self.ttl <= LONGEST_TTL:
+                raise
+        # If the server grants the usual ttl, and again not this one, the ttl is the cause.
+        self.end_session(self._create_session(LEAST_TTL, until), until)
+        try:
+            return self._create_session(self.ttl, until)
+        except _ServerError as error:
+            raise StoreRefused(f"{error} (session_ttl_min in the servers' configuration)") from None
+
+    def _create_session(self, ttl: float, until: float) -> str:
         session: dict[str, Any] = {
             "Name": f"otpy election {self.name}",
-            "TTL": f"{self.ttl * 1000:.0f}ms",
-            "LockDelay": "0s",
+            "TTL": f"{ttl * 1000:.0f}ms",
+            "LockDelay": f"{self.lock_delay * 1000:.0f}ms",
             "Behavior": "release",
             "Checks": [],  # the name before Consul 1.7
             "NodeChecks": [],
@@ -173,8 +218,15 @@ class Api:
         return self.ask("PUT", path, until, good=(200, 404)).status == 200
 
     def end_session(self, session: str, until: float) -> None:
-        """End a session. That frees its key, and does nothing if it has ended already."""
+        """End a session that holds no key. It may have ended already."""
         self.ask("PUT", f"/v1/session/destroy/{session}", until)
+
+    def give_back(self, session: str, until: float) -> None:
+        """Free the key without a lock delay, if the session holds it; end the session."""
+        unlock = {"Verb": "unlock", "Key": self.name, "Flags": LOCK_FLAGS, "Session": session}
+        steps = [{"KV": {**unlock, **self._in_namespace()}}]
+        self.ask("PUT", "/v1/txn", until, steps, good=(200, 409))
+        self.end_session(session, until)
 
     def lock(self, session: str, candidate: str, until: float) -> Key | None:
         """Take the key and read it, in one transaction; return None if it cannot be had."""
@@ -196,23 +248,28 @@ class Api:
         **asked: Any,
     ) -> Answer:
         """Make a request. Raises ``StoreError`` unless the answer has a good status."""
-        query = urlencode({**asked, **self._namespace})
-        at, left = self.http.endpoint, until - self.now()
-        answer = self.http.ask(method, f"{path}?{query}", left, body, self._headers)
+        path = f"{path}?{urlencode({**asked, **self._namespace})}"
+        answer = self._send(method, path, until, body)
+        if answer.status in (401, 403) and self._token.forget():
+            answer = self._send(method, path, until, body)
         if answer.status in good:
             return answer
-        why = f"{at}: {answer.status} {answer.body[:1000].decode(errors='replace').strip()}"
+        text = answer.body[:1000].decode(errors="replace").strip()
+        why = f"{self.http.endpoint}: {answer.status} {self._token.hidden_in(text)}"
+        self.http.next_endpoint()  # this agent may be the only one that finds no leader
         if answer.status in (401, 403):
             raise StoreRefused(
                 f'{why} (an election needs the rights key "{self.name}" {{ policy = "write" }} and '
                 f'session_prefix "" {{ policy = "write" }})'
             )
-        if "Invalid Session TTL" in why:
-            raise StoreRefused(f"{why} (session_ttl_min in the servers' configuration)")
-        if answer.status < 500 and answer.status != 429:  # 429: too many requests
+        if answer.status < 500 and answer.status not in (408, 429):  # too slow, too many requests
             raise StoreRefused(why)
-        self.http.next_endpoint()  # this agent may be the only one that finds no leader
-        raise StoreError(why)
+        raise (_ServerError if answer.status == 500 else StoreError)(why)
+
+    def _send(self, method: str, path: str, until: float, body: Any) -> Answer:
+        token = self._token.get()
+        headers = {"X-Consul-Token": token} if token else {}
+        return self.http.ask(method, path, until - self.now(), body, headers)
 
     def _in_namespace(self) -> dict[str, str]:
         return {"Namespace": self._namespace["ns"]} if self._namespace else {}
@@ -223,7 +280,7 @@ class ConsulStore(Store[str]):
 
     def __init__(self, election: Consul, candidate: str, now: Now) -> None:
         self.api = Api(election, now)
-        self.ttl = election.ttl
+        self.ttl = election.seconds
         self.seen = election.seen
         self.candidate = candidate
         self.now = now
@@ -240,7 +297,7 @@ class ConsulStore(Store[str]):
             if key.candidate != self.candidate:
                 return Taken(self.ttl)
             # It was taken by a request whose answer was lost, or in an earlier term.
-            self.api.end_session(key.session, until)
+            self.api.give_back(key.session, until)
         sent = self.now()
         session = self.api.create_session(until)
         taken = self.api.lock(session, self.candidate, until)
@@ -259,11 +316,14 @@ class ConsulStore(Store[str]):
         return Lost("key_gone" if key.session is None else "other_holder")
 
     def release(self, session: str, timeout: float) -> None:
-        self.api.end_session(session, self.now() + timeout)
+        self.api.give_back(session, self.now() + timeout)
 
     def holder(self, timeout: float) -> Holder | None:
         key = self.api.key(self.now() + timeout)
         return None if key.session is None else Holder(key.candidate, key.token)
+
+    def server_count(self) -> int:
+        return self.api.http.route.servers
 
 
 class ConsulWatch(Watch):
@@ -271,7 +331,7 @@ class ConsulWatch(Watch):
 
     def __init__(self, election: Consul, candidate: str, now: Now) -> None:
         self.api = Api(election, now)
-        self.ttl = election.ttl
+        self.ttl = election.seconds
         self.seen = election.seen
         self.candidate = candidate
         self.now = now

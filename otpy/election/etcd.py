@@ -22,18 +22,21 @@ import os
 import time
 from base64 import b64decode, b64encode
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from dataclasses import KW_ONLY, dataclass, field
 from http.client import HTTPMessage
 from typing import Any
 
-from otpy.election._http import (
-    Answer,
-    Endpoint,
-    Http,
-    endpoints_of,
-    frozen_urls,
-    tls_context,
+from otpy.election._credentials import (
+    Credential,
+    File,
+    Secret,
+    TlsFiles,
+    checked_file,
+    checked_secret,
+    variable,
 )
+from otpy.election._http import Answer, Endpoint, Http, endpoints_of, frozen_urls
 from otpy.election.store import (
     TTL,
     Acquired,
@@ -48,22 +51,30 @@ from otpy.election.store import (
 )
 from otpy.machines.election import DEADLINES_PER_TTL
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
-from otpy.terms.texts import shown
+from otpy.terms.secrets import trimmed
+from otpy.terms.texts import shown, shown_address
 
 PORT = 2379
 RENEWAL_WAIT = 0.6  # of the ttl until a waiting lease is renewed; then one request may fail in time
 
-# What etcd says when a token of its authentication is no longer good.
-OLD_TOKEN = ("invalid auth token", "revision of auth store is old", "user name is empty")
+FILES = ("cacert", "cert", "key")
+AUTHENTICATE = "/v3/auth/authenticate"
+
+# Codes of gRPC, which the gateway passes on.
+UNKNOWN, INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED = 2, 3, 5, 7
+FAILED_PRECONDITION, UNAUTHENTICATED = 9, 16
+# etcd has these for a token that is missing, expired, or older than a change of the rights.
+BAD_TOKEN = (UNKNOWN, INVALID_ARGUMENT, UNAUTHENTICATED)
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class Etcd(StoreElection):
     """An election in etcd 3.4 or newer: ``Etcd("warmer", "http://10.0.0.1:2379")``.
 
     ``endpoints`` are the URLs of the members, in a list or separated by commas. The options are
     those of ``etcdctl``. What is not given comes from its variables: ``ETCDCTL_ENDPOINTS``,
     ``ETCDCTL_USER``, ``ETCDCTL_PASSWORD``, ``ETCDCTL_CACERT``, ``ETCDCTL_CERT``, ``ETCDCTL_KEY``.
+    ``password`` may also be the ``Path`` of a file, or a function that returns it.
 
     etcd counts in whole seconds, so it keeps the key of a silent leader for ``ttl`` rounded up.
     """
@@ -72,10 +83,10 @@ class Etcd(StoreElection):
     _: KW_ONLY
     ttl: float = TTL
     user: str | None = None
-    password: str | None = field(default=None, repr=False)
-    cacert: str | None = None
-    cert: str | None = None
-    key: str | None = None
+    password: Secret | None = field(default=None, repr=False)
+    cacert: File | None = None
+    cert: File | None = None
+    key: File | None = None
     access: "Access" = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -88,7 +99,7 @@ class Etcd(StoreElection):
         return EtcdStore(self, candidate, now)
 
     def watch(self, candidate: str, now: Now) -> "EtcdWatch":
-        return EtcdWatch(self)
+        return EtcdWatch(self, now)
 
 
 # How to reach the servers.
@@ -100,47 +111,49 @@ class Access:
 
     endpoints: tuple[Endpoint, ...]
     user: str | None
-    password: str | None
+    password: Secret | None = field(repr=False)
     files: tuple[str | None, str | None, str | None]
 
-    def http(self) -> Http:
-        """Return a connection that is not open yet."""
-        http = Http(self.endpoints)
-        self.load_files(http)
-        return http
-
-    def load_files(self, http: Http) -> None:
-        """Let the next connection use the certificates as they are now."""
-        if any(one.tls for one in self.endpoints):
-            http.tls = tls_context(*self.files, names=("cacert", "cert", "key"))
+    def tls(self) -> TlsFiles:
+        """Return the TLS settings, whose files are not read yet."""
+        return TlsFiles(*self.files, names=FILES)
 
 
 def _access(election: Etcd) -> Access:
     """Return the access that the options and the variables give. Raises ``BadArgument``."""
 
-    def option(name: str) -> str | None:
-        given = getattr(election, name)
-        if given is None:
-            return os.environ.get(f"ETCDCTL_{name.upper()}") or None
-        if not (isinstance(given, str) and given):
-            what = "..." if name == "password" else shown(given)
-            raise BadArgument(f"Etcd({name}={what}): expected a str")
-        return given
+    def option(name: str) -> object:
+        given: object = getattr(election, name)
+        return variable(f"ETCDCTL_{name.upper()}") if given is None else given
 
-    files = option("cacert"), option("cert"), option("key")
+    ca, cert, key = (checked_file("Etcd", name, option(name)) for name in FILES)
     urls = election.endpoints
     if urls is None:
-        urls = os.environ.get("ETCDCTL_ENDPOINTS") or f"127.0.0.1:{PORT}"
-    endpoints = endpoints_of("Etcd", urls, PORT, any(files))
-    user, password = option("user"), option("password")
-    if user is not None and ":" in user and election.password is None:
-        user, password = user.split(":", 1)  # as etcdctl takes them
-    if user is None and election.password is not None:
-        raise BadArgument("Etcd(password=...): expected user= as well")
-    if user is not None and password is None:
-        raise BadArgument(f"Etcd(user={shown(user)}): expected password= as well")
-    access = Access(endpoints, user, password, files)
-    access.http()  # raises if a file cannot be used
+        urls = variable("ETCDCTL_ENDPOINTS") or f"127.0.0.1:{PORT}"
+    endpoints = endpoints_of("Etcd", urls, PORT, any((ca, cert, key)))
+    # A password may begin or end with a blank, so it is tried as it is before it is trimmed.
+    user: object = election.user
+    password: Secret | None = election.password
+    if user is None:
+        user = os.environ.get("ETCDCTL_USER") or None
+    if password is None:
+        password = os.environ.get("ETCDCTL_PASSWORD") or None
+    elif not (isinstance(password, str) and password):
+        checked_secret("Etcd", "password", password)
+    if user is None:
+        if election.password is not None:
+            raise BadArgument("Etcd(password=...): expected user= as well")
+    elif isinstance(user, str) and trimmed(user):
+        if ":" in user and election.password is None:
+            user, password = user.split(":", 1)  # as etcdctl takes them
+        if password is None:
+            raise BadArgument(f"Etcd(user={shown(user)}): expected password= as well")
+        user = trimmed(user)
+    else:
+        raise BadArgument(f"Etcd(user={shown_address(user)}): expected a str")
+    access = Access(endpoints, user, password, (ca, cert, key))
+    if any(one.tls for one in endpoints):
+        access.tls().context()  # raises if a file cannot be used
     return access
 
 
@@ -148,131 +161,131 @@ class LeaseNotFound(StoreError):
     """The lease has expired or was revoked."""
 
 
+class _BadToken(StoreError):
+    """etcd may want another token of its authentication."""
+
+
 class Gateway:
     """JSON requests to etcd, with its authentication."""
 
-    def __init__(self, election: Etcd) -> None:
-        self.access = election.access
-        self.http = self.access.http()
+    def __init__(self, election: Etcd, now: Now) -> None:
+        self.user = election.access.user
+        self.http = Http(election.access.endpoints, election.access.tls())
         self.prefix = f"{election.name}/"
+        self._password = Credential("password", election.access.password, now)
         self._token: str | None = None
 
     def ask(self, path: str, body: Any, until: float) -> Any:
         """Return the answer to a request; ``until`` is a time of the monotonic clock."""
         try:
-            return self._ask(path, body, until, self._authorization(until))
-        except _OldToken:
-            return self._ask(path, body, until, self._authorization(until))
+            return self._checked(self._post(path, body, until, self._authorization(until)))
+        except _BadToken:
+            if self.user is None and self._wants_user(until):
+                raise StoreRefused(
+                    f"{self.http.endpoint} wants a user: expected Etcd(user=..., password=...) or "
+                    "ETCDCTL_USER"
+                ) from None
+        return self._checked(self._post(path, body, until, self._authorization(until)))
 
     def messages(self, path: str, body: Any, seconds: float, first: float) -> Iterator[Any]:
         """Yield the messages of an answer that goes on for at most ``seconds``."""
         headers = self._authorization(time.monotonic() + first)
-        at = self.http.endpoint
-        try:
-            lines = self.http.lines("POST", path, seconds, body, headers, first=first)
+        self.http.close()  # it was needed only for that
+        with closing(self.http.lines("POST", path, seconds, body, headers, first=first)) as lines:
             status = int(next(lines))
             for line in lines:
-                yield self._checked(Answer(status, line, HTTPMessage()), at)
-        except StoreError:
-            self._failed()
-            raise
+                yield self._checked(Answer(status, line, HTTPMessage()))
 
     def forget_token(self) -> None:
         """Authenticate again before the next request."""
         self._token = None
 
-    def _ask(self, path: str, body: Any, until: float, headers: dict[str, str]) -> Any:
-        at = self.http.endpoint
-        try:
-            answer = self.http.ask("POST", path, until - time.monotonic(), body, headers)
-        except StoreError:
-            self._failed()
-            raise
-        return self._checked(answer, at)
+    def _post(
+        self, path: str, body: Any, until: float, headers: dict[str, str] | None = None
+    ) -> Answer:
+        return self.http.ask("POST", path, until - time.monotonic(), body, headers)
 
     def _authorization(self, until: float) -> dict[str, str]:
-        access = self.access
-        if access.user is None:
-            return {}
-        if self._token is None:
-            given = {"name": access.user, "password": access.password}
-            try:
-                self._token = self._ask("/v3/auth/authenticate", given, until, {})["token"]
-            except _NoAuthentication:
-                self._token = ""
+        if self.user is not None and self._token is None:
+            self._token = self._authenticate(until)
         return {"Authorization": self._token} if self._token else {}
 
-    def _failed(self) -> None:
-        try:
-            self.access.load_files(self.http)
-        except BadArgument:
-            pass  # they are being replaced just now; the old ones may still be good
+    def _authenticate(self, until: float) -> str:
+        """Return a new token, which is empty if the servers want none."""
+        self._password.forget()
+        password = self._password.get() or ""
+        for one in dict.fromkeys((password, trimmed(password))):
+            answer = self._post(AUTHENTICATE, {"name": self.user, "password": one}, until)
+            code = _error(answer)[0]
+            if code == FAILED_PRECONDITION:
+                return ""
+            if code != INVALID_ARGUMENT:
+                return str(self._checked(answer)["token"])
+        raise StoreRefused(f"{self.http.endpoint} does not know {self._who} with this password")
 
-    def _checked(self, answer: Answer, at: Endpoint) -> Any:
+    def _wants_user(self, until: float) -> bool:
+        """Return whether authentication is on: etcd then refuses a user without a name."""
+        return _error(self._post(AUTHENTICATE, {}, until))[0] == INVALID_ARGUMENT
+
+    @property
+    def _who(self) -> str:
+        return f"user {shown((self.user or '').partition(':')[0])}"
+
+    def _checked(self, answer: Answer) -> Any:
         """Return the JSON of an answer, or raise the error that it stands for."""
-        if answer.status == 200:
-            got: Any = answer.json
-            if not _is_of_etcd(got):
-                raise StoreError(f"{at}: expected an answer of etcd, got {shown(got)}")
-            return got
-        text = _message(answer)
-        user = self.access.user
-        if "requested lease not found" in text:
+        at = self.http.endpoint
+        code, text = _error(answer)
+        if answer.status == 200 and code is None:
+            if _is_of_etcd(answer):
+                return answer.json
+            text = f"expected an answer of etcd, got {shown(text)}"
+        if code == NOT_FOUND:
             raise LeaseNotFound(f"{at}: {text}")
-        if "authentication is not enabled" in text:
-            raise _NoAuthentication(f"{at}: {text}")
-        if any(old in text for old in OLD_TOKEN):
-            if user is None:
-                raise StoreRefused(
-                    f"{at} wants a user: expected Etcd(user=..., password=...) or ETCDCTL_USER"
-                )
-            self.forget_token()
-            raise _OldToken(f"{at}: {text}")
-        if "authentication failed" in text:
-            raise StoreRefused(f"{at} does not know user {shown(user)} with this password")
-        if "permission denied" in text:
+        if code == PERMISSION_DENIED:
             raise StoreRefused(
-                f"{at}: user {shown(user)} may not read and write the keys {self.prefix}*: "
+                f"{at}: {self._who} may not read and write the keys {self.prefix}*: "
                 f"expected etcdctl role grant-permission ROLE readwrite {self.prefix} --prefix"
             )
-        if "CommonName" in text:
+        if code in (None, UNKNOWN) or code not in BAD_TOKEN:
+            self.http.next_endpoint()  # this member may have no quorum
+        if code in BAD_TOKEN:
+            self.forget_token()
+            raise _BadToken(f"{at}: {answer.status} {text}")
+        if answer.status == 400 and code is None and at.tls:
             raise StoreRefused(
-                f"{at}: with authentication on, etcd's JSON gateway takes no client certificate "
-                "that has a CommonName: expected one without, and a user with a password"
+                f"{at}: {text} (with authentication on, etcd's JSON gateway takes no client "
+                "certificate that has a CommonName: expected one without, and a user with a "
+                "password)"
             )
         if answer.status == 404:
             raise StoreRefused(
                 f"{at} has no JSON gateway: expected etcd 3.4 or newer with --enable-grpc-gateway"
             )
-        if answer.status >= 500:
-            self.http.next_endpoint()  # this member may have no quorum
-        if answer.status == 503 and at.tls and not text.startswith("etcdserver:"):
+        if answer.status == 503 and at.tls:
             text += (
-                " (etcd's JSON gateway does not reach its own server. If this lasts, the server's "
-                "certificate must also be valid for clients: extendedKeyUsage clientAuth)"
+                " (if this lasts though etcd has a quorum, its JSON gateway does not reach its own "
+                "server, whose certificate must also be valid for clients: extendedKeyUsage "
+                "clientAuth)"
             )
         raise StoreError(f"{at}: {answer.status} {text}")
 
 
-class _OldToken(StoreError):
-    """The token of the authentication is not good any more."""
-
-
-class _NoAuthentication(StoreError):
-    """The servers want no authentication."""
-
-
-def _is_of_etcd(got: Any) -> bool:
+def _is_of_etcd(answer: Answer) -> bool:
+    try:
+        got: Any = answer.json
+    except StoreError:
+        return False
     return isinstance(got, dict) and ("header" in got or "result" in got)
 
 
-def _message(answer: Answer) -> str:
-    """Return the text of an error, which some parts of etcd write as JSON and some do not."""
+def _error(answer: Answer) -> tuple[int | None, str]:
+    """Return the code of an error, or None if it is none of gRPC, and its text."""
     try:
         got: Any = json.loads(answer.body)
-        return str(got.get("message") or got["error"])
-    except (ValueError, KeyError, AttributeError):
-        return answer.body[:500].decode(errors="replace").strip()
+        error: Any = got["error"] if isinstance(got.get("error"), dict) else got  # of a stream
+        return int(error.get("code") or error["grpc_code"]), str(error.get("message"))
+    except (ValueError, KeyError, AttributeError, TypeError):
+        return None, answer.body[:500].decode(errors="replace").strip()
 
 
 # The queue.
@@ -323,7 +336,7 @@ class EtcdStore(Store[Place]):
         self.candidate = candidate
         self.now = now
         self.prefix = f"{election.name}/".encode()
-        self.gateway = Gateway(election)
+        self.gateway = Gateway(election, now)
         self.seen: Queue | None = None  # what the last ``acquire`` read, if others come first
 
     def acquire(self, session: Place | None, timeout: float) -> Acquired[Place] | Taken[Place]:
@@ -364,6 +377,9 @@ class EtcdStore(Store[Place]):
     def holder(self, timeout: float) -> Holder | None:
         first = self._read(0, time.monotonic() + timeout).first
         return None if first is None else Holder(first.candidate, first.revision)
+
+    def server_count(self) -> int:
+        return self.gateway.http.route.servers
 
     # Leases.
 
@@ -474,10 +490,10 @@ def _entries(answer: Any) -> list[Entry]:
 class EtcdWatch(Watch):
     """The wait for the deletion of a key of the queue."""
 
-    def __init__(self, election: Etcd) -> None:
+    def __init__(self, election: Etcd, now: Now) -> None:
         self.ttl = election.ttl
         self.range = _range(f"{election.name}/".encode())
-        self.gateway = Gateway(election)
+        self.gateway = Gateway(election, now)
         self.since = 0  # the first revision that no watch has covered; 0 stands for the next one
         self.answers = False  # whether a member accepted the last watch
 

@@ -9,12 +9,15 @@ there has been another write since.
 The *token* is the version that the write which took the Lease gave to it. Renewals change the
 version, so the first one notes the token in the annotation ``otpy/token``. That needs no request
 of its own, and every observer sees the same token for a whole term.
+
+Kubernetes' own electors compare the times of a record in whole seconds. They miss a renewal within
+the same second as the write before it, and count from that write. So such a renewal lengthens the
+term by a second less. A short ttl cannot spare that second: there the record gets a second more,
+and the annotation ``otpy/ttl`` lets otpy's own candidates, which see each renewal, leave it out.
 """
 
 import math
-import os
 import re
-import ssl
 from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import UTC, datetime
@@ -22,14 +25,16 @@ from http.client import HTTPMessage
 from pathlib import Path
 from typing import Any, ClassVar, TypeAlias
 
-from otpy.election._http import (
-    Answer,
-    Endpoint,
-    Http,
-    endpoints_of,
-    frozen_urls,
-    tls_context,
+from otpy.election._credentials import (
+    Credential,
+    File,
+    Secret,
+    TlsFiles,
+    checked_file,
+    checked_secret,
+    variable,
 )
+from otpy.election._http import Answer, Endpoint, Http, endpoints_of, frozen_urls
 from otpy.election.store import (
     Acquired,
     Holder,
@@ -42,15 +47,16 @@ from otpy.election.store import (
     Watch,
     check_ttl,
 )
-from otpy.machines.election import DEADLINES_PER_TTL
+from otpy.machines.election import DEADLINES_PER_TTL, RENEWALS_PER_TTL
 from otpy.runtime import process
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
+from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")  # what each pod finds there
 LEASE_DURATION = 15  # seconds, as for Kubernetes' own controllers
-TOKEN = "otpy/token"  # the annotation
-TOKEN_AGE = 50.0  # seconds after which a token is read again; Kubernetes replaces it at times
+TOKEN, TRUE_TTL = "otpy/token", "otpy/ttl"  # annotations
+WHOLE_SECONDS = slice(len("2000-01-01T00:00:00"))  # of a time in a record
 POLLS_PER_TTL = 7.5  # requests within one ttl of a candidate that may not watch: each 2 s of 15
 # The number of ttls without a renewal or a new holder after which another server is watched.
 MAX_SILENT_TTLS = 2.0
@@ -77,7 +83,7 @@ class Records(SeenHolder):
         latest = self.latest
         if latest[0] != record:
             self.latest = latest = (record, now())
-        return latest[1] + (lease["spec"].get("leaseDurationSeconds") or ttl)
+        return latest[1] + (_duration(lease) or ttl)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,15 +95,16 @@ class OwnTerm:
     token: int
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class KubernetesLease(StoreElection):
     """An election by the Lease ``name``: ``KubernetesLease("warmer", namespace="default")``.
 
     In a pod the server, the token and the namespace are those of its service account. Elsewhere
     pass ``server``, such as ``"https://10.0.0.1:6443"``, and what it asks for: a ``token`` or the
     files ``cert`` and ``key``, and the file ``ca`` of the authority that signed its certificate. A
-    ``token`` that is a ``Path`` is read again each minute, because Kubernetes replaces it. A
-    cluster with several API servers may have several URLs, in a list or separated by commas.
+    ``token`` that is a ``Path`` is read again each minute and after a refusal, because Kubernetes
+    replaces it. So is a function that returns the token. A cluster with several API servers may
+    have several URLs, in a list or separated by commas.
 
     ``ttl`` is a whole number of seconds.
     """
@@ -105,10 +112,10 @@ class KubernetesLease(StoreElection):
     _: KW_ONLY
     namespace: str | None = None
     server: str | Sequence[str] | None = None
-    token: str | os.PathLike[str] | None = field(default=None, repr=False)
-    ca: str | None = None
-    cert: str | None = None
-    key: str | None = None
+    token: Secret | None = field(default=None, repr=False)
+    ca: File | None = None
+    cert: File | None = None
+    key: File | None = None
     ttl: int = LEASE_DURATION
     seen: Records = field(default_factory=Records, init=False, repr=False, compare=False)
     _account: ClassVar[Path] = ACCOUNT  # the folder of the service account
@@ -125,24 +132,26 @@ class KubernetesLease(StoreElection):
             raise BadArgument(f"KubernetesLease(ttl={self.ttl}): expected whole seconds")
         if self.server is None:
             self._use_service_account()
-        if self.namespace is None:
-            object.__setattr__(self, "namespace", "default")
-        if not (isinstance(self.namespace, str) and NAMES.fullmatch(self.namespace)):
-            raise BadArgument(f"namespace={shown(self.namespace)}: expected a name of a namespace")
-        if self.token is not None and not (
-            (isinstance(self.token, str) and self.token.isprintable() and self.token)
-            or isinstance(self.token, os.PathLike)
-        ):
-            raise BadArgument("token: expected a str of one line, not empty, or the Path of a file")
-        object.__setattr__(self, "server", frozen_urls("KubernetesLease", self.server, "server"))
-        self.connection()
+        store = "KubernetesLease"
+        namespace: object = "default" if self.namespace is None else self.namespace
+        if not (isinstance(namespace, str) and NAMES.fullmatch(trimmed(namespace))):
+            raise BadArgument(f"namespace={shown(namespace)}: expected a name of a namespace")
+        checked = {
+            "namespace": trimmed(namespace),
+            "server": frozen_urls(store, self.server, "server"),
+            "token": checked_secret(store, "token", self.token),
+            **{one: checked_file(store, one, getattr(self, one)) for one in ("ca", "cert", "key")},
+        }
+        for name, value in checked.items():
+            object.__setattr__(self, name, value)
+        servers, tls = self.connection()
+        if any(server.tls for server in servers):
+            tls.context()  # raises if a file cannot be used
 
-    def connection(self) -> tuple[tuple[Endpoint, ...], ssl.SSLContext | None]:
+    def connection(self) -> tuple[tuple[Endpoint, ...], TlsFiles]:
         """Return the API servers and the TLS settings. Raises ``BadArgument``."""
         servers = endpoints_of("KubernetesLease", self.server or (), None, True, "server")
-        if any(server.tls for server in servers):
-            return servers, tls_context(self.ca, self.cert, self.key)
-        return servers, None
+        return servers, TlsFiles(self.ca, self.cert, self.key)
 
     def store(self, candidate: str, now: Now) -> "KubernetesStore":
         return KubernetesStore(self, candidate, now)
@@ -152,7 +161,7 @@ class KubernetesLease(StoreElection):
 
     def _use_service_account(self) -> None:
         account = self._account
-        host, token, ca = os.environ.get("KUBERNETES_SERVICE_HOST"), account / "token", None
+        host, token, ca = variable("KUBERNETES_SERVICE_HOST"), account / "token", None
         missing = [] if host else ["the variable KUBERNETES_SERVICE_HOST"]
         if self.token is None and not token.is_file():
             missing.append(f"the file {token}")
@@ -163,14 +172,14 @@ class KubernetesLease(StoreElection):
             )
         if self.ca is None and (account / "ca.crt").is_file():
             ca = str(account / "ca.crt")
-        port = os.environ.get("KUBERNETES_SERVICE_PORT") or "443"
+        port = variable("KUBERNETES_SERVICE_PORT") or "443"
         found = {
             "server": f"https://{f'[{host}]' if ':' in host else host}:{port}",
             "token": self.token or token,
             "ca": self.ca or ca,
         }
         if self.namespace is None and (account / "namespace").is_file():
-            found["namespace"] = (account / "namespace").read_text().strip()
+            found["namespace"] = (account / "namespace").read_text(encoding="utf-8")
         for name, value in found.items():
             object.__setattr__(self, name, value)
 
@@ -182,9 +191,7 @@ class Api:
         self.http = Http(*election.connection())
         self.name, self.now = election.name, now
         self.leases = f"/apis/coordination.k8s.io/v1/namespaces/{election.namespace}/leases"
-        self._given = election.token
-        self._token: str | None = None
-        self._read = float("-inf")  # when the file with the token was read
+        self.token = Credential("token", election.token, now)
 
     def get(self, until: float) -> Lease | None:
         """Return the Lease, or None if there is none."""
@@ -199,44 +206,32 @@ class Api:
         else:
             answer = self._ask("POST", self.leases, until, lease)
         if answer.status == 404:
+            self.http.next_endpoint()
             raise StoreRefused(f"{self.http.endpoint}: {_message(answer)}")
         return None if answer.status == 409 else answer.json
 
     def headers(self) -> dict[str, str]:
         """Return the headers that say whose request it is."""
-        if self._given is None:
-            return {}
-        if isinstance(self._given, str):
-            self._token = self._given
-        elif self._token is None or self.now() - self._read > TOKEN_AGE:
-            try:
-                self._token = Path(self._given).read_text().strip()
-            except OSError as error:
-                raise StoreError(f"the token cannot be read: {error}") from None
-            self._read = self.now()
-        return {"Authorization": f"Bearer {self._token}"}
+        token = self.token.get()
+        return {} if token is None else {"Authorization": f"Bearer {token}"}
 
     def check(self, status: int, why: str) -> None:
         """Raise ``StoreRefused`` or ``StoreError`` unless the status belongs to an answer."""
-        at = self.http.endpoint
+        if status in (200, 201, 404, 409):
+            return
+        at, why = self.http.endpoint, self.token.hidden_in(why)
+        self.http.next_endpoint()  # this server may be the only one without its etcd
         if status == 401:
             raise StoreRefused(f"{at} does not accept the token or certificate: {why}")
         if status == 403:
             raise StoreRefused(f"{at}: {why} (an election needs {RIGHTS})")
         if status in (400, 422):
             raise StoreRefused(f"{at}: {why}")
-        if status not in (200, 201, 404, 409):
-            self.http.next_endpoint()  # this server may be the only one without its etcd
-            raise StoreError(f"{at}: {status} {why}")
-
-    def forget_token(self) -> bool:
-        """Read the file with the token again before the next request; return False without one."""
-        self._read = float("-inf")
-        return isinstance(self._given, os.PathLike)
+        raise StoreError(f"{at}: {status} {why}")
 
     def _ask(self, method: str, path: str, until: float, body: Lease | None = None) -> Answer:
         answer = self.http.ask(method, path, until - self.now(), body, self.headers())
-        if answer.status == 401 and self.forget_token():
+        if answer.status == 401 and self.token.forget():
             answer = self.http.ask(method, path, until - self.now(), body, self.headers())
         self.check(answer.status, _message(answer))
         return answer
@@ -286,8 +281,14 @@ class KubernetesStore(Store[OwnTerm]):
                 return Lost("key_gone")
             if not self._is_of(lease, session):
                 return Lost("other_holder")
-            sent = self.now()
-            lease = self.api.write(_renewed(lease, session), until)
+            sent, renewal = self.now(), _renewed(lease, session, self.ttl)
+            if _second(renewal) == _second(lease):
+                if self.ttl < RENEWALS_PER_TTL:  # several renewals in each second
+                    renewal["spec"]["leaseDurationSeconds"] += 1
+                    renewal["metadata"]["annotations"][TRUE_TTL] = f"{self.ttl} {self.candidate}"
+                else:
+                    sent -= 1.0
+            lease = self.api.write(renewal, until)
             if lease is not None:
                 self._written = lease
                 return sent
@@ -310,6 +311,9 @@ class KubernetesStore(Store[OwnTerm]):
         if lease is None or not _holder(lease):
             return None
         return Holder(_holder(lease), _token(lease))
+
+    def server_count(self) -> int:
+        return self.api.http.route.servers
 
     def _taking(self, lease: Lease | None) -> Lease:
         time = _wall_time()
@@ -383,6 +387,7 @@ class KubernetesWatch(Watch):
         )
         limits = {"first": self._limit, "silence": self._ttl * MAX_SILENT_TTLS}
         lines = self.api.http.lines("GET", path, left, None, self.api.headers(), **limits)
+        self.api.http.close()  # a read is rare, and would keep a second connection open
         status = int(next(lines, b"0"))
         for line in lines:
             if status != 200:
@@ -402,7 +407,7 @@ class KubernetesWatch(Watch):
         self._after = None
         if status == 403:
             self._may_watch = False
-        elif status != 401 or not self.api.forget_token():
+        elif status != 401 or not self.api.token.forget():
             self.api.check(status, _message(Answer(status, line, HTTPMessage())))
 
     def _is_new(self, lease: Lease | None) -> bool:
@@ -420,8 +425,8 @@ class KubernetesWatch(Watch):
         return self._term != before and self._term[:1] != (self.candidate,)
 
 
-def _renewed(lease: Lease, session: OwnTerm) -> Lease:
-    lease = _with(lease, {"renewTime": _wall_time()})
+def _renewed(lease: Lease, session: OwnTerm, ttl: int) -> Lease:
+    lease = _with(lease, {"renewTime": _wall_time(), "leaseDurationSeconds": ttl})
     note = {TOKEN: f"{session.token} {session.transitions}"}
     lease["metadata"]["annotations"] = _annotations(lease) | note
     return lease
@@ -434,6 +439,18 @@ def _with(lease: Lease, spec: dict[str, Any]) -> Lease:
 
 def _holder(lease: Lease) -> str:
     return lease["spec"].get("holderIdentity") or ""
+
+
+def _second(lease: Lease) -> str:
+    """Return the time of the latest renewal as Kubernetes' own electors compare it."""
+    return str(lease["spec"].get("renewTime"))[WHOLE_SECONDS]
+
+
+def _duration(lease: Lease) -> int:
+    """Return the seconds for which the holder may lead after its latest write."""
+    seconds: int = lease["spec"].get("leaseDurationSeconds") or 0
+    is_padded = _annotations(lease).get(TRUE_TTL) == f"{seconds - 1} {_holder(lease)}"
+    return seconds - 1 if is_padded else seconds
 
 
 def _transitions(lease: Lease) -> int:

@@ -6,7 +6,7 @@ None of them needs a store. The holder of a name or lease is the candidate's pro
 
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 from otpy.cluster import global_, pg
 from otpy.cluster._global_server import SERVER
@@ -51,6 +51,8 @@ RETRY_PAUSE = 5.0  # seconds until a follower tries again although nothing has c
 @dataclass(frozen=True)
 class GlobalElection(StoreElection):
     """``election=Global(name)``, with or without a quorum."""
+
+    is_local: ClassVar[bool] = True
 
     name: Any
     quorum: tuple[str, ...] | int | None = None
@@ -166,6 +168,8 @@ class Pg(StoreElection):
     differ, as during a network split, there may be two leaders. ``scope`` is that of ``pg``; it is
     started if it does not run.
     """
+
+    is_local: ClassVar[bool] = True
 
     name: Any
     scope: str = SCOPE

@@ -10,6 +10,8 @@ These rules make it safe:
 - Take-overs and renewals are on the server's disk before they are answered, whatever
   ``synchronous_commit`` is: a row that a crash sets back would let two lead.
 
+The table's comment names its format. A table without that comment has format 1.
+
 Advisory locks would not do. Through a pooler, or on a primary and a standby, two sessions get the
 same one, and a holder that hangs or whose host has vanished keeps it.
 """
@@ -17,8 +19,7 @@ same one, and a holder that hangs or whose host has vanished keeps it.
 import json
 import re
 import time
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from typing import TYPE_CHECKING, Any, Final, LiteralString
 
 from otpy.election.store import (
@@ -33,6 +34,7 @@ from otpy.election.store import (
     Watch,
     check_ttl,
 )
+from otpy.machines.election import DEADLINES_PER_TTL
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
@@ -41,11 +43,18 @@ from otpy.terms.texts import shown
 if TYPE_CHECKING:
     from otpy.election._postgres_connection import Connection, Database
 
+Rows = list[list[Any]]
+
 LOG = logger("otpy.election")
 SCHEME = r"(?i)postgres(ql)?(\+\w+)?://"  # SQLAlchemy names the driver behind a "+"
 LONGEST_NAME = 1000  # bytes; an index and a notice take no more than a few thousand
 LONGEST_TIMEOUT = 2**31 - 1  # milliseconds that the server accepts
 
+LONGEST_SCHEMA = 63  # bytes; the server cuts a longer name
+POOLER_PROBES = 3  # pairs of requests that show whether a pooler shares its connections
+
+FORMAT = 1
+FORMAT_COMMENT = r"otpy elections (\d+)"
 SCHEMA: Final = """
 CREATE TABLE IF NOT EXISTS otpy_elections (
     name text PRIMARY KEY,
@@ -53,19 +62,38 @@ CREATE TABLE IF NOT EXISTS otpy_elections (
     token bigint NOT NULL,
     until timestamptz NOT NULL
 );
+COMMENT ON TABLE otpy_elections IS 'otpy elections 1';
 CREATE SEQUENCE IF NOT EXISTS otpy_election_tokens;
 """
 RIGHTS: Final = """
 GRANT SELECT, INSERT, UPDATE ON otpy_elections TO ...;
 GRANT USAGE ON SEQUENCE otpy_election_tokens TO ...;
 """
-# All statements of one message are one transaction. Without a time-out the server would go on
-# waiting for a lock for clients that have given up.
+# All statements of one message are one transaction, so the server never waits for the client while
+# it holds a lock. Without a time-out it would go on waiting for a lock for clients that have left.
 BEGIN: Final = """
 SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
 SET LOCAL synchronous_commit = on;
 SET LOCAL statement_timeout = %(milliseconds)s;
 """
+IN_SCHEMA: Final = "SET LOCAL search_path = %(schema)s;"
+ELSEWHERE: Final = """
+SELECT nspname::text FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+WHERE relname = 'otpy_elections' AND pg_class.oid IS DISTINCT FROM to_regclass('otpy_elections')
+"""
+INSPECT: Final = f"""
+SELECT
+    to_regclass('otpy_elections') IS NOT NULL AND to_regclass('otpy_election_tokens') IS NOT NULL,
+    obj_description(to_regclass('otpy_elections'), 'pg_class'),
+    ARRAY({ELSEWHERE} ORDER BY 1),
+    EXISTS(SELECT FROM pg_settings WHERE name = 'search_path' AND source IN ('client', 'session')),
+    EXISTS(SELECT FROM pg_namespace WHERE nspname = %(schema)s);
+"""
+# Of two roles that start together, each with a schema of its own, only one may create a table.
+CREATE_THE_ONLY_ONE: Final = f"""
+SELECT pg_advisory_xact_lock(1869901945, 1);
+DO $$ BEGIN IF EXISTS({ELSEWHERE}) THEN RAISE duplicate_table; END IF; END $$;
+{SCHEMA}"""
 HOLDER: Final = """
 SELECT candidate, token, extract(epoch FROM until - clock_timestamp())::float8
 FROM otpy_elections WHERE name = %(name)s AND until > clock_timestamp();
@@ -75,7 +103,7 @@ TIMELINE: Final = "('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(
 
 def _take(timeline: LiteralString) -> LiteralString:
     # An upgrade of the server may set the timeline back; the token in the row then goes on.
-    return f"""{BEGIN}
+    return f"""
 INSERT INTO otpy_elections VALUES (%(name)s, '', 0, 'epoch') ON CONFLICT DO NOTHING;
 UPDATE otpy_elections SET
     candidate = %(candidate)s,
@@ -88,49 +116,61 @@ RETURNING token;
 
 TAKE: Final = _take(TIMELINE)
 TAKE_WITHOUT_TIMELINE: Final = _take("0::bigint")
-RENEW: Final = f"""{BEGIN}
+RENEW: Final = f"""
 UPDATE otpy_elections SET until = clock_timestamp() + %(ttl)s * interval '1 second'
 WHERE name = %(name)s AND token = %(token)s AND until > clock_timestamp()
 RETURNING token;
 {HOLDER}"""
-RELEASE: Final = f"""{BEGIN}
+RELEASE: Final = """
 UPDATE otpy_elections SET until = 'epoch'
 WHERE name = %(name)s AND token = %(token)s AND until > 'epoch'
-RETURNING pg_notify('otpy_elections', json_build_array(name, candidate)::text);
 """
+NOTIFY: Final = "RETURNING pg_notify('otpy_elections', json_build_array(name, candidate)::text);"
 
 # SQLSTATEs.
 NO_TABLE = "42P01"
-CREATED_MEANWHILE = ("23505", "42710", "42P07")  # "IF NOT EXISTS" does not prevent them
+NO_SCHEMA = "3F000"  # or no right to use it
+CREATED_MEANWHILE = ("23505", "42710", "42P06", "42P07")  # "IF NOT EXISTS" does not prevent them
 NO_RIGHT = "42501"
+# Classes of errors that pass: of the connection, a transaction, resources, a lock, an operator.
+PASSING = ("08", "25", "40", "53", "55P03", "57", "58")
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class Postgres(StoreElection):
     """An election in a PostgreSQL database: ``Postgres("warmer", "postgresql://user@host/db")``.
 
-    ``url`` is a URL or a text like ``host=a,b dbname=jobs``, as libpq takes it. What it leaves out
-    comes from the variables ``PGHOST``, ``PGUSER`` and so on. Of several hosts the first one that
-    takes writes is used.
+    ``url`` is a URL or a text like ``host=a,b dbname=jobs``, as libpq or SQLAlchemy take it. What
+    it leaves out comes from the variables ``PGHOST``, ``PGUSER`` and so on. Of several hosts the
+    first one that takes writes is used.
 
-    If ``url`` leads to a pooler such as PgBouncer, ``direct`` should lead to the server itself:
-    notices do not pass a pooler, and without them a key that is given back is noticed later.
+    If ``url`` leads to a pooler that shares its connections, such as PgBouncer in transaction mode,
+    ``direct`` should lead to the server itself. Notices do not pass such a pooler, and without them
+    a key that is given back is noticed later.
 
-    The table is created if it does not exist. This needs psycopg:
-    ``pip install 'otpy-actors[postgres]'``.
+    The table is in ``schema``, or else where the role's ``search_path`` finds it. It is created if
+    it does not exist. This needs psycopg: ``pip install 'otpy-actors[postgres]'``.
     """
 
-    url: str = field(default="", repr=False)  # it may have a password
+    url: str | None = field(default="", repr=False)  # it may have a password
     ttl: float = TTL
     direct: str | None = field(default=None, repr=False)
+    _: KW_ONLY
+    schema: str | None = None
 
     def __post_init__(self) -> None:
         super().__post_init__()
+        if self.url is None:
+            object.__setattr__(self, "url", "")
+        if self.schema is not None:
+            object.__setattr__(self, "schema", checked_schema("Postgres", self.schema))
         if "\0" in self.name or len(self.name.encode(errors="replace")) > LONGEST_NAME:
             expected = f"expected at most {LONGEST_NAME} bytes, none of them 0"
             raise BadArgument(f"Postgres({shown(self.name):.80}): {expected}")
         least = "a shorter one ends by itself on a busy machine"
         check_ttl("Postgres", self.ttl, self.least_ttl, least)
+        if is_postgres_url(self.name) and not self.url:
+            LOG.warning("Postgres(%r): the first argument is the name, not the URL", self.name)
         for conninfo in (self.url, self.direct):
             if conninfo is not None:
                 database_of(conninfo)
@@ -142,21 +182,133 @@ class Postgres(StoreElection):
         return PostgresWatch(self, candidate)
 
 
+@dataclass(frozen=True, slots=True)
+class Inspection:
+    """The server's answer about the table. ``is_chosen``: the candidate itself names the schema."""
+
+    exists: bool
+    is_chosen: bool
+    has_schema: bool
+    warning: str | None
+
+
+class Table:
+    """The requests about the row of one election."""
+
+    def __init__(self, election: Postgres, conninfo: str | None, candidate: str) -> None:
+        self.database = database_of(conninfo or "")
+        self.schema = election.schema
+        self._values = {
+            "name": election.name,
+            "candidate": candidate,
+            "ttl": election.ttl,
+            "schema": election.schema,
+        }
+        self._is_inspected = False
+
+    def ask(self, statements: LiteralString, until: float, token: int | None = None) -> Rows:
+        """Return the rows of each statement that has some. Raises as ``Database.ask``."""
+        timeout = until - time.monotonic()
+        milliseconds = max(1, int(min(timeout * 1000, LONGEST_TIMEOUT)))
+        values = {**self._values, "token": token, "milliseconds": milliseconds}
+        begin = BEGIN if self.schema is None else BEGIN + IN_SCHEMA
+        return self.database.ask(begin + statements, values, timeout)
+
+    def rows(self, statements: LiteralString, until: float, token: int | None = None) -> Rows:
+        """Return what ``ask`` returns, or no rows if the table does not exist."""
+        try:
+            return self.ask(statements, until, token)
+        except StoreError as error:
+            if sqlstate(error) == NO_TABLE:
+                return [[], []]
+            raise
+
+    def check(self, until: float) -> str | None:
+        """Raise ``StoreRefused`` if the table must not be used; else return a warning, or None.
+
+        The server is asked until the table exists.
+        """
+        if self._is_inspected:
+            return None
+        found = self._inspect(until)
+        self._is_inspected = found.exists
+        return found.warning if found.exists else None
+
+    def create(self, until: float) -> None:
+        """Create the table unless it exists. Raises ``StoreRefused`` with the remedy."""
+        found = self._inspect(until)
+        if found.exists:
+            return
+        try:
+            if self.schema is not None and not found.has_schema:
+                quoted: Any = _quoted(self.schema).replace("%", "%%")
+                self.ask(f"CREATE SCHEMA IF NOT EXISTS {quoted};", until)
+            if found.is_chosen or not self._create_the_only_one(until):
+                self.ask(SCHEMA, until)
+        except StoreError as error:
+            if sqlstate(error) in CREATED_MEANWHILE:
+                return
+            if sqlstate(error) not in (NO_RIGHT, NO_SCHEMA):
+                raise
+            if not self._inspect(until).exists:  # else another role has been faster
+                raise self.refusal(error, SCHEMA + RIGHTS) from None
+
+    def refusal(self, error: StoreError, statements: str) -> StoreRefused:
+        """Return the error for a missing right, with the statements that an owner must run."""
+        if self.schema is not None:
+            schema = _quoted(self.schema)
+            statements = (
+                f"\nCREATE SCHEMA IF NOT EXISTS {schema};\nGRANT USAGE ON SCHEMA {schema} TO ...;"
+                f"\nSET search_path = {schema};{statements}"
+            )
+        return StoreRefused(f"{error}. Its owner must run: {statements}")
+
+    def _create_the_only_one(self, until: float) -> bool:
+        """Return False if the server refuses something that this takes, such as advisory locks."""
+        try:
+            self.ask(CREATE_THE_ONLY_ONE, until)
+        except StoreError as error:
+            if sqlstate(error) in CREATED_MEANWHILE or not _is_lasting(error):
+                raise
+            return False
+        return True
+
+    def _inspect(self, until: float) -> Inspection:
+        (((exists, comment, elsewhere, is_chosen, has_schema),),) = self.ask(INSPECT, until)
+        version = re.fullmatch(FORMAT_COMMENT, comment or "")
+        if version is not None and int(version[1]) > FORMAT:
+            raise StoreRefused(
+                f"a later version of otpy has made the table otpy_elections (format {version[1]})"
+            )
+        text = None
+        if elsewhere and self.schema is None:
+            text = (
+                f"the table otpy_elections exists in the schema {shown(elsewhere[0])}, which this "
+                "role does not use, and each table has a leader of its own. Give all candidates "
+                "of an election the same schema="
+            )
+            if not (exists or is_chosen):
+                raise StoreRefused(text)
+        return Inspection(exists, is_chosen, has_schema, text)
+
+
 class PostgresStore(Store[int]):
     """The requests of one candidate; its session is the token."""
 
     def __init__(self, election: Postgres, candidate: str, now: Now) -> None:
-        self.database = database_of(election.url)
-        self.values = {"name": election.name, "candidate": candidate, "ttl": election.ttl}
-        self.now = now
+        self.table = Table(election, election.url, candidate)
+        self.name, self.now = election.name, now
         self.take: LiteralString = TAKE
+        self.notify: LiteralString = NOTIFY
 
     def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
-        sent, until = self.now(), time.monotonic() + timeout
+        until = time.monotonic() + timeout
         while True:
+            if warning := self.table.check(until):
+                LOG.warning("%s: %s", self.name, warning)
+            sent = self.now()
             try:
-                timeout = until - time.monotonic()
-                taken, holder = self.database.ask(self.take, self._values(timeout), timeout)
+                taken, holder = self.table.ask(self.take, until)
             except StoreError as error:
                 self._prepare(error, until)
                 continue
@@ -167,40 +319,52 @@ class PostgresStore(Store[int]):
 
     def renew(self, session: int, timeout: float) -> float | Lost:
         sent = self.now()
-        renewed, holder = _rows(self.database, RENEW, self._values(timeout, session), timeout)
+        renewed, holder = self.table.rows(RENEW, time.monotonic() + timeout, session)
         if renewed:
             return sent
         return Lost("other_holder" if holder else "key_gone")
 
     def release(self, session: int, timeout: float) -> None:
-        _rows(self.database, RELEASE, self._values(timeout, session), timeout)
+        until = time.monotonic() + timeout
+        try:
+            self.table.rows(RELEASE + self.notify, until, session)
+        except StoreError as error:
+            if not (self.notify and _is_lasting(error)):
+                raise
+            self.table.rows(RELEASE, until, session)
+            self.notify = ""
+            LOG.warning("%s: a key that is given back is noticed only when its time is up", error)
 
     def holder(self, timeout: float) -> Holder | None:
-        rows = _rows(self.database, HOLDER, self.values, timeout)[0]
+        until = time.monotonic() + timeout
+        self.table.check(until)
+        rows = self.table.rows(HOLDER, until)[0]
         return Holder(*rows[0][:2]) if rows else None
 
-    def _values(self, timeout: float, token: int | None = None) -> dict[str, Any]:
-        milliseconds = max(1, min(int(timeout * 1000), LONGEST_TIMEOUT))
-        return {**self.values, "token": token, "milliseconds": milliseconds}
+    def server_count(self) -> int:
+        return self.table.database.route.servers
 
     def _prepare(self, error: StoreError, until: float) -> None:
         """Remove what keeps the key from being taken, or raise ``error``."""
-        state = sqlstate(error)
-        if state == NO_TABLE:
-            try:
-                self.database.ask(SCHEMA, {}, until - time.monotonic())
-            except StoreError as failure:
-                if sqlstate(failure) == NO_RIGHT:
-                    raise StoreRefused(f"{failure}. Its owner must run: {SCHEMA}{RIGHTS}") from None
-                if sqlstate(failure) not in CREATED_MEANWHILE:
-                    raise
-        elif self.take is TAKE and "_wal" in str(error):  # pg_walfile_name or pg_current_wal_lsn
+        if sqlstate(error) == NO_TABLE:
+            self.table.create(until)
+        elif _is_lasting(error) and self.take is TAKE and not self._has_timeline(until):
             LOG.warning("%s: after a failover of PostgreSQL, a token may be given again", error)
             self.take = TAKE_WITHOUT_TIMELINE
-        elif state == NO_RIGHT:
-            raise StoreRefused(f"{error}. Its owner must run: {RIGHTS}") from None
+        elif sqlstate(error) == NO_RIGHT:
+            raise self.table.refusal(error, RIGHTS) from None
         else:
             raise error
+
+    def _has_timeline(self, until: float) -> bool:
+        """Return whether the server shows its timeline. Some managed services do not."""
+        try:
+            self.table.ask(f"SELECT {TIMELINE};", until)
+        except StoreError as error:
+            if not _is_lasting(error):
+                raise
+            return False
+        return True
 
 
 class PostgresWatch(Watch):
@@ -208,16 +372,19 @@ class PostgresWatch(Watch):
 
     def __init__(self, election: Postgres, candidate: str) -> None:
         self.name, self.candidate, self.ttl = election.name, candidate, election.ttl
-        self.may_be_pooled = election.direct is None
-        self.database = database_of(election.url if election.direct is None else election.direct)
+        self.election = election
+        url = election.url if election.direct is None else election.direct
+        self.table = Table(election, url, candidate)
+        self.database = self.table.database
         self.listening: Connection | None = None
+        self._has_warned = False
 
     def wait(self, seconds: float) -> bool:
         until = time.monotonic() + seconds
         while self.listening is None or self.listening is not self.database.connection:
             self._listen(self.ttl)
             # The key may have been given back before.
-            if not _rows(self.database, HOLDER, {"name": self.name}, self.ttl)[0]:
+            if not self.table.rows(HOLDER, time.monotonic() + self.ttl)[0]:
                 return True
         while payloads := self.database.notices(until):
             if any(map(self._concerns, payloads)):
@@ -225,22 +392,42 @@ class PostgresWatch(Watch):
         return False
 
     def _listen(self, timeout: float) -> None:
-        """Listen on a new connection, unless it leads to a pooler, which passes no notices on."""
-        (((served_by,),),) = self.database.ask("SELECT pg_backend_pid();", {}, timeout)
-        connection = self.database.connection
-        if (
-            self.may_be_pooled
-            and connection is not None
-            and connection.info.backend_pid != served_by
-        ):
-            LOG.warning(
-                "%s: url= leads to a pooler, so a key that is given back is noticed only when its "
-                "time is up; direct= should lead to the server itself",
-                self.name,
-            )
-        else:
-            self.database.ask("LISTEN otpy_elections;", {}, timeout)
+        """Listen on a new connection, unless the notices would go to other clients of a pooler."""
+        try:
+            if self.election.direct is None and self._is_shared(timeout):
+                self._warn("url= leads to a pooler; direct= should lead to the server itself")
+            else:
+                self.database.ask("LISTEN otpy_elections;", {}, timeout)
+        except StoreError as error:
+            if not _is_lasting(error):
+                raise
+            self._warn(str(error))
         self.listening = self.database.connection
+
+    def _is_shared(self, timeout: float) -> bool:
+        """Return whether other clients get this one's connection to the server, too."""
+        own = _backend(self.database, timeout)
+        connection = self.database.connection
+        if connection is None or connection.info.backend_pid == own:
+            return False
+        other = database_of(self.election.url or "")
+        try:
+            for _ in range(POOLER_PROBES):
+                try:
+                    theirs = _backend(other, timeout / DEADLINES_PER_TTL)
+                except StoreError:
+                    return False  # the pool has no connection left, so it does not share them
+                if theirs == own or _backend(self.database, timeout) != own:
+                    return True
+        finally:
+            other.close()
+        return False
+
+    def _warn(self, why: str) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            text = "%s: a key that is given back is noticed only when its time is up: %s"
+            LOG.warning(text, self.name, why)
 
     def _concerns(self, payload: str) -> bool:
         try:
@@ -270,16 +457,30 @@ def database_of(conninfo: str) -> "Database":
     return Database(conninfo)
 
 
-def _rows(
-    database: "Database", statements: LiteralString, values: Mapping[str, Any], timeout: float
-) -> list[list[Any]]:
-    """Return what ``database.ask`` returns, or no rows if the table does not exist."""
-    try:
-        return database.ask(statements, values, timeout)
-    except StoreError as error:
-        if sqlstate(error) == NO_TABLE:
-            return [[], []]
-        raise
+def checked_schema(what: str, schema: object) -> str:
+    """Return the trimmed name of a schema. Raises ``BadArgument``."""
+    name = trimmed(schema) if isinstance(schema, str) else ""
+    if not (name and name.isprintable() and len(name.encode()) <= LONGEST_SCHEMA):
+        raise BadArgument(
+            f"{what}(schema={shown(schema)}): expected a name of 1 to {LONGEST_SCHEMA} bytes"
+        )
+    return name
+
+
+def _quoted(identifier: str) -> str:
+    return '"{}"'.format(identifier.replace('"', '""'))
+
+
+def _backend(database: "Database", timeout: float) -> int:
+    """Return the process of the server that runs a statement."""
+    pid: int = database.ask("SELECT pg_backend_pid();", {}, timeout)[0][0][0]
+    return pid
+
+
+def _is_lasting(error: StoreError) -> bool:
+    """Return whether the server has refused a statement, and would do so again."""
+    state = sqlstate(error)
+    return state is not None and not state.startswith(PASSING)
 
 
 def sqlstate(error: StoreError) -> str | None:

@@ -11,20 +11,23 @@ Rules for a ``Store``:
 - Its methods run in a process with a thread of its own, one at a time, and may block. They should
   end within ``timeout`` seconds. If they do not, the process is killed, which closes the sockets
   that it owns (``process.own``).
-- A request whose answer is lost may have been carried out. Repeating it must do no harm.
+- A request whose answer is lost may have been carried out. Repeating it must do no harm, and
+  ``acquire`` must succeed for the candidate that the store has as its holder already.
 - They raise ``StoreError`` if there is no usable answer, and ``StoreRefused`` if it makes no sense
   to ask again: a wrong password, a missing right, an option that the server does not accept.
+  Their texts contain no secret (``terms/secrets.py``).
 """
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from typing import Any, ClassVar, Generic, Literal, TypeVar
 
 from otpy.runtime import process
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import pid_of_text
 from otpy.terms.pid import Pid
+from otpy.terms.secrets import redacted
 from otpy.terms.texts import shown
 from otpy.terms.values import is_seconds
 
@@ -93,6 +96,10 @@ class Store(ABC, Generic[S]):
     def holder(self, timeout: float) -> Holder | None:
         """Return the present holder, by a read that a member without a quorum cannot answer."""
 
+    def server_count(self) -> int:
+        """Return the number of servers; a request after a failed one goes to the next of them."""
+        return 1
+
 
 class Watch(ABC):
     """The wait for a change. It runs in a process of its own and may block."""
@@ -143,7 +150,7 @@ class LocalWatch(Watch):
         return True
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, repr=False)
 class StoreElection(ABC):
     """An election that an outside store decides.
 
@@ -151,12 +158,17 @@ class StoreElection(ABC):
     """
 
     least_ttl: ClassVar[float] = 1.0
+    is_local: ClassVar[bool] = False  # whether this node knows the holder without a connection
 
     name: str
 
     def __post_init__(self) -> None:
         if not (isinstance(self.name, str) and self.name):
             raise BadArgument(f"{type(self).__name__}({shown(self.name)}): expected a str as name")
+
+    def __repr__(self) -> str:
+        given = (f"{one.name}={getattr(self, one.name)!r}" for one in fields(self) if one.repr)
+        return redacted(f"{type(self).__qualname__}({', '.join(given)})")
 
     @property
     def seconds(self) -> float:

@@ -5,7 +5,7 @@ begun at the same time. The registry must run on each node; put it before the pr
 """
 
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 from otpy.election.store import (
     Acquired,
@@ -31,6 +31,8 @@ RETRY_PAUSE = 5.0  # seconds until a follower tries again although nothing has c
 @dataclass(frozen=True)
 class Horde(StoreElection):
     """An election by the key ``name`` of the horde's registry ``registry``."""
+
+    is_local: ClassVar[bool] = True
 
     name: Any
     registry: str = "horde"

@@ -28,7 +28,8 @@ MAX_DRIFT = 0.02  # of the ttl: how much faster the store's clock may run than t
 RENEWALS_PER_TTL = 5  # requests within one ttl while all goes well
 DEADLINES_PER_TTL = 3  # of requests that fit into one ttl
 FIRST_PAUSE = 0.1  # seconds after the first failed attempt to be elected; doubled each time
-LAST_PAUSE = 5.0  # seconds between attempts while the store does not answer
+LAST_PAUSE = 2.0  # seconds between attempts while the store does not answer
+RELEASE_TIME = 5.0  # seconds of attempts to give back the key of a process that has ended
 RESIGNED_PAUSE = 1.0  # seconds in which another candidate can be elected
 
 FOREVER = float("inf")
@@ -93,6 +94,11 @@ class Candidate:
         return self.ttl * (1 - MAX_DRIFT)
 
     @property
+    def timeout(self) -> float:
+        """The seconds that the answer to a request may take."""
+        return self.ttl / DEADLINES_PER_TTL
+
+    @property
     def wake(self) -> float:
         """The time at which something is due next."""
         return min(self.due, self.term.until) if self.term is not None else self.due
@@ -101,7 +107,7 @@ class Candidate:
         """Return the request that is due now, or None."""
         if now < self.due:
             return None
-        limit = self.ttl / DEADLINES_PER_TTL
+        limit = self.timeout
         if self.state == "following":
             return Ask("acquire", self.session, limit)
         if self.state == "leading" and self.term is not None:
@@ -215,7 +221,7 @@ class Candidate:
             self.term = None
         self.state = "over"
         self.due = now
-        self.last_try = now + min(self.ttl, LAST_PAUSE)
+        self.last_try = now + min(self.ttl, RELEASE_TIME)
 
     def _end(self, why: Why) -> list[Effect]:
         term, self.term = self.term, None

@@ -36,6 +36,7 @@ _IN_PROSE = (
     rf"(?i)(?P<kept>https?://)[^\s:/@]{{1,{LONGEST_SECRET}}}+(?=@)",  # a token in place of a user
     rf"""(?i)(?P<kept>[?&][\w-]{{0,40}}{_SECRET}=)[^\s&'"]+""",
     rf"""(?i)(?P<kept>{_PASSWORD}=)(?!\.\.\.|\*\*\*|None\b|b?['"])[^\s)]\S*?(?=[)'",]*(?:\s|$))""",
+    r"(?P<kept>PRIVATE KEY-----)(?:\\[rn]|[\w\s+/=:,]|-(?!----))++",
     r"(?P<kept>\bBearer )[\w.~+/=-]{8,}",
 )
 # In a text that is one value, a secret may contain blanks and quotes.

@@ -1,10 +1,12 @@
 """Elections by a key of Consul, on servers of their own."""
 
 import subprocess
+import tempfile
 import threading
 import time
 import urllib.request
 from base64 import b64encode
+from pathlib import Path
 
 import pytest
 
@@ -55,7 +57,7 @@ def strict(tmp_path_factory):
 
 @pytest.fixture(autouse=True)
 def no_variables(monkeypatch):
-    for variable in (*VARIABLES.values(), "CONSUL_HTTP_SSL"):
+    for variable in (*VARIABLES.values(), "CONSUL_HTTP_SSL", "CONSUL_HTTP_TOKEN_FILE"):
         monkeypatch.delenv(variable, raising=False)
 
 
@@ -71,6 +73,10 @@ def until(action, seconds=20):
         assert time.monotonic() < end
         time.sleep(0.02)
     return result
+
+
+def acquired(store):
+    return until(lambda: isinstance(got := store.acquire(None, 5.0), Acquired) and got)
 
 
 def key(server, name):
@@ -116,14 +122,13 @@ def test_cons_01_a_ttl_that_the_server_does_not_accept_is_refused(strict, name):
         store.acquire(None, 5.0)
 
 
-def test_cons_02_a_silent_holder_is_replaced_after_its_term_and_within_two_ttls(server, name):
+def test_cons_02_a_silent_holder_is_replaced_after_its_term_and_within_three_ttls(server, name):
     one, two = (server.election(name, 1).store(candidate, now) for candidate in ("one", "two"))
     held = one.acquire(None, 5.0)
     watch = server.election(name, 1).watch("two", now)
     until(lambda: watch.wait(5.0))
-    taken = two.acquire(None, 5.0)
-    assert isinstance(taken, Acquired)
-    assert 1 <= taken.sent - held.sent < 3
+    taken = acquired(two)
+    assert 2 <= taken.sent - held.sent < 5
 
 
 def test_cons_03_answers_of_the_server(server, name):
@@ -184,7 +189,7 @@ def test_cons_05_a_write_of_a_deposed_leader_is_refused(server, name):
     first = one.acquire(None, 5.0)
     assert write(first) == 200
     server.ask("PUT", f"session/destroy/{first.session}")
-    second = two.acquire(None, 5.0)
+    second = acquired(two)
     assert write(first) == 409
     assert write(second) == 200
 
@@ -296,11 +301,40 @@ def test_cons_08_consul_lock_and_ours_exclude_each_other(server, name, tmp_path)
     until(lambda: isinstance(store.acquire(None, 5.0), Acquired))
 
 
+def test_cons_08_a_key_of_an_earlier_term_is_taken_anew_without_the_lock_delay(server, name):
+    one = server.election(name, 60).store("one", now)
+    first = one.acquire(None, 5.0)
+    assert one.acquire(None, 5.0).token > first.token
+
+
+def test_cons_08_no_term_outlasts_the_longest_lock_delay(server, name):
+    election = server.election(name, 600)
+    held = election.store("me", now).acquire(None, 5.0)
+    ((made,),) = (server.ask("GET", f"session/info/{held.session}")[1],)
+    assert election.seconds == made["LockDelay"] / 10**9 == 60
+
+
+def test_cons_09_nobody_is_elected_within_the_term_of_a_holder_whose_agent_leaves(
+    server, name, tmp_path
+):
+    agent = servers.Server(tmp_path, servers=0, join=[f"127.0.0.1:{server.lan}"])
+    try:
+        until(lambda: server.ask("GET", f"catalog/node/n{agent.port}")[1])
+        one, two = agent.election(name, 3).store("one", now), server.election(name, 3)
+        held = one.acquire(None, 5.0)
+        server.ask("PUT", "catalog/deregister", {"Node": f"n{agent.port}"})  # as its leaving does
+        assert server.ask("GET", f"session/info/{held.session}")[1] == []
+        acquired(two.store("two", now))
+        assert now() > held.sent + 3
+    finally:
+        agent.close()
+
+
 def test_cons_09_the_session_has_no_health_checks(server, name):
     held = server.election(name, 5).store("me", now).acquire(None, 5.0)
     ((made,),) = (server.ask("GET", f"session/info/{held.session}")[1],)
     assert (made["NodeChecks"], made["ServiceChecks"], made.get("Checks")) == ([], None, None)
-    assert (made["TTL"], made["LockDelay"], made["Behavior"]) == ("5000ms", 0, "release")
+    assert (made["TTL"], made["LockDelay"], made["Behavior"]) == ("5000ms", 5 * 10**9, "release")
 
 
 def test_cons_10_a_restart_starts_the_time_of_each_session_anew(server, name):
@@ -312,7 +346,7 @@ def test_cons_10_a_restart_starts_the_time_of_each_session_anew(server, name):
     assert isinstance(one.renew(held.session, 5.0), float)
     assert isinstance(two.acquire(None, 5.0), Taken)
     until(lambda: isinstance(two.acquire(None, 5.0), Acquired))
-    assert 1.9 < now() - back < 6
+    assert 3.9 < now() - back < 9
 
 
 def test_cons_11_without_a_quorum_nobody_is_shown_as_the_holder(tmp_path, name):
@@ -370,6 +404,32 @@ def test_consuls_own_variables_are_enough(strict, name, monkeypatch):
     assert isinstance(election.store("me", now).acquire(None, 5.0), Acquired)
 
 
+def test_a_token_file_is_read_again_when_its_token_is_refused(strict, name, monkeypatch, tmp_path):
+    rights = f'key "{name}" {{ policy = "write" }} session_prefix "" {{ policy = "write" }}'
+    file, first = tmp_path / "token", token_for(strict, rights)
+    file.write_text(f"\ufeff{first}\r\n")
+    monkeypatch.setenv("CONSUL_HTTP_TOKEN_FILE", str(file))
+    store = strict.election(name, 10).store("me", now)
+    held = store.acquire(None, 5.0)
+    accessor = strict.ask("GET", "acl/token/self", token=first)[1]["AccessorID"]
+    assert strict.ask("DELETE", f"acl/token/{accessor}", token=strict.token) == (200, True)
+    file.write_text(token_for(strict, rights))
+    assert isinstance(store.renew(held.session, 5.0), float)
+
+
+def test_an_agent_is_reached_by_its_unix_socket(name, monkeypatch):
+    if servers.MISSING:
+        pytest.skip(servers.MISSING)
+    with tempfile.TemporaryDirectory() as directory:  # pytest's are too long for a socket
+        address = f"unix://{directory}/consul.sock"
+        agent = servers.Server(Path(directory), addresses={"http": f"127.0.0.1 {address}"})
+        try:
+            monkeypatch.setenv("CONSUL_HTTP_ADDR", address)
+            assert acquired(Consul(name).store("me", now)).token == key(agent, name)["ModifyIndex"]
+        finally:
+            agent.close()
+
+
 def test_a_namespace_is_named_in_every_request(server, name, monkeypatch):
     """Only Consul Enterprise has them, so this looks at the requests."""
     monkeypatch.setenv("CONSUL_NAMESPACE", "blue")
@@ -384,10 +444,10 @@ def test_a_namespace_is_named_in_every_request(server, name, monkeypatch):
     held = store.acquire(None, 5.0)
     store.renew(held.session, 5.0)
     store.release(held.session, 5.0)
-    assert len(asked) == 6
+    assert len(asked) == 7
     assert all("ns=blue" in path for path, _ in asked)
-    (steps,) = (body for path, body in asked if "/txn" in path)
-    assert [step["KV"]["Namespace"] for step in steps] == ["blue", "blue"]
+    steps = [step for path, body in asked if "/txn" in path for step in body]
+    assert [step["KV"]["Namespace"] for step in steps] == ["blue"] * 3
 
 
 def _without_namespace(body):
@@ -402,11 +462,11 @@ def _without_namespace(body):
         ({"name": "/warmer"}, "expected a key such as 'jobs/warmer'"),
         ({"name": ""}, "expected a str as name"),
         ({"ttl": 0.5}, "expected at least 1 seconds"),
-        ({"endpoints": "unix:///run/consul.sock"}, "expected a URL such as http://10.0.0.1:8500"),
+        ({"endpoints": "unix://consul.sock"}, "expected a URL such as http://10.0.0.1:8500"),
         ({"endpoints": []}, "expected at least one URL"),
         ({"endpoints": 8500}, "expected URLs"),
         ({"token": 5}, "expected a str of one line"),
-        ({"token": "secret\n"}, r"token=\.\.\.\): expected a str of one line"),
+        ({"token": "two\nlines"}, r"token=\.\.\.\): expected a str of one line"),
         ({"endpoints": "https://127.0.0.1", "ca": "/none.pem"}, "there is no such file"),
     ],
 )

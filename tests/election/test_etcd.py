@@ -9,11 +9,14 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
+from otpy import gen_server
 from otpy.election._http import tls_context
 from otpy.election.etcd import Etcd
 from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
+from otpy.testing import eventually
+from tests.election.conftest import Recording
 from tests.election.servers.etcd import MISSING, Cluster, Server, text
 
 pytestmark = pytest.mark.skipif(MISSING is not None, reason=str(MISSING))
@@ -394,6 +397,9 @@ def test_etcd_16_a_user_with_a_password(start, name, monkeypatch):
     monkeypatch.setenv("ETCDCTL_USER", "worker:pass:word")
     assert isinstance(Etcd(name, server.url).store("two", now).acquire(None, 5.0), Acquired)
     monkeypatch.delenv("ETCDCTL_USER")
+    for password in ("\ufeffpass:word\n", lambda: "pass:word"):
+        given = Etcd(name, server.url, user="worker\n", password=password)
+        assert given.store("three", now).holder(5.0).candidate == "two"
     for options, text_of_error in (
         ({}, "wants a user"),
         ({"user": "worker", "password": "wrong"}, "does not know user 'worker'"),
@@ -503,6 +509,20 @@ def test_a_waiting_candidate_makes_one_request_while_nothing_changes(start, name
     assert asked == ["/v3/lease/keepalive"]
     one.release(held.session, 5.0)
     assert isinstance(two.acquire(waits.session, 5.0), Acquired)
+
+
+def test_a_leader_is_warned_when_etcd_has_lost_its_data_and_tokens_go_back(start, name, caplog):
+    server, log = start(), []
+    for _ in range(5):
+        server.post("/v3/kv/put", {"key": text("other")})
+    job = type("Job", (Recording,), {"log": log}, election=Etcd(name, server.url, ttl=2.0))
+    pid = gen_server.start(job, "one")
+    eventually(lambda: log, 30.0)
+    server.kill()
+    shutil.rmtree(server.directory / server.name)
+    server.start()
+    eventually(lambda: "its store has lost data" in caplog.text, 30.0)
+    gen_server.stop(pid)
 
 
 def test_a_server_that_is_not_etcd_gives_no_answer(name):

@@ -191,7 +191,7 @@ def test_klease_06_the_record_has_the_ttl_and_a_term_ends_before_it(fake, name):
         ({"server": ["http://127.0.0.1:1", ""]}, "server='': expected a URL"),
         ({"server": []}, "expected at least one URL"),
         ({"token": ""}, "expected a str of one line"),
-        ({"token": "secret\n"}, "expected a str of one line"),
+        ({"token": "two\nlines"}, "expected a str of one line"),
         ({"server": "https://127.0.0.1", "ca": "/none.pem"}, "there is no such file"),
     ],
 )
@@ -304,6 +304,21 @@ def test_klease_11_a_replaced_token_is_read_again(fake, name, tmp_path):
     token.write_text("third\n")
     clock.time += 59
     assert store.api.headers() == {"Authorization": "Bearer third"}, "before it is a minute old"
+
+
+def test_klease_11_a_function_is_asked_for_a_token_again_when_that_is_refused(fake, name):
+    tokens = iter(["\ufefffirst\n", "second"])
+    store = fake.election(name, 15, token=lambda: next(tokens)).store("me", now)
+    try:
+        fake.allow("first", "get", "create", "update")
+        held = store.acquire(None, 5.0)
+        fake.allow("second", "get", "create", "update")
+        assert isinstance(store.renew(held.session, 5.0), float)
+        fake.allow("third", "get", "create", "update")
+        with pytest.raises(StoreError, match="the token cannot be read: StopIteration"):
+            store.renew(held.session, 5.0)
+    finally:
+        fake.allow_all()
 
 
 def test_klease_11_a_pod_needs_no_options(name, tmp_path, monkeypatch):
@@ -498,8 +513,9 @@ class ClientGo:
         if status == 404:
             return self.server.ask("POST", "", lease(self.name, **record))[0] == 201
         spec = old["spec"]
-        if spec != self.observed:
-            self.observed, self.since = spec, time.monotonic()
+        seen = {**spec, "renewTime": spec["renewTime"][:19]}  # its times have whole seconds
+        if seen != self.observed:
+            self.observed, self.since = seen, time.monotonic()
         duration = spec.get("leaseDurationSeconds", 1)
         holder = spec.get("holderIdentity")
         if holder and holder != self.identity and time.monotonic() < self.since + duration:
@@ -547,6 +563,22 @@ def test_klease_12_one_leader_beside_an_elector_of_another_make(server, name):
     assert answer.token > held.token
     assert ours.holder(5.0).token == answer.token
     assert not theirs.try_acquire_or_renew()
+
+
+@pytest.mark.parametrize("ttl", [1, 2, 5, 15])
+def test_klease_12_no_term_outlasts_the_wait_of_an_elector_that_sees_whole_seconds(fake, name, ttl):
+    ours = fake.election(name, ttl).store("ours", now)
+    sent = (held := ours.acquire(None, 5.0)).sent
+    seen, free, hidden = None, 0.0, 0
+    while hidden < 3:
+        spec = fake.ask("GET", f"/{name}")[1]["spec"]
+        record = (spec["renewTime"][:19], spec["leaseDurationSeconds"])
+        if record == seen:
+            hidden += 1
+        else:
+            seen, free = record, max(free, sent + record[1])
+        assert sent + ttl <= free
+        sent = ours.renew(held.session, 5.0)
 
 
 def test_klease_12_kubernetes_own_controller_manager_takes_turns_with_us(server, name, tmp_path):

@@ -458,6 +458,51 @@ def test_elec_23_a_store_that_is_down_is_no_failure(nodes, log, caplog, start):
     assert len(told) == 1
 
 
+def test_elec_23_a_lasting_failure_is_shown_with_its_present_cause(nodes, log, start):
+    class Failing(MemoryServer):
+        error = StoreError("connection refused")
+
+        def take(self, *args):
+            if self.error is not None:
+                raise self.error
+            return super().take(*args)
+
+    def shown():
+        return [(one["level"], one["text"]) for one in nodes[0].problems.current()]
+
+    server = Failing()
+    start(nodes[0], type("Job", (Recording,), {"log": log}, election=Memory("job", server)), "one")
+    for server.error, level, text in (
+        (server.error, "warning", "gives no answer (connection refused)"),
+        (StoreRefused("no such database"), "error", "refuses this candidate: no such database"),
+        (KeyError("a bug"), "warning", "KeyError('a bug')"),
+    ):
+        eventually(lambda: [(at, text in whole) for at, whole in shown()] == [(level, True)], 20.0)  # noqa: B023
+    server.error = None
+    eventually(lambda: leader_of(log) == "one", 20.0)
+    assert shown() == []
+
+
+def test_a_key_that_a_lost_answer_has_left_with_an_ended_process_is_given_back(nodes, log, start):
+    class LosesAnswers(MemoryServer):
+        pid = None
+
+        def take(self, *args):
+            answer = super().take(*args)
+            if self.pid is None or process.alive(self.pid):
+                raise StoreError("no answer in time")
+            return answer
+
+    server = LosesAnswers()
+    job = type("Job", (Recording,), {"log": log}, election=Memory("job", server, ttl=600.0))
+    server.pid = start(nodes[0], job, "one")
+    eventually(lambda: server.holding("job"))
+    with nodes[0].attached():
+        gen_server.stop(server.pid)
+    eventually(lambda: server.holding("job") is None)
+    assert log == []
+
+
 def test_a_store_that_refuses_the_candidate_fails_the_start(nodes, start):
     class Refusing(MemoryServer):
         def take(self, *args):

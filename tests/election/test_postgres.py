@@ -1,10 +1,12 @@
 """Elections in PostgreSQL, on real servers: the lines PGSQL-01 to 14 of their contract."""
 
+import socket
 import subprocess
 import sys
 import threading
 import time
 from contextlib import closing
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -20,6 +22,7 @@ if servers.MISSING is not None:
     pytest.skip(servers.MISSING, allow_module_level=True)
 
 now = SystemClock.boottime
+FORMATS = Path(__file__).parents[1] / "formats"
 
 
 @pytest.fixture(scope="module")
@@ -194,6 +197,104 @@ def test_pgsql_05_a_server_that_hides_its_timeline_elects_with_a_warning(server,
     assert "a token may be given again" in caplog.text
 
 
+@pytest.fixture
+def database(server):
+    """The name of an empty database."""
+    made = f"db{time.monotonic_ns()}"
+    server.sql(f"CREATE DATABASE {made}")
+    return made
+
+
+@pytest.mark.parametrize(
+    ("function", "returns"),
+    [
+        ("pg_current_wal_lsn()", "pg_lsn"),
+        ("pg_notify(text, text)", "void"),
+        ("pg_backend_pid()", "integer"),
+        ("pg_advisory_xact_lock(integer, integer)", "void"),
+    ],
+)
+def test_a_service_that_refuses_a_function_elects_without_it(server, database, function, returns):
+    server.sql(
+        f"CREATE OR REPLACE FUNCTION pg_catalog.{function} RETURNS {returns} LANGUAGE plpgsql AS "
+        "$$ BEGIN RAISE 'not here' USING ERRCODE = '55000'; END $$",
+        database=database,
+    )
+    election = Postgres("job", server.url(database=database))
+    one, two = stores(election, "one", "two")
+    held = one.acquire(None, 5.0)
+    assert election.watch("two", now).wait(0.0) is False
+    one.release(held.session, 5.0)
+    assert two.acquire(None, 5.0).token > held.token
+
+
+@pytest.fixture
+def roles(server, database):
+    """The URLs of two roles that have a schema each, and may create others."""
+    names = [f"{colour}_{database}" for colour in ("blue", "green")]
+    for role in names:
+        server.sql(
+            f"CREATE ROLE {role} LOGIN; CREATE SCHEMA AUTHORIZATION {role}; "
+            f"GRANT CREATE ON DATABASE {database} TO {role}",
+            database=database,
+        )
+    return {role: server.url(role, database) for role in names}
+
+
+def test_of_two_roles_with_a_schema_each_only_one_makes_a_table(roles):
+    def attempt(url):
+        try:
+            return Postgres("job", url).store(url, now).acquire(None, 10.0)
+        except StoreRefused as error:
+            with pytest.raises(StoreRefused):  # and not "nobody leads"
+                Postgres("job", url).store(url, now).holder(5.0)
+            return str(error)
+
+    answers = together([lambda url=url: attempt(url) for url in roles.values()])
+    (refusal,) = (answer for answer in answers if not isinstance(answer, Acquired))
+    assert "the same schema=" in refusal
+
+
+def test_two_roles_share_the_schema_that_they_are_given(server, database, roles):
+    schema = 'Shared "100%"'
+    (blue,), (green,) = (stores(Postgres("job", url, schema=schema), url) for url in roles.values())
+    assert isinstance(blue.acquire(None, 5.0), Acquired)
+    with pytest.raises(StoreRefused, match="GRANT USAGE ON SCHEMA") as refused:
+        green.acquire(None, 5.0)
+    remedy = str(refused.value).partition("must run:")[2]
+    server.sql(remedy.replace("...", list(roles)[1]), database=database)
+    assert isinstance(green.acquire(None, 5.0), Taken)
+
+
+def test_a_url_that_chooses_its_schema_gets_a_table_there_with_a_warning(roles, caplog):
+    for role, url in roles.items():
+        (store,) = stores(Postgres("job", f"{url}options=-csearch_path%3D{role}"), role)
+        assert isinstance(store.acquire(None, 5.0), Acquired)
+    assert "each table has a leader of its own" in caplog.text
+
+
+@pytest.mark.parametrize("comment", ["'otpy elections 1'", "NULL", "'elections of the shop'"])
+def test_a_stored_table_goes_on_with_or_without_its_version(server, database, comment):
+    server.sql((FORMATS / "otpy-elections-1.sql").read_text(), database=database)
+    server.sql(f"COMMENT ON TABLE otpy_elections IS {comment}", database=database)
+    (held,), (free,) = (
+        stores(Postgres(name, server.url(database=database)), "me") for name in ("held", "free")
+    )
+    assert held.holder(5.0).token == 1099511627778
+    assert isinstance(held.acquire(None, 5.0), Taken)
+    assert free.acquire(None, 5.0).token == 1099511627779
+
+
+def test_a_new_table_names_its_format_and_a_later_one_is_refused(server, database):
+    election = Postgres("job", server.url(database=database))
+    election.store("one", now).acquire(None, 5.0)
+    described = "SELECT obj_description('otpy_elections'::regclass)"
+    assert server.sql(described, database=database) == [("otpy elections 1",)]
+    server.sql("COMMENT ON TABLE otpy_elections IS 'otpy elections 2'", database=database)
+    with pytest.raises(StoreRefused, match=r"a later version of otpy .*format 2"):
+        election.store("two", now).acquire(None, 5.0)
+
+
 def test_pgsql_06_neither_a_deleted_row_nor_a_crash_sets_the_token_back(server, name):
     one, two = stores(Postgres(name, server.url()), "one", "two")
     first = one.acquire(None, 5.0)
@@ -247,6 +348,20 @@ def test_pgsql_07_a_watch_through_a_pooler_says_that_it_hears_nothing(pooler, na
     one.release(held.session, 5.0)
     assert watch.wait(0.1) is False
     assert "direct= should lead to the server itself" in caplog.text
+
+
+def test_pgsql_07_notices_pass_a_pooler_that_keeps_sessions(server, name, caplog):
+    if servers.NO_POOLER is not None:
+        pytest.skip(servers.NO_POOLER)
+    with closing(servers.Pooler(server, "session")) as pooler:
+        election = Postgres(name, pooler.url())
+        (one,) = stores(election, "one")
+        held = one.acquire(None, 5.0)
+        watch = election.watch("two", now)
+        assert watch.wait(0.01) is False
+        one.release(held.session, 5.0)
+        assert watch.wait(10.0) is True
+    assert "direct=" not in caplog.text
 
 
 def test_pgsql_08_a_listener_that_reconnects_looks_once(server, name):
@@ -354,6 +469,19 @@ def test_pgsql_11_a_server_that_stops_taking_writes_is_left(server, standby, nam
         server.sql("SELECT pg_reload_conf()")
 
 
+def test_pgsql_11_a_session_that_has_become_read_only_is_replaced(server, database):
+    """As in a switchover behind one address: the old session is read-only, a new one is not."""
+    one, observer = stores(Postgres("job", server.url(database=database), ttl=60.0), "one", "two")
+    held = one.acquire(None, 5.0)
+    observer.holder(5.0)
+    connections = [store.table.database.connection for store in (one, observer)]
+    for connection in connections:
+        connection.execute("SET default_transaction_read_only = on")
+    assert isinstance(one.renew(held.session, 5.0), float)
+    assert observer.holder(5.0).token == held.token
+    assert all(connection.closed for connection in connections)
+
+
 def test_pgsql_12_no_transaction_is_left_open(server, name):
     one, two = stores(Postgres(name, server.url()), "one", "two")
     held = one.acquire(None, 5.0)
@@ -372,6 +500,10 @@ def test_pgsql_12_statements_that_nobody_waits_for_do_not_pile_up(server, name):
         for _ in range(3):
             with pytest.raises(StoreError):
                 one.renew(held.session, 0.1)
+        eventually(lambda: not server.sql(waiting))
+        forgotten.execute("LOCK otpy_elections")
+        with pytest.raises(StoreError):
+            two.holder(0.1)
         eventually(lambda: not server.sql(waiting))
     assert isinstance(one.renew(held.session, 5.0), float)
     assert isinstance(two.acquire(None, 5.0), Taken)
@@ -449,6 +581,50 @@ def test_a_wrong_password_is_refused(server, name):
         rules.write_text(before)
 
 
+@pytest.mark.parametrize(
+    ("code", "text", "is_refusal"),
+    [
+        ("28P01", "Passwort-Authentifizierung fehlgeschlagen", True),
+        ("3D000", "la base de données n'existe pas", True),
+        ("57P03", "permission denied while the role app does not exist yet", False),
+    ],
+)
+def test_a_refusal_is_known_by_its_code_in_any_language(code, text, is_refusal):
+    fields = f"SFATAL\0C{code}\0M{text}\0Fauth.c\0L1\0Rrefuse\0\0".encode()
+
+    def refuse(listener):
+        with listener.accept()[0] as client:
+            client.recv(1000)
+            client.sendall(b"E" + (len(fields) + 4).to_bytes(4) + fields)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=refuse, args=(listener,), daemon=True).start()
+        url = f"host=127.0.0.1 port={listener.getsockname()[1]} sslmode=disable gssencmode=disable"
+        with pytest.raises(StoreError, match=f"FATAL: {text}$") as failed:
+            Postgres("job", url).store("one", now).acquire(None, 5.0)
+    assert isinstance(failed.value, StoreRefused) is is_refusal
+
+
+def test_an_option_that_libpq_refuses_is_a_refusal(server):
+    (one,) = stores(Postgres("job", server.url(channel_binding="perhaps")), "one")
+    with pytest.raises(StoreRefused, match="channel_binding"):
+        one.acquire(None, 5.0)
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        "\ufeffpostgresql://postgres@127.0.0.1:{}/postgres\r\n",
+        "postgresql+psycopg://postgres@127.0.0.1:{}/postgres",
+        "POSTGRES://postgres:p@ss@127.0.0.1:{}/postgres?sslmode=DISABLE",
+        " host=127.0.0.1 port={} user=postgres\n",
+    ],
+)
+def test_a_url_works_as_other_tools_and_files_have_it(server, name, form):
+    (one,) = stores(Postgres(name, form.format(server.port)), "one")
+    assert isinstance(one.acquire(None, 5.0), Acquired)
+
+
 def test_tls_with_the_files_that_libpq_knows(server, name, tmp_path):
     key, certificate = server.data / "server.key", server.data / "server.crt"
     servers.openssl_certificate(key, certificate)
@@ -471,6 +647,7 @@ def test_the_variables_of_libpq_are_used(server, name, monkeypatch):
     monkeypatch.setenv("PGPORT", str(server.port))
     monkeypatch.setenv("PGUSER", "postgres")
     assert isinstance(Postgres(name).store("one", now).acquire(None, 5.0), Acquired)
+    assert Postgres(name, None) == Postgres(name)
 
 
 @pytest.mark.parametrize(
@@ -487,6 +664,7 @@ def test_the_variables_of_libpq_are_used(server, name, monkeypatch):
         ({"url": "port=http"}, "a number from 1 to 65535"),
         ({"url": "sslmode=yes"}, "verify-full"),
         ({"url": "sslrootcert=/no/such.pem"}, "no such file"),
+        ({"schema": ""}, "a name of 1 to 63 bytes"),
         ({"direct": "host"}, "a URL such as postgresql://"),
     ],
 )

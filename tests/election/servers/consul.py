@@ -13,15 +13,19 @@ from tests.ports import free_ports
 
 CONSUL = find("consul", "OTPY_CONSUL")
 MISSING = None if CONSUL else "no consul on the PATH or in the folder OTPY_CONSUL"
-QUICK = {"session_ttl_min": "1s", "performance": {"raft_multiplier": 1}}
+QUICK = {
+    "session_ttl_min": "1s",
+    "disable_update_check": True,
+    "performance": {"raft_multiplier": 1},
+}
 
 
 class Server:
     least_ttl = 1
-    silent = 2.0
+    silent = 3.0
 
     def __init__(self, directory, servers=1, join=(), **options):
-        """Start one of ``servers``. ``options`` are those of a configuration file."""
+        """Start one of ``servers``, or a client for 0. ``options`` are those of its file."""
         self.port, self.lan, wan, rpc = free_ports(4)
         self.url = f"http://127.0.0.1:{self.port}"
         self.http = Http([endpoint("url", self.url, self.port)])
@@ -31,11 +35,12 @@ class Server:
         joined = {"retry_join": list(join), "retry_interval": "100ms"} if join else {}
         config.write_text(json.dumps({**QUICK, **joined, "ports": ports, **options}))
         command = [
-            *(CONSUL, "agent", "-server", f"-bootstrap-expect={servers}", f"-node=n{self.port}"),
+            *(CONSUL, "agent", f"-node=n{self.port}"),
+            *(("-server", f"-bootstrap-expect={servers}") if servers else ()),
             *("-bind=127.0.0.1", "-client=127.0.0.1", f"-data-dir={directory}/data"),
             f"-config-file={config}",
         ]
-        self.ready = self.has_leader if servers == 1 else self.listens
+        self.ready = self.has_leader if servers <= 1 else self.listens
         self.program = Program(command, directory / "log", lambda: self.ready())
         self.kill, self.start = self.program.kill, self.program.start
         self.pause, self.resume = self.program.pause, self.program.resume

@@ -1,0 +1,167 @@
+"""Tokens, passwords and TLS files of a store, which may be replaced while the program runs."""
+
+import os
+import ssl
+from collections.abc import Callable
+from pathlib import Path
+from typing import TypeAlias
+
+from otpy.election.store import Now
+from otpy.terms.errors import BadArgument, StoreError
+from otpy.terms.secrets import HIDDEN, trimmed
+from otpy.terms.texts import shown, text_of, type_name
+
+File: TypeAlias = str | os.PathLike[str]
+Secret: TypeAlias = str | os.PathLike[str] | Callable[[], str]  # itself, its file or its source
+
+MAX_AGE = 50.0  # seconds after which a secret is taken from its file or function again
+EXPECTED = "expected a str of one line, not empty, the Path of a file, or a function"
+
+
+def variable(name: str) -> str | None:
+    """Return the trimmed value of an environment variable, or None if it has none."""
+    return trimmed(os.environ.get(name, "")) or None
+
+
+def checked_secret(store: str, option: str, given: object) -> Secret | None:
+    """Return the option for a token, trimmed. Raises ``BadArgument``, which does not show it."""
+    if isinstance(given, str):
+        if _is_one_line(trimmed(given)):
+            return trimmed(given)
+    elif given is None or isinstance(given, os.PathLike) or callable(given):
+        secret: Secret | None = given  # pyright: ignore[reportAssignmentType, reportUnknownVariableType]
+        return secret
+    raise BadArgument(f"{store}({option}=...): {EXPECTED}")
+
+
+def checked_file(store: str, option: str, given: object) -> str | None:
+    """Return the option for a file as a str. Raises ``BadArgument`` if it is no path."""
+    if given is None:
+        return None
+    path: object = os.fspath(given) if isinstance(given, os.PathLike) else given  # pyright: ignore[reportUnknownArgumentType, reportUnknownVariableType]
+    if not isinstance(path, str):
+        raise BadArgument(f"{store}({option}=<{type_name(path)}>): expected the path of a file")
+    return path if os.path.exists(path) else os.path.expanduser(trimmed(path))
+
+
+class Credential:
+    """The present value of a token or password."""
+
+    def __init__(self, what: str, given: Secret | None, now: Now) -> None:
+        self._what, self._given, self._now = what, given, now
+        self._value: str | None = given if isinstance(given, str) else None
+        self._read = float("-inf")
+
+    def get(self) -> str | None:
+        """Return the value, or None if none was given. Raises ``StoreError``."""
+        given = self._given
+        if given is None or isinstance(given, str) or self._now() - self._read <= MAX_AGE:
+            return self._value
+        try:
+            self._value, self._read = self._fetch(given), self._now()
+        except StoreError:
+            if self._value is None:
+                raise
+            # Its source may be in the middle of a change, and the old value may still be good.
+        return self._value
+
+    def forget(self) -> bool:
+        """Drop a value that the server has refused; return False if there can be no other one."""
+        if self._given is None or isinstance(self._given, str):
+            return False
+        self._value, self._read = None, float("-inf")
+        return True
+
+    def hidden_in(self, text: str) -> str:
+        """Return the text of a server, which may quote what it was sent, without the value."""
+        return text.replace(self._value, HIDDEN) if self._value else text
+
+    def _fetch(self, source: os.PathLike[str] | Callable[[], str]) -> str:
+        value: object
+        try:
+            if isinstance(source, os.PathLike):
+                value = Path(source).expanduser().read_bytes().decode(errors="replace")  # pyright: ignore[reportUnknownArgumentType]
+            else:
+                value = source()
+        except Exception as error:  # noqa: BLE001 - the function is user code
+            why = f"{type_name(error)}: {text_of(error)}"
+        else:
+            if isinstance(value, str) and _is_one_line(trimmed(value)):
+                return trimmed(value)
+            why = "expected a text of one line, not empty"
+        raise StoreError(f"the {self._what} cannot be read: {why}")
+
+
+def _is_one_line(text: str) -> bool:
+    return bool(text) and text.isprintable() and "\ufffd" not in text
+
+
+class TlsFiles:
+    """The TLS settings for some files, as these are now. Raises as ``tls_context``."""
+
+    def __init__(
+        self,
+        ca: File | None,
+        cert: File | None,
+        key: File | None,
+        names: tuple[str, str, str] = ("ca", "cert", "key"),
+    ) -> None:
+        self._files, self._names = (ca, cert, key), names
+        self._versions: list[tuple[int, ...]] | None = None
+        self._context: ssl.SSLContext | None = None
+
+    def context(self) -> ssl.SSLContext:
+        """Return the settings, new ones if a file has changed. Raises ``BadArgument`` at first."""
+        versions = [_version(file) for file in self._files if file is not None]
+        if self._context is None or versions != self._versions:
+            try:
+                self._context = tls_context(*self._files, self._names)
+            except BadArgument:
+                if self._context is None:
+                    raise
+                # They are being replaced just now; the old ones may still be good.
+            else:
+                self._versions = versions
+        return self._context
+
+
+def _version(file: File) -> tuple[int, ...]:
+    try:
+        found = os.stat(file)
+    except (OSError, ValueError):
+        return ()
+    return found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns
+
+
+def tls_context(
+    ca: File | None = None,
+    cert: File | None = None,
+    key: File | None = None,
+    names: tuple[str, str, str] = ("ca", "cert", "key"),
+) -> ssl.SSLContext:
+    """Return the TLS settings for these files. Raises ``BadArgument`` if one cannot be used.
+
+    ``names`` are the names that the user knows the files by.
+    """
+    for name, path in zip(names, (ca, cert, key), strict=True):
+        if path is not None and not os.path.isfile(path):
+            raise BadArgument(f"{name}={shown(path)}: there is no such file")
+    if key is not None and cert is None:
+        _, of_cert, of_key = names
+        raise BadArgument(
+            f"{of_key}= without {of_cert}=: expected the certificate that belongs to it"
+        )
+    try:
+        context = ssl.create_default_context(cafile=ca)
+        if ca is not None:
+            # Python 3.13 refuses an authority whose certificate lacks optional extensions, though
+            # earlier versions, etcdctl and kubectl accept it. Chain and host are verified anyway.
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        if cert is not None:
+            context.load_cert_chain(cert, key, password="")  # else OpenSSL would ask for one
+    except OSError as error:
+        files = ", ".join(f"{n}={f!r}" for n, f in zip(names, (ca, cert, key), strict=True) if f)
+        raise BadArgument(
+            f"TLS files {files}: {error}; expected PEM files, and a key without a password"
+        ) from None
+    return context

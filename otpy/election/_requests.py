@@ -1,0 +1,161 @@
+"""The processes that talk to a store, each on a thread of its own because they may block.
+
+The *requester* makes the requests of one elector, and the *watcher* waits until the holder may have
+changed. ``look_up`` runs in a third. The connections of each close when it ends.
+"""
+
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from otpy.election.store import Holder, Store, StoreElection
+from otpy.machines.election import FOREVER
+from otpy.runtime import process
+from otpy.runtime._current import current
+from otpy.runtime.logger import logger
+from otpy.terms.errors import NotDistributed, ReceiveTimeout, StoreError, StoreRefused
+from otpy.terms.messages import Down
+from otpy.terms.names import text_of_pid
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import KILL
+from otpy.terms.texts import shown, text_of
+
+LOG = logger("otpy.election")
+GRACE = 0.25  # of a request's time: how long it may take longer before its process is killed
+LOOKUP_GRACE = 1.0  # seconds for which ``look_up`` then waits for a store that ignores its timeout
+LONGEST_LOOKUP = 86_400.0  # seconds; sockets take no infinite timeout
+SHORTEST_PAUSE = 0.05  # seconds of the watcher's first pause when changes follow each other
+LONGEST_PAUSE = 1.0  # seconds of its later pauses, at most
+WATCH_LEASES = 12  # ttls of one wait of the watcher, which costs a request in some stores
+WATCH_TIMEOUT = 60.0  # seconds of one wait in an election without a ttl
+
+Request = Literal["acquire", "renew", "release", "holder", "withdraw"]
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """The result of the request with that number, or the error that it raised."""
+
+    number: int
+    result: Any
+
+
+@dataclass(frozen=True, slots=True)
+class CheckHolder:
+    """The holder may have changed."""
+
+
+def serve(election: StoreElection, leader: Pid, elector: Pid) -> None:
+    """Make requests until the elector ends."""
+    process.link(elector)
+    candidate = text_of_pid(leader)
+    store: Store[Any] | None = None
+    while True:
+        number, what, session, timeout = process.receive(tuple)
+        result: Any
+        try:
+            if store is None:
+                store = election.store(candidate, current().node.clock.boottime)
+            match what:
+                case "acquire":
+                    result = store.acquire(session, timeout)
+                case "renew":
+                    result = store.renew(session, timeout)
+                case "release":
+                    result = store.release(session, timeout)
+                case "withdraw":
+                    result = _withdraw(store, candidate, timeout)
+                case _:
+                    result = store.holder(timeout)
+        except Exception as error:  # noqa: BLE001 - the elector reports it
+            result = error
+        process.send(elector, Answer(number, result))
+
+
+def _withdraw(store: Store[Any], candidate: str, timeout: float) -> None:
+    """Give the key back if a request whose answer was lost has left it with this candidate."""
+    clock = current().node.clock
+    until = clock.now() + timeout
+    holder = store.holder(timeout)
+    if holder is not None and holder.candidate == candidate:
+        session = store.acquire(None, until - clock.now()).session
+        if session is not None:
+            store.release(session, until - clock.now())
+
+
+def watch(election: StoreElection, candidate: str, elector: Pid) -> None:
+    """Notify the elector when the holder may have changed."""
+    node = current().node
+    changes = election.watch(candidate, node.clock.boottime)
+    if changes is None:
+        process.sleep(FOREVER)
+        return
+    seconds = WATCH_LEASES * election.seconds if election.seconds < FOREVER else WATCH_TIMEOUT
+    pause = 0.0
+    while True:
+        began = node.clock.now()
+        try:
+            changed = changes.wait(seconds)
+        except (StoreError, NotDistributed):  # the requester reports it
+            changed, pause = False, max(SHORTEST_PAUSE, pause)
+        except Exception:
+            if pause < LONGEST_PAUSE:  # then it has been logged often enough
+                LOG.exception("the wait for another holder of %r raised", election.name)
+            changed, pause = False, max(SHORTEST_PAUSE, pause)
+        if changed:
+            process.send(elector, CheckHolder())
+        if changed and node.clock.now() - began > LONGEST_PAUSE:
+            pause = 0.0
+        elif changed or pause:
+            process.sleep(pause)
+            pause = min(LONGEST_PAUSE, max(SHORTEST_PAUSE, 2 * pause))
+
+
+def look_up(election: StoreElection, timeout: float) -> Holder | None:
+    """Return the holder, and leave no connection open. Raises what ``Store.holder`` does."""
+    me = current()
+    candidate, now = text_of_pid(me.pid), me.node.clock.boottime
+    if election.is_local:
+        return election.store(candidate, now).holder(timeout)
+    timeout = min(timeout, LONGEST_LOOKUP)
+    outcome: list[Holder | Exception | None] = []
+
+    def ask() -> None:
+        try:
+            outcome.append(_holder(election.store(candidate, now), timeout))
+        except Exception as error:  # noqa: BLE001 - the caller raises it
+            outcome.append(error)
+
+    pid, ref = process.spawn(ask, monitor=True)
+    try:
+        reason = process.receive(
+            Down, where=lambda down: down.ref == ref, timeout=timeout + LOOKUP_GRACE
+        ).reason
+        why = f"the request ended with {text_of(reason)}"
+    except ReceiveTimeout:
+        why = "no answer in time"
+    finally:
+        process.demonitor(ref, flush=True)
+        process.exit(pid, KILL)
+    if not outcome:
+        raise StoreError(f"the store of {shown(election.name)}: {why}")
+    (result,) = outcome
+    if isinstance(result, Exception):
+        raise result
+    return result
+
+
+def _holder(store: Store[Any], timeout: float) -> Holder | None:
+    """Ask one server after the other, each for its share of the time."""
+    clock = current().node.clock
+    until, servers = clock.now() + timeout, store.server_count()
+    failures: list[StoreError] = []
+    while len(failures) < servers and (not failures or clock.now() < until):
+        try:
+            return store.holder((until - clock.now()) / (servers - len(failures)))
+        except StoreError as error:
+            failures.append(error)
+        servers = max(servers, store.server_count())  # a name has been resolved by now
+    if len(failures) == 1:
+        raise failures[0]
+    is_refused = any(isinstance(error, StoreRefused) for error in failures)
+    raise (StoreRefused if is_refused else StoreError)("; ".join(dict.fromkeys(map(str, failures))))
