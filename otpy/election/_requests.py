@@ -36,7 +36,7 @@ class Answer:
     """The result of the request with that number, or the error that it raised."""
 
     number: int
-    result: Any
+    result: Any = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ def serve(election: StoreElection, leader: Pid, elector: Pid) -> None:
                 case "release":
                     result = store.release(session, timeout)
                 case "withdraw":
-                    result = _withdraw(store, candidate, timeout)
+                    _withdraw(store, candidate, timeout)
                 case _:
                     result = store.holder(timeout)
         except Exception as error:  # noqa: BLE001 - the elector reports it

@@ -19,7 +19,7 @@ same one, and a holder that hangs or whose host has vanished keeps it.
 import json
 import re
 import time
-from dataclasses import KW_ONLY, dataclass, field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, LiteralString
 
 from otpy.election.store import (
@@ -77,22 +77,24 @@ SET LOCAL synchronous_commit = on;
 SET LOCAL statement_timeout = %(milliseconds)s;
 """
 IN_SCHEMA: Final = "SET LOCAL search_path = %(schema)s;"
-ELSEWHERE: Final = """
-SELECT nspname::text FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
-WHERE relname = 'otpy_elections' AND pg_class.oid IS DISTINCT FROM to_regclass('otpy_elections')
+# The tables of this name in all schemas. ``to_regclass`` may miss one that has just been created.
+TABLES: Final = """
+FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace,
+    array_position(current_schemas(false), nspname) AS place
+WHERE relname = 'otpy_elections'
 """
 INSPECT: Final = f"""
+SELECT nspname::text, place IS NOT NULL, obj_description(pg_class.oid, 'pg_class') {TABLES}
+ORDER BY place, nspname;
 SELECT
-    to_regclass('otpy_elections') IS NOT NULL AND to_regclass('otpy_election_tokens') IS NOT NULL,
-    obj_description(to_regclass('otpy_elections'), 'pg_class'),
-    ARRAY({ELSEWHERE} ORDER BY 1),
+    to_regclass('otpy_election_tokens') IS NOT NULL,
     EXISTS(SELECT FROM pg_settings WHERE name = 'search_path' AND source IN ('client', 'session')),
     EXISTS(SELECT FROM pg_namespace WHERE nspname = %(schema)s);
 """
 # Of two roles that start together, each with a schema of its own, only one may create a table.
 CREATE_THE_ONLY_ONE: Final = f"""
 SELECT pg_advisory_xact_lock(1869901945, 1);
-DO $$ BEGIN IF EXISTS({ELSEWHERE}) THEN RAISE duplicate_table; END IF; END $$;
+DO $$ BEGIN IF EXISTS(SELECT {TABLES} AND place IS NULL) THEN RAISE duplicate_table; END IF; END $$;
 {SCHEMA}"""
 HOLDER: Final = """
 SELECT candidate, token, extract(epoch FROM until - clock_timestamp())::float8
@@ -136,7 +138,7 @@ NO_RIGHT = "42501"
 PASSING = ("08", "25", "40", "53", "55P03", "57", "58")
 
 
-@dataclass(frozen=True, repr=False)
+@dataclass(frozen=True, repr=False, init=False)
 class Postgres(StoreElection):
     """An election in a PostgreSQL database: ``Postgres("warmer", "postgresql://user@host/db")``.
 
@@ -152,18 +154,32 @@ class Postgres(StoreElection):
     it does not exist. This needs psycopg: ``pip install 'otpy-actors[postgres]'``.
     """
 
-    url: str | None = field(default="", repr=False)  # it may have a password
+    url: str = field(default="", repr=False)  # it may have a password
     ttl: float = TTL
     direct: str | None = field(default=None, repr=False)
-    _: KW_ONLY
-    schema: str | None = None
+    if TYPE_CHECKING:
+        schema: str | None = None
+    else:
+        schema = None  # a field of ``PostgresElection`` only
+
+    def __init__(
+        self,
+        name: str,
+        url: str | None = "",
+        ttl: float = TTL,
+        direct: str | None = None,
+        *,
+        schema: str | None = None,
+    ) -> None:
+        vars(self).update(name=name, url="" if url is None else url, ttl=ttl, direct=direct)
+        if schema is not None:
+            vars(self).update(schema=checked_schema("Postgres", schema))
+            if type(self) is Postgres:
+                object.__setattr__(self, "__class__", PostgresElection)
+        self.__post_init__()
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if self.url is None:
-            object.__setattr__(self, "url", "")
-        if self.schema is not None:
-            object.__setattr__(self, "schema", checked_schema("Postgres", self.schema))
         if "\0" in self.name or len(self.name.encode(errors="replace")) > LONGEST_NAME:
             expected = f"expected at most {LONGEST_NAME} bytes, none of them 0"
             raise BadArgument(f"Postgres({shown(self.name):.80}): {expected}")
@@ -182,6 +198,13 @@ class Postgres(StoreElection):
         return PostgresWatch(self, candidate)
 
 
+@dataclass(frozen=True, repr=False, init=False)
+class PostgresElection(Postgres):
+    """A ``Postgres`` with a schema. Without one it has the fields that otpy 0.2 can receive."""
+
+    schema: str | None = None
+
+
 @dataclass(frozen=True, slots=True)
 class Inspection:
     """The server's answer about the table. ``is_chosen``: the candidate itself names the schema."""
@@ -195,8 +218,8 @@ class Inspection:
 class Table:
     """The requests about the row of one election."""
 
-    def __init__(self, election: Postgres, conninfo: str | None, candidate: str) -> None:
-        self.database = database_of(conninfo or "")
+    def __init__(self, election: Postgres, conninfo: str, candidate: str) -> None:
+        self.database = database_of(conninfo)
         self.schema = election.schema
         self._values = {
             "name": election.name,
@@ -243,7 +266,7 @@ class Table:
             if self.schema is not None and not found.has_schema:
                 quoted: Any = _quoted(self.schema).replace("%", "%%")
                 self.ask(f"CREATE SCHEMA IF NOT EXISTS {quoted};", until)
-            if found.is_chosen or not self._create_the_only_one(until):
+            if found.warning or found.is_chosen or not self._create_the_only_one(until):
                 self.ask(SCHEMA, until)
         except StoreError as error:
             if sqlstate(error) in CREATED_MEANWHILE:
@@ -274,22 +297,24 @@ class Table:
         return True
 
     def _inspect(self, until: float) -> Inspection:
-        (((exists, comment, elsewhere, is_chosen, has_schema),),) = self.ask(INSPECT, until)
+        tables, ((has_sequence, is_chosen, has_schema),) = self.ask(INSPECT, until)
+        has_table = bool(tables and tables[0][1])
+        comment = tables.pop(0)[2] if has_table else None
         version = re.fullmatch(FORMAT_COMMENT, comment or "")
         if version is not None and int(version[1]) > FORMAT:
             raise StoreRefused(
                 f"a later version of otpy has made the table otpy_elections (format {version[1]})"
             )
         text = None
-        if elsewhere and self.schema is None:
+        if tables and self.schema is None:
             text = (
-                f"the table otpy_elections exists in the schema {shown(elsewhere[0])}, which this "
+                f"the table otpy_elections exists in the schema {shown(tables[0][0])}, which this "
                 "role does not use, and each table has a leader of its own. Give all candidates "
                 "of an election the same schema="
             )
-            if not (exists or is_chosen):
+            if not (has_table or is_chosen):
                 raise StoreRefused(text)
-        return Inspection(exists, is_chosen, has_schema, text)
+        return Inspection(has_table and has_sequence, is_chosen, has_schema, text)
 
 
 class PostgresStore(Store[int]):
@@ -410,7 +435,7 @@ class PostgresWatch(Watch):
         connection = self.database.connection
         if connection is None or connection.info.backend_pid == own:
             return False
-        other = database_of(self.election.url or "")
+        other = database_of(self.election.url)
         try:
             for _ in range(POOLER_PROBES):
                 try:

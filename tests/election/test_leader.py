@@ -467,20 +467,22 @@ def test_elec_23_a_lasting_failure_is_shown_with_its_present_cause(nodes, log, s
                 raise self.error
             return super().take(*args)
 
-    def shown():
-        return [(one["level"], one["text"]) for one in nodes[0].problems.current()]
+    def shows(level, text):
+        found = nodes[0].problems.current()
+        return [(one["level"], text in one["text"]) for one in found] == [(level, True)]
 
     server = Failing()
     start(nodes[0], type("Job", (Recording,), {"log": log}, election=Memory("job", server)), "one")
-    for server.error, level, text in (
-        (server.error, "warning", "gives no answer (connection refused)"),
+    for error, level, text in (
+        (Failing.error, "warning", "gives no answer (connection refused)"),
         (StoreRefused("no such database"), "error", "refuses this candidate: no such database"),
         (KeyError("a bug"), "warning", "KeyError('a bug')"),
     ):
-        eventually(lambda: [(at, text in whole) for at, whole in shown()] == [(level, True)], 20.0)  # noqa: B023
+        server.error = error
+        eventually(lambda level=level, text=text: shows(level, text), 20.0)
     server.error = None
     eventually(lambda: leader_of(log) == "one", 20.0)
-    assert shown() == []
+    assert nodes[0].problems.current() == []
 
 
 def test_a_key_that_a_lost_answer_has_left_with_an_ended_process_is_given_back(nodes, log, start):

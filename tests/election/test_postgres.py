@@ -1,11 +1,13 @@
 """Elections in PostgreSQL, on real servers: the lines PGSQL-01 to 14 of their contract."""
 
+import copy
 import socket
 import subprocess
 import sys
 import threading
 import time
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import psycopg
@@ -264,6 +266,13 @@ def test_two_roles_share_the_schema_that_they_are_given(server, database, roles)
     remedy = str(refused.value).partition("must run:")[2]
     server.sql(remedy.replace("...", list(roles)[1]), database=database)
     assert isinstance(green.acquire(None, 5.0), Taken)
+
+
+def test_the_schema_is_part_of_the_value():
+    given = Postgres("job", "host=db", schema="shop")
+    assert given == copy.copy(given) == replace(Postgres("job", "host=db"), schema="shop")
+    assert given not in (Postgres("job", "host=db"), replace(given, schema="bank"))
+    assert replace(given, ttl=9.0).schema == "shop"
 
 
 def test_a_url_that_chooses_its_schema_gets_a_table_there_with_a_warning(roles, caplog):
