@@ -1,4 +1,4 @@
-"""What can be a job or a hook, and how it is called. All of this is checked at the start."""
+"""The callables that can be a job or a hook, and their checks at the start."""
 
 import contextlib
 import inspect

@@ -45,7 +45,7 @@ SUCCESSFUL_EXITS = (Crash("SystemExit", ""), Crash("SystemExit", "0"))
 
 
 class Runner:
-    """How the job of one entry is called, inside the hook ``around``."""
+    """The job of one entry and the hook ``around``, prepared for calls."""
 
     def __init__(self, job: Any, around: Any) -> None:
         if _is_plain_task(job):  # in the job's own process, so that the hook is on its thread

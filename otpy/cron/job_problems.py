@@ -1,7 +1,7 @@
 """The lasting problems of jobs: an entry that keeps failing, a job that hangs, a full queue.
 
-The node on which a job fails or hangs reports it. The next success may be on any node, so a node
-with a failing entry looks for one in the ledger.
+The node on which a job fails or hangs reports it. The previous failure and the next success may be
+on any node, so a node on which an entry has failed looks for them in the ledger.
 """
 
 import logging
@@ -9,14 +9,15 @@ from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-from otpy.cron.ledger import Claim
+from otpy.cron.database import EPOCH, instant
+from otpy.cron.ledger import Claim, Turn
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem
 
 LOG = logger("otpy.cron")
 FAILING, HANGING, QUEUE_FULL = "cron_job_failing", "cron_job_hanging", "cron_queue_full"
-FAILURES_IN_A_ROW = 2  # of the attempts of an entry, from which on it counts as failing
+MAX_LOOKUPS = 500  # entries whose earlier failures one transaction reads
 COMMIT_DELAY = timedelta(seconds=60)  # by which a row may appear later than the time that it has
 
 
@@ -24,8 +25,10 @@ COMMIT_DELAY = timedelta(seconds=60)  # by which a row may appear later than the
 class _Failures:
     """The attempts of an entry that have failed on this node since its last success."""
 
-    count: int
-    last: datetime  # by the ledger's clock
+    count: int = 0
+    last: datetime = EPOCH  # by the ledger's clock
+    reason: str = ""
+    is_looked_up: bool = False  # whether the ledger was asked for the failure before the first
 
 
 class JobProblems:
@@ -36,7 +39,7 @@ class JobProblems:
         self.failures: dict[str, _Failures] = {}
         self.hanging: dict[str, dict[Claim, str]] = {}  # the cause for each job, by entry
         self.full: set[str] = set()
-        self.reviewed: datetime | None = None
+        self.reviewed = EPOCH  # when the successes of other nodes were last read
 
     def problem(self, kind: str, subject: str) -> Problem:
         """Return the problem of an entry or a queue."""
@@ -48,13 +51,16 @@ class JobProblems:
         """Count a failed attempt."""
         if not self.failures:
             self.reviewed = now
-        failures = self.failures.setdefault(name, _Failures(0, now))
+        failures = self.failures.setdefault(name, _Failures())
+        failures.last, failures.reason = now, reason
+        self._count(name, failures)
+
+    def _count(self, name: str, failures: _Failures) -> None:
         failures.count += 1
-        failures.last = now
-        if failures.count >= FAILURES_IN_A_ROW:
+        if failures.count > 1:
             self.problem(FAILING, name).report(
-                f"{self.node.name}: the job {name} has failed {failures.count} times in a row on "
-                f"this node: {reason}",
+                f"{self.node.name}: the job {name} has failed at least {failures.count} times in a "
+                f"row: {failures.reason}",
                 logging.ERROR,
             )
 
@@ -63,20 +69,24 @@ class JobProblems:
         if self.failures.pop(name, None) is not None:
             self.problem(FAILING, name).clear(f"{self.node.name}: the job {name} {how}")
 
-    def successes_wanted_since(self) -> datetime | None:
-        """Return from when on ``review`` needs the successes of other nodes, if it does."""
-        return self.reviewed - COMMIT_DELAY if self.failures and self.reviewed else None
-
-    def review(
-        self, successes: Mapping[str, datetime], paused: Container[str], now: datetime
-    ) -> None:
-        """Forget the failures of entries that have succeeded elsewhere since, or are paused."""
-        self.reviewed = now
+    def review(self, turn: Turn, paused: Container[str]) -> None:
+        """Take up the failures and successes on other nodes, and forget paused entries."""
+        if not self.failures:
+            return
+        successes = turn.successes(self.reviewed - COMMIT_DELAY)
+        self.reviewed = instant(turn.now)
         for name, failures in list(self.failures.items()):
             if name in successes and successes[name] > failures.last:
                 self.recovered(name)
             elif name in paused:
                 self.recovered(name, "is paused")
+        first = [
+            name for name, one in self.failures.items() if one.count == 1 and not one.is_looked_up
+        ][:MAX_LOOKUPS]
+        for name in turn.failed_twice(first):
+            self._count(name, self.failures[name])
+        for name in first:
+            self.failures[name].is_looked_up = True
 
     # Jobs that do not end.
 

@@ -53,7 +53,7 @@ MAX_REASON_LENGTH = 500  # characters of a reason in the ledger
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How an attempt has ended. ``pause`` is the seconds until the next one, if one follows."""
+    """The result of an attempt. ``pause`` is the seconds until the next one, if one follows."""
 
     state: State
     reason: str | None = None
@@ -395,8 +395,7 @@ class Jobs:
 
     def review(self, turn: Turn) -> None:
         """Update the problems that depend on other nodes. While all is well, this reads nothing."""
-        if (since := self.problems.successes_wanted_since()) is not None:
-            self.problems.review(turn.successes(since), self.paused, self.database.now())
+        self.problems.review(turn, self.paused)
         still = {queue for queue, room in self.room().items() if room <= 0}
         oldest: dict[str, Claim] = {}
         for job in self.running.values():

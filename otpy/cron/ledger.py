@@ -442,6 +442,18 @@ class Turn:
         )
         return {name: instant(finished) for name, finished in rows if finished is not None}
 
+    def failed_twice(self, names: Sequence[str]) -> list[str]:
+        """Return those of the entries whose last two slots that ran to an end have failed."""
+        latest = (
+            "(SELECT state FROM otpy_cron_slot WHERE name = entry.name AND finished IS NOT NULL "
+            "AND state IN ('done', 'failed') ORDER BY finished DESC LIMIT 1"
+        )
+        sql = (
+            "SELECT name FROM otpy_cron_entry entry WHERE name IN ({}) AND "
+            f"{latest}) = 'failed' AND {latest} OFFSET 1) = 'failed'"
+        )
+        return [name for (name,) in select_all(self.made, sql, names)]
+
     def waiting_entries(self, seconds: float) -> list[str]:
         """Return the entries with a slot that could have begun ``seconds`` ago."""
         before = self.now - span(seconds)

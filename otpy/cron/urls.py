@@ -37,7 +37,8 @@ def open_database(ledger: object) -> Database:
         return SqliteDatabase(os.path.expanduser(ledger))
     if not isinstance(ledger, str):
         raise BadArgument(f"ledger={shown_address(ledger)}; expected {EXPECTED}")
-    scheme, found, rest = unquoted(ledger).partition("://")
+    url = unquoted(ledger)
+    scheme, found, rest = url.partition("://")
     kind = scheme.lower().partition("+")[0]  # SQLAlchemy names a driver there
     if kind == "sqlite" and rest.startswith("/"):
         if path := unquote(urlsplit(f"sqlite://{rest}").path[1:]):
@@ -45,7 +46,7 @@ def open_database(ledger: object) -> Database:
     elif kind in ("postgresql", "postgres") and found:
         from otpy.cron.postgres import PostgresDatabase
 
-        return PostgresDatabase(f"{kind}://{rest}")
+        return PostgresDatabase(url)
     elif scheme.lower() == "raft" and bool(found) == bool(rest) and not _has_password(rest):
         from otpy.cron.raft import CLUSTER, RaftDatabase
 

@@ -1,8 +1,14 @@
-"""A job that keeps failing or hangs is a lasting problem, in virtual time."""
+"""A job that keeps failing or hangs is a lasting problem."""
+
+from contextlib import closing
 
 import pytest
 
-from otpy import process
+from otpy import Node, cron, process, supervisor
+from otpy.cron import Cron
+from otpy.cron.ledger import Due, Ledger, instant
+from otpy.cron.urls import open_database
+from otpy.testing import eventually
 from tests.cron.virtual import HOUR, MINUTE, Ran, World
 
 MINUTELY = "* * * * *"
@@ -28,7 +34,7 @@ def failing_world():
 
 def test_an_entry_that_keeps_failing_is_reported_with_its_cause():
     (text,) = problems(failing_world()).values()
-    assert "prices has failed 3 times in a row" in text
+    assert "prices has failed at least 3 times in a row" in text
     assert "the supplier answered 502" in text
 
 
@@ -55,6 +61,17 @@ def test_a_success_on_another_node_ends_the_problem():
     world.let_pass(MINUTE)
     assert world.ask("last_run", "prices").state == "done"
     assert not problems(world)
+
+
+def test_failures_on_different_nodes_count_together():
+    world, crontab = World(), [("1 * * * *", sync_prices, {"name": "prices"})]
+    world.start(crontab)
+    world.let_pass(5 * MINUTE)
+    assert not problems(world)
+    world.stop()
+    world.start(crontab, "b@sim")
+    world.let_pass(HOUR)
+    assert "b@sim: the job prices has failed" in problems(world)["cron_job_failing", "prices"]
 
 
 def test_a_pause_ends_the_problem():
@@ -99,3 +116,27 @@ def test_a_full_queue_is_reported_while_slots_wait_for_it():
     assert "the oldest is export@" in problems(world)["cron_queue_full", "default"]
     world.until("2026-01-01T00:21:30")
     assert not problems(world)
+
+
+def test_each_database_answers_what_the_problems_need(ledger):
+    outcomes = {"broken": "dff", "mended": "ffd", "flaky": "fdf", "first": "f", "stuck": ""}
+    crontab = [("0 0 29 2 *", outcome_of(runs), {"name": name}) for name, runs in outcomes.items()]
+    with Node("jobs@127.0.0.1") as node, node.attached():
+        options = {"crontab": crontab, "ledger": ledger}
+        tree = supervisor.start_link([(Cron, options)], strategy="one_for_one")
+        for name, runs in outcomes.items():
+            for _ in runs:
+                cron.run_now(name)
+                eventually(lambda name=name: cron.last_run(name).finished)
+        supervisor.stop(tree)
+    with closing(open_database(ledger)) as database, Ledger(database).turn() as turn:
+        turn.request([Due("stuck", "by hand", None)])
+        assert turn.failed_twice(list(outcomes)) == ["broken"]
+        assert set(turn.successes(instant(0))) == {"broken", "mended", "flaky"}
+        assert (turn.waiting_entries(-1.0), turn.waiting_entries(MINUTE)) == (["stuck"], [])
+
+
+def outcome_of(runs):
+    """Return a job whose runs are done ("d") or fail ("f") in this order."""
+    left = iter(runs)
+    return lambda: next(left) == "d" or sync_prices()

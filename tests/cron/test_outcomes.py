@@ -13,6 +13,7 @@ import pytest
 from otpy import BadArgument, GenServer, Ok, Stop, Task, aio, cron, process, task
 from otpy.cron import Call, Cron, MemoryLedger
 from otpy.testing import assert_receive, eventually
+from tests.cron.virtual import World
 
 pytestmark = pytest.mark.usefixtures("node")
 RARELY = "0 0 29 2 *"
@@ -118,6 +119,33 @@ def test_a_job_fails_with_its_work(start, shape):
     start(shapes(lambda: {}["price"])[shape])
     row = ended()
     assert (row.state, row.reason) == ("failed", "(KeyError) 'price'")
+
+
+def test_a_returned_coroutine_is_awaited_and_killed_in_a_simulation():
+    def job(slot):
+        return asyncio.sleep(slot.at.minute * 10.0)
+
+    world = World()
+    world.start([("1,2 0 * * *", job, {"name": "job", "timeout": 15.0})])
+    world.let_pass(180.0)
+    assert [row.state for row in world.rows().values()] == ["failed", "done"]
+
+
+def test_the_transaction_of_a_job_that_exits_with_0_is_committed(start):
+    def job(slot):
+        with slot.transaction() as connection:
+            connection.execute("CREATE TABLE invoice (slot TEXT)")
+            sys.exit(0)
+
+    def reads(slot):
+        with slot.transaction() as connection:
+            connection.execute("SELECT * FROM invoice")
+
+    jobs = iter([job, reads])
+    start(lambda slot: next(jobs)(slot))
+    assert ended().state == "done"
+    cron.run_now("job")
+    assert ended().state == "done"
 
 
 def test_a_task_of_otpy_that_a_job_returns_is_awaited(start):
