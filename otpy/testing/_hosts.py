@@ -263,6 +263,8 @@ class Hosts(Cluster):
             plan["path"] = [str(self.releases[host.release - 1]), *others]
         if self._options.get("state_dir") is not None and host.disks > 1:
             plan["options"]["state_dir"] += f".{host.disks}"
+        # As under ``otpy run``, no other node can send a class before its module is imported.
+        plan["modules"] = [*plan["modules"], self._tree[:2]]
         return plan | {"name": host.node, "shutdown": STOP_TIMEOUT}
 
     # Faults.

@@ -150,6 +150,15 @@ def test_a_release_that_does_not_start_is_restarted_until_it_is_rolled_back(dril
         tally.check()
 
 
+def test_the_application_is_imported_before_its_node_starts(drill, tmp_path):
+    source = "import os, pathlib\nchildren = []\nseen = {}\ndef found(): return seen\n"
+    listing = "[*pathlib.Path(os.environ['SHARED']).parent.glob('otpy-nodes-*/*')]"
+    (tmp_path / "drilled.py").write_text(source.format(f"len({listing})"))
+    d = drill("drilled:children", 1, releases=[tmp_path], env=ENV)
+    assert d.call("a", "drilled:found") == 0
+    assert [*d.shared.parent.glob("otpy-nodes-*/*")]
+
+
 def test_a_node_whose_tree_gives_up_exits_and_is_started_again(drill):
     d = drill(shop.children, 1)
     with pytest.raises(RemoteError):
