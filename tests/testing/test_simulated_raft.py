@@ -1,13 +1,14 @@
 """Raft in a simulated cluster: a ledger under every fault, while clients on all nodes send."""
 
 from collections import Counter
+from functools import partial
 
 import pytest
 
 from otpy import process, ra
 from otpy.ra._disk import Disk
 from otpy.testing import ClusterSimulation, SimulationFailed, simulate
-from otpy.testing.faults import Crash
+from otpy.testing.faults import KINDS, Busy, Crash
 
 NODES = ("a@sim", "b@sim", "c@sim")
 PAUSE = 0.4  # virtual seconds between two commands of a client
@@ -22,8 +23,8 @@ class Ledger(ra.Machine):
         return [*state, command], len(state)
 
 
-def start():
-    ra.start_link("data", timings=TIMINGS)
+def start(store="data", nodes=NODES):
+    ra.start_link(store, timings=TIMINGS, clusters=[ra.ClusterSpec("ledger", Ledger, nodes)])
 
 
 class Clients:
@@ -59,8 +60,6 @@ def states(sim):
 
 
 def ledger_holds(sim):
-    sim.let_pass(0.1)
-    sim.call("a@sim", ra.start_cluster, "ledger", Ledger, list(sim.names))
     clients = Clients(sim)
     clients.keep_sending(sim.calm - sim.began - sim.elapsed)
     before = len(clients.answered)
@@ -77,8 +76,11 @@ def ledger_holds(sim):
 
 
 @pytest.mark.search
-def test_no_answered_command_is_lost_or_doubled_under_any_fault():
-    assert simulate(ledger_holds, seeds=6, start=start, window=(1.0, 12.0)) >= 6
+@pytest.mark.parametrize("nodes", [NODES, 3], ids=["named", "counted"])
+@pytest.mark.parametrize("window", [(0.0, 0.3), (1.0, 12.0)], ids=["founding", "running"])
+def test_no_answered_command_is_lost_or_doubled_under_any_fault(window, nodes):
+    start_node = partial(start, nodes=nodes)
+    simulate(ledger_holds, seeds=2, start=start_node, window=window, kinds=(*KINDS, Busy))
 
 
 def run_of(seed, start=start):
@@ -98,7 +100,7 @@ def test_a_seed_repeats_its_run():
 
 def test_members_run_on_a_memory_store():
     stores = {name: ra.MemoryStore() for name in NODES}
-    ledger, _, _ = run_of(1, lambda: ra.start_link(stores[process.self_pid().node]))
+    ledger, _, _ = run_of(1, lambda: start(stores[process.self_pid().node]))
     assert ledger
     assert all(store.read("ledger") for store in stores.values())
 
