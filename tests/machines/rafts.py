@@ -18,8 +18,10 @@ from otpy.machines.raft_log import Snapshot
 from otpy.machines.raft_messages import (
     MEMBERS,
     Appended,
+    AskPreVote,
     Install,
     Membership,
+    PreVote,
     Vote,
     pack,
     read_membership,
@@ -238,6 +240,7 @@ class Member:
         match effect:
             case Send(to, message):
                 self.check_promise(message)
+                self.check_identity(to, message)
                 world.send(self.name, to, message)
             case Write():
                 self.writes.append(effect)
@@ -279,6 +282,19 @@ class Member:
             check(disk.term >= message.term and kept, "a vote that is not on the disk")
         elif isinstance(message, Appended) and message.term == disk.term:
             check(disk.last >= message.index, "an entry was acknowledged that is not on the disk")
+
+    def check_identity(self, to, message):
+        """Check that an empty member does not act as the one that it has replaced.
+
+        That loses an entry only if several members are replaced while one is cut off.
+        """
+        born = (self.born.term, self.born.index)
+        if isinstance(message, Appended):
+            check(message.term >= self.born.term, self.name, "follows a leader of its predecessor")
+        elif isinstance(message, AskPreVote):
+            check((message.last_term, message.last) >= born, self.name, "stands as its predecessor")
+        elif isinstance(message, (PreVote, Vote)) and message.granted:
+            check(self.world.members[to].end >= born, self.name, "votes as its predecessor")
 
     def sync(self):
         """Begin to write all that waits; it is on the disk together, or not at all."""
