@@ -306,7 +306,7 @@ class State:
         self.peers: dict[str, Progress] = {}
         self.first = 0  # the leader's first own entry
         self.beat_at = 0.0
-        self.round = 0  # the latest that has begun; an answer in it is newer than its beginning
+        self.round: int = 0  # the latest round of heartbeats that has begun
 
     @property
     def members(self) -> Membership:

@@ -255,6 +255,7 @@ class Joining:
         uids = {one.birth.uid for one in nodes.values() if one.birth is not None and one.has_run}
         if not uids:
             return self.found(nodes)
+        uids = uids - {""} or uids  # of a member whose record is damaged
         if own.birth is not None and own.birth.uid not in uids:
             call_system(me, ("delete_unused", self.cluster))
             return "the cluster that runs already"

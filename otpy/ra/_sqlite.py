@@ -128,7 +128,7 @@ class SqliteStore(Store):
         self._written: list[Sequence[tuple[str, Write]]] = []  # since ``note_progress``
         self._version = 0  # the format of the file; 0 if it has no tables yet
         self._tables: set[str] = set()
-        self._holds = False  # the file of the holder names this store
+        self._holds = False  # the store has been opened for writing, or that was tried
         self._writable = False
         self._numbers: dict[str, int] = {}
         self._states: dict[int, State] = {}  # as they stand in the table
@@ -301,7 +301,6 @@ class SqliteStore(Store):
         if self._version:
             self._connected()  # which raises if the store is closed
         try:
-            self._holder.write_text(f"the OS process {os.getpid()} ({self._node})")
             self._holds = True
             db = self._connect_for_writing()
             if self._version == 0:
@@ -309,6 +308,7 @@ class SqliteStore(Store):
             elif self._is_in_use():
                 db.execute("DELETE FROM in_use")  # the log is about to be empty for a moment
             db.execute("PRAGMA wal_checkpoint(TRUNCATE)")
+            self._holder.write_text(f"the OS process {os.getpid()} ({self._node})")
             self._fill()
             with self._transaction():
                 for table in LATER_TABLES:
