@@ -32,6 +32,7 @@ from tests.benchmarks import (
     startup,
     tables,
     tasks,
+    values,
     workers,
 )
 from tests.benchmarks.plan import FULL, QUICK, Plan
@@ -48,6 +49,9 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "remote_cast": remote.remote_cast,
     "remote_beside": remote.remote_beside,
     "remote_beside_rows": remote.remote_beside_rows,
+    "remote_values": values.small,
+    "remote_array": values.array,
+    "codec": values.codec,
     "border_call": border.call,
     "border_callers": border.callers,
     "pg_join": groups.join,

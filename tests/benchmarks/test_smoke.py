@@ -14,7 +14,18 @@ from tests.benchmarks.plan import TINY
 from tests.benchmarks.table import Reach, document, figures, head, judge, line
 from tests.released.released import FIRST, REPOSITORY, unpack_for_tests
 
-SHORT = ("call", "cast", "start", "restart", "tasks", "registry", "stages", "ets", "remote_call")
+SHORT = (
+    "call",
+    "cast",
+    "start",
+    "restart",
+    "tasks",
+    "registry",
+    "stages",
+    "ets",
+    "remote_call",
+    "codec",
+)
 CASES = [pytest.param(row, marks=() if row.startswith(SHORT) else pytest.mark.long) for row in ROWS]
 
 

@@ -476,7 +476,10 @@ def _default_key(layout: Layout, name: str) -> bytes | None:
 
 def _put_record(out: Packing, value: Any, depth: int) -> None:
     layout = LAYOUTS[type_of(value)]
-    values = layout.checked_values(value)
+    try:
+        values = layout.checked_values(value) if layout.open else layout.values(value)
+    except (AttributeError, KeyError):
+        values = layout.checked_values(value)  # names the field
     if not out.by_name:
         _put_by_position(out, layout, value, values, depth)
         return

@@ -61,7 +61,7 @@ class Unpacking:
     shared = False  # true on a thread that must not run code of users' classes
     exact = False  # true if no unknown field may be dropped
     # Set only when a value needs them.
-    shapes: list[bytes] | None = None
+    shapes: tuple[bytes, ...] = ()
     missing = False  # true once there is a ``Missing``
     objects: dict[int, Any] | None = None  # of a graph, by number
     blanks: dict[int, Any]  # of the graph, still packed
@@ -95,13 +95,11 @@ class Unpacking:
 
     def shape(self, shape: Any) -> bytes:
         """Return the shape that an instance has or refers to, and number a new one."""
-        if self.shapes is None:
-            self.shapes = []
         if type(shape) is not bytes:
             found: bytes = self.shapes[shape]
             return found
         if shape not in self.shapes:
-            self.shapes.append(shape)
+            self.shapes += (shape,)
         return shape
 
     def instance(self, shape: Any, values: Sequence[Any]) -> Any:
@@ -110,13 +108,13 @@ class Unpacking:
             plan = plan_for(shape)
             if len(values) != plan.count:
                 raise DecodeError(f"{len(values)} values for {plan.count} fields of {plan.name}")
-            if self.shared and plan.runs_code:
+            if plan.runs_code and self.shared:
                 raise RunsCode
-            if self.missing and (missing := _missing_in(values[at] for at in plan.used)):
-                return Missing(DecodeError(missing.why))
+            if self.missing and (missing := _missing_in(map(values.__getitem__, plan.used))):
+                return Missing(DecodeError(missing.why))  # without the key of a part
             if plan.unknown:
                 self._drop_unknown(plan, values)
-            if self.unfilled and plan.converts and plan.layout.can_be_blank:
+            if plan.converts and self.unfilled and plan.layout.can_be_blank:
                 blank = plan.layout.blank()
                 self.postponed.append((plan, blank, values))
                 return blank
@@ -147,7 +145,8 @@ class Unpacking:
 
     def graph(self, packed: list[Any]) -> Any:
         """Return the value of a ``GRAPH``: see ``sharing.py``."""
-        _, self.shapes, blanks, *entries = packed
+        _, shapes, blanks, *entries = packed
+        self.shapes = tuple(shapes)
         objects = self.objects = {}
         self.postponed = []
         self.blanks = dict(zip(blanks[::2], blanks[1::2], strict=True))

@@ -1,0 +1,49 @@
+"""Released nodes get values in the form that they know, and keys keep their bytes."""
+
+import pytest
+
+from tests.released.conftest import ask_all
+from tests.released.released import LATEST, RELEASES
+
+
+@pytest.fixture(scope="module", params=RELEASES)
+def pair(request, start_members):
+    members = start_members()(old=request.param, new="current")
+    ask_all(members, "sees", [member.name for member in members])
+    ask_all(members, "mixed_values:same", None)  # imports the module
+    return members
+
+
+@pytest.mark.parametrize("function", ["encode_released", "encode_key"])
+def test_the_bytes_are_those_that_the_release_writes(pair, function):
+    old, new = pair
+    assert new.ask("mixed_values:encoded", function) == old.ask("mixed_values:encoded", "encode")
+
+
+def test_values_go_there_and_back(pair):
+    old, new = pair
+    assert all(new.ask("mixed_values:echoed", old.name))
+    assert all(old.ask("mixed_values:echoed", new.name))
+
+
+def test_a_new_kind_of_value_is_refused_by_the_sender(pair):
+    old, new = pair
+    when, why = new.ask("mixed_values:refusal", old.name, "deque")
+    assert when == "at once"
+    assert "upgrade that node" in why
+
+
+def test_the_reason_of_a_call_by_a_via_name_reaches_a_released_node(pair):
+    old, new = pair
+    assert "noproc" in old.ask("mixed_values:reason_of_a_call_at", new.name)
+
+
+@pytest.mark.parametrize(("what", "reason"), [("point", "noproc"), ("deque", "upgrade that node")])
+def test_a_message_that_waits_for_the_session_gets_the_form_of_its_node(start_members, what, reason):
+    start = start_members()
+    (old,) = start({"hidden": True}, old=LATEST)  # so that nothing connects before the message
+    (new,) = start(new="current")
+    ask_all([old, new], "mixed_values:same", None)
+    when, why = new.ask("mixed_values:refusal", old.name, what)
+    assert when == "later"
+    assert reason in why
