@@ -10,7 +10,19 @@ from typing import NamedTuple
 
 import msgspec
 
-from otpy import At, Crash, Global, NotSendable, Pid, RemoteError, Via, erpc, gen_server, registry
+from otpy import (
+    At,
+    CallExit,
+    Crash,
+    Global,
+    NotSendable,
+    Pid,
+    RemoteError,
+    Via,
+    erpc,
+    gen_server,
+    registry,
+)
 from otpy.distribution import codec
 
 
@@ -60,14 +72,14 @@ def echoed(other):
     return [erpc.call(other, same, value, timeout=30) == value for value in VALUES]
 
 
-def deque_to(other):
-    """Why a deque cannot be sent to a node, and whether that was known at once."""
+def refusal(other, what):
+    """Why a call to a name that nobody has fails, and whether it failed before it was sent."""
     try:
-        erpc.call(other, same, deque(), timeout=30)
+        gen_server.call(At("nobody", other), deque() if what == "deque" else Point(1, 2), 30)
     except NotSendable as error:
         return "at once", str(error)
-    except RemoteError as error:
-        return "later", str(error)
+    except CallExit as error:
+        return "later", str(error.reason)
 
 
 def call_nobody():

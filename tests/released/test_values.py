@@ -39,7 +39,9 @@ def test_the_reason_of_a_call_by_a_via_name_reaches_a_released_node(pair):
 
 
 @pytest.mark.parametrize(("what", "reason"), [("point", "noproc"), ("deque", "upgrade that node")])
-def test_a_message_that_waits_for_the_session_gets_the_form_of_its_node(start_members, what, reason):
+def test_a_message_that_waits_for_the_session_gets_the_form_of_its_node(
+    start_members, what, reason
+):
     start = start_members()
     (old,) = start({"hidden": True}, old=LATEST)  # so that nothing connects before the message
     (new,) = start(new="current")

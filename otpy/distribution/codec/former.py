@@ -7,6 +7,7 @@ from otpy.distribution.codec.layouts import CHANGES, Changes, Conversion, new_la
 from otpy.distribution.codec.naming import add_former_names, module_name
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
+from otpy.terms.values import is_list, is_tuple
 
 T = TypeVar("T", bound=Callable[..., Any])
 
@@ -66,11 +67,11 @@ def formerly(
 
 
 def _strings(option: str, given: Any) -> tuple[str, ...]:
-    found: Any = (given,) if isinstance(given, str) else given
-    if isinstance(found, (list, tuple, set, frozenset)):
-        items: tuple[Any, ...] = tuple(found)  # pyright: ignore[reportUnknownArgumentType]
-        if all(isinstance(item, str) and item and "|" not in item for item in items):
-            return items
+    found = (given,) if isinstance(given, str) else given
+    if (is_list(found) or is_tuple(found)) and all(
+        isinstance(item, str) and item and "|" not in item for item in found
+    ):
+        return tuple(found)
     hint = "; write @formerly(...) with arguments" if callable(given) else ""
     raise BadArgument(
         f"formerly: {option}={shown(given)}; expected a name or a list of names{hint}"

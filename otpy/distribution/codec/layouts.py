@@ -27,7 +27,7 @@ _EMPTY: tuple[Any, ...] = (
     *(collections.deque, collections.Counter, collections.OrderedDict),
 )  # factories whose result is always the same
 _new: Callable[[Any], Any] = object.__new__
-_new_tuple: Any = tuple.__new__
+_tuple: Any = tuple  # to a checker, its items may be anything
 
 
 class Default(msgspec.Struct, frozen=True):
@@ -159,13 +159,13 @@ class TupleLayout(Layout):
     can_be_blank = False
 
     def _reader(self) -> Callable[[Any], Sequence[Any]]:
-        return lambda value: tuple.__getitem__(value, slice(None))  # pyright: ignore[reportUnknownLambdaType, reportUnknownMemberType]
+        return lambda value: _tuple.__getitem__(value, slice(None))
 
     @cached_property
     def make(self) -> Callable[..., Any]:
         """The function that makes an instance, without the class's own ``__new__``."""
         kind = self.kind
-        return lambda *values: _new_tuple(kind, values)  # pyright: ignore[reportUnknownLambdaType]
+        return lambda *values: _tuple.__new__(kind, values)  # pyright: ignore[reportUnknownLambdaType]
 
 
 class StructLayout(Layout):
@@ -286,7 +286,7 @@ class ModelLayout(Layout):
 
         def values(model: Any) -> list[Any]:
             given = model.__pydantic_fields_set__
-            found = [*map(vars(model).__getitem__, fields)]
+            found = [model.__dict__[name] for name in fields]
             found.append(tuple(name for name in fields if name not in given))
             if extra:
                 found.append(model.__pydantic_extra__)

@@ -96,8 +96,7 @@ class Unpacking:
     def shape(self, shape: Any) -> bytes:
         """Return the shape that an instance has or refers to, and number a new one."""
         if type(shape) is not bytes:
-            found: bytes = self.shapes[shape]
-            return found
+            return self.shapes[int(shape)]
         if shape not in self.shapes:
             self.shapes += (shape,)
         return shape
@@ -288,7 +287,7 @@ def _made_collection(reader: Unpacking, items: list[Any]) -> Any:
     if type_of(content) is not (list if kind is deque else dict):
         raise DecodeError(f"a {name} of a {type_of(content).__name__}")
     if kind is deque:
-        return deque(content, option)
+        return COLLECTIONS[name](content, option)
     return defaultdict(option, content) if kind is defaultdict else kind(content)
 
 
