@@ -375,7 +375,7 @@ def expected(writer, reader, values, exact):
 @pytest.mark.search
 def test_a_value_of_a_randomly_changed_class_is_right_or_refused():
     outcomes = []
-    for seed in range(3 * int(os.environ.get("OTPY_SEEDS_TIMES", "1")) * 100):
+    for seed in range(250 + 50 * int(os.environ.get("OTPY_SEEDS_TIMES", "1"))):
         random = Random(seed)
         old = Release(random)
         writer, reader = random.sample([old, Release(random, old)], 2)

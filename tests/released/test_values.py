@@ -2,6 +2,7 @@
 
 import pytest
 
+from otpy.testing import eventually
 from tests.released.conftest import ask_all
 from tests.released.released import LATEST, RELEASES
 
@@ -43,9 +44,12 @@ def test_a_message_that_waits_for_the_session_gets_the_form_of_its_node(
     start_members, what, reason
 ):
     start = start_members()
-    (old,) = start({"hidden": True}, old=LATEST)  # so that nothing connects before the message
+    (old,) = start({"hidden": True}, old=LATEST)  # so that nothing connects again by itself
     (new,) = start(new="current")
     ask_all([old, new], "mixed_values:same", None)
+    new.ask("otpy.node:connect", old.name)
+    new.ask("otpy.node:disconnect", old.name)
+    eventually(lambda: old.ask("otpy.node:list_", "connected") == [])
     when, why = new.ask("mixed_values:refusal", old.name, what)
     assert when == "later"
     assert reason in why

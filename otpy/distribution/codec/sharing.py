@@ -16,7 +16,7 @@ Such *rigid* objects are made first, and the containers in them become blanks in
 
 import enum
 from collections import defaultdict, deque
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from typing import Any
 
@@ -74,7 +74,7 @@ def _fields(layout: Layout) -> Callable[[list[Any]], Iterable[Any]]:
 def kind_of(kind: type[Any]) -> Kind | None:
     """Describe a class; None if its instances are plain values, whose identity does not count."""
     if kind in _SEQUENCES or kind in _MAPPINGS:
-        mutable = not issubclass(kind, Hashable)
+        mutable = vars(kind).get("__hash__") is None
         children = chain.from_iterable if kind in _SEQUENCES else _keys_and_values
         return Kind(children, mutable, not mutable, mutable)
     if kind is bytearray or (is_array(kind) and kind.__name__ == "ndarray"):

@@ -6,7 +6,7 @@ that this node does not know can be dropped, although its class is unknown, too.
 """
 
 import enum
-from collections import defaultdict, deque
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
@@ -286,9 +286,8 @@ def _made_collection(reader: Unpacking, items: list[Any]) -> Any:
         return reader.miss(DecodeError(f"this version of Python has no {shown(name):.40}"))
     if type_of(content) is not (list if kind is deque else dict):
         raise DecodeError(f"a {name} of a {type_of(content).__name__}")
-    if kind is deque:
-        return COLLECTIONS[name](content, option)
-    return defaultdict(option, content) if kind is defaultdict else kind(content)
+    arguments = {"deque": (content, option), "defaultdict": (option, content)}
+    return COLLECTIONS[name](*arguments.get(name, (content,)))
 
 
 def _made_array(reader: Unpacking, items: list[Any]) -> Any:
