@@ -188,7 +188,7 @@ MODULES = [
         Elections Failure Machine MachineEvent MaybeDone MemoryStore Meta Monitor NewVersion
         NotDone ProcessDown Raft RaftError RaftStoreError ReadLog Rejected ReleaseCursor Replied
         SendMessage Started Step TimedOut Timer Timings add_member aux_command cast_aux_command
-        child_spec consistent_query delete_cluster force_delete_server force_shrink_to
+        child_spec consistent_query delete_cluster fail_command force_delete_server force_shrink_to
         key_metrics leader_query leave_and_delete_server local_query lookup_leader members
         members_info pipeline_command process_command remove_member replace_member
         restart_server start start_cluster start_link stop_server transfer_leadership
@@ -372,7 +372,8 @@ MODULES = [
     (
         aio.ra,
         """
-        add_member aux_command consistent_query delete_cluster force_delete_server force_shrink_to
+        add_member aux_command consistent_query delete_cluster fail_command force_delete_server
+        force_shrink_to
         key_metrics leader_query leave_and_delete_server local_query members members_info
         process_command remove_member replace_member restart_server start start_cluster
         start_link stop_server
@@ -459,7 +460,8 @@ MODULES = [
         testing,
         """
         Cluster ClusterFailed ClusterSimulation Disk Drill DrillFailed DrillStore Proxy Reports
-        Simulation SimulationFailed Tally assert_receive assert_received capture_log catch_exit disk
+        Simulation SimulationFailed Tally assert_deterministic
+        assert_receive assert_received capture_log catch_exit disk
         eventually record recording refute_receive refute_received simulate with_log
         """,
     ),

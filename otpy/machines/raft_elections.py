@@ -91,9 +91,11 @@ class Elections(State):
         names = [name for name in self.members.names if name != self.me]
         self.peers = {name: Progress(following, self.now) for name in names}
         if self.log.last == 0:
-            self.first = self.append([(self.term, MEMBERS, pack(self.members))])
+            # Readers of a ``Membership`` ignore the third item.
+            data = pack((self.members.voters, self.members.joining, self.greeting))
+            self.first = self.append([(self.term, MEMBERS, data)])
         else:
-            self.first = self.append([(self.term, NOTHING, b"")])
+            self.first = self.append([(self.term, NOTHING, self.greeting)])
         self.beat_at = self.now
 
     # Messages.

@@ -235,6 +235,7 @@ class State:
         "effects",
         "elect_at",
         "first",
+        "greeting",
         "handed",
         "handing",
         "heard",
@@ -299,6 +300,7 @@ class State:
         self.elect_at = float("inf")
         self.reported: tuple[Role, int, str | None] = ("follower", self.term, None)
         self.handed = stored.snapshot.index  # the last entry that was given to ``Apply``
+        self.greeting = b""  # the data of the first entry of each term that the member leads
         # Candidates.
         self.votes: set[str] = set()
         self.poll: int = 0

@@ -24,7 +24,7 @@ from typing import Any, NamedTuple, get_args
 
 from otpy.behaviours import gen_server
 from otpy.behaviours.child_spec import ChildSpec
-from otpy.distribution.codec import encode_released
+from otpy.distribution.codec import as_released, encode_stored
 from otpy.machines.raft_membership import Vote
 from otpy.machines.raft_messages import NEVER, pack
 from otpy.machines.raft_state import Timings
@@ -47,16 +47,16 @@ from otpy.machines.replicated import (
     TimedOut,
     Timer,
 )
-from otpy.ra._applier import Applied, AuxCommand, MachineEvent, Rejected
+from otpy.ra._applier import Applied, AuxCommand, FailCommand, MachineEvent, Rejected
 from otpy.ra._changes import Changes
 from otpy.ra._election import Elections, Raft
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError, RaftStoreError
+from otpy.ra._formats import for_earlier_release, is_current, write_origin
 from otpy.ra._founding import (
     ClusterSpec,
     Joining,
     check_cluster,
     check_nodes,
-    encoded_setup,
     found_cluster,
 )
 from otpy.ra._health import SERVER
@@ -65,6 +65,7 @@ from otpy.ra._member import (
     GoOnAlone,
     ListMembers,
     Pipeline,
+    Piping,
     ReadIndex,
     Stand,
     Transfer,
@@ -156,7 +157,7 @@ def _options(
         folder, simulated = checked_path("data_dir", data_dir), current().node.own(Folders).open
         data_dir = SqliteStore(folder) if simulated is None else simulated(folder)
     data_dir.any_node = any(isinstance(one.nodes, int) for one in clusters)
-    joining = {one.name: Joining(one, encoded_setup(one.machine, one.config)) for one in clusters}
+    joining = {one.name: Joining(one, write_origin(one.machine, one.config)) for one in clusters}
     return Options(data_dir, timings or Timings(), {name: one.run for name, one in joining.items()})
 
 
@@ -204,7 +205,7 @@ def start_cluster(
     check_seconds("timeout", timeout)
     check_cluster(cluster, machine)
     check_nodes(nodes)
-    started = found_cluster(cluster, encoded_setup(machine, config), nodes, timeout)
+    started = found_cluster(cluster, write_origin(machine, config), nodes, timeout)
     return Started(started, [node for node in nodes if node not in started])
 
 
@@ -308,10 +309,32 @@ def pipeline_command(server: Server, command: Any, correlation: Any = None) -> N
     """
     member = _member_of(server)
     me = current()
-    request = Pipeline(
-        encoded_command(command), me.pid, encode_released(correlation, "correlation")
-    )
-    gen_server.cast(member, request if me.node.renamed else pack(request))
+    body, tag = encoded_command(command), encode_stored(correlation, "correlation")
+    if is_current(me.node, member.node):
+        request = Piping(b"", me.pid, tag, body)
+    else:  # the node runs an earlier release, or is not connected yet
+        request = Piping(for_earlier_release(body), me.pid, as_released(tag), body)
+    if me.node.renamed:
+        gen_server.cast(member, Pipeline(request.body or body, me.pid, request.correlation))
+    else:
+        gen_server.cast(member, pack(request))
+
+
+def fail_command(server: Server, index: int, *, timeout: float = 5.0) -> None:
+    """Declare a command failed at which the leader has stopped, so that the cluster goes on.
+
+    The leader's report names this call if ``apply`` raises on a command that an earlier leader with
+    other code may have answered. If that leader did answer it, the command is lost.
+
+    Raises ``NotDone``: "not_undecided" if the leader does not wait at this index, and
+    "has_succeeded" if a member knows that the command has succeeded.
+    """
+    check_may_wait("ra.fail_command")
+    if not is_whole(index, 1):
+        raise BadArgument(f"index={shown(index)}; expected an int of at least 1")
+    answer = ask(members_of(server), FailCommand(index), timeout)
+    if answer[:2] != ("done", "ok"):
+        raise NotDone(answer[1] if answer[0] == "done" else answer[0])
 
 
 # Queries.
@@ -537,7 +560,8 @@ def key_metrics(server: Server) -> dict[str, Any]:
     """Return role, term, leader and indexes of a member, also while it is busy.
 
     ``busy`` names the command or query that its machine runs now, and for how many seconds.
-    ``slow`` names the latest one that took longer than 0.1 s.
+    ``slow`` names the latest one that took longer than 0.1 s. ``stopped`` says why the member
+    applies no commands, or is None. ``format`` is 1 until no member runs otpy 0.2 any more, then 2.
 
     Raises ``NotDone`` if the member does not run.
     """
@@ -590,6 +614,7 @@ __all__ = [
     "child_spec",
     "consistent_query",
     "delete_cluster",
+    "fail_command",
     "force_delete_server",
     "force_shrink_to",
     "key_metrics",

@@ -7,15 +7,18 @@ On the leader it also does what the machine wants: it sends messages, and turns 
 of monitored processes into commands. Timers and monitors are part of the replicated state, so the
 next leader goes on with them.
 
-When the member is stopped in order, the process writes a checkpoint. A restart then applies nothing
+A committed entry waits here until its result is known to be the same on all members: see
+``_agreement.py``.
+
+When the member stops gracefully, the process writes a checkpoint. A restart then applies nothing
 again.
 """
 
 import contextlib
-import re
+import logging
 import zlib
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections import defaultdict, deque
+from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -24,17 +27,25 @@ import msgspec
 from otpy.behaviours import gen_server
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok
-from otpy.distribution.codec import PLAIN, DecodeError, decode, encode_released
+from otpy.distribution.codec import (
+    PLAIN,
+    DecodeError,
+    decode,
+    decode_exact,
+    encode_released,
+    encode_stored,
+)
+from otpy.machines.raft_commands import BOOKKEEPING, Command, read_command, read_verdict
 from otpy.machines.raft_log import Log, Snapshot
 from otpy.machines.raft_messages import COMMAND, MEMBERS, Entry, pack, read_membership
 from otpy.machines.raft_state import Timings
 from otpy.machines.replicated import (
+    LATER,
     AppendCommand,
     Aux,
     AuxMeta,
     Call,
     Checkpoint,
-    Command,
     Demonitor,
     Failure,
     Machine,
@@ -42,6 +53,7 @@ from otpy.machines.replicated import (
     MachineTooOld,
     Monitor,
     Outcome,
+    Raised,
     ReadLog,
     ReleaseCursor,
     Replicated,
@@ -51,15 +63,19 @@ from otpy.machines.replicated import (
     checked_effects,
     checked_result,
     error_text,
-    read_command,
 )
 from otpy.ra._addresses import Addresses
+from otpy.ra._agreement import Agreement, stopped_problem
 from otpy.ra._backlog import Backlog, Writable
 from otpy.ra._checkpoints import MAX_CHECKPOINTS, Checkpoints
+from otpy.ra._formats import Origin, for_earlier_release, is_current
+from otpy.ra._unchanged import Analysis
+from otpy.ra._watches import TimerDue, Watches
 from otpy.runtime import process
 from otpy.runtime._current import current, ends_caller
 from otpy.runtime.delivery import Together
 from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From
 from otpy.terms.errors import BadArgument, CallExit, CallTimeout, NotSendable
 from otpy.terms.messages import Down, NodeDown, NodeUp
@@ -77,8 +93,6 @@ SLOW_COMMAND = 0.1  # seconds from which on the metrics name a command or query
 READ_TIMEOUT = 2.0  # seconds for a read from the log of the own member
 STOP_TIMEOUT = 5.0  # seconds for the last command and the checkpoint when a member is stopped
 EOL = ("shutdown", "eol")  # the reason of a member whose cluster is deleted
-# The encoding of every value that needs a class is an array, and has one of three tags in it.
-CLASSES = re.compile(rb"[\x90-\x9f\xdc\xdd][^\x08-\x0a]*[\x08-\x0a]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,6 +152,7 @@ read_answers: Callable[[bytes], tuple[str | None, Answers]] = msgspec.msgpack.De
     tuple[str | None, Answers]
 ).decode
 NOTHING = encode_released(None)
+read_copy = msgspec.msgpack.Decoder(tuple[int, int, bytes, bytes]).decode
 
 
 def send_if_connected(to: Any, message: Any) -> None:
@@ -157,7 +172,7 @@ def own_copy(value: Any) -> Any:
     if type(value) in PLAIN:
         return value
     try:
-        return decode(encode_released(value))
+        return decode(encode_stored(value))
     except (NotSendable, DecodeError):
         return value  # only a process of this node can get it
 
@@ -169,6 +184,7 @@ class Batch(msgspec.Struct):
     entries: list[Entry]
     leads: bool
     callers: dict[int, Caller | None] = {}
+    commands: list[Command | None] = []  # the entries as the applier has read them
 
 
 @dataclass(slots=True)
@@ -189,6 +205,14 @@ class AuxCommand:
 
 
 @dataclass(frozen=True, slots=True)
+class FailCommand:
+    """Declare a command failed about which the leader cannot decide."""
+
+    index: int
+    caller: From | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class ReadEntries:
     """Ask the member for commands of its log; it answers with None if one of them is gone."""
 
@@ -205,19 +229,26 @@ class ReadEntries:
 class Activity:
     """The present work of a member's machine. Any thread may read it."""
 
-    __slots__ = ("began", "failed", "slow", "what")
+    __slots__ = ("began", "failed", "settled", "slow", "stopped", "what")
 
     def __init__(self) -> None:
         self.what: Any = None  # an index with its entry, a function, or None
         self.began = 0.0
         self.slow: tuple[str, float] | None = None  # the latest that took long, and its seconds
         self.failed = "none"  # the latest command that failed, and why
+        self.settled = -1  # the last entry that was applied; -1 as long as the cluster has format 1
+        self.stopped: str | None = None  # why the member applies no commands
 
-    def metrics(self, now: float) -> dict[str, tuple[str, float] | None]:
-        """Return the present command or query, and the latest that took long."""
+    @property
+    def format(self) -> int:
+        """The format of the cluster."""
+        return 1 if self.settled < 0 else 2
+
+    def metrics(self, now: float) -> dict[str, Any]:
+        """Return the present command or query, the latest that took long, and why it stands."""
         what, began = self.what, self.began
         busy = None if what is None else (activity_text(what), max(0.0, now - began))
-        return {"busy": busy, "slow": self.slow}
+        return {"busy": busy, "slow": self.slow, "stopped": self.stopped, "format": self.format}
 
     def note(self, what: Any, seconds: float) -> None:
         """Keep a command or query that took long."""
@@ -243,6 +274,7 @@ class Lead:
 
     leads: bool
     leader: str | None
+    term: int
 
 
 @dataclass(slots=True)
@@ -255,27 +287,15 @@ class Taken:
 
 @dataclass(slots=True)
 class Event:
-    """A command that the leader makes, for the member. ``kind`` is as in ``Command``."""
+    """A command that the leader makes, for the member. ``kind`` is as in ``Command``.
+
+    With a ``term`` it is dropped unless the member still leads in that term.
+    """
 
     kind: str
-    value: Any
+    body: bytes
     caller: Piped | None = None
-
-
-@dataclass(slots=True)
-class Digest:
-    """A checksum of the state after ``index``, for the member."""
-
-    index: int
-    digest: int
-
-
-@dataclass(frozen=True, slots=True)
-class TimerDue:
-    """A timer of the machine, due at this time."""
-
-    name: Any
-    due: float
+    term: int = 0
 
 
 @dataclass(slots=True)
@@ -284,11 +304,11 @@ class Setup:
 
     cluster: str
     member: Pid
-    machine: type[Machine[Any]]
-    config: Any
-    version: int  # of the machine, when the cluster was started
+    origin: Origin
+    code: bytes  # the digest of the machine's code
     snapshot: Snapshot  # or a later checkpoint
-    replayed: int  # the last entry that was applied before the restart
+    is_checkpoint: bool
+    replayed: int  # the last entry that was committed before the restart
     uid: str
     checkpoints: Checkpoints
     activity: Activity
@@ -307,33 +327,39 @@ class Applier(GenServer["Applying"]):
     def handle_cast(self, request: Any, state: "Applying") -> None:
         match request:
             case Batch():
-                state.apply(request)
+                state.receive(request)
             case Query():
                 state.query(request)
             case AuxCommand():
                 state.run_aux(request)
             case Snapshot():
-                state.load(request)
-            case Lead(leads, leader):
-                state.leader = leader
-                state.lead(leads)
+                state.install(request)
+            case Lead():
+                state.role_changed(request)
+            case FailCommand(index, From() as caller):
+                state.reply(caller, ("done", state.agreement.fail_by_hand(index), state.leader))
+            case (str(), *_):
+                state.agreement.hear(request)
             case _:
                 pass
 
     def handle_info(self, message: Any, state: "Applying") -> None:
         match message:
             case Down(ref, _, reason):
-                state.down(ref, reason)
+                state.watches.down(ref, reason)
             case Writable(node):
                 state.backlog.resume(node)
             case TimerDue():
-                state.due(message)
+                state.watches.due(message)
             case NodeUp(node):
-                state.node_changed(node, True)
+                state.watches.node_changed(node, True)
             case NodeDown(node):
-                state.node_changed(node, False)
+                state.watches.node_changed(node, False)
+                state.agreement.node_down(node)
             case "tick":
                 state.tick()
+            case "check":
+                state.agreement.check()
             case _:
                 pass
 
@@ -341,7 +367,7 @@ class Applier(GenServer["Applying"]):
         if reason == EOL:
             state.want("state_enter", lambda machine: machine.state_enter("eol", state.state))
         elif reason == SHUTDOWN:
-            state.take_checkpoint()
+            state.take_checkpoint(again=state.agreement.seal() and bool(state.queue))
 
 
 def answer_of(reply: Any) -> tuple[str, Any]:
@@ -360,53 +386,62 @@ def end(applier: Pid, reason: Any) -> None:
         gen_server.stop(applier, reason, STOP_TIMEOUT)
 
 
-def why_unreadable(body: bytes) -> str | None:
-    """Return why a command cannot be read on this node, or None.
-
-    A command in the log that no member can read would stop the whole cluster.
-    """
-    if CLASSES.match(body):
-        try:
-            decode(body)
-        except DecodeError as error:
-            return f"the leader cannot read the command: {error}"
-    return None
-
-
 class Applying:
-    """The replicated state, the queries that wait, and what the leader does for the machine."""
+    """The replicated state, the entries and queries that wait, and what the leader does."""
 
     def __init__(self, setup: Setup) -> None:
-        self.cluster, self.member = setup.cluster, setup.member
+        self.cluster, self.member, self.origin = setup.cluster, setup.member, setup.origin
         self.node = current().node
-        self.replicated = Replicated(
-            setup.machine(), setup.config, encode_released, decode, setup.version
-        )
+        self.activity = setup.activity
+        stopped_problem(self.node, self.cluster).clear()
+        with self.reporting_old_code(0):
+            self.replicated = Replicated(
+                self.origin.machine(),
+                LATER,
+                encode_stored,
+                decode_exact,
+                self.origin.version,
+                encode_released,
+            )
         self.replicated.ends_caller = ends_caller
+        self.replicated.changed_nothing = self.analysis = Analysis()
+        self.verdicts = self.replicated.verdicts
+        self.agreement = Agreement(self, setup.code)
+        self.watches = Watches(self.replicated, self.propose_value)
+        self.queue: deque[Batch] = deque()  # with entries that are committed, and not yet applied
+        self.unread: Snapshot | None = None  # the snapshot that they follow, if it cannot be read
+        self.offered: Snapshot | None = None  # the leader's state, for a member that has stopped
+        self.skipped: set[int] = (
+            set()
+        )  # commands that have failed, until their verdicts are applied
+        self.loaded = 0  # the index of the last snapshot that was read
+        self.diverged = False  # the state is wrong
         self.term = 0
-        self.leads = False
+        self.leads = False  # it leads, and has applied all entries of earlier terms
         self.leader: str | None = None
         self.waiting: list[Query] = []
         self.backlog = Backlog(self.cluster)
-        self.monitors: dict[Pid | str, Ref | None] = {}  # None for a node, which needs no monitor
         self.ticks = False
-        current().node.connections.watch(current())
-        self.timers: dict[Any, tuple[float, Ref]] = {}
+        self.node.connections.watch(current())
         self.weight = 0
+        self.progress_at = 0.0  # when an entry was applied last
         self.snapshot_entries = setup.timings.snapshot_entries
         self.snapshot_bytes = setup.timings.snapshot_bytes
         self.replayed = setup.replayed
         self.members = setup.snapshot.members  # as of the last applied entry
         self.addresses = setup.addresses
         self.uid, self.checkpoints = setup.uid, setup.checkpoints
-        self.activity = setup.activity
         self.covered = 0  # the last entry that a snapshot or checkpoint covers
         self.copies: set[type[MachineEffect]] = set()  # copies of the state that the machine wants
         self.cursor = 0  # the greatest index of a ``ReleaseCursor``
-        self.wants = False  # the latest batch may have changed timers or monitors
+        self.outdated = False  # the log has commands in format 1, and the cluster format 2
         self.spreads = False  # another member must act on what was applied
-        if setup.snapshot.data:
-            self.load(setup.snapshot)
+        if self.origin.format == 2:
+            self.replicated.use_format_2()
+        if setup.is_checkpoint:
+            self.load(setup.snapshot)  # if this raises, the member starts with its log
+        else:
+            self.install(setup.snapshot)
         self.aux = self.replicated.machine.init_aux(self.cluster)
         self.keep_ticking()
 
@@ -415,63 +450,203 @@ class Applying:
         """The replicated state."""
         return self.replicated.state
 
-    def load(self, snapshot: Snapshot) -> None:
-        """Replace the state by that of a snapshot."""
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        """The nodes of the members, as of the last applied entry."""
+        return self.addresses.nodes_of(self.members.names)
+
+    @contextlib.contextmanager
+    def reporting_old_code(self, index: int) -> Generator[None, None, None]:
+        """Report it if the member ends because the cluster uses a newer version of the machine."""
         try:
-            self.replicated.load(snapshot.data)
-        except (DecodeError, MachineTooOld) as error:
-            self.report_unreadable(snapshot.index, error)
+            yield
+        except MachineTooOld as error:
+            self.report_old_code(index, error)
             raise
-        self.term, self.weight = snapshot.term, 0
-        self.members, self.covered = snapshot.members, snapshot.index
+
+    def report_old_code(self, index: int, error: MachineTooOld) -> None:
+        """Report that the member needs a newer version of the machine."""
+        stopped_problem(self.node, self.cluster).report(
+            f"{self.cluster}: this member cannot go on at the entry {index}: {error}. It stays "
+            "down until its node is started with that code; if the node has it already, then call "
+            f"ra.restart_server({self.cluster!r})",
+            logging.CRITICAL,
+        )
+
+    def stop_unreadable(self, index: int, what: str, error: DecodeError) -> None:
+        """Stop at a value for which this node lacks the code."""
+        self.agreement.stop(
+            index,
+            f"{what} cannot be read: {error}. Nothing is lost, and the member goes on as soon as "
+            "this node has the code",
+        )
+
+    # Snapshots that arrive.
+
+    def install(self, snapshot: Snapshot) -> None:
+        """Go on from a snapshot, in place of the entries that wait; or stop until it is read."""
+        if snapshot is not self.unread:
+            self.queue.clear()
+            self.verdicts.received, self.members = snapshot.index, snapshot.members
+        self.agreement.raised = None
+        try:
+            with self.reporting_old_code(snapshot.index):
+                self.load(snapshot)
+        except DecodeError as error:
+            self.unread = snapshot
+            self.stop_unreadable(
+                snapshot.index, "the snapshot" if snapshot.data else "config", error
+            )
+
+    def load(self, snapshot: Snapshot) -> None:
+        """Replace the state by that of a snapshot. Raises ``DecodeError`` without a change."""
+        if snapshot.data:
+            self.replicated.load(snapshot.data)
+        else:
+            self.replicated.begin(decode_exact(self.origin.config))
+        self.verdicts.received = max(self.verdicts.received, snapshot.index)
+        self.verdicts.forget_until(snapshot.index)
+        self.term, self.weight, self.members = snapshot.term, 0, snapshot.members
+        self.covered = self.loaded = snapshot.index
+        self.unread, self.diverged = None, False
+        self.publish()
+        self.agreement.go_on()
         self.answer_waiting()
 
-    def apply(self, batch: Batch) -> None:
-        """Apply entries, and answer their callers."""
-        self.activity.began, self.wants = self.node.clock.now(), False
+    def send_copy(self, member: str) -> None:
+        """Send the state to a member that cannot apply a command."""
+        if self.replicated.format == 2 and (data := self.saved()) is not None:
+            copy = pack((self.replicated.index, self.term, pack(self.members), data))
+            to = At(self.cluster, member)
+            self.backlog.send(member, send_if_connected, to, ("ra_copy", self.uid, copy))
+
+    def adopt(self, data: bytes) -> None:
+        """Go on from the leader's state, in place of commands that this member cannot apply."""
+        try:
+            index, term, members, state = read_copy(data)
+            if not self.agreement.stopped or index <= max(self.replicated.index, self.unread_index):
+                return
+            self.offered = Snapshot(index, term, read_membership(members), state)
+        except ValueError:
+            return  # no member has sent that
+        self.advance()
+
+    @property
+    def unread_index(self) -> int:
+        """The index of the snapshot that cannot be read, or 0."""
+        return 0 if self.unread is None else self.unread.index
+
+    def take_offered(self, copy: Snapshot) -> None:
+        """Load the leader's state, now that the own log has its last entry."""
+        self.offered = None
+        if self.agreement.stopped and copy.index > max(self.replicated.index, self.unread_index):
+            try:
+                self.load(copy)
+            except (DecodeError, MachineTooOld):
+                return  # the member has said which code it lacks
+            text = "%s: this member goes on from the leader's state after the entry %d"
+            LOG.warning(text, self.cluster, copy.index)
+            self.covered = 0
+            self.copy_state()
+
+    # Entries.
+
+    def receive(self, batch: Batch) -> None:
+        """Take committed entries, and apply them as far as their results are settled."""
+        batch.commands = self.verdicts.receive(batch.first, batch.entries)
+        self.queue.append(batch)
+        self.advance()
+
+    def retry(self) -> None:
+        """Try again what has stopped the member."""
+        if self.unread is not None:
+            self.install(self.unread)
+        self.advance(again=True)
+
+    def advance(self, again: bool = False) -> None:
+        """Apply the entries that wait, and answer their callers. ``again``: even if stopped."""
+        agreement, queue, replicated = self.agreement, self.queue, self.replicated
+        if agreement.term and not agreement.deciding:
+            agreement.deciding = agreement.term in self.verdicts.codes
+        if self.offered is not None and self.offered.index <= self.verdicts.received:
+            self.take_offered(self.offered)
+        before = replicated.index
+        held = (agreement.stopped or agreement.raised) and not again
+        usable = self.unread is None and not self.diverged
+        if queue and usable and (not held or before + 1 in self.verdicts.failed):
+            self.apply_queue()
+        if replicated.index != before:
+            self.finish()
+        agreement.after_applying(bool(queue), bool(self.waiting))
+
+    def apply_queue(self) -> None:
+        """Apply entries until one has to wait."""
+        agreement, queue, replicated = self.agreement, self.queue, self.replicated
+        self.activity.began = self.node.clock.now()
         piped: Replies = {}
-        if len(batch.entries) == 1:  # its answer leaves at once, before the rest of the work
-            self.apply_some(batch, 0, piped)
-        else:
-            at = 0
-            while at < len(batch.entries):
+        while queue and not self.diverged:
+            batch = queue[0]
+            at = replicated.index + 1 - batch.first
+            if at >= len(batch.entries):
+                queue.popleft()
+                continue
+            if len(batch.entries) == 1:  # its answer leaves at once, before the rest of the work
+                goes_on = self.apply_some(batch, at, piped)
+            else:
                 with Together():
-                    at = self.apply_some(batch, at, piped)
+                    goes_on = self.apply_some(batch, at, piped)
+            if agreement.compare_index == replicated.index > 0:
+                agreement.share_digest()
+            if not goes_on:
+                break
         self.activity.what = None
         for pid, replies in piped.items():
             self.notify(pid, Applied(self.leader, tuple(replies)))
-        if self.wants or self.timers or self.monitors:
-            self.keep_up()
+
+    def finish(self) -> None:
+        """Do what follows from the entries that were applied."""
+        self.progress_at = self.activity.began
+        self.publish()
         self.answer_waiting()
-        if self.weight >= self.snapshot_bytes:
+        if self.outdated or self.weight >= self.snapshot_bytes:
+            self.outdated = False
             self.copy_state()
         if self.copies or self.cursor:
             self.copy_as_wanted()
         if self.spreads:
             self.spreads = False
+            self.agreement.send(None)
             gen_server.cast(self.member, "spread")
 
-    def apply_some(self, batch: Batch, at: int, piped: Replies) -> int:
-        """Apply a share of a batch, from this place on; return the place of the next share."""
+    def publish(self) -> None:
+        """Let the member write into further commands what is settled."""
+        if self.replicated.format == 2:
+            self.activity.settled = self.replicated.index
+
+    def apply_some(self, batch: Batch, at: int, piped: Replies) -> bool:
+        """Apply a share of a batch, from this place on; return False if an entry has to wait."""
         replicated, activity, clock = self.replicated, self.activity, self.node.clock.now
-        share, callers = batch.entries[at : at + ANSWERS_AT_ONCE], batch.callers
+        agreement, callers, first = self.agreement, batch.callers, batch.first
+        end = min(len(batch.entries), at + ANSWERS_AT_ONCE)
+        if agreement.compare_index >= first + at:
+            end = min(end, agreement.compare_index + 1 - first)
         posted: dict[Pid, Answers] = defaultdict(list)
-        until, index = activity.began + ANSWER_DELAY, batch.first + at
-        for index, (term, kind, data) in enumerate(share, batch.first + at):
-            self.term = term
-            if kind != COMMAND:
-                if kind == MEMBERS:
-                    self.members = read_membership(data)
-                replicated.index = index
+        until, goes_on = activity.began + ANSWER_DELAY, True
+        for index in range(first + at, first + end):
+            term, kind, data = batch.entries[index - first]
+            command = batch.commands[index - first]
+            if command is None:
+                self.pass_entry(index, term, kind, data)
                 continue
-            self.weight += len(data)
             activity.what = (index, data)
-            command = read_command(data)
-            try:
-                outcome = replicated.apply(index, term, command)
-            except (DecodeError, MachineTooOld) as error:
-                self.report_unreadable(index, error)
-                raise
+            outcome = self.outcome_of(index, term, command)
+            if outcome is None:
+                goes_on = False
+                break
+            self.term = term
+            self.weight += len(data)
+            if command.settled < 0 and replicated.format == 2:
+                self.outdated = True
             caller = callers.get(index)
             if command.answer:
                 caller = self.chosen(command.answer, caller, index > self.replayed)
@@ -481,20 +656,84 @@ class Applying:
                 if not answered and batch.leads and index > self.replayed:
                     self.report_failure(index, data, outcome.reply)
             if command.kind or outcome.effects:
-                self.follow_up(command, outcome.effects, batch.leads, index > self.replayed)
+                self.follow_up(command, outcome, batch.leads, index > self.replayed)
             if not index % self.snapshot_entries:
                 self.copy_state(compare=True)
             now = clock()
             if now - activity.began > SLOW_COMMAND:
                 activity.note((index, data), now - activity.began)
             activity.began = now
-            if now > until:
+            if now > until or self.diverged:
                 break
         for courier, answers in posted.items():
+            if not is_current(self.node, courier.node):
+                answers = [(tag, what, for_earlier_release(data)) for tag, what, data in answers]
             self.backlog.send(
                 courier.node, send_if_connected, courier, pack((self.leader, answers))
             )
-        return index + 1 - batch.first
+        return goes_on
+
+    def pass_entry(self, index: int, term: int, kind: int, data: bytes) -> None:
+        """Apply an entry that is no command: a change of members, or the first of a leader."""
+        opens, self.replicated.index, self.term = term != self.term, index, term
+        if kind == MEMBERS:
+            self.members = read_membership(data)
+        if opens:
+            self.verdicts.forget_before(term)
+            self.lead(term == self.agreement.term)
+        self.agreement.upgrade()
+
+    def outcome_of(self, index: int, term: int, command: Command) -> Outcome | None:
+        """Apply a command; return None if it has to wait."""
+        replicated, verdicts, agreement = self.replicated, self.verdicts, self.agreement
+        try:
+            if replicated.format == 1:
+                outcome = replicated.apply(index, term, command)
+            elif index in verdicts.failed:
+                outcome = replicated.fail(index, term, command, verdicts.failed[index])
+                self.skipped.add(index)
+            elif agreement.deciding or index <= verdicts.settled or command.kind in BOOKKEEPING:
+                outcome = replicated.attempt(index, term, command)
+            else:
+                return None
+        except Raised as raised:
+            agreement.raised = (index, term, raised.with_traceback(None))
+            self.report_rebuild(raised)
+            return None
+        except DecodeError as error:
+            if agreement.deciding and index > verdicts.settled and replicated.format == 2:
+                agreement.raised = (index, term, Raised(error_text(error), True, False))
+            else:
+                self.stop_unreadable(index, "the command", error)
+            return None
+        except MachineTooOld as error:
+            self.report_old_code(index, error)
+            raise
+        if agreement.raised or agreement.stopped:
+            agreement.go_on()
+        return outcome
+
+    def report_rebuild(self, raised: Raised) -> None:
+        """Say how to make a failed command cheap, if building the state again took long."""
+        seconds = self.node.clock.now() - self.activity.began
+        if raised.rebuilt and seconds > SLOW_COMMAND:
+            LOG.warning(
+                "%s: apply raised %s, and building the state again took %.1f s, because %s may "
+                "have changed it before. Raise before any change, and set raises_before_changes "
+                "= True if the machine does",
+                self.cluster,
+                raised.error,
+                seconds,
+                self.analysis.doubt or "apply",
+            )
+
+    def diverge(self, index: int, why: str) -> None:
+        """Stop for good, because the state is wrong. A restart then applies the log again."""
+        self.diverged = True
+        self.forget(self.replicated.index)
+        replace = f"ra.replace_member({self.cluster!r}, {self.node.name!r})"
+        why += f". If a restart with the right code does not help, call on another node: {replace}"
+        self.agreement.stop(index, why, retries=False)
 
     def answer_command(
         self, caller: Caller, outcome: Outcome, posted: dict[Pid, Answers], piped: Replies
@@ -510,8 +749,10 @@ class Applying:
                 what, value = answer_of(outcome.reply)
                 posted[caller.courier].append((caller.tag, what, encode_released(value)))
         elif isinstance(caller, From):
-            if outcome.data:
-                self.reply(caller, pack((self.leader, outcome.data)))
+            if data := outcome.data:
+                if not is_current(self.node, caller.pid.node):
+                    data = for_earlier_release(data)
+                self.reply(caller, pack((self.leader, data)))
             else:
                 self.answer(caller, outcome.reply)
         elif caller.correlation is None:
@@ -520,30 +761,51 @@ class Applying:
             piped.setdefault(caller.pid, []).append((caller.correlation, own_copy(outcome.reply)))
         return True
 
-    def follow_up(
-        self, command: Command, effects: Sequence[MachineEffect], leads: bool, new: bool
-    ) -> None:
-        """Carry out the effects of a command, and drop the monitor or timer that led to it."""
-        self.wants = True
-        if command.kind:
-            self.forget_cause(command)
-        self.do_all(effect for effect in effects if self.is_mine(effect, leads, new))
+    def follow_up(self, command: Command, outcome: Outcome, leads: bool, new: bool) -> None:
+        """Carry out the effects of a command, and what follows from its kind."""
+        kind = command.kind
+        if kind == "failed":
+            self.check_verdict(read_verdict(command.body)[0])
+        elif kind == "version":
+            self.note_conversion(outcome.reply)
+        elif kind in ("down", "timeout") and self.leads:
+            self.watches.renew(kind, decode(command.body)[0])
+        for effect in outcome.effects:
+            if isinstance(effect, Timer):
+                self.watches.update_timer(effect.name)
+            elif isinstance(effect, (Monitor, Demonitor)):
+                if isinstance(effect, Demonitor):
+                    self.watches.drop_monitor(effect.pid)  # a new one may follow
+                self.watches.update_monitor(effect.pid)
+            elif self.is_mine(effect, leads, new):
+                self.do(effect)
+
+    def check_verdict(self, index: int) -> None:
+        """Stop if this member has applied a command that a later leader has declared failed."""
+        self.verdicts.failed.pop(index, None)
+        self.agreement.proposed.discard(("failed", index))
+        if index > self.loaded and index not in self.skipped:
+            self.diverge(index, "it has applied the command, which has failed on a later leader")
+        self.skipped.discard(index)
+
+    def note_conversion(self, reply: Any) -> None:
+        """Report it if ``apply`` has raised on ``NewVersion``."""
+        problem = Problem(self.node, LOG, "raft_version", self.cluster)
+        if isinstance(reply, Failure) and self.replicated.format == 2:
+            problem.report(
+                f"The Raft cluster {self.cluster!r} stays at version {self.replicated.version} of "
+                f"its machine, because apply raised on NewVersion: {reply.error}. The state is "
+                "unchanged; deploy a corrected conversion",
+                logging.ERROR,
+            )
+        else:
+            problem.clear()
+        self.keep_ticking()
 
     def report_failure(self, index: int, data: bytes, failure: Failure) -> None:
         """Report a command that failed, and whose failure nobody else learns."""
         what = activity_text((index, data))
         LOG.error("%s: %s has failed: %s", self.cluster, what, failure.error)
-
-    def report_unreadable(self, index: int, error: Exception) -> None:
-        """Report a command or a snapshot that this node cannot use, as it lacks the code."""
-        LOG.critical(
-            "%s: this member cannot go on at the entry %d: %s. It stays down until the code is "
-            "there; then call ra.restart_server(%r)",
-            self.cluster,
-            index,
-            text_of(error),
-            self.cluster,
-        )
 
     def chosen(self, answer: bytes, caller: Caller | None, new: bool) -> Caller | None:
         """Return the caller if this member answers it, because that was chosen or no other can."""
@@ -586,8 +848,10 @@ class Applying:
         """
         keeps_log = self.replicated.machine.keeps_log
         data = self.take_checkpoint() if keeps_log else self.take_snapshot()
-        if compare and data is not None:
-            gen_server.cast(self.member, Digest(self.replicated.index, zlib.crc32(data)))
+        if compare and self.replicated.format == 2:
+            self.agreement.compare_if_due(self.node.clock.now(), anyway=True)
+        elif compare and data is not None:
+            self.agreement.share_checksum(self.replicated.index, zlib.crc32(data))
 
     def copy_as_wanted(self) -> None:
         """Take the copies that the machine has asked for, one for many requests."""
@@ -601,19 +865,29 @@ class Applying:
             self.cursor = 0
 
     def saved(self) -> bytes | None:
-        """Return a copy of everything; None if it cannot be encoded."""
+        """Return a copy of everything; None if it cannot be encoded, or is not to be kept."""
         self.weight = 0
-        try:
-            return self.replicated.save()
-        except Exception as error:  # noqa: BLE001 - the class of a value may raise anything
-            index, text = self.replicated.index, text_of(error)
-            LOG.error(
-                "%s: the state after the entry %d cannot be stored, so the log grows: %s",
-                self.cluster,
-                index,
-                text,
-            )
+        if self.diverged or self.unread is not None:
             return None
+        try:
+            data = self.replicated.save()
+        except Exception as error:  # noqa: BLE001 - the class of a value may raise anything
+            self.report_unstorable(error)
+            return None
+        self.report_unstorable(None)
+        return data
+
+    def report_unstorable(self, error: Exception | None) -> None:
+        """Report that the state cannot be encoded; without an error, that it can."""
+        problem = Problem(self.node, LOG, "raft_unstorable", self.cluster)
+        if error is None:
+            problem.clear()
+        else:
+            problem.report(
+                f"{self.cluster}: the state after the entry {self.replicated.index} cannot be "
+                f"stored, so the log grows: {text_of(error)}",
+                logging.ERROR,
+            )
 
     def take_snapshot(self) -> bytes | None:
         """Give the member a copy of the state, which replaces the log up to here."""
@@ -624,10 +898,10 @@ class Applying:
             self.forget(self.covered)
         return data
 
-    def take_checkpoint(self) -> bytes | None:
-        """Write a copy of the state to the disk beside the log, unless there is a newer one."""
+    def take_checkpoint(self, again: bool = False) -> bytes | None:
+        """Write a copy of the state beside the log; ``again``: even if there is one already."""
         index = self.replicated.index
-        if index <= self.covered:
+        if index <= self.covered and not again:
             return None
         data = self.saved()
         if data is not None:
@@ -658,8 +932,13 @@ class Applying:
 
     def query(self, query: Query) -> None:
         """Answer a query now, or when its index is applied."""
+        if self.agreement.stopped:
+            self.refuse(query.caller)
+            return
         if query.index > self.replicated.index:
             self.waiting.append(query)
+            if self.queue and not self.agreement.term:
+                self.agreement.ask(awaited=True)
             return
         activity, clock = self.activity, self.node.clock
         activity.began, activity.what = clock.now(), query.function
@@ -675,6 +954,11 @@ class Applying:
         activity.what, seconds = None, clock.now() - activity.began
         if seconds > SLOW_COMMAND:
             activity.note(query.function, seconds)
+
+    def refuse(self, caller: From) -> None:
+        """Answer that the member has stopped, or with what an earlier release understands."""
+        known = is_current(self.node, caller.pid.node)
+        self.reply(caller, ("stopped", self.agreement.stopped) if known else ("not_member",))
 
     def answer_waiting(self) -> None:
         """Answer the queries whose index is applied now."""
@@ -721,7 +1005,7 @@ class Applying:
                     if not (pid is None or isinstance(pid, Pid)):
                         raise BadArgument("expected a Pid for notify")
                     caller = None if pid is None else Piped(pid, correlation)
-                    gen_server.cast(self.member, Event("", command, caller))
+                    self.propose_value("", command, caller)
                 case Aux(command):
                     self.run_aux(AuxCommand(command))
                 case ReadLog():
@@ -730,10 +1014,8 @@ class Applying:
                     self.cursor = max(self.cursor, index)
                 case Checkpoint() | ReleaseCursor():
                     self.copies.add(type(effect))
-                case Demonitor(target):
-                    self.drop_monitor(target)  # a new one may follow
                 case _:
-                    pass  # timers and monitors: ``keep_up``
+                    pass  # timers and monitors: ``follow_up``
         except BaseException as error:  # a function of the machine may raise anything
             if ends_caller(error):
                 raise
@@ -759,7 +1041,7 @@ class Applying:
         if found is None:
             LOG.warning("%s: not all of %s are in the log", self.cluster, shown(effect.indexes))
             return
-        commands = [decode(read_command(data).body) for data in found]
+        commands = [decode_exact(read_command(data).body) for data in found]
         self.do_all(checked_effects("the function of ReadLog", effect.function(commands)))
 
     @property
@@ -767,13 +1049,32 @@ class Applying:
         """The role as the machine sees it."""
         return "leader" if self.leads else "follower"
 
+    def role_changed(self, change: Lead) -> None:
+        """Note who leads. The machine's leadership begins with the first entry of the term."""
+        self.leader, term = change.leader, change.term if change.leads else 0
+        if term != self.agreement.term:
+            self.lead(False)
+        self.agreement.lead(term, change.leader)
+        self.advance()
+
     def lead(self, leads: bool) -> None:
-        """Begin or cease to keep timers and monitors."""
-        before, self.leads = self.leads, leads
-        self.keep_up()
-        if before != leads:
+        """Begin or cease to do what the machine wants."""
+        if leads != self.leads:
+            self.leads = leads
+            self.watches.lead(leads)
             self.want("state_enter", lambda machine: machine.state_enter(self.role, self.state))
-        self.keep_ticking()
+            self.keep_ticking()
+
+    def propose(self, kind: str, body: bytes, caller: Piped | None = None, term: int = 0) -> None:
+        """Put a command of the leader itself into the log."""
+        gen_server.cast(self.member, Event(kind, body, caller, term))
+
+    def propose_value(self, kind: str, value: Any, caller: Piped | None = None) -> None:
+        """Put a command or an event for the machine into the log."""
+        try:
+            self.propose(kind, self.replicated.encode(value), caller)
+        except NotSendable as error:
+            LOG.error("%s: a command of the machine cannot be stored: %s", self.cluster, error)
 
     def keep_ticking(self) -> None:
         """Call ``tick`` about once a second, if the machine has a use for it here."""
@@ -788,6 +1089,8 @@ class Applying:
         """Call the machine's ``tick`` on the leader, and ``handle_aux`` on every member."""
         self.ticks = False
         self.keep_ticking()
+        if self.agreement.stopped:
+            return
         if self.leads:
             self.want("tick", lambda machine: machine.tick(self.node.clock.wall(), self.state))
         self.run_aux(AuxCommand("tick"))
@@ -821,8 +1124,12 @@ class Applying:
         """Give a command to the machine's ``handle_aux``, and carry out what it returns."""
         machine = self.replicated.machine
         name = f"{type(machine).__qualname__}.handle_aux"
-        names, index = self.members.names, self.replicated.index
+        names, index = self.nodes, self.replicated.index
         meta = AuxMeta(self.cluster, self.role, self.leader, names, index, self.term)
+        if self.agreement.stopped:
+            if request.caller is not None:
+                self.answer(request.caller, Failure(f"the member has {self.agreement.stopped}"))
+            return
         reply: Any
         try:
             result = machine.handle_aux(meta, request.command, self.aux, self.state)
@@ -836,67 +1143,3 @@ class Applying:
         if request.caller is not None:
             self.answer(request.caller, reply)
         self.do_beside_log(name, effects)
-
-    def node_changed(self, name: str, up: bool) -> None:
-        """Make a command of the coming or going of a node that the machine monitors."""
-        if self.leads and name in self.replicated.monitors:
-            gen_server.cast(self.member, Event("node", (name, up)))
-
-    def keep_up(self) -> None:
-        """Compare the timers and monitors of the state with those that run here."""
-        wanted = self.replicated.monitors if self.leads else {}
-        for target in [one for one in self.monitors if one not in wanted]:
-            self.drop_monitor(target)
-        for target in wanted:
-            if target in self.monitors:
-                continue
-            if isinstance(target, Pid):
-                self.monitors[target] = process.monitor(target)
-            else:
-                self.monitors[target] = None
-                here = target == self.node.name
-                self.node_changed(target, here or self.node.connections.sees(target))
-        timers = self.replicated.timers if self.leads else {}
-        for name in [name for name, (due, _) in self.timers.items() if timers.get(name) != due]:
-            self.drop_timer(name)
-        for name, due in timers.items():
-            if name not in self.timers:
-                after = max(0.0, due - self.node.clock.wall())
-                ref = process.send_after(current().pid, TimerDue(name, due), after)
-                self.timers[name] = (due, ref)
-
-    def drop_monitor(self, target: Pid | str) -> None:
-        """End the monitor of a process or node, if there is one."""
-        ref = self.monitors.pop(target, None)
-        if ref is not None:
-            process.demonitor(ref, flush=True)
-
-    def drop_timer(self, name: Any) -> None:
-        """Cancel a timer, if there is one."""
-        if name in self.timers:
-            process.cancel_timer(self.timers.pop(name)[1])
-
-    def forget_cause(self, command: Command) -> None:
-        """Drop the monitor or timer that led to a command: the machine may ask for it again."""
-        what, _ = decode(command.body)
-        if command.kind == "down":
-            self.drop_monitor(what)
-        elif command.kind == "timeout":
-            self.drop_timer(what)
-
-    def down(self, ref: Ref, reason: Any) -> None:
-        """Make a command of the end of a process."""
-        for watched, known in self.monitors.items():
-            if known == ref:
-                try:
-                    encode_released(reason)
-                except NotSendable as error:  # as a process of another node learns it
-                    reason = ("not_sendable", str(error))
-                gen_server.cast(self.member, Event("down", (watched, reason)))
-                return
-
-    def due(self, timer: TimerDue) -> None:
-        """Make a command of a timer that has fired."""
-        known = self.timers.get(timer.name)
-        if known is not None and known[0] == timer.due:
-            gen_server.cast(self.member, Event("timeout", (timer.name, timer.due)))

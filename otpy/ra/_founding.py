@@ -21,11 +21,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from otpy.behaviours import gen_server
-from otpy.distribution.codec import encode_released
 from otpy.machines.raft_messages import Membership
 from otpy.machines.replicated import Machine
 from otpy.ra._changes import Changes, View, why_not_created
 from otpy.ra._errors import NotDone, RaftError
+from otpy.ra._formats import origin_for
 from otpy.ra._health import SERVER
 from otpy.ra._member import ReadIndex, Stand
 from otpy.ra._requests import ask, call_member
@@ -94,15 +94,9 @@ def check_nodes(nodes: Sequence[Any]) -> None:
         raise BadArgument(f"nodes={shown(nodes)}; expected at least one, and each one once")
 
 
-def encoded_setup(machine: type[Machine[Any]], config: Any) -> bytes:
-    """Return the machine of a new cluster as its members store it. Raises ``NotSendable``."""
-    encode_released(machine().init(config), "state")
-    return encode_released((machine, config, machine.version), "config")
-
-
 def _new_birth(cluster: str, setup: bytes, nodes: Sequence[str]) -> Birth:
     uid = f"{current().node.entropy.getrandbits(64):016x}"
-    return Birth(cluster, uid, setup, Membership(tuple(nodes)))
+    return Birth(cluster, uid, origin_for(nodes, setup), Membership(tuple(nodes)))
 
 
 # By one call.

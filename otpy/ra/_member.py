@@ -16,7 +16,6 @@ The core knows members by their names, and everybody else by their nodes: see ``
 """
 
 import logging
-from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
@@ -30,6 +29,7 @@ from otpy.behaviours.results import NoReply, Ok, Stop
 from otpy.distribution.codec import DecodeError, decode, encode_released
 from otpy.machines import replicated
 from otpy.machines.raft import Raft
+from otpy.machines.raft_commands import Command, write_command
 from otpy.machines.raft_log import Snapshot
 from otpy.machines.raft_membership import Vote
 from otpy.machines.raft_messages import Append, Entry, Message, pack, read
@@ -49,9 +49,9 @@ from otpy.machines.raft_state import (
     Timings,
     Write,
 )
-from otpy.machines.replicated import write_command
 from otpy.ra import _events, _health
 from otpy.ra._addresses import Addresses
+from otpy.ra._agreement import HandOver, Outvoted
 from otpy.ra._applier import (
     EOL,
     NOTHING,
@@ -61,8 +61,8 @@ from otpy.ra._applier import (
     AuxCommand,
     Batch,
     Caller,
-    Digest,
     Event,
+    FailCommand,
     Lead,
     Piped,
     Posted,
@@ -73,9 +73,10 @@ from otpy.ra._applier import (
     Taken,
     end,
     send_if_connected,
-    why_unreadable,
 )
+from otpy.ra._code_digest import code_digest
 from otpy.ra._disk import Disk, StoreFailed, WriteRequest
+from otpy.ra._formats import Origin, Unfit, admitted, for_earlier_release, is_current
 from otpy.ra._store import Birth
 from otpy.ra._transfers import Transfers
 from otpy.runtime import process
@@ -83,9 +84,7 @@ from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From
-from otpy.terms.errors import NotSendable
 from otpy.terms.messages import Down, Exit, NodeDown, NodeUp
-from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import SHUTDOWN
 
@@ -129,8 +128,9 @@ class Carried(msgspec.Struct, frozen=True, array_like=True, tag=1):
 class Pipeline(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """Apply a command, and send the sender ``Applied`` or ``Rejected`` with its correlation.
 
-    ``correlation`` is encoded. The request travels as bytes, except from a renamed node: only in an
-    object does the mesh find the pid, and give it the name by which others know the node.
+    ``correlation`` is encoded. The request travels as the bytes of a ``Piping``, except from a
+    renamed node: only in an object does the mesh find the pid, and give it the name by which others
+    know the node.
     """
 
     body: bytes
@@ -138,8 +138,14 @@ class Pipeline(msgspec.Struct, frozen=True, array_like=True, tag=2):
     correlation: bytes
 
 
+class Piping(Pipeline, frozen=True, tag=2):
+    """A ``Pipeline`` with its command in ``named``, and in ``body`` for otpy 0.2 if need be."""
+
+    named: bytes = b""
+
+
 _propose = msgspec.msgpack.Decoder(Propose).decode
-_stream: Callable[[bytes], Carried | Pipeline] = msgspec.msgpack.Decoder(Carried | Pipeline).decode
+_stream: Callable[[bytes], Carried | Piping] = msgspec.msgpack.Decoder(Carried | Piping).decode
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,7 +213,7 @@ class Written:
 
 
 DONE_BEFORE = ("already_member", "not_member", "already_leader")  # if a request is repeated
-TO_LEADER = (Propose, Ask, ReadIndex, Change, Transfer, ListMembers)
+TO_LEADER = (Propose, Ask, ReadIndex, Change, Transfer, ListMembers, FailCommand)
 
 
 @dataclass(slots=True)
@@ -217,9 +223,7 @@ class Start:
     birth: Birth
     identity: Identity
     stored: Stored
-    machine: type[replicated.Machine[Any]]
-    config: Any
-    version: int
+    origin: Origin
     disk: Disk
     timings: Timings
     table: dict[str, "MemberState"]
@@ -272,12 +276,14 @@ class Member(GenServer["MemberState"]):
         match request:
             case Taken(index, data):
                 state.keep_snapshot(index, data)
-            case Event(kind, value, caller):
-                state.event(kind, value, caller)
-            case Digest(index, digest):
-                state.share_digest(index, digest)
-            case Pipeline():
-                state.pipeline(request)
+            case Event():
+                state.event(request)
+            case HandOver(node) if state.raft.takes_commands:
+                state.do("transfer", None, state.addresses.name_of(node))
+            case Outvoted(index):
+                return Stop(("differs", index))
+            case Pipeline(body, sender, correlation):
+                state.pipeline(Piping(body, sender, correlation))
             case AuxCommand():
                 state.send_to_applier(request)
             case "spread":
@@ -293,18 +299,14 @@ class Member(GenServer["MemberState"]):
             case (str("ra_piece"), *_):
                 if (whole := state.transfers.take(message)) is not None:
                     state.do("receive", whole)
-            case (str("ra_digest"), uid, str(node), int(index), int(digest)):
-                if uid == state.uid and state.differs(node, index, digest):
-                    return Stop(("differs", index))
+            case (str("ra_status" | "ra_copy" | "ra_version" | "ra_digest"), state.uid, *_):
+                state.send_to_applier(message)
             case (str("ra_here"), state.uid, str(name), str(node), (int(at), float(time)), asks):
                 if not state.locate(name, node, (at, time), asks):
                     return Stop((SHUTDOWN, ("duplicate", node)))
             case Written(number):
                 state.do("written", number)
                 state.flush()
-            case (str("ra_version"), uid, str(node), int(version)):
-                if uid == state.uid:
-                    state.note_version(node, version)
             case "flush":
                 state.flush()
             case "tick":
@@ -350,7 +352,6 @@ class MemberState:
         "callers",
         "checked_at",
         "cluster",
-        "digests",
         "disk",
         "gathered",
         "held",
@@ -370,8 +371,6 @@ class MemberState:
         "timer",
         "transfers",
         "uid",
-        "version",
-        "versions",
         "waits",
     )
 
@@ -385,9 +384,6 @@ class MemberState:
         # By the index of their entry, which stays in the log as long as the member leads.
         self.callers: dict[int, Caller | None] = {}
         self.held: list[tuple[float, Any, From]] = []  # requests that wait for a leader
-        self.version = start.machine.version
-        self.digests: tuple[int, dict[str, int]] = (0, {})  # of all members at one index
-        self.versions: dict[str, int] = {}  # of the machine on each node, for the leader
         self.alone_since = self.node.clock.now()  # when a leader was known last
         self.led = False  # somebody leads, as far as the member knows
         self.knocked: dict[str, float] = {}
@@ -399,6 +395,7 @@ class MemberState:
         self.rng = start.rng
         now, draw = self.node.clock.now(), self.rng.random()
         self.raft = Raft(start.identity, start.stored, now, draw, start.timings)
+        self.raft.greeting = code_digest(start.origin.machine)
         self.transfers = Transfers(self.addresses, self.raft, self.disk)
         copy = start.checkpoint
         if copy is None or not self.raft.resume(copy.index, copy.term):
@@ -406,7 +403,7 @@ class MemberState:
         self.applied = copy.index  # handed to the applier
         self.gathered: list[Entry] = []  # committed entries that follow, to be handed over together
         # A machine that keeps its log asks for a checkpoint after the commands that it chooses.
-        self.max_gathered = 0 if start.machine.keeps_log else MAX_GATHERED_ENTRIES
+        self.max_gathered = 0 if start.origin.machine.keeps_log else MAX_GATHERED_ENTRIES
         self.awaited = 0  # an index for which a query may wait
         # The disk's thread sets ``on_disk``, and then notifies the member if ``waits`` is true. The
         # member sets ``waits``, and then reads ``on_disk``. So neither misses the other.
@@ -418,10 +415,10 @@ class MemberState:
         setup = Setup(
             self.cluster,
             me.pid,
-            start.machine,
-            start.config,
-            start.version,
+            start.origin,
+            self.raft.greeting,
             copy,
+            copy is start.checkpoint,
             self.raft.commit,
             self.uid,
             self.disk.store.checkpoints,
@@ -645,58 +642,14 @@ class MemberState:
         if self.led:
             self.alone_since = self.node.clock.now()
         self.led = leader is not None
-        self.send_to_applier(Lead(leads, leader))
+        self.send_to_applier(Lead(leads, leader, self.raft.term))
         if not leads:
             self.flush()
             callers, self.callers = self.callers, {}
             for caller in callers.values():
                 self.refuse(caller, "lost")
-        self.versions.clear()
-        if leads:
-            self.note_version(self.node.name, self.version)
-        elif leader is not None:
-            about = ("ra_version", self.uid, self.node.name, self.version)
-            process.send(At(self.cluster, leader), about, nosuspend=True)
-            self.release()
-
-    def share_digest(self, index: int, digest: int) -> None:
-        """Send a checksum of the own state to all members, this one included."""
-        about = ("ra_digest", self.uid, self.node.name, index, digest)
-        for name in self.nodes:
-            process.send(At(self.cluster, name), about, nosuspend=True)
-
-    def differs(self, node: str, index: int, digest: int) -> bool:
-        """Return whether a majority has the same state at an index, and this member another one."""
-        if index > self.digests[0]:
-            self.digests = (index, {})
-        elif index < self.digests[0]:
-            return False
-        found = self.digests[1]
-        found[node] = digest
-        common, count = Counter(found.values()).most_common(1)[0]
-        own = found.get(self.node.name, common)
-        if own == common or count < self.raft.members.majority:
-            return False
-        LOG.critical(
-            "%s: the state of this member differs at entry %d, so its machine is not "
-            "deterministic. The latest command that failed here: %s. The member ends; call on "
-            "another node: ra.replace_member(%r, %r)",
-            self.cluster,
-            index,
-            self.activity.failed,
-            self.cluster,
-            self.node.name,
-        )
-        return True
-
-    def note_version(self, node: str, version: int) -> None:
-        """Put a version of the machine in force when all members have it."""
-        self.versions[node] = version
-        names = self.nodes
-        if self.raft.role == "leader" and all(name in self.versions for name in names):
-            common = min(self.versions[name] for name in names)
-            if common > 0:
-                self.event("version", (common, None))
+            if leader is not None:
+                self.release()
 
     def release(self) -> None:
         """Handle the requests that have waited for a leader."""
@@ -775,16 +728,21 @@ class MemberState:
                 if self.disk.full:
                     gen_server.reply(from_, ("not_leader", self.node.name))
                     return
-                if (why := why_too_large(body) or why_unreadable(body)) is not None:
-                    gen_server.reply(from_, ("failed", why, self.node.name))
+                try:
+                    body = self.admit(body, is_current(self.node, from_.pid.node))
+                except Unfit as error:
+                    gen_server.reply(from_, ("failed", str(error), self.node.name))
                     return
                 source = self.source(from_.pid)
                 now = self.node.clock.wall()
                 answer = encode_released((from_, reply_from)) if reply_from else b""
-                command = replicated.Command(now, body, client, number, "", source, answer)
+                settled = self.activity.settled
+                command = Command(now, body, client, number, "", source, answer, settled)
                 self.put((from_, write_command(command)))
             case Ask(function):
-                self.send_to_applier(Query(from_, function))
+                self.send_to_applier(Query(from_, function, self.applied))
+            case FailCommand(index):
+                self.send_to_applier(FailCommand(index, from_))
             case ReadIndex():
                 self.do("read", [from_])
             case ForcedChange(name, None, again):
@@ -797,6 +755,12 @@ class MemberState:
                 self.do("transfer", (from_, again), self.addresses.name_of(node))
             case _:
                 self.answer_members(from_)
+
+    def admit(self, body: bytes, named: bool) -> bytes:
+        """Return a command as it enters the log. Raises ``Unfit``."""
+        if (why := why_too_large(body)) is not None:
+            raise Unfit(why)
+        return admitted(body, self.activity.settled >= 0, named)
 
     def takes_over(self, client: str, number: int, from_: From, reply_from: str) -> bool:
         """Return whether a call repeats a command that is not committed, and now waits for it."""
@@ -859,7 +823,7 @@ class MemberState:
         else:
             self.carry(request)
 
-    def pipeline(self, request: Pipeline) -> None:
+    def pipeline(self, request: Piping) -> None:
         """Take a command whose sender does not wait; a follower passes it on, or rejects it."""
         raft, correlation = self.raft, request.correlation
         caller = None
@@ -869,17 +833,26 @@ class MemberState:
             except DecodeError as error:
                 LOG.error("%s: the correlation of a command is unreadable: %s", self.cluster, error)
                 return
-        if (why := why_too_large(request.body) or why_unreadable(request.body)) is not None:
-            self.refuse(caller, why)
-        elif raft.takes_commands and self.disk.full and caller is not None:
+        if raft.takes_commands and self.disk.full and caller is not None:
             self.refuse(caller, "disk_full")
         elif raft.takes_commands:
-            command = replicated.Command(self.node.clock.wall(), request.body)
+            try:
+                body = self.admit(request.named or request.body, bool(request.named))
+            except Unfit as error:
+                if caller is None:
+                    LOG.error("%s: a pipelined command is dropped: %s", self.cluster, error)
+                self.refuse(caller, str(error))
+                return
+            command = Command(self.node.clock.wall(), body, settled=self.activity.settled)
             self.put((caller, write_command(command)))
         elif caller is not None:
             self.refuse(caller, "not_leader")
         elif raft.leader is not None and raft.role == "follower":
-            gen_server.cast(self.addresses.route(raft.leader)[0], pack(request))
+            leader = self.addresses.route(raft.leader)[0]
+            if not is_current(self.node, leader.node):
+                body = for_earlier_release(request.named or request.body)
+                request = Piping(body, request.sender, correlation, request.named)
+            gen_server.cast(leader, pack(request))
 
     def carry(self, request: Carried) -> None:
         """Take the commands that a courier has brought."""
@@ -891,12 +864,15 @@ class MemberState:
             return
         now = self.node.clock.wall()
         taken: list[tuple[Caller | None, bytes]] = []
+        named, settled = is_current(self.node, courier.node), self.activity.settled
         for one in request.parcels:
-            if (why := why_unreadable(one.body)) is None:
-                command = replicated.Command(now, one.body, one.client, one.number, "", one.sender)
-                taken.append((Posted(courier, one.tag), write_command(command)))
+            try:
+                body = self.admit(one.body, named)
+            except Unfit as error:
+                answer_courier(courier, self.node.name, [(one.tag, "failed", pack(str(error)))])
             else:
-                answer_courier(courier, self.node.name, [(one.tag, "failed", encode_released(why))])
+                command = Command(now, body, one.client, one.number, "", one.sender, b"", settled)
+                taken.append((Posted(courier, one.tag), write_command(command)))
         self.put(*taken)
 
     def leave_couriers(self) -> None:
@@ -938,13 +914,9 @@ class MemberState:
         self.callers.update(enumerate(callers, raft.log.last + 1))
         self.do("propose", commands)
 
-    def event(self, kind: str, value: Any, caller: Caller | None = None) -> None:
+    def event(self, event: Event) -> None:
         """Put a command of the leader itself into the log."""
-        if self.raft.role == "leader":
-            try:
-                body = encode_released(value)
-            except NotSendable as error:
-                LOG.error("%s: a command of the machine cannot be stored: %s", self.cluster, error)
-                return
-            now = self.node.clock.wall()
-            self.put((caller, write_command(replicated.Command(now, body, kind=kind))))
+        if self.raft.role == "leader" and event.term in (0, self.raft.term):
+            now, settled = self.node.clock.wall(), self.activity.settled
+            command = Command(now, event.body, kind=event.kind, settled=settled)
+            self.put((event.caller, write_command(command)))

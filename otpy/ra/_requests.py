@@ -11,13 +11,16 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import Any
 
+import msgspec
+
 from otpy.behaviours import gen_server
 from otpy.cluster import node
-from otpy.distribution.codec import MIN_SEPARATE_BYTES, DecodeError, decode, encode_released
+from otpy.distribution.codec import MIN_SEPARATE_BYTES, DecodeError, decode, encode_stored
 from otpy.machines.raft_messages import pack
 from otpy.ra._applier import read_reply
 from otpy.ra._courier import Couriers
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError
+from otpy.ra._formats import REFUSED, for_earlier_release, is_current
 from otpy.ra._member import Ask, Change, ListMembers, Propose, ReadIndex, Transfer, why_too_large
 from otpy.ra._system import Members
 from otpy.runtime import process
@@ -184,13 +187,17 @@ def _ask(
             left = min(left, member_timeout)
             if target.node not in me.node.peers:
                 connect(target.node, left)
-            if couriers is not None and couriers.takes(me, target, request):
-                answer = couriers.call(me, target, request, left)
-            elif type(request) is Propose and len(request.body) >= MIN_SEPARATE_BYTES:
-                answer = call_leader(target, pack(request), deadline, targets)
-            else:
-                sent: Any = pack(request) if type(request) is Propose else request
+            sent: Any = request
+            if type(request) is Propose and not is_current(me.node, target.node):
+                sent = msgspec.structs.replace(request, body=for_earlier_release(request.body))
+            if couriers is not None and couriers.takes(me, target, sent):
+                answer = couriers.call(me, target, sent, left)
+            elif type(sent) is not Propose:
                 answer = gen_server.call(target, sent, left)
+            elif len(sent.body) >= MIN_SEPARATE_BYTES:
+                answer = call_leader(target, pack(sent), deadline, targets)
+            else:
+                answer = gen_server.call(target, pack(sent), left)
             if type(answer) is bytes:
                 leader, data = read_reply(answer)
                 return "ok", decode(data), leader
@@ -214,7 +221,11 @@ def _ask(
             couriers = None  # because a call waits for a leader
         match answer:
             case ("failed", error, _):
+                if unsure and str(error).startswith(REFUSED):  # an earlier leader may have taken it
+                    raise MaybeDone(error)
                 raise CommandFailed(error)
+            case ("stopped", why):
+                errors[target.node] = why
             case ("not_leader" | "lost" as why, leader):
                 unsure |= why == "lost"
                 if called and answer == ("not_leader", target.node):
@@ -265,7 +276,7 @@ def _ask(
 
 def encoded_command(command: Any) -> bytes:
     """Return a command as it is sent. Raises ``NotSendable``, and ``NotDone`` for its size."""
-    body = encode_released(command, "command")
+    body = encode_stored(command, "command")
     if (why := why_too_large(body)) is not None:
         raise NotDone("too_large", why)
     return body

@@ -26,12 +26,14 @@ from typing import Any
 from otpy.behaviours import gen_server
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok, Reply, Stop
-from otpy.distribution.codec import DecodeError, decode
+from otpy.distribution.codec import DecodeError
 from otpy.machines.raft_state import Identity, Timings
 from otpy.ra import _listing
+from otpy.ra._agreement import stopped_problem
 from otpy.ra._applier import EOL
 from otpy.ra._disk import Disk
 from otpy.ra._errors import RaftStoreError
+from otpy.ra._formats import read_origin
 from otpy.ra._health import SERVER, silent_members
 from otpy.ra._member import Member, MemberState, Start
 from otpy.ra._store import Birth, Found, Store
@@ -49,6 +51,7 @@ from otpy.terms.values import is_tuple
 
 LOG = logger("otpy.ra")
 UNKNOWN = ("error", "unknown request")
+LOAD_RETRY = 1.0  # seconds until the class of a machine is looked for again
 CRASHES, WITHIN = 3, 5.0  # a member that crashes so often in so many seconds stays down
 
 
@@ -169,6 +172,8 @@ class System(GenServer["SystemState"]):
                 if state.disk.failed:
                     return Stop(("store_failed", state.disk.failed))
                 state.ended(pid, reason)
+            case ("load", str(cluster)):
+                state.start_if_loaded(cluster)
             case Exit(pid, reason) if pid in state.joining and reason != NORMAL:
                 return Stop(("joining_failed", reason))
             case _:
@@ -230,6 +235,7 @@ class SystemState:
         self.pids: dict[Pid, str] = {}
         self.crashes: dict[str, deque[float]] = {}
         self.known: dict[str, tuple[Birth, Identity]] = {}  # all members that the store has
+        self.unloaded: set[str] = set()  # members that wait for the module of their machine
         for one in found:
             answer = self.start(one)
             if answer != "ok":
@@ -254,16 +260,18 @@ class SystemState:
         if found.stored is None:
             return ("error", found.damage)
         try:
-            machine, config, version = decode(found.birth.machine)
+            origin = read_origin(found.birth.machine)
         except DecodeError as error:
+            if cluster not in self.unloaded:
+                self.unloaded.add(cluster)
+                process.send_after(current().pid, ("load", cluster), LOAD_RETRY)
             return ("error", f"{error}; import the machine's module before ra is started")
+        self.unloaded.discard(cluster)
         start = Start(
             found.birth,
             identity,
             found.stored,
-            machine,
-            config,
-            version,
+            origin,
             self.disk,
             self.timings,
             self.members.table,
@@ -285,6 +293,20 @@ class SystemState:
         others = [node for node in nodes if node != self.node.name]
         spawn(ask_if_deleted, current().pid, cluster, found.birth.uid, others, green=True)
         return "ok"
+
+    def start_if_loaded(self, cluster: str) -> None:
+        """Start a member as soon as the program has imported the module of its machine."""
+        if cluster not in self.unloaded or cluster not in self.known:
+            self.unloaded.discard(cluster)
+            return
+        try:
+            read_origin(self.known[cluster][0].machine)
+        except DecodeError:
+            process.send_after(current().pid, ("load", cluster), LOAD_RETRY)
+            return
+        self.unloaded.discard(cluster)
+        if (answer := self.manage("restart", cluster)) != "ok":
+            self.report_stopped(cluster, f"does not start: {answer}")
 
     def running(self, cluster: str) -> Pid | None:
         """Return the process of a member, or None."""
@@ -354,6 +376,7 @@ class SystemState:
                 self.disk.delete(cluster, whole=what == "delete_cluster")
                 self.known.pop(cluster, None)
                 self.not_running(cluster).clear(f"the member of {cluster!r} is deleted")
+                stopped_problem(self.node, cluster).clear(f"the member of {cluster!r} is deleted")
             if what in ("restart", "birth"):
                 found = self.disk.ask(lambda: self.disk.store.read(cluster))
                 if found is None:

@@ -3,9 +3,9 @@
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
-from otpy.distribution.codec import decode, encode_released
+from otpy.distribution.codec import decode, encode_stored, fingerprint
+from otpy.machines.raft_commands import Command
 from otpy.machines.replicated import (
-    Command,
     Failure,
     Machine,
     MachineEffect,
@@ -14,6 +14,8 @@ from otpy.machines.replicated import (
     TimedOut,
 )
 from otpy.ra._errors import CommandFailed
+from otpy.terms.errors import BadArgument
+from otpy.terms.texts import shown
 
 START_TIME = 1_000_000_000.0  # when the first command comes; each further one comes a second later
 
@@ -26,16 +28,15 @@ class Step(NamedTuple):
     effects: Sequence[MachineEffect]
 
 
-def try_out(machine: type[Machine[Any]], commands: Iterable[Any], config: Any = None) -> list[Step]:
-    """Apply commands to a new machine; return what each one did.
+class Trial:
+    """A machine that runs as in a cluster of one member."""
 
-    The machine runs as in a cluster: a command on which it raises leaves the state as it was.
-    ``ProcessDown`` and ``TimedOut`` are applied if the machine has asked for them. Raises
-    ``NotSendable`` for a state or command that a cluster could not store.
-    """
-    replicated = Replicated(machine(), config, encode_released, decode)
-    steps: list[Step] = []
-    for index, command in enumerate(commands, 1):
+    def __init__(self, machine: type[Machine[Any]], config: Any) -> None:
+        self.replicated = Replicated(machine(), config, encode_stored, decode)
+
+    def apply(self, command: Any) -> Step:
+        """Apply a command. The state in the result is a copy."""
+        replicated = self.replicated
         kind, value = "", command
         match command:
             case ProcessDown(pid, reason):
@@ -44,13 +45,28 @@ def try_out(machine: type[Machine[Any]], commands: Iterable[Any], config: Any = 
                 kind, value = "timeout", (name, replicated.timers.get(name))
             case _:
                 pass
-        entry = Command(START_TIME + index, encode_released(value, "command"), kind=kind)
+        index, machine = replicated.index + 1, replicated.machine
+        before = fingerprint(replicated.state) if machine.raises_before_changes else None
+        entry = Command(START_TIME + index, encode_stored(value, "command"), kind=kind)
         outcome = replicated.apply(index, 1, entry)
         reply = outcome.reply
         if isinstance(reply, Failure):
+            if before is not None and before != fingerprint(replicated.state):
+                raise BadArgument(
+                    f"{type(machine).__qualname__} has raises_before_changes = True, but apply "
+                    f"changed the state for {shown(command, 200)} and then raised {reply.error}"
+                )
             reply = CommandFailed(reply.error)
-        state = decode(
-            encode_released(replicated.state, "state")
-        )  # the machine may change it in place
-        steps.append(Step(state, reply, outcome.effects))
-    return steps
+        return Step(decode(encode_stored(replicated.state, "state")), reply, outcome.effects)
+
+
+def try_out(machine: type[Machine[Any]], commands: Iterable[Any], config: Any = None) -> list[Step]:
+    """Apply commands to a new machine; return what each one did.
+
+    The machine runs as in a cluster: a command on which it raises leaves the state as it was.
+    ``ProcessDown`` and ``TimedOut`` are applied if the machine has asked for them. Raises
+    ``NotSendable`` for a state or command that a cluster could not store, and ``BadArgument`` if
+    the machine breaks its promise ``raises_before_changes``.
+    """
+    trial = Trial(machine, config)
+    return [trial.apply(command) for command in commands]

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from otpy.simulation.cluster import ClusterSimulation
     from otpy.simulation.search import SimulationFailed, simulate
     from otpy.testing.cluster import Cluster, ClusterFailed
+    from otpy.testing.determinism import assert_deterministic
     from otpy.testing.drill import Drill, DrillStore
     from otpy.testing.proxy import Proxy
     from otpy.testing.tally import DrillFailed, Tally
@@ -37,6 +38,7 @@ __all__ = [
     "Simulation",
     "SimulationFailed",
     "Tally",
+    "assert_deterministic",
     "assert_receive",
     "assert_received",
     "capture_log",
@@ -62,6 +64,7 @@ _LAZY = {
     "Proxy": "otpy.testing.proxy",
     "SimulationFailed": "otpy.simulation.search",
     "Tally": "otpy.testing.tally",
+    "assert_deterministic": "otpy.testing.determinism",
     "simulate": "otpy.simulation.search",
 }
 

@@ -1,10 +1,14 @@
 """The replicated state: commands in; states, replies and effects out."""
 
+from pathlib import Path
+
 import msgspec
 import pytest
 
-from otpy.distribution.codec import decode, encode
+from otpy.distribution.codec import decode, encode, encode_released, encode_stored
+from otpy.machines.raft_commands import marked
 from otpy.machines.replicated import (
+    KEPT_BYTES,
     KEPT_CLIENTS,
     KEPT_REPLIES,
     KEPT_TIME,
@@ -49,7 +53,7 @@ class Log(Machine):
 
 class Bench:
     def __init__(self):
-        self.all = Replicated(Log(), "first", encode, decode)
+        self.all = Replicated(Log(), "first", encode_stored, decode)
 
     def apply(self, value, client="", number=0, kind="", time=100.0):
         command = Command(time, encode(value), client, number, kind)
@@ -211,3 +215,80 @@ def test_rlog_20_commands_of_earlier_logs_are_read_for_ever():
     bench = Bench()
     assert bench.all.apply(1, 1, read_command(earlier)).reply == 2
     assert bench.all.state == ["first", "one"]
+
+
+def test_rbet_01_failures_apply_no_command_twice_to_a_state_that_cannot_be_stored():
+    class Voting(Machine):
+        def init(self, config):
+            return {"votes": 0}
+
+        def apply(self, meta, command, state):
+            state["lock"] = object()
+            state["votes"] += 1
+            return state, 1 / command
+
+    bench = Bench()
+    bench.all = Replicated(Voting(), None, encode, decode)
+    for _ in range(5):
+        bench.apply(1)
+        bench.apply(0)
+    assert bench.all.state["votes"] == 5
+
+
+def test_rbet_01_an_object_in_two_places_and_a_cycle_outlive_a_failure_and_a_snapshot():
+    bench, job = Bench(), {}
+    job["self"] = job
+    bench.all.attempt(1, 1, Command(1.0, encode_stored([job, job])))
+    bench.all.save()
+    bench.apply("raise")
+    copy = Bench()
+    copy.all.load(bench.all.dump())
+    for state in (bench.all.state, copy.all.state):
+        assert state[1][0] is state[1][1] is state[1][0]["self"]
+
+
+def test_rbet_09_kept_replies_have_a_bound_and_a_command_still_counts_once():
+    class Talkative(Log):
+        def apply(self, meta, command, state):
+            return [*state, None], bytes(command)
+
+    bench, size = Bench(), KEPT_BYTES // 10
+    bench.all = Replicated(Talkative(), None, encode, decode)
+    bench.apply(3, "brief", 1)
+    for client in range(30):
+        bench.apply(size, str(client), 1)
+        if client == 15:
+            bench.all.load(bench.all.dump())
+    assert len(bench.all.dump()) < 1.01 * KEPT_BYTES
+    assert bench.apply(size, "0", 1).reply.unknown
+    assert bench.apply(size, "29", 1).reply == bytes(size)
+    assert bench.apply(3, "brief", 1).reply == bytes(3)
+    assert len(bench.all.state) == 32
+    for number in range(2, 100):
+        bench.apply(100, "29", number)
+    assert bench.all.reply_bytes == sum(bench.all.long_replies.values())
+
+
+def test_a_snapshot_has_the_form_of_the_last_release_until_the_format_changes():
+    bench = Bench()
+    bench.all = Replicated(Log(), "first", encode_stored, decode, 0, encode_released)
+    bench.apply(("effects", [Timer("t", 1.0)]), "me", 1)
+    bench.apply("raise", "me", 2)
+    sessions = [("me", 100.0, [(1, "ok"), (2, Failure("ValueError: as told"))])]
+    old = encode_released((2, 0, bench.all.state, sessions, [("t", 101.0)], []))
+    assert bench.all.dump() == old
+    bench.all.apply(3, 1, Command(100.0, marked(b""), kind="format"))
+    copy = Bench()
+    copy.all.load(bench.all.dump())
+    assert copy.all.format == 2
+    assert copy.apply(None, "me", 1).reply == "ok"
+    assert copy.apply(None, "me", 2).reply == Failure("ValueError: as told")
+
+
+def test_a_stored_snapshot_in_format_2_is_read_for_ever():
+    bench = Bench()
+    bench.all.load((Path(__file__).parents[1] / "formats" / "otpy-raft-state-2").read_bytes())
+    assert bench.all.state == ["first", ("effects", [Timer("t", 1.0), Monitor(PID)])]
+    assert (bench.all.timers, bench.all.monitors) == ({"t": 101.0}, {PID: True})
+    assert bench.apply(None, "me", 1).reply == "ok"
+    assert bench.apply(None, "me", 2).reply == Failure("ValueError: as told")

@@ -135,14 +135,18 @@ class Order:
 def test_a_command_of_a_class_that_the_leader_lacks_is_refused(nodes, monkeypatch):
     """In the log it would stop every member."""
     nodes.counter()
-    encode = ra._requests.encode_released
+    encode = ra._requests.encode_stored
     bad = encode(("effects", [Order(5)])).replace(b":Order", b":Other")
-    monkeypatch.setattr(ra._requests, "encode_released", lambda *_: bad)
+    monkeypatch.setattr(ra._requests, "encode_stored", lambda *_: bad)
     with pytest.raises(ra.CommandFailed, match=r"the leader cannot read the command: .*Other"):
         nodes.add(1)
     with nodes["a"].attached():
         ra.pipeline_command("counter", 1, "c")
         assert "cannot read" in process.receive(ra.Rejected, timeout=10).why
+    long = encode([Order(5), bytes(300_000)]).replace(b":Order", b":Other")
+    monkeypatch.setattr(ra._requests, "encode_stored", lambda *_: long)
+    with pytest.raises(ra.CommandFailed, match=r"DecodeError: .*Other"):
+        nodes.add(1)
     monkeypatch.undo()
     assert nodes.add(1).reply == 1
 
@@ -185,7 +189,7 @@ def test_a_machine_whose_module_is_not_loaded_is_named(nodes, tmp_path, monkeypa
     assert "import the machine's module before ra is started" in caplog.text
     assert nodes.run("a", ra.process_command, "other", 1).reply == 1
     importlib.import_module("late_machine")
-    nodes.run("a", ra.restart_server, "late")
+    eventually(lambda: nodes.run("a", process.whereis, "late"))
     assert nodes.run("a", ra.process_command, "late", 1).reply == 1
 
 

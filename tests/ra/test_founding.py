@@ -9,7 +9,7 @@ import pytest
 from otpy import At, BadArgument, Node, StartError, gen_server, ra, supervisor
 from otpy.distribution.start import start_mesh
 from otpy.machines.raft_messages import Membership
-from otpy.ra._founding import encoded_setup
+from otpy.ra._formats import write_origin
 from otpy.ra._store import Birth
 from otpy.ra._system import Create, call_system
 from otpy.testing import eventually
@@ -118,7 +118,7 @@ def test_a_node_that_lost_its_disk_joins_as_a_new_member(pods, counted, caplog):
 def test_a_founding_that_was_cut_off_is_finished(pods):
     """A founder has lost its disk after one other node had made its member."""
     pods.boot("ab")
-    birth = Birth("counter", "old", encoded_setup(Counter, None), Membership(tuple(pods.names())))
+    birth = Birth("counter", "old", write_origin(Counter, None), Membership(tuple(pods.names())))
     assert pods.run("b", call_system, pods.name("b"), Create(birth))[1] == "ok"
     pods.boot("c")
     assert pods.add(1, "b", timeout=30.0).reply == 1

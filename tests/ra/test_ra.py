@@ -375,7 +375,7 @@ def test_rbet_01_an_error_with_any_text_harms_nobody(nodes):
     with pytest.raises(ra.CommandFailed, match=r"OSError: caf\?"):
         nodes.run("b", ra.leader_query, "counter", wrong_oddly)
     nodes.add(("effects", [ra.ReleaseCursor()]))
-    eventually(lambda: nodes.run("a", ra.key_metrics, "counter")["snapshot_index"] == 3)
+    eventually(lambda: nodes.run("a", ra.key_metrics, "counter")["snapshot_index"] == 4)
 
 
 def test_rbet_05_without_a_majority_requests_fail_early(nodes):
@@ -557,9 +557,8 @@ def test_rbet_23_a_member_on_which_alone_apply_raised_is_found(nodes, caplog):
     nodes.add(("raise on", nodes.name("c")))
     for _ in range(10):
         nodes.add(1)
-    text = "failed here: the entry 2, with OSError: no such file on this node. The member ends; "
-    command = "call on another node: ra.replace_member('counter', 'c@127.0.0.1')"
-    eventually(lambda: text + command in caplog.text)
+    text = "stopped at the entry 2: apply raised OSError: no such file on this node"
+    eventually(lambda: text in caplog.text)
     nodes.run("a", ra.replace_member, "counter", nodes.name("c"))
     assert nodes.value("c") == 11
 

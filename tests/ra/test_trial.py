@@ -2,8 +2,9 @@
 
 import pytest
 
-from otpy import NotSendable, ra
+from otpy import BadArgument, NotSendable, ra
 from otpy.terms.pid import Pid
+from otpy.testing import assert_deterministic
 from tests.ra.machines import Counter, Reasons
 
 PID = Pid(1, "a@h", 2, 3)
@@ -35,3 +36,32 @@ def test_rbet_22_a_state_that_cannot_be_stored_is_found_in_a_trial():
 
     with pytest.raises(NotSendable, match=r"state.*lock"):
         ra.try_out(Careless, [1])
+
+
+class Pool(ra.Machine):
+    raises_before_changes = True
+
+    def init(self, config):
+        return {f"worker {number}" for number in range(20)}
+
+    def apply(self, meta, command, state):
+        match command:
+            case "any":
+                return state, state.pop()
+            case "first":
+                state.remove(first := min(state))
+                return state, first
+            case "late":
+                state.clear()
+        raise ValueError(f"only {state}")
+
+
+def test_rbet_23_a_machine_that_depends_on_the_hash_seed_is_found():
+    assert_deterministic(Pool, ["first", "unknown"], seeds=2)
+    with pytest.raises(AssertionError, match="state differs after the command 2, 'any'"):
+        assert_deterministic(Pool, ["first", "any"])
+
+
+def test_a_broken_promise_to_raise_before_changes_is_found():
+    with pytest.raises(BadArgument, match="changed the state for 'late' and then raised"):
+        ra.try_out(Pool, ["unknown", "late"])

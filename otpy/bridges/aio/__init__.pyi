@@ -229,6 +229,7 @@ class _ra:
         self.aux_command = _types.awaited(otpy.ra.aux_command)
         self.consistent_query = _types.awaited(otpy.ra.consistent_query)
         self.delete_cluster = _types.awaited(otpy.ra.delete_cluster)
+        self.fail_command = _types.awaited(otpy.ra.fail_command)
         self.force_delete_server = _types.awaited(otpy.ra.force_delete_server)
         self.force_shrink_to = _types.awaited(otpy.ra.force_shrink_to)
         self.key_metrics = _types.awaited(otpy.ra.key_metrics)

@@ -50,7 +50,7 @@ MEMBERS = {
     "partition_supervisor": "count_children resize start_link stop which_children",
     "pg": "join leave start start_link",
     "process": "await_coroutine blocking receive sleep",
-    "ra": """add_member aux_command consistent_query delete_cluster force_delete_server
+    "ra": """add_member aux_command consistent_query delete_cluster fail_command force_delete_server
         force_shrink_to key_metrics leader_query leave_and_delete_server local_query members
         members_info process_command remove_member replace_member restart_server start
         start_cluster start_link stop_server transfer_leadership trigger_election""",

@@ -1,0 +1,238 @@
+"""New releases of a machine and of its classes, on nodes that are OS processes."""
+
+from otpy.testing import eventually
+from tests.ra.programs import programs  # noqa: F401 - a fixture
+from tests.released.released import LATEST
+
+# ruff: noqa: F811
+
+BANK = """
+from otpy import ra
+
+class Shop(ra.Machine):
+    def init(self, config):
+        return {}
+
+    def apply(self, meta, command, state):
+        match command:
+            case ("deposit", who, amount):
+                state[who] = state.get(who, 0) + amount
+            # more
+            case _:
+                raise ValueError("unknown command")
+        return state, state[who]
+"""
+WITHDRAWING = BANK.replace("# more", 'case ("withdraw", who, amount): state[who] -= amount')
+DEPOSIT, WITHDRAW = '("deposit", "ann", 100)', '("withdraw", "ann", 70)'
+
+
+def test_old_members_stop_at_a_new_command_and_go_on_with_the_new_code(programs):
+    programs.start("a", WITHDRAWING)
+    programs.start("bc", BANK)
+    programs.found()
+    programs.lead("b")
+    programs.command("a", DEPOSIT)
+    assert programs.command("a", WITHDRAW)["error"] == "CommandFailed"
+    assert programs.query("a") == {"ann": 100}
+    programs.lead("a")
+    assert programs.command("a", WITHDRAW) == 30
+    for name in "bc":
+        assert "unknown command" in programs.query(name)["text"]
+        assert "has succeeded on the leader" in programs.problems(name)
+        assert "has stopped at the entry" in programs.log(name)
+    assert programs.command("b", DEPOSIT) == 130
+    programs.deploy("b", WITHDRAWING, kill=True)
+    programs.deploy("c", WITHDRAWING)
+    for name in "abc":
+        programs.awaits(name, {"ann": 130})
+        assert not programs.problems(name)
+
+
+def test_a_replay_under_other_code_has_the_results_that_were_answered(programs):
+    programs.start("a", BANK)
+    programs.found("a")
+    programs.command("a", DEPOSIT)
+    assert programs.command("a", WITHDRAW)["error"] == "CommandFailed"
+    programs.deploy("a", WITHDRAWING, kill=True)
+    assert programs.command("a", WITHDRAW) == 30
+    programs.deploy("a", BANK, kill=True)
+    assert "ra.fail_command('shop', 6)" in eventually(lambda: programs.problems("a"))
+    assert programs.query("a")["error"] == "NotDone"
+    programs.deploy("a", WITHDRAWING, kill=True)
+    programs.awaits("a", {"ann": 30})
+
+
+COUNTER = """
+from otpy import ra
+
+class Shop(ra.Machine):
+    def init(self, config):
+        return 0
+
+    def apply(self, meta, command, state):
+        return state + command, None
+"""
+VERSION_1 = (
+    COUNTER.replace("class Shop", "class Before")
+    + """
+class Shop(Before):
+    version = 1
+
+    @classmethod
+    def which_module(cls, version):
+        return Before
+
+    def init(self, config):
+        return {"total": 0}
+
+    def apply(self, meta, command, state):
+        if isinstance(command, ra.NewVersion):
+            return {"total": state}, None
+        return {"total": state["total"] + command}, None
+"""
+)
+
+
+def test_ra_39_an_old_log_begins_with_its_own_init_and_a_failed_conversion_costs_nothing(programs):
+    programs.start("a", COUNTER)
+    programs.found("a")
+    programs.command("a", 5)
+    programs.deploy("a", VERSION_1.replace('{"total": state}', '{"total": sate}'), kill=True)
+    assert "NameError" in eventually(lambda: programs.problems("a", "raft_version"))
+    programs.command("a", 5)
+    assert programs.query("a") == 10
+    programs.deploy("a", VERSION_1, kill=True)
+    programs.awaits("a", {"total": 10})
+    assert not programs.problems("a", "raft_version")
+
+
+ORDERS = """
+import itertools
+from collections import deque
+from dataclasses import dataclass
+from otpy import At, process, ra
+
+@dataclass
+class Order:
+    quantity: int
+    cents: int
+
+class Shop(ra.Machine):
+    def init(self, config):
+        return [config]
+
+    def apply(self, meta, command, state):
+        if command == "refuse":
+            raise ValueError("as told")
+        state.append(command)
+        return state, command
+
+def plain(state):
+    return [[one.quantity, one.cents] for one in state]
+
+def send(members, numbers, answered):
+    for number in numbers:
+        order = Order(quantity=number, cents=995)
+        while True:
+            try:
+                if number % 5:
+                    reply = ra.process_command(members, order, once=("me", number)).reply
+                    answered.append(number if reply == order else "wrong")
+                else:
+                    ra.process_command(members, "refuse", once=("me", number))
+            except ra.CommandFailed:
+                pass
+            except ra.RaftError:
+                continue
+            break
+        process.sleep(0.01)
+
+ANSWERED, GOING = [], [True]
+
+def start_client():
+    members = [At("shop", f"{name}@127.0.0.1") for name in "abc"]
+    numbers = itertools.takewhile(lambda _: GOING, itertools.count(1))
+    GOING.append(process.spawn(send, members, numbers, ANSWERED))
+
+def stop_client():
+    pid = GOING.pop()
+    GOING.clear()
+    process.monitor(pid)
+    process.receive()
+    return ANSWERED
+"""
+SWAPPED = ORDERS.replace("quantity: int\n    cents: int", "cents: int\n    quantity: int")
+WITH_NOTE = SWAPPED.replace("quantity: int\n", "quantity: int\n    note: str = ''\n")
+FIRST = "shop.Order(quantity=0, cents=995)"
+ORDER = "ra.process_command('shop', shop.Order(quantity=2, cents=5{}), timeout=30.0).reply.cents"
+
+
+def test_a_class_changes_in_a_rolling_deploy_and_no_value_is_wrong_or_lost(programs):
+    programs.start("a", WITH_NOTE)
+    programs.start("bc", ORDERS)
+    programs.found(config=FIRST)
+    programs.lead("b")
+    assert programs.ask("a", ORDER.format("")) == 5
+    assert "note" in programs.ask("a", ORDER.format(", note='x'"))["text"]
+    programs.lead("a")
+    assert programs.ask("b", ORDER.format("")) == 5
+    orders = [[0, 995], [2, 5], [2, 5]]
+    for name in "abc":
+        assert programs.query(name, "shop.plain(state)") == orders
+    assert programs.ask("a", ORDER.format(", note='x'")) == 5
+    assert "note" in eventually(lambda: programs.problems("b"))
+    programs.deploy("bc", WITH_NOTE)
+    for name in "abc":
+        programs.awaits(name, ["", "", "", "x"], "[one.note for one in state]")
+        assert "differs" not in programs.log(name)
+
+
+OFTEN = """
+import functools
+from otpy import ra
+ra.Timings = type("Timings", (ra.Timings,), {"__annotations__": {"snapshot_entries": int},
+                                             "snapshot_entries": 10})
+"""
+
+
+def test_a_cluster_of_the_last_release_is_upgraded_under_traffic(programs):
+    """The members compare checksums every ten entries, and one is rolled back on the way."""
+
+    def traffic():
+        before = programs.ask("d", "len(shop.ANSWERED)")
+        eventually(lambda: programs.ask("d", "len(shop.ANSWERED)") > before + 25)
+
+    programs.start("abcd", ORDERS, LATEST, OFTEN)
+    programs.found(config=FIRST)
+    programs.ask("d", "shop.start_client()")
+    for name, otpy in (("a", "current"), ("b", "current"), ("a", LATEST), ("a", "current")):
+        traffic()
+        programs.deploy(name, ORDERS, otpy=otpy, prelude=OFTEN)
+        programs.lead(name)
+    traffic()
+    assert "until all members" in programs.command("a", "shop.deque()")["text"]
+    assert [programs.metrics(name)["format"] for name in "ab"] == [1, 1]
+    programs.deploy("c", ORDERS, prelude=OFTEN)
+    traffic()
+    answered = programs.ask("d", "shop.stop_client()")
+    orders = [[number, 995] for number in (0, *answered)]
+    for name in "abc":
+        programs.awaits(name, orders, "shop.plain(state)")
+        assert programs.metrics(name)["format"] == 2
+        assert "differs" not in programs.log(name)
+    programs.deploy("c", SWAPPED, kill=True)
+    programs.awaits("c", orders, "shop.plain(state)")
+    programs.deploy("c", ORDERS, otpy=LATEST)
+    eventually(lambda: "newer_otpy:raft_format_2" in programs.log("c"))
+
+
+def test_entries_by_position_are_replaced_before_the_fields_can_change_places(programs):
+    programs.start("a", ORDERS, LATEST)
+    programs.found("a", FIRST)
+    programs.ask("a", ORDER.format(""))
+    programs.command("a", "'refuse'")
+    programs.deploy("a", ORDERS, kill=True)
+    eventually(lambda: programs.metrics("a")["snapshot_index"])
+    assert programs.ask("a", ORDER.format("")) == 5
+    programs.deploy("a", WITH_NOTE, kill=True)
+    programs.awaits("a", [[0, 995], [2, 5], [2, 5]], "shop.plain(state)")
