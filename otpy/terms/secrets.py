@@ -29,27 +29,30 @@ _SECRET = rf"(?:{_PASSWORD}|secret|token|cookie|(?:api|secret|access)[_-]?key|au
 _ADDRESS = r"(?:ledger|url|uri|dsn|conninfo|direct|endpoints?|address|server)"
 _QUOTED = r"""(?P<quote>['"])(?P<text>(?:\\.|(?!(?P=quote))[^\\\n])*+)(?P=quote)"""
 _LITERAL = rf"""(?<![\w'"\\-])(?P<name>['"]?[\w-]++(?:['"]: ?|=))?(?P<bytes>b?){_QUOTED}"""
-_SCHEME = r"(?:://|(?<=postgres)[:/]+|(?<=postgresql)[:/]+|(?<=http):/|(?<=https):/)"
+_SCHEME = r"(?:://|(?<=postgres)[:/]{1,4}|(?<=postgresql)[:/]{1,4}|(?<=http):/|(?<=https):/)"
 _USER = r"[^\s:/\[]{0,256}+"
+# A look-ahead is tried at each character of a secret, so it reads only a few.
+_END = r"""[)'",]{0,8}+(?:\s|$)"""
+_NEXT_KEY = r"[a-z_]{1,64}+\s{0,8}+=[^=\s]"
 _IN_PROSE = (
     rf"(?i)(?P<kept>{_SCHEME}{_USER}:)(?!//)(?:(?!://)\S){{1,{LONGEST_SECRET}}}(?=@)",
     rf"(?i)(?P<kept>https?://)[^\s:/@]{{1,{LONGEST_SECRET}}}+(?=@)",  # a token in place of a user
     rf"""(?i)(?P<kept>[?&][\w-]{{0,40}}{_SECRET}=)[^\s&'"]+""",
-    rf"""(?i)(?P<kept>{_PASSWORD}=)(?!\.\.\.|\*\*\*|None\b|b?['"])[^\s)]\S*?(?=[)'",]*(?:\s|$))""",
+    rf"""(?i)(?P<kept>{_PASSWORD}=)(?!\.\.\.|\*\*\*|None\b|b?['"])[^\s)]\S*?(?={_END})""",
     r"(?P<kept>PRIVATE KEY-----)(?:\\[rn]|[\w\s+/=:,]|-(?!----))++",
     r"(?P<kept>\bBearer )[\w.~+/=-]{8,}",
 )
 # In a text that is one value, a secret may contain blanks and quotes.
 _KEYWORD = (
     rf"(?is)(?P<kept>(?:^|[\s;]){_PASSWORD}\s*=\s*)(?!\.\.\.)"
-    r"(?:'(?:\\.|[^\\'])*+'(?!\S)|.+?(?=[\s;]+[a-z_]+\s*=[^=\s]|$))"
+    rf"(?:'(?:\\.|[^\\'])*+'(?!\S)|.+?(?=[\s;]{{1,8}}+{_NEXT_KEY}|$))"
 )
 _BEGINS_AS_URL = rf"(?i)(?:\W|\\\w+?)*?[\w+.-]{{1,40}}?{_SCHEME}{_USER}:(?!\d+(?:[:/,?\s]|$))"
 _IN_ADDRESS = (
     rf"(?is)(?P<kept>^[^:@]*?{_SCHEME}[^:/\[]*:|^[^:@]*:(?!//)).+(?=@)",
     rf"(?is)(?P<kept>^(?!\W*postgres)[^:@]*?{_SCHEME}|^)[^:/]+(?=@)",
     rf"(?is)(?P<kept>{_SCHEME}[^:/@\[]*:)(?!\d*(?:[/,?]|\s*$))[^@]+$",  # the host is missing
-    rf"(?is)(?P<kept>(?:{_SECRET}|[?&]pass)\s*=\s*).+?(?=(?:&|\s+)[a-z_]+=[^=\s]|$)",
+    rf"(?is)(?P<kept>(?:{_SECRET}|[?&]pass)\s*=\s*).+?(?=(?:&|\s{{1,8}}+){_NEXT_KEY}|$)",
 )
 
 
