@@ -1,5 +1,6 @@
 """Checks of values, where ``isinstance`` alone is not enough for a type checker or a caller."""
 
+import enum
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
 from typing import Any, Final, TypeGuard
 
@@ -8,14 +9,18 @@ INFINITE = float("inf")
 type_of: Callable[[object], Any] = type  # type checkers report ``type(value)`` as unknown
 
 
-class Unset:
+class Unset(enum.Enum):
     """The type of ``UNSET``, which stands for a part of a result that was left out."""
+
+    UNSET = "unset"  # as a member of an enum it is the same object on every node
 
     def __repr__(self) -> str:
         return "UNSET"
 
+    __str__ = __repr__
 
-UNSET: Final[Any] = Unset()
+
+UNSET: Final[Any] = Unset.UNSET
 
 
 def is_tuple(value: object) -> TypeGuard[tuple[Any, ...]]:

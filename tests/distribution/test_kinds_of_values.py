@@ -7,7 +7,7 @@ from collections import Counter, OrderedDict, defaultdict, deque
 
 import pytest
 
-from otpy import IGNORE, CallExit, CallTimeout, NotSendable, Via, ets, registry
+from otpy import IGNORE, CallExit, CallTimeout, NotSendable, Reply, Via, ets, registry
 from otpy.distribution.codec import (
     DecodeError,
     Form,
@@ -42,6 +42,7 @@ def moved_to_the_end():
         defaultdict(None, {1: 2}),
         Via(registry, ("users", "ann")),
         [IGNORE, ets.ANY],
+        ("bad_return_value", Reply(1)),
     ],
     ids=lambda value: type(value).__name__,
 )

@@ -200,6 +200,23 @@ def test_changed_bytes_of_a_graph_raise_only_a_decode_error():
             continue
 
 
+def test_an_attribute_that_is_no_field_is_warned_of_once(caplog):
+    shop = release("""
+        import functools
+        @dataclass
+        class Order:
+            lines: list
+            def __post_init__(self):
+                self.index = self.size
+            @functools.cached_property
+            def size(self):
+                return len(self.lines)
+    """)
+    again([again(shop.Order([])), shop.Order([])])
+    (warning,) = caplog.messages
+    assert "Order loses its attributes index," in warning
+
+
 def test_only_mutable_objects_count_as_shared():
     job, pair = Job(), (1, Frozen())
     assert shares_objects([job, (job,)])

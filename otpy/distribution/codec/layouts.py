@@ -90,6 +90,7 @@ class Layout:
         self.open = False  # true if instances may have attributes beside the fields
         self.shapes: dict[bool, bytes] = {}  # by whether they have the defaults
         self.warned = False  # true once an unknown field has been logged
+        self.examined = False  # true once a stored instance was searched for other attributes
         self.values = self._reader()
 
     def _reader(self) -> Callable[[Any], Sequence[Any]]:

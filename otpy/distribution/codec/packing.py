@@ -42,7 +42,7 @@ from otpy.distribution.codec.text_values import TEXTS, text_items
 from otpy.distribution.fragments import copied, join
 from otpy.runtime.scheduler import let_others_run
 from otpy.terms.atom import Atom
-from otpy.terms.errors import OtpyError
+from otpy.terms.errors import OtpyError, ProcessExit
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
 from otpy.terms.values import type_of
@@ -537,7 +537,7 @@ def _put_other(out: Packing, value: Any, depth: int) -> None:
         _put_record(out, value, depth)
     elif is_array(kind):
         _put_array(out, value, depth)
-    elif isinstance(value, OtpyError):
+    elif isinstance(value, (OtpyError, ProcessExit)):
         out.open_new(tags.ERROR, 3, value)
         _put_items(out, (kind, value.args, vars(value)), depth, ("__class__", "args", "__dict__"))
     elif kind is LateModule or hasattr(kind, "whereis_name") or _is_registry_module(value):
@@ -564,7 +564,7 @@ def _put_enum(out: Packing, value: enum.Enum, depth: int) -> None:
 
 
 def _is_registry_module(value: Any) -> bool:
-    return isinstance(value, types.ModuleType) and "whereis_name" in vars(value)
+    return isinstance(value, types.ModuleType) and hasattr(value, "whereis_name")
 
 
 def _put_registry(out: Packing, value: Any) -> None:

@@ -37,10 +37,13 @@ from otpy.distribution.codec.format import (
 from otpy.distribution.codec.layouts import Layout, layout_of
 from otpy.distribution.codec.packing import COLLECTIONS, Packing
 from otpy.distribution.fragments import join
+from otpy.runtime.logger import logger
 from otpy.runtime.scheduler import let_others_run
 from otpy.terms.pid import Pid, Ref
+from otpy.terms.plain import class_name
 from otpy.terms.values import type_of
 
+LOG = logger("otpy.mesh")
 MAX_INLINE_DEPTH = 32  # objects that are nested deeper get a number
 _SEQUENCES = (list, tuple, set, frozenset, deque)
 _MAPPINGS = (dict, *(kind for kind in COLLECTIONS.values() if kind is not deque))
@@ -63,12 +66,30 @@ def _keys_and_values(mappings: list[Any]) -> Iterable[Any]:
 
 def _fields(layout: Layout) -> Callable[[list[Any]], Iterable[Any]]:
     def children(instances: list[Any]) -> Iterable[Any]:
+        if not layout.examined:
+            _warn_of_attributes(layout, instances[0])
         try:
             return [*chain.from_iterable(map(layout.values, instances))]
         except (AttributeError, KeyError):
             return ()  # packing names the field that has no value
 
     return children
+
+
+def _warn_of_attributes(layout: Layout, instance: Any) -> None:
+    """Log the attributes that a stored instance will lack, such as those of ``__post_init__``."""
+    layout.examined = True
+    kind = layout.kind
+    others = [
+        name
+        for name in getattr(instance, "__dict__", ())
+        if name not in layout.names
+        and not name.startswith(("__", "_attrs_"))
+        and not hasattr(kind, name)
+    ]
+    if others and not layout.open:  # an open class is refused
+        text = "a stored %s loses its attributes %s, because they are not fields"
+        LOG.warning(text, class_name(kind), ", ".join(others))
 
 
 def kind_of(kind: type[Any]) -> Kind | None:

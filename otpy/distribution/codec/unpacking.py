@@ -36,7 +36,7 @@ from otpy.distribution.codec.naming import (
 from otpy.distribution.codec.packing import COLLECTIONS, key_or_none
 from otpy.distribution.codec.text_values import FROM_TEXT
 from otpy.runtime.logger import logger
-from otpy.terms.errors import OtpyError
+from otpy.terms.errors import OtpyError, ProcessExit
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
@@ -321,7 +321,7 @@ def _made_error(reader: Unpacking, items: list[Any]) -> Any:
     kind, args, state = items
     if reader.missing and (missing := _missing_in(items)) is not None:
         return missing
-    if not (isinstance(kind, type) and issubclass(kind, OtpyError)):
+    if not (isinstance(kind, type) and issubclass(kind, (OtpyError, ProcessExit))):
         raise DecodeError(f"{shown(kind):.80} is not an exception of otpy")
     if reader.shared and kind.__module__.partition(".")[0] != "otpy":
         raise RunsCode
