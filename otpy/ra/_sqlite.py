@@ -166,7 +166,8 @@ class SqliteStore(Store):
 
     def _take(self) -> None:
         if not self._lock.take():
-            who = self._holder.read_text() if self._holder.exists() else "another program"
+            holder = self._holder.read_text() if self._holder.exists() else ""
+            who = holder if holder.startswith("the OS process") else "another program"
             raise RaftStoreError(f"{self.folder} is in use by {who}")
 
     def _open(self, node: str) -> list[Found]:
