@@ -47,6 +47,7 @@ from otpy.machines.replicated import (
     TimedOut,
     Timer,
 )
+from otpy.ra._addresses import SERVER
 from otpy.ra._applier import Applied, AuxCommand, FailCommand, MachineEvent, Rejected
 from otpy.ra._changes import Changes
 from otpy.ra._election import Elections, Raft
@@ -59,7 +60,6 @@ from otpy.ra._founding import (
     check_nodes,
     found_cluster,
 )
-from otpy.ra._health import SERVER
 from otpy.ra._member import (
     Ask,
     GoOnAlone,

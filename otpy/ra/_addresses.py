@@ -17,12 +17,13 @@ from otpy.runtime import process
 from otpy.runtime.node import Node
 from otpy.terms.names import At
 
+SERVER = "ra"  # the name of the process that manages the members of a node
 TAG = "ra_here"
 ABSENT = "absent-"  # before the name of a member whose last known node has another member now
 
 
 class Addresses:
-    """What one member knows of the addresses. Any thread may read it."""
+    """The addresses that one member knows. Any thread may read it."""
 
     __slots__ = ("born", "cluster", "moved", "node", "rank", "routes", "tags", "uid")
 

@@ -23,10 +23,10 @@ from typing import Any
 from otpy.behaviours import gen_server
 from otpy.machines.raft_messages import Membership
 from otpy.machines.replicated import Machine
+from otpy.ra._addresses import SERVER
 from otpy.ra._changes import Changes, View, why_not_created
 from otpy.ra._errors import NotDone, RaftError
 from otpy.ra._formats import origin_for
-from otpy.ra._health import SERVER
 from otpy.ra._member import ReadIndex, Stand
 from otpy.ra._requests import ask, call_member
 from otpy.ra._store import Birth
@@ -190,7 +190,7 @@ def _delete(nodes: Sequence[str], cluster: str) -> None:
 
 @dataclass(frozen=True, slots=True)
 class About:
-    """What a node has of a cluster. ``term`` is None if no member runs there."""
+    """The part of a cluster that a node has. ``term`` is None if no member runs there."""
 
     declared: bool
     birth: Birth | None

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from otpy.behaviours import gen_server
 from otpy.machines.raft import Raft
-from otpy.ra._addresses import Addresses
+from otpy.ra._addresses import SERVER, Addresses
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.runtime.spawning import spawn
@@ -14,7 +14,6 @@ from otpy.terms.names import At
 from otpy.terms.values import is_mapping
 
 LOG = logger("otpy.ra")
-SERVER = "ra"  # the process that manages the members of a node
 CHECK_INTERVAL = 1.0  # seconds between two checks of a member
 SILENT_TIMEOUTS = 3  # election time-outs after which a member that does not answer is silent
 REPORT_AFTER = 10.0  # seconds for which a leader or a member may be away, as in a restart

@@ -92,6 +92,7 @@ LOG = logger("otpy.ra")
 MAX_COMMANDS_PER_STEP = 1000  # that enter the log while the member does nothing else
 KNOCK_INTERVAL = 1.0  # seconds between messages to a node that is not connected
 BURST_COMMANDS = 128  # commands after which a leader checks whether a heartbeat is due
+LONG_COMMAND_BYTES = 4096  # of a command after which it checks that, too
 MAX_COMMAND_BYTES = 16 << 20  # of an encoded command; a member copies it in one step
 MAX_GATHERED_ENTRIES = 256  # committed entries that a follower gathers, unless a query waits
 
@@ -894,7 +895,8 @@ class MemberState:
         elif not before:
             process.send(self.me.pid, "flush")
         burst = len(self.batch) // BURST_COMMANDS > before // BURST_COMMANDS
-        if burst and self.node.clock.now() >= self.raft.wake_at:
+        long = commands and len(commands[-1][1]) >= LONG_COMMAND_BYTES
+        if (burst or long) and self.node.clock.now() >= self.raft.wake_at:
             self.tick()
 
     def flush(self) -> None:

@@ -20,7 +20,7 @@ SIZE = RECORD.size + 4  # with its checksum
 
 
 class Reached(NamedTuple):
-    """How far the member with a number has come.
+    """The progress of the member with a number.
 
     ``last`` is its latest entry of ``term``, or 0. No entry of a member's own term is replaced.
     """

@@ -29,12 +29,13 @@ from otpy.behaviours.results import Ok, Reply, Stop
 from otpy.distribution.codec import DecodeError
 from otpy.machines.raft_state import Identity, Timings
 from otpy.ra import _listing
+from otpy.ra._addresses import SERVER
 from otpy.ra._agreement import stopped_problem
 from otpy.ra._applier import EOL
 from otpy.ra._disk import Disk
 from otpy.ra._errors import RaftStoreError
 from otpy.ra._formats import read_origin
-from otpy.ra._health import SERVER, silent_members
+from otpy.ra._health import silent_members
 from otpy.ra._member import Member, MemberState, Start
 from otpy.ra._store import Birth, Found, Store
 from otpy.runtime import process

@@ -23,7 +23,7 @@ Sums = tuple[int, int]
 
 @dataclass(frozen=True, slots=True)
 class Wal:
-    """What a log has: a head, if SQLite has ever written to it, and frames that SQLite accepts."""
+    """The contents of a log: a head once SQLite has written to it, and the frames it accepts."""
 
     has_head: bool
     frames: int = 0
