@@ -444,7 +444,8 @@ class World:
             self.leaders[raft.term] = member.name
             changes = [entry[2] for entry in raft.log.entries if entry[1] == MEMBERS]
             if changes:
-                check(pack(raft.members) == changes[-1], "a membership that is not in the log")
+                logged = read_membership(changes[-1])
+                check(raft.members == logged, "a membership that is not in the log")
             for index, entry in self.truth.items():
                 # A vote can arrive so late that a later term has had leaders meanwhile.
                 if index > raft.log.base and self.since[index] <= raft.term:
