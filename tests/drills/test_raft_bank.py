@@ -4,6 +4,7 @@ Each drill has a short form, in which a fault lasts for some answers, and a long
 also outlasts the time-outs of the mesh and is repeated.
 """
 
+import re
 import time
 from collections import Counter
 from dataclasses import dataclass
@@ -18,6 +19,8 @@ RELEASES = [Path(__file__).parent / "bank" / f"release_{number}" for number in (
 NODES = "a@127.0.0.1 b@127.0.0.1 c@127.0.0.1"
 ACCOUNTS = 5
 PATIENT = 60.0  # seconds; for a busy machine
+FAILOVER = 5.0  # seconds without an answer, at most, while a majority runs
+NONE, KILLED = "^$", "noconnection"  # patterns for the errors that clients may get
 
 
 @dataclass(frozen=True)
@@ -26,13 +29,14 @@ class Form:
     seconds: float  # the least length of a fault
     answers: int  # during a fault, if a majority is left
     snapshot_entries: int
+    is_strict: bool  # whether errors and pauses are limited; an overloaded machine causes both
 
 
 @pytest.fixture(
     params=[
-        pytest.param(Form(1, 0.0, 20, 50), id="short"),
-        pytest.param(Form(3, 12.0, 200, 500), id="long", marks=pytest.mark.long),
-        pytest.param(Form(10, 0.0, 20, 20_000), id="often", marks=pytest.mark.long),
+        pytest.param(Form(1, 0.0, 20, 50, False), id="short"),
+        pytest.param(Form(3, 12.0, 200, 500, True), id="long", marks=pytest.mark.long),
+        pytest.param(Form(10, 0.0, 20, 20_000, True), id="often", marks=pytest.mark.long),
     ]
 )
 def form(request):
@@ -82,15 +86,20 @@ class Bank:
         assert others == [first, first]
         return first
 
-    def audit(self, **limits):
-        """Check the witness's counts, and that the books of all members fit the answers."""
+    def audit(self, errors=".", pause=None):
+        """Check the witness's counts, and that the books of all members fit the answers.
+
+        ``errors`` matches the errors that the operation may cause.
+        """
         self.d.settle()
         self.clients.stop()
         self.leader()
         journal, accounts = eventually(self.equal_books, PATIENT)
         tally = self.clients.count(number for number, _ in journal)
         print(tally, *Counter(one.answer[:200] for one in tally.failed).most_common(3), sep="\n  ")
-        tally.check(**{"named": "bank|no node", **limits})
+        tally.check(failed=None, named="bank|no node", pause=pause if self.form.is_strict else None)
+        if self.form.is_strict:
+            assert [one for one in tally.failed if not re.search(errors, one.answer)] == []
         expected, answers = [(0, 0)] * ACCOUNTS, {}
         for number, cents in journal:
             assert abs(cents) == 100 + number % 97
@@ -111,13 +120,67 @@ NAMES = pytest.mark.parametrize("new_names", [False, True], ids=["same names", "
 
 
 @NAMES
+@pytest.mark.parametrize("pace", ["quick", "slow"])
+def test_a_deploy_of_changed_classes_and_its_roll_back(drill, form, pace, new_names):
+    bank = Bank(drill, form, new_names=new_names)
+    between = bank.a_while if pace == "slow" else 0.0
+    for _ in bank.rounds():
+        bank.d.deploy(2, between=between)
+        bank.clients.wait(form.answers)
+        bank.d.roll_back(between=between)
+    bank.audit(NONE, FAILOVER)
+
+
+@pytest.mark.parametrize("withdraw", ["class", "tuple"])
+@pytest.mark.parametrize("first", ["leader", "follower"])
+def test_a_deploy_whose_new_command_is_sent_at_once(drill, form, withdraw, first):
+    bank = Bank(drill, form, withdraw)
+    d, leader = bank.d, bank.leader()
+    hosts = sorted(d.hosts, key=lambda host: host == leader, reverse=first == "leader")
+
+    def until_a_withdrawal_is_sent():
+        since = time.monotonic()
+        time.sleep(form.seconds)
+        eventually(
+            lambda: (
+                any(
+                    one.sent > since and one.host == hosts[0] and one.number % 3 == 0
+                    for one in bank.clients.requests
+                )
+                or (d.notices()[-1:] and d.notices()[-1].at > since)
+            ),
+            PATIENT,
+        )
+
+    d.deploy(2, hosts, between=until_a_withdrawal_is_sent)
+    bank.clients.wait(form.answers)
+    assert any(cents < 0 for _, cents in bank.audit())
+
+
+@pytest.mark.parametrize("withdraw", ["class", "tuple"])
+def test_a_member_that_is_rolled_back_behind_a_new_command_agrees_or_says_why(
+    drill, form, withdraw
+):
+    bank = Bank(drill, form, withdraw)
+    d = bank.d
+    d.deploy(2)
+    for _ in bank.rounds():
+        d.deploy(1, "a")
+        bank.a_while()
+        eventually(lambda: any("bank" in line and "a@" in line for line in d.problems()), PATIENT)
+        d.roll_back()
+    bank.audit()
+    assert [line for line in d.problems() if "Raft" in line] == []
+
+
+@NAMES
 def test_all_nodes_stop_at_once_and_start_at_once(drill, form, new_names):
     bank = Bank(drill, form, new_names=new_names)
     for _ in bank.rounds():
         bank.d.restart(during=form.seconds)
         bank.clients.wait(form.answers)
         bank.d.kill()
-    bank.audit(failed=None)
+    bank.audit(f"{KILLED}|no node is up")
 
 
 @NAMES
@@ -127,7 +190,7 @@ def test_the_leader_is_killed_again_and_again(drill, form, new_names):
         bank.d.kill(bank.leader(), bank.a_while)
         for _ in range(3):
             bank.d.kill(bank.leader())
-    bank.audit(failed=None)
+    bank.audit(KILLED, FAILOVER)
 
 
 @NAMES
@@ -137,14 +200,14 @@ def test_the_leader_is_replaced_by_a_host_with_an_empty_disk(drill, form, new_na
         leader = bank.leader()
         bank.d.replace(leader, bank.a_while)
         eventually(lambda: bank.ask(leader, "bank:voters") == 3, PATIENT)  # noqa: B023
-    bank.audit(failed=None)
+    bank.audit(KILLED, FAILOVER)
 
 
 def test_the_leader_freezes(drill, form):
     bank = Bank(drill, form)
     for _ in bank.rounds():
         bank.d.freeze(bank.leader(), bank.a_while)
-    bank.audit(failed=None)
+    bank.audit("no_quorum", FAILOVER)
 
 
 @pytest.mark.parametrize("network", ["mesh", pytest.param("netns", marks=pytest.mark.long)])
@@ -153,7 +216,7 @@ def test_a_split_moves_from_the_leader_over_all_hosts(drill, form, network):
     for _ in bank.rounds():
         leader = bank.leader()
         bank.d.split(sorted(bank.d.hosts, key=lambda host: host != leader), bank.a_while)
-    bank.audit(failed=None)
+    bank.audit("no_quorum", FAILOVER)
 
 
 def test_a_lost_majority_is_named_while_it_lasts(drill, form):
@@ -165,5 +228,5 @@ def test_a_lost_majority_is_named_while_it_lasts(drill, form):
         assert "'bank' has no leader" in d.logs("c")
 
     d.kill(["a", "b"], until_it_is_named)
-    bank.audit(failed=None)
+    bank.audit()
     assert [line for line in d.problems() if "Raft" in line] == []
