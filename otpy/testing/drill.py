@@ -284,11 +284,12 @@ class Drill:
 
     # Operations on nodes.
 
-    def start(self, hosts: Which = None) -> None:
-        """Start the nodes of hosts that were stopped, all at once."""
+    def start(self, hosts: Which = None, *, wait: bool = True) -> None:
+        """Start the nodes of stopped hosts, all at once. Without ``wait`` they need not come up."""
         chosen = self._chosen(hosts)
         self._hosts.bring_up(chosen)
-        self._await(chosen)
+        if wait:
+            self._await(chosen)
 
     def stop(self, hosts: Which = None) -> None:
         """Stop nodes gracefully, all at once, and leave them down until ``start``.

@@ -7,13 +7,15 @@ also outlasts the time-outs of the mesh and is repeated.
 import re
 import time
 from collections import Counter
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from otpy import RemoteError, ra
-from otpy.testing import eventually
+from otpy.testing import DrillFailed, eventually
 
 RELEASES = [Path(__file__).parent / "bank" / f"release_{number}" for number in (1, 2)]
 NODES = "a@127.0.0.1 b@127.0.0.1 c@127.0.0.1"
@@ -75,6 +77,10 @@ class Bank:
     def leader(self):
         return self.d.host(eventually(lambda: self.ask("a", "bank:leader"), PATIENT))
 
+    def await_vote(self, host):
+        """Wait until the new member of a host votes. Only then may the next disk be lost."""
+        eventually(lambda: self.ask(host, "bank:voters") == 3, PATIENT)
+
     def ask(self, host, function):
         try:
             return self.d.call(host, function)
@@ -86,7 +92,7 @@ class Bank:
         assert others == [first, first]
         return first
 
-    def audit(self, errors=".", pause=None):
+    def audit(self, errors=".", pause=None, exits=0):
         """Check the witness's counts, and that the books of all members fit the answers.
 
         ``errors`` matches the errors that the operation may cause.
@@ -97,7 +103,8 @@ class Bank:
         journal, accounts = eventually(self.equal_books, PATIENT)
         tally = self.clients.count(number for number, _ in journal)
         print(tally, *Counter(one.answer[:200] for one in tally.failed).most_common(3), sep="\n  ")
-        tally.check(failed=None, named="bank|no node", pause=pause if self.form.is_strict else None)
+        pause = pause if self.form.is_strict else None
+        tally.check(failed=None, exits=exits, pause=pause, named="bank|no node")
         if self.form.is_strict:
             assert [one for one in tally.failed if not re.search(errors, one.answer)] == []
         expected, answers = [(0, 0)] * ACCOUNTS, {}
@@ -199,8 +206,40 @@ def test_the_leader_is_replaced_by_a_host_with_an_empty_disk(drill, form, new_na
     for _ in bank.rounds():
         leader = bank.leader()
         bank.d.replace(leader, bank.a_while)
-        eventually(lambda: bank.ask(leader, "bank:voters") == 3, PATIENT)  # noqa: B023
+        bank.await_vote(leader)
     bank.audit(KILLED, FAILOVER)
+
+
+def test_the_store_of_the_leader_crashes_until_its_node_exits_and_is_restarted(drill, form):
+    bank = Bank(drill, form)
+    d = bank.d
+
+    def crash(host, exits):
+        with suppress(RemoteError, DrillFailed):  # the node is ending
+            d.call(host, "bank:crash_store")
+        return len(d.exits) > exits
+
+    for _ in bank.rounds():
+        eventually(partial(crash, bank.leader(), len(d.exits)), PATIENT)
+    bank.audit(pause=FAILOVER, exits=None)
+
+
+def test_a_damaged_disk_is_refused_at_every_restart_until_it_is_replaced(drill, form):
+    bank = Bank(drill, form)
+    d = bank.d
+    for _ in bank.rounds():
+        host, exits = bank.leader(), len(d.exits)
+        d.stop(host)
+        log = max(d.disk(host).glob("*.db"), key=lambda file: file.stat().st_size)
+        log.write_bytes(zeros := bytes(log.stat().st_size))
+        d.start(host, wait=False)
+        bank.a_while()
+        eventually(lambda: len(d.exits) >= exits + 3, PATIENT)  # noqa: B023
+        assert [line for line in d.exits[exits:] if str(log) not in line] == []
+        assert log.read_bytes() == zeros
+        d.replace(host)
+        bank.await_vote(host)
+    bank.audit(NONE, FAILOVER, exits=None)
 
 
 def test_the_leader_freezes(drill, form):

@@ -3,7 +3,7 @@
 import os
 from dataclasses import dataclass
 
-from otpy import ra
+from otpy import process, ra
 
 ACCOUNTS = 5
 TIMEOUT = 20.0  # seconds; for a busy machine
@@ -70,3 +70,9 @@ def leader():
 
 def voters():
     return sum(one["status"] == "voter" for one in ra.members_info("bank").values())
+
+
+def crash_store():
+    """Kill the process that owns the Raft members of this node and their disk."""
+    if (pid := process.whereis("ra")) is not None:
+        process.exit(pid, "kill")
