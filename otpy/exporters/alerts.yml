@@ -26,14 +26,15 @@ groups:
           description: "`otpy names` shows who they are, and which nodes do not see each other."
       - alert: OtpyProblemLasts
         # The problem's own age takes the place of `for`, so a missed scrape does not start it anew.
-        expr: otpy_problem_seconds{level="warning"} > 60
+        expr: otpy_problem_seconds{level="warning",kind!="cron_ledger"} > 60
         labels:
           severity: warning
         annotations:
           summary: "{{ $labels.subject }} has the problem {{ $labels.kind }}"
           description: "`otpy ls` and the log of {{ $labels.instance }} show the present cause."
       - alert: OtpyProblemLasts
-        expr: otpy_problem_seconds{level="error"} > 60
+        # A short outage of cron's ledger is only a warning in the log, but no job runs during it.
+        expr: (otpy_problem_seconds{level="error"} or otpy_problem_seconds{kind="cron_ledger"}) > 60
         labels:
           severity: critical
         annotations:

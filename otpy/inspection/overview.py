@@ -29,7 +29,6 @@ ORDERLY = ("bye", "stopped")  # reasons of a disconnection that the other node h
 AMISS = {
     "supervisor_gave_up": "{supervisor} gave up because {child} ended too often: {reason}",
     "name_conflict": "{lost} lost the name {name}, which {kept} had, too",
-    "renewal_failed": "the store of {election} does not answer its leader: {reason}",
     "child_refused": "{supervisor} has given up {child}: {reason}",
     "peer_overloaded": "{peer} reads too slowly, so its session was ended",
     "handler_detached": "the telemetry handler {id} raised {error} and was detached",
@@ -157,7 +156,8 @@ def _problems(node: Node) -> Iterator[dict[str, Any]]:
         by_kind.setdefault(one["kind"], []).append(one)
     for kind, problems in by_kind.items():
         for one in problems[:MAX_WARNINGS]:
-            text = f"{one['text'].rstrip('.')} (for {duration_text(one['seconds'])})"
+            cause = " ".join(one["text"].removeprefix(f"{node.name}: ").split()).rstrip(".")
+            text = f"{cause} (for {duration_text(one['seconds'])})"
             yield one | _node_warning(kind, text)
         if more := len(problems[MAX_WARNINGS:]):
             yield _node_warning(kind, f"{more:,} more problems of the kind {kind}")
@@ -209,10 +209,11 @@ def _orphans(node: Node) -> Iterator[dict[str, Any]]:
 def _events(node: Node) -> Iterator[dict[str, Any]]:
     now = node.clock.wall()
     for event, text in AMISS.items():
-        for kept in node.events.kept.since(event=event)[-MAX_WARNINGS:]:
-            if kept.at > now - RECENT_TIME:
-                warning = f"{text.format_map(kept.data)}, {now - kept.at:.0f} s ago"
-                yield _node_warning(event, warning)
+        events = node.events.kept.since(event=event)[-MAX_WARNINGS:]
+        latest = {text.format_map(kept.data): kept.at for kept in events}
+        for warning, at in latest.items():
+            if at > now - RECENT_TIME:
+                yield _node_warning(event, f"{warning}, {now - at:.0f} s ago")
 
 
 def why_gave_up(node: Node, supervisor: Pid) -> str | None:

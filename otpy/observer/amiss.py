@@ -10,6 +10,7 @@ from typing import Any
 from otpy.inspection.merging import disputed, hangs, lost, unconnected_pairs
 from otpy.inspection.overview import ORDERLY
 from otpy.observer.texts import duration, listed, number, short_node, short_pid
+from otpy.runtime.problems import NUMBER
 
 Item = dict[str, Any]
 MAX_SHOWN_ITEMS = 20  # items
@@ -25,6 +26,7 @@ def amiss(
         *_lost(rows, now),
         *_unconnected(rows),
         *_disputed(names, hangs(rows, silent)),
+        *_problems(rows),
         *_warnings(rows),
     ]
     return [*found, *_changing(rows)][:MAX_SHOWN_ITEMS]
@@ -91,12 +93,28 @@ def _disputed(names: Iterable[Item], one_hangs: bool) -> Iterator[Item]:
             yield _item(name, "is led by nobody.", link=link)
 
 
+def _problems(rows: list[Item]) -> Iterator[Item]:
+    """Yield the lasting problems, errors first. One that several nodes have alike is one item."""
+    alike: dict[tuple[str, str, str], list[tuple[str, Item]]] = {}
+    for row in rows:
+        for one in row["warnings"] if row["silent_since"] is None else ():
+            if "subject" in one:
+                key = (one["kind"], one["subject"], NUMBER.sub("", one["text"].rpartition("(")[0]))
+                alike.setdefault(key, []).append((short_node(row["node"]), one))
+    for found in sorted(alike.values(), key=lambda found: found[0][1]["level"] != "error"):
+        oldest = max((one for _, one in found), key=lambda one: one["seconds"])
+        link = _link("events", "Events", match=oldest["subject"])
+        yield _item(listed([node for node, _ in found]), f": {oldest['text']}.", link=link)
+
+
 def _warnings(rows: list[Item]) -> Iterator[Item]:
     for row in rows:
         if row["silent_since"] is not None:
             continue
         node = short_node(row["node"])
         for one in row["warnings"]:
+            if "subject" in one:
+                continue
             about, pid = one["name"] or one["class"] or node, one["pid"]
             link = _link("events", "Events", match=node)
             if pid is not None:

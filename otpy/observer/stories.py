@@ -17,7 +17,7 @@ BAD = frozenset(
     )
 )
 
-EVERYDAY = frozenset(("scheduler_released", "queue_short"))
+EVERYDAY = frozenset(("scheduler_released", "queue_short", "renewal_failed"))
 ORDERLY = frozenset(("normal", "shutdown"))  # exit reasons
 
 

@@ -341,6 +341,13 @@ tests:
             exp_annotations:
               summary: "2 processes lead two"
               description: "`otpy names` shows who they are, and which nodes do not see each other."
+  - interval: 30s
+    input_series:
+      - {series: 'otpy_problem_seconds{kind="cron_ledger",level="warning"}', values: '0+30x9'}
+    promql_expr_test:
+      - expr: count by (severity) (ALERTS)
+        eval_time: 2m
+        exp_samples: [{labels: '{severity="critical"}', value: 1}]
 """
 
 

@@ -120,4 +120,8 @@ def test_each_failure_shows_everywhere_until_it_is_over(alone, postgres, tmp_pat
     assert check.returncode == 0, check.stdout + check.stderr
 
     postgres.start()
-    eventually(lambda: samples().keys() == OF_JOBS, 60.0)
+
+    def listed():
+        return {one["kind"] for one in alone.json("ls", code=1)["warnings"]}
+
+    eventually(lambda: samples().keys() == listed() == OF_JOBS, 60.0)

@@ -10,10 +10,11 @@ from otpy import Node
 from otpy.inspection.cluster import Cluster
 from otpy.inspection.overview import MAX_WARNINGS, overview
 from otpy.observer import pages
+from otpy.observer.amiss import amiss
 from otpy.observer.poller import ClusterPoller
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
-from tests.released.released import unpack
+from tests.released.released import unpack_for_tests
 
 LOG = logger("otpy.test")
 PROBLEM = (
@@ -45,7 +46,7 @@ def test_commands_take_the_words_of_a_script_from_windows(alone):
 def test_the_commands_of_the_last_release_show_a_problem_and_ours_see_its_nodes(alone, tmp_path):
     home = tmp_path / "release"
     home.mkdir()
-    unpack(home, "otpy", commit="f66ed9f3")
+    unpack_for_tests(home, "otpy", commit="f66ed9f3")
     alone.start("a")
     alone.start("b", PYTHONPATH=str(home))
     assert alone.eval("b", "hasattr(node, 'problems')") == "False"
@@ -79,6 +80,24 @@ def test_the_observer_does_not_say_that_all_is_well():
         assert (page["events"][0]["about"], page["events"][0]["bad"]) == ("orders", True)
         problem.clear()
         assert first_page()["heading"] == "All is well"
+
+
+def test_the_observer_shows_once_what_several_nodes_have_alike():
+    rows = []
+    for name, cause in (("a", "3 slots wait"), ("b", "12 slots\n\twait"), ("c", "no rights")):
+        with Node(f"{name}@127.0.0.1") as node:
+            Problem(node, LOG, "store", "orders").report(f"{node.name}: {cause}")
+            rows.append(overview(node) | {"node": node.name, "silent_since": None, "sees": None})
+    items = amiss(rows, [], [], 0.0)
+    assert [one["about"] for one in items] == ["a and b", "c"]
+    assert items[1]["text"].startswith(": no rights (for ")
+
+
+def test_an_event_that_repeats_is_one_warning():
+    with Node("a@127.0.0.1") as node:
+        for peer in "bcbb":
+            node.events.emit("peer_overloaded", peer=peer)
+        assert [one["text"][0] for one in overview(node)["warnings"]] == ["b", "c"]
 
 
 def test_many_problems_of_one_kind_hide_no_error():
