@@ -10,6 +10,7 @@ from otpy.runtime.counts import Counts
 from otpy.runtime.events import Events
 from otpy.runtime.offload import Pool
 from otpy.runtime.ports import SystemClock
+from otpy.runtime.problems import Problems
 from otpy.runtime.scheduler import Poller, Scheduler, WakeupPoller
 from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid
@@ -78,6 +79,7 @@ class FakeNode:
         self.router: Any = None
         self.events = Events()
         self.counts = Counts()
+        self.problems = Problems(self)
         self.connections = FakeConnections(self, self._note)
         self.delivery = FakeDelivery(self._note)
         self.log: list[tuple[str, Any]] = []
