@@ -8,7 +8,7 @@ from otpy.distribution.beam_functions import Published
 from otpy.distribution.tls import Tls
 from otpy.runtime.arguments import check_flag
 from otpy.terms.errors import BadArgument
-from otpy.terms.texts import shown
+from otpy.terms.texts import shown, type_name
 from otpy.terms.values import is_tuple, is_whole
 
 LEAST_LIMIT = 128 * 1024  # bytes; a BEAM node sends longer messages in fragments of half of that
@@ -95,4 +95,4 @@ def ports_of(port: object) -> range:
 def check_beam(beam: object) -> None:
     """Raise ``BadArgument`` unless ``beam`` is a ``Beam``."""
     if not isinstance(beam, Beam):
-        raise BadArgument(f"beam={shown(beam)}; expected Beam(cookie=...)")
+        raise BadArgument(f"beam= is of type {type_name(beam)}; expected Beam(cookie=...)")

@@ -61,10 +61,8 @@ def check_cookie(cookie: object) -> None:
         raise BadArgument(f"the cookie is of type {type(cookie).__name__}; expected a str")
     if not plain(cookie):
         raise BadArgument("the cookie is empty; expected a str that is not empty")
-    try:
-        cookie.encode()
-    except UnicodeEncodeError:
-        raise BadArgument("the cookie is not valid Unicode; expected a str of characters") from None
+    if any("\ud800" <= character <= "\udfff" for character in cookie):
+        raise BadArgument("the cookie is not valid Unicode; expected a str of characters")
 
 
 def check_strength(cookie: str, host: str) -> None:

@@ -72,8 +72,8 @@ def wait(descriptor: int, event: int, seconds: float) -> bool:
 
 def _has_bad_option(params: Params) -> bool:
     """Return whether libpq has given up at once because of an option, not of the network."""
-    conninfo = make_conninfo(**{**params, "connect_timeout": 2})
-    return pq.PGconn.ping(conninfo.encode()) == pq.Ping.NO_ATTEMPT
+    limited: Params = {**params, "connect_timeout": 2}
+    return pq.PGconn.ping(make_conninfo(**limited).encode()) == pq.Ping.NO_ATTEMPT
 
 
 def _failure(connection: pq.abc.PGconn) -> psycopg.OperationalError:

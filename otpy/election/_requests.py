@@ -51,7 +51,7 @@ def serve(election: StoreElection, leader: Pid, elector: Pid) -> None:
     store: Store[Any] | None = None
     while True:
         number, what, session, timeout = process.receive(tuple)
-        result: Any
+        result: Any = None
         try:
             if store is None:
                 store = election.store(candidate, current().node.clock.boottime)

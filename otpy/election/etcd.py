@@ -105,13 +105,13 @@ class Etcd(StoreElection):
 # How to reach the servers.
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False)
 class Access:
     """The members of etcd, and the user, password and certificates to show them."""
 
     endpoints: tuple[Endpoint, ...]
     user: str | None
-    password: Secret | None = field(repr=False)
+    password: Secret | None
     files: tuple[str | None, str | None, str | None]
 
     def tls(self) -> TlsFiles:

@@ -264,8 +264,9 @@ class Table:
             return
         try:
             if self.schema is not None and not found.has_schema:
-                quoted: Any = _quoted(self.schema).replace("%", "%%")
-                self.ask(f"CREATE SCHEMA IF NOT EXISTS {quoted};", until)
+                quoted = _quoted(self.schema).replace("%", "%%")
+                create: Any = f"CREATE SCHEMA IF NOT EXISTS {quoted};"
+                self.ask(create, until)
             if found.warning or found.is_chosen or not self._create_the_only_one(until):
                 self.ask(SCHEMA, until)
         except StoreError as error:

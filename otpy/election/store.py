@@ -27,9 +27,9 @@ from otpy.runtime import process
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import pid_of_text
 from otpy.terms.pid import Pid
-from otpy.terms.secrets import redacted
+from otpy.terms.secrets import redacted, redacted_address
 from otpy.terms.texts import shown
-from otpy.terms.values import is_seconds
+from otpy.terms.values import is_seconds, is_tuple
 
 S = TypeVar("S")
 Now = Callable[[], float]  # seconds of a clock that also advances while the machine is suspended
@@ -167,8 +167,12 @@ class StoreElection(ABC):
             raise BadArgument(f"{type(self).__name__}({shown(self.name)}): expected a str as name")
 
     def __repr__(self) -> str:
-        given = (f"{one.name}={getattr(self, one.name)!r}" for one in fields(self) if one.repr)
-        return redacted(f"{type(self).__qualname__}({', '.join(given)})")
+        given = {one.name: getattr(self, one.name) for one in fields(self) if one.repr}
+        for name in ("endpoints", "server"):
+            if is_tuple(urls := given.get(name)):
+                given[name] = tuple(map(redacted_address, urls))
+        options = ", ".join(f"{name}={value!r}" for name, value in given.items())
+        return redacted(f"{type(self).__qualname__}({options})")
 
     @property
     def seconds(self) -> float:

@@ -14,7 +14,7 @@ library's exception as its context. An option that is nothing but a secret is ne
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable
 from urllib.parse import unquote
 
 HIDDEN = "***"
@@ -22,8 +22,13 @@ BYTE_ORDER_MARK = "\ufeff"
 LONGEST_SECRET = 4096  # characters; the limit keeps the time of a search linear
 SHORTEST_PIECE = 3  # characters of a piece of a secret that ``without`` looks for
 
-# The patterns are compiled on first use, by ``re``, because most programs never need them.
-_HINTS = ("/", "pass", "pwd", "secret", "token", "cookie", "key", "auth", "@", "user")
+# A text without any of these has no secret, which is found out ten times as fast.
+_HINTS = (
+    *(":/", "postgres", "pass", "pwd", "secret", "token", "cookie", "api", "access", "bearer"),
+    *("authorization", "private key", "user", "ledger", "url", "uri", "dsn", "conninfo", "direct"),
+    *("endpoint", "address", "server"),
+)
+# The patterns are compiled on first use, by ``re``, because many programs never need them.
 _PASSWORD = r"(?:password|passwd|passphrase|pwd)"
 _SECRET = rf"(?:{_PASSWORD}|secret|token|cookie|(?:api|secret|access)[_-]?key|authorization)"
 _ADDRESS = r"(?:ledger|url|uri|dsn|conninfo|direct|endpoints?|address|server)"
@@ -40,6 +45,7 @@ _IN_PROSE = (
     rf"""(?i)(?P<kept>[?&][\w-]{{0,40}}{_SECRET}=)[^\s&'"]+""",
     rf"""(?i)(?P<kept>{_PASSWORD}=)(?!\.\.\.|\*\*\*|None\b|b?['"])[^\s)]\S*?(?={_END})""",
     r"(?P<kept>PRIVATE KEY-----)(?:\\[rn]|[\w\s+/=:,]|-(?!----))++",
+    rf"(?i)(?P<kept>(?<!\S)--[a-z-]{{0,20}}{_SECRET}[= ])[^\s;]+",
     r"(?P<kept>\bBearer )[\w.~+/=-]{8,}",
 )
 # In a text that is one value, a secret may contain blanks and quotes.
@@ -90,7 +96,8 @@ def redacted_address(address: str) -> str:
 
 def without(text: str, address: str) -> str:
     """Return a library's message about an address without any piece of the address's secrets."""
-    found = {spelled for secret in _secrets_of(address) for spelled in (secret, unquote(secret))}
+    found = {address[start:end] for start, end in _spans(address, (_KEYWORD, *_IN_ADDRESS))}
+    found |= set(map(unquote, found))
     pieces = {piece for secret in found for piece in re.split(r"""[\s/:@?&=,#'"\\]+""", secret)}
     for piece in sorted(found | pieces, key=len, reverse=True):
         if len(piece) >= SHORTEST_PIECE:
@@ -98,16 +105,29 @@ def without(text: str, address: str) -> str:
     return redacted(text)
 
 
-def _secrets_of(address: str) -> Iterator[str]:
-    for pattern in (_KEYWORD, *_IN_ADDRESS):
-        for found in re.finditer(pattern, address):
-            yield address[found.end("kept") : found.end()]
+def without_any(text: str, words: Iterable[str]) -> str:
+    """Return a message about the words of a command line without the secrets in any of them."""
+    for word in words:
+        value = word.partition("=")[2] if word.startswith("--") else word
+        if redacted_value(value) != value:
+            text = without(text, value)
+    return redacted(text)
+
+
+def _spans(text: str, patterns: tuple[str, ...]) -> list[tuple[int, int]]:
+    """Return where each pattern finds secrets, in order. They may overlap."""
+    found = (one for pattern in patterns for one in re.finditer(pattern, text))
+    return sorted((one.end("kept"), one.end()) for one in found)
 
 
 def _hidden(text: str, patterns: tuple[str, ...]) -> str:
-    for pattern in patterns:
-        text = re.sub(pattern, rf"\g<kept>{HIDDEN}", text)
-    return text
+    parts: list[str] = []
+    done = 0
+    for start, end in _spans(text, patterns):
+        if start > done or not parts:
+            parts += (text[done:start], HIDDEN)
+        done = max(done, end)
+    return "".join(parts) + text[done:]
 
 
 def _redacted_literal(found: re.Match[str]) -> str:

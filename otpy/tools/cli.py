@@ -1,9 +1,9 @@
 """The command ``otpy``."""
 
-import argparse
 import sys
 
 from otpy.tools.look import LOOKS
+from otpy.tools.parser import BaseParser
 
 # A script from Windows, or the contents of a file, leave these around a word.
 LINE_MARKS = "\r\n\ufeff"
@@ -28,9 +28,7 @@ def main(argv: list[str] | None = None) -> int:
         return look(words[0], words[1:])
     from importlib.metadata import version
 
-    parser = argparse.ArgumentParser(
-        prog="otpy", description="Erlang/OTP's way of building systems, in Python."
-    )
+    parser = BaseParser(prog="otpy", description="Erlang/OTP's way of building systems, in Python.")
     parser.add_argument("--version", action="version", version=f"otpy {version('otpy-actors')}")
     commands = parser.add_subparsers(dest="command", required=True)
     demo = commands.add_parser(

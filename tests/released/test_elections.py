@@ -1,80 +1,100 @@
-"""Candidates of the latest release and of the current version take part in the same elections."""
+"""Candidates of the latest release and of the current version share an election in each store."""
 
-import json
-from collections.abc import Callable
-from pathlib import Path
-from typing import Any
+import os
+import subprocess
+import sys
+from contextlib import ExitStack
+from urllib.parse import urlsplit
 
 import pytest
 
 from otpy.testing import eventually
-from tests.election.conftest import STORES, servers
-from tests.released.conftest import Member, Start, ask_all
+from tests.election.conftest import STORES, servers  # noqa: F401 - a fixture
+from tests.released.conftest import home_of
 from tests.released.released import LATEST
 
-__all__ = ["servers"]
+# It stops gracefully at the end of its input.
+CANDIDATE = """
+import os, sys, time
+import otpy
 
-RECORDS = json.loads((Path(__file__).parents[1] / "formats" / "otpy-elections.json").read_text())
+store, address, log, who = sys.argv[1:]
+election = {
+    "etcd": lambda: otpy.Etcd(log, address, ttl=2),
+    "consul": lambda: otpy.Consul(log, address, ttl=2),
+    "kubernetes": lambda: otpy.KubernetesLease(log, server=f"http://{address}", ttl=2),
+    "postgres": lambda: otpy.Postgres(log, f"postgresql://postgres@{address}/postgres", ttl=2),
+}[store]()
 
+def note(*words):
+    with open(log, "a") as file:
+        print(who, *words, file=file)
 
-@pytest.fixture(scope="module")
-def pair(start_members: Callable[[], Start]) -> list[Member]:
-    old, new = both = start_members()(old=LATEST, new="current")
-    names = [old.name, new.name]
-    ask_all(both, "sees", names)
-    old.ask("mixed_shop:start_elections", str(old.folder))
-    new.ask("mixed_shop:start_elections", str(new.folder), names)
-    return both
+class Job(otpy.Leader, election=election):
+    def init(self, arg):
+        return otpy.Ok(None)
 
+    def elected(self, state, lease):
+        note("elected", lease.token, lease.until, time.clock_gettime(time.CLOCK_BOOTTIME))
 
-@pytest.mark.parametrize("kind", ["raft", *STORES])
-def test_the_lead_passes_between_the_versions_with_growing_tokens(
-    pair: list[Member], servers: Callable[[str], Any], kind: str
-) -> None:
-    url = "" if kind == "raft" else servers(kind).url
-    election = (kind, f"job-{kind}", url() if callable(url) else url)
-    leader, follower = pair
-    leader.ask("mixed_shop:stand", *election)
-    token = leader.ask("mixed_shop:elected", election[1])
-    for _ in pair:
-        follower.ask("mixed_shop:stand", *election)
-        assert ask_all(pair, "mixed_shop:leader", *election) == [leader.name] * 2
-        leader.ask("mixed_shop:withdraw", election[1])
-        before, token = token, follower.ask("mixed_shop:elected", election[1])
-        assert token > before
-        leader, follower = follower, leader
-    leader.ask("mixed_shop:withdraw", election[1])
+    def surrendered(self, state):
+        note("surrendered")
 
-
-def plant_in_etcd(server: Any, record: dict[str, Any]) -> None:
-    assert server.post("/v3/lease/grant", {"ID": record["lease"], "TTL": 600})[0] == 200
-    assert (
-        server.post("/v3/kv/put", {key: record[key] for key in ("key", "value", "lease")})[0] == 200
-    )
+with otpy.Node(f"{who}@127.0.0.1") as node, node.attached():
+    otpy.gen_server.start(Job, None)
+    print(os.path.dirname(os.path.dirname(otpy.__file__)), flush=True)
+    sys.stdin.read()
+"""
 
 
-def plant_in_consul(server: Any, record: dict[str, Any]) -> None:
-    def session() -> str | None:  # Consul refuses it until its own node is registered
-        status, answer = server.ask("PUT", "session/create", {"LockDelay": "0s"})
-        return answer["ID"] if status == 200 else None
+@pytest.mark.parametrize("store", STORES)
+def test_the_versions_take_turns_after_a_stop_and_after_a_kill(
+    store,
+    servers,  # noqa: F811
+    tmp_path,
+    tmp_path_factory,
+):
+    server, log = servers(store), tmp_path / "job"
+    address = f"127.0.0.1:{getattr(server, 'port', None) or urlsplit(server.url).port}"
+    log.touch()
 
-    lock = {key: record[key] for key in ("Key", "Value", "Flags")}
-    lock |= {"Verb": "lock", "Session": eventually(session, 30.0)}
-    assert server.ask("PUT", "txn", [{"KV": lock}])[0] == 200
+    def start(version, who):
+        home = home_of(version, tmp_path_factory)
+        program = subprocess.Popen(
+            [sys.executable, "-P", "-c", CANDIDATE, store, address, log.name, who],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            cwd=tmp_path,
+            env={**os.environ, "PYTHONPATH": str(home)},
+        )
+        stack.enter_context(program)
+        stack.callback(program.kill)
+        assert program.stdout.readline().strip() == str(home)
+        return program
 
+    def lines():
+        return [line.split() for line in log.read_text().splitlines()]
 
-def plant_in_kubernetes(server: Any, record: dict[str, Any]) -> None:
-    metadata = {key: record["metadata"][key] for key in ("name", "namespace", "annotations")}
-    assert server.ask("POST", "", record | {"metadata": metadata})[0] == 201
+    def leads(who):
+        eventually(lambda: [who, "elected"] in (line[:2] for line in lines()), 60.0)
 
-
-PLANT = {"etcd": plant_in_etcd, "consul": plant_in_consul, "kubernetes": plant_in_kubernetes}
-
-
-@pytest.mark.parametrize("kind", PLANT)
-def test_a_stored_record_names_its_leader(
-    pair: list[Member], servers: Callable[[str], Any], kind: str
-) -> None:
-    server = servers(kind)
-    PLANT[kind](server, RECORDS[kind])
-    assert pair[1].ask("mixed_shop:leader", kind, "warmer", server.url) == "a@127.0.0.1"
+    with ExitStack() as stack:
+        leader = start("current", "n0")  # in PostgreSQL it creates the table
+        leads("n0")
+        for number, version in enumerate([LATEST, "current", LATEST, "current"], 1):
+            follower = start(version, f"n{number}")
+            if number <= 2:
+                leader.stdin.close()
+            else:
+                leader.kill()
+            leads(f"n{number}")
+            leader = follower
+    token, promised = 0, 0.0
+    for _, event, *more in lines():
+        if event == "elected":
+            assert int(more[0]) > token
+            assert float(more[2]) > promised
+            token, promised = int(more[0]), float(more[1])
+        else:
+            promised = 0.0

@@ -10,6 +10,7 @@ from otpy.tools.look import LOOKS, eval, events, inspect, ls, names, top, trace,
 from otpy.tools.look.arguments import seconds
 from otpy.tools.look.mistakes import CLOSED, INTERRUPTED, MISUSED, Mistake
 from otpy.tools.look.output import complain, standard
+from otpy.tools.parser import BaseParser
 
 COMMANDS: dict[str, Any] = {
     "ls": ls,
@@ -30,10 +31,10 @@ exit codes: 0 all is well, 1 there is a problem, 2 wrong use, 3 no node was reac
 """
 
 
-class Parser(argparse.ArgumentParser):
+class Parser(BaseParser):
     """A parser whose errors are one line."""
 
-    def error(self, message: str) -> NoReturn:
+    def fail(self, message: str) -> NoReturn:
         """End the program with exit code 2."""
         name = self.prog.removeprefix("otpy ")
         complain(name, f"{message.removeprefix('argument ')}; see otpy {name} --help")

@@ -32,8 +32,9 @@ from otpy.machines.discovery import MAX_PORT
 from otpy.runtime.arguments import typed_path
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import is_node_name
-from otpy.terms.secrets import redacted, trimmed
+from otpy.terms.secrets import trimmed, without_any
 from otpy.tools.look.text import clean
+from otpy.tools.parser import BaseParser
 from otpy.tools.run.line import MISUSED
 
 if TYPE_CHECKING:
@@ -281,10 +282,10 @@ NODE_VARIABLE = "OTPY_NODE"  # of the commands that look at a cluster
 SERVICE_URL = re.compile(r"(tcp|udp|sctp)://")
 
 
-class Parser(argparse.ArgumentParser):
+class Parser(BaseParser):
     """A parser whose errors are one line."""
 
-    def error(self, message: str) -> NoReturn:
+    def fail(self, message: str) -> NoReturn:
         """End the program with exit code 2."""
         print(f"otpy run: {message.removeprefix('argument ')}", file=sys.stderr)
         sys.exit(MISUSED)
@@ -333,7 +334,7 @@ def parse(words: Sequence[str], environment: Mapping[str, str]) -> Options:
             is_path = option.convert is folder_of and value
             setattr(options, option.attribute, option.convert(text if is_path else value))
         except (ValueError, NodeError) as error:
-            parser.error(redacted(clean(f"{source}{value or repr(value)}: {error}")))
+            parser.error(clean(without_any(f"{source}{value or repr(value)}: {error}", [value])))
     return options
 
 

@@ -140,13 +140,13 @@ class Server(Program):
 class Pooler(Program):
     """PgBouncer."""
 
-    def __init__(self, server, mode="transaction"):
+    def __init__(self, server, mode="transaction", settings=""):
         super().__init__()
         (self.directory / "pgbouncer.ini").write_text(
             f"[databases]\n* = host=127.0.0.1 port={server.port} user=postgres\n"
             f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\n"
             f"unix_socket_dir =\npool_mode = {mode}\nauth_type = any\n"
-            "default_pool_size = 3\n"
+            f"default_pool_size = 3\n{settings}\n"
         )
         self.start()
 

@@ -1,0 +1,27 @@
+"""The base of the parsers of all commands."""
+
+import argparse
+from collections.abc import Iterable
+from typing import Any, NoReturn
+
+from otpy.terms.secrets import without_any
+
+
+class BaseParser(argparse.ArgumentParser):
+    """A parser whose errors quote the command line without its secrets."""
+
+    words: tuple[str, ...] = ()
+
+    def parse_known_args(self, args: Iterable[str] | None = None, namespace: Any = None) -> Any:  # pyright: ignore[reportIncompatibleMethodOverride]
+        """Parse as ``argparse`` does, and remember the words."""
+        if args is not None:
+            args = self.words = tuple(args)
+        return super().parse_known_args(args, namespace)
+
+    def error(self, message: str) -> NoReturn:
+        """End the program with exit code 2."""
+        self.fail(without_any(message, self.words))
+
+    def fail(self, message: str) -> NoReturn:
+        """Print a message that has no secrets, and end the program with exit code 2."""
+        super().error(message)
