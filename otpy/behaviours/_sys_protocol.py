@@ -20,6 +20,7 @@ from otpy.runtime.reports import reason_of
 from otpy.runtime.scheduler import TimedOut
 from otpy.terms.errors import NotSendable
 from otpy.terms.messages import Timeout
+from otpy.terms.secrets import redacted
 from otpy.terms.texts import text_of
 from otpy.terms.values import is_tuple, is_whole
 
@@ -120,7 +121,7 @@ class Debug:
 
     def line(self, event: tuple[Any, ...]) -> str:
         """Return an event as a line of output."""
-        return f"*DBG* {self.who} {event!r}"
+        return redacted(f"*DBG* {self.who} {event!r}")
 
     def _print(self, event: tuple[Any, ...]) -> None:
         try:
