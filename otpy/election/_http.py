@@ -148,7 +148,7 @@ class Http:
 
     @property
     def route(self) -> Route:
-        """What the current node knows about the servers."""
+        """The order in which the current node tries the servers."""
         return route_to([(one.host, one.port) for one in self.endpoints])
 
     def ask(

@@ -123,7 +123,7 @@ class Database:
 
     @property
     def route(self) -> Route:
-        """What the current node knows about the servers."""
+        """The order in which the current node tries the servers."""
         return route_to([(_name(host), host.get("port", "")) for host in self.hosts])
 
     def ask(
