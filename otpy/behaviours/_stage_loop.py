@@ -12,6 +12,11 @@ subscription, and a producer-consumer both.
 | ``Closed``  | producer    | consumer    | no more events come                                    |
 | ``Leave``   | consumer    | producer    | the consumer takes no more                             |
 
+Three more messages concern events that the consumer's node cannot read, and only pass between
+nodes that know them. ``Keeps`` tells a new consumer that the producer keeps the events in flight.
+The consumer then sends ``GiveBack`` for those that it cannot read, and ``OfferAgain`` once it can.
+Any other consumer keeps them itself, and confirms nothing that follows them.
+
 Each side monitors the other. The reference of the consumer's monitor names the subscription.
 
 A callback runs at most once for each item of the mailbox. What remains to be done then, such as the
@@ -22,6 +27,7 @@ messages have their turn, and an async callback needs no second path.
 # pyright: reportPrivateUsage=false
 # The table at the end of the file refers to private methods of ``StageLoop``.
 
+import logging
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypeVar, get_args, overload
@@ -41,12 +47,23 @@ from otpy.machines.stages import (
     Send,
 )
 from otpy.runtime import process
+from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
 from otpy.runtime.marks import handles_message
 from otpy.runtime.names import where
+from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import ANY, RUNNING, Call, Cast, From, Process
+from otpy.runtime.unreadable import (
+    CAUSES_AT_ONCE,
+    READS_GAPS,
+    RETRY_INTERVAL,
+    Unread,
+    UnreadMessage,
+    accept_unread,
+)
 from otpy.terms.errors import BadArgument
+from otpy.terms.gaps import Gap, filled, gap_in, readable_reason
 from otpy.terms.messages import Down
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
@@ -149,6 +166,26 @@ class Leave(msgspec.Struct, frozen=True):
     ref: Ref
     reason: Any
     handled: int = 0
+
+
+class Keeps(msgspec.Struct, frozen=True):
+    """The producer keeps the events in flight, so the consumer may give them back."""
+
+    ref: Ref
+
+
+class GiveBack(msgspec.Struct, frozen=True):
+    """The consumer cannot read the events at these positions among the unconfirmed ones."""
+
+    ref: Ref
+    positions: list[int]
+    why: str
+
+
+class OfferAgain(msgspec.Struct, frozen=True):
+    """The consumer can read events that it has given back."""
+
+    ref: Ref
 
 
 # Requests to a stage.
@@ -454,6 +491,12 @@ class Due(msgspec.Struct, frozen=True):
     """The message of a timer: a batch is complete, or a rate allows more events."""
 
 
+class ReadAgain(msgspec.Struct, frozen=True):
+    """The message of a timer: try the events of a subscription that could not be read."""
+
+    ref: Ref
+
+
 class Again(msgspec.Struct, frozen=True):
     """The message of a timer after ``pause`` seconds: subscribe if the producer is there."""
 
@@ -470,10 +513,50 @@ def located(me: Process, producer: Any) -> Pid | At | None:
     return producer if isinstance(producer, At) else where(me, producer)
 
 
+def read_message(message: UnreadMessage) -> Any:
+    """Return a message between stages with gaps in place of what cannot be read.
+
+    Returns a ``Gap`` or a value with one for any other message.
+    """
+    value = message.read()
+    if isinstance(value, Gap) and value.kind in (Events, Subscribe):
+        return value.kind(*value.values)
+    if isinstance(value, Gap) and value.kind in (Cancel, Closed, Leave):
+        return value.kind(*map(readable_reason, value.values))
+    return value
+
+
+class UnreadEvent:
+    """An event that has gaps."""
+
+    __slots__ = ("event",)
+
+    def __init__(self, event: Any) -> None:
+        self.event = event
+
+    def read(self) -> str | None:
+        """Fill the gaps; return the cause if one remains."""
+        self.event = filled(self.event)
+        gap = gap_in(self.event)
+        return None if gap is None else gap.why
+
+
 class Upstream:
     """The consumer's record of a subscription to a producer."""
 
-    __slots__ = ("end", "intake", "options", "request", "since", "subscription", "timer")
+    __slots__ = (
+        "__weakref__",
+        "end",
+        "gives_back",
+        "intake",
+        "options",
+        "request",
+        "retry_at",
+        "since",
+        "subscription",
+        "timer",
+        "unread",
+    )
 
     def __init__(self, subscription: Subscription, request: SubscribeTo, since: float) -> None:
         self.subscription = subscription
@@ -483,6 +566,64 @@ class Upstream:
         self.intake = request.options.intake()
         self.end: tuple[str, Any] | None = None  # why it ends, once its events are handled
         self.timer: Ref | None = None
+        self.gives_back = False  # True if the producer has sent ``Keeps``
+        # The events that cannot be read; of those that were given back, one for each cause.
+        self.unread: Unread[UnreadEvent] | None = None
+        self.retry_at: float | None = None  # when to read them again
+
+    def put_with_gaps(self, item: Events, consumer: str, unconfirmed: int = 0) -> None:
+        """Take events of which some cannot be read. ``unconfirmed`` earlier ones are handled."""
+        node, intake = current().node, self.intake
+        now = node.clock.now()
+        if self.unread is None:
+            problem = Problem(node, LOG, "stage_events_unreadable", consumer)
+            self.unread = Unread(problem, f"{consumer} cannot read some events", logging.ERROR)
+        first = intake.size + unconfirmed
+        gaps = {at: gap for at, event in enumerate(item.events) if (gap := gap_in(event))}
+        events = [event for at, event in enumerate(item.events) if at not in gaps]
+        if events:
+            intake.put(events, item.alone, now)
+        if not gaps:
+            return
+        for at, gap in gaps.items():
+            known = gap.why in self.unread.by_cause or len(self.unread) >= CAUSES_AT_ONCE
+            if not (self.gives_back and known):
+                self.unread.add(UnreadEvent(item.events[at]), gap.why)
+        if self.retry_at is None:
+            self.retry_at = now + RETRY_INTERVAL
+        if self.gives_back:
+            intake.open += len(gaps)
+            why = next(iter(gaps.values())).why
+            self._send(GiveBack(item.ref, [first + at for at in gaps], why))
+        else:
+            self._send(Ask(item.ref, intake.keep_unread(len(self.unread))))
+
+    def read_again(self, unconfirmed: int = 0) -> None:
+        """Take the events that can be read by now, or ask the producer for them."""
+        assert self.unread is not None
+        intake, ref, now = self.intake, self.subscription.ref, current().node.clock.now()
+        # A consumer that asks by itself has asked for others in their place.
+        read = self.unread.retry(UnreadEvent.read, intake.most if intake.manual else None)
+        self.retry_at = now + RETRY_INTERVAL if self.unread else None
+        if read and self.gives_back:
+            self._send(OfferAgain(ref))
+        elif read:
+            intake.put([one.event for one in read], False, now)
+            self._send(Ask(ref, intake.keep_unread(len(self.unread), unconfirmed)))
+
+    def forget_unread(self) -> None:
+        """Give up the events that cannot be read, because the subscription is over."""
+        unread, self.unread, self.retry_at = self.unread, None, None
+        if unread:
+            if not self.gives_back:
+                why = next(iter(unread.by_cause))
+                LOG.error(
+                    "%s and gives up %d, whose subscription ends: %s", unread.text, len(unread), why
+                )
+            unread.problem.clear()
+
+    def _send(self, message: Any) -> None:
+        process.send(self.subscription.pid, message)
 
     def again(self, now: float) -> Again | None:
         """Return when to subscribe again after the end; None if that is not wanted or possible."""
@@ -515,6 +656,7 @@ class StageLoop(Loop):
     """The loop of a stage."""
 
     __slots__ = (
+        "__weakref__",
         "again",
         "demand_mode",
         "dispatcher",
@@ -523,6 +665,7 @@ class StageLoop(Loop):
         "inputs",
         "monitors",
         "number",
+        "problem",
         "role",
         "upstreams",
     )
@@ -541,8 +684,14 @@ class StageLoop(Loop):
         self.ending: tuple[Any, Any] | None = None  # reason and item, while events are left
         self.number = 0  # of the list that is being handled, or was last
         self.inputs: deque[tuple[int, Upstream, int]] = deque()  # handled lists to confirm
+        self.problem: Problem | None = None  # while events wait that were given back
 
     # Start and messages.
+
+    def run_init(self) -> Any:
+        """Run ``init``; consumers may subscribe meanwhile."""
+        accept_unread(self.proc.node, self.proc.pid, self)
+        return super().run_init()
 
     def init_done(self, result: Any) -> Any:
         """Handle the result of ``init``, which also gives the role of the stage."""
@@ -674,6 +823,51 @@ class StageLoop(Loop):
             intake.put(part, item.alone, self._now())
         return self._take()
 
+    def _unread(self, item: UnreadMessage) -> Any:
+        """Handle a message of another node that cannot be read as a whole."""
+        message = read_message(item)
+        kind = type_of(message)
+        if kind is Events:
+            return self._events_with_gaps(message)
+        if kind is Subscribe and (gap := gap_in(message.options)) is not None:
+            self._send(message.consumer, Closed(message.ref, readable_reason(gap)))
+        elif gap_in(message) is None:
+            return self.handle(message)
+        item.drop(self.proc.node)
+        return None
+
+    def _events_with_gaps(self, item: Events) -> Any:
+        upstream = self.upstreams.get(item.ref)
+        if upstream is None:
+            return None
+        retries = upstream.retry_at is not None
+        upstream.intake.open -= len(item.events)
+        upstream.put_with_gaps(item, type(self.module).__qualname__, self._unconfirmed(upstream))
+        if not retries:
+            self._read_later(upstream)
+        return self._take()
+
+    def _read_again(self, item: ReadAgain) -> Any:
+        upstream = self.upstreams.get(item.ref)
+        if upstream is None:
+            return None
+        upstream.read_again(self._unconfirmed(upstream))
+        self._read_later(upstream)
+        return self._take()
+
+    def _read_later(self, upstream: Upstream) -> None:
+        if upstream.retry_at is not None:
+            message = ReadAgain(upstream.subscription.ref)
+            process.send_after(self.proc.pid, message, upstream.retry_at, abs=True)
+
+    def _unconfirmed(self, upstream: Upstream) -> int:
+        """Return how many events of a subscription are handled and wait for the next stage."""
+        return sum(count for _, one, count in self.inputs if one is upstream)
+
+    def _keeps(self, item: Keeps) -> None:
+        if item.ref in self.upstreams:
+            self.upstreams[item.ref].gives_back = True
+
     def _may_handle(self) -> bool:
         """Return whether the consumers of a producer-consumer want more events."""
         dispatcher = self.dispatcher
@@ -738,7 +932,7 @@ class StageLoop(Loop):
             self.inputs.append((self.number, upstream, count))
             held = count
         elif intake.confirms:
-            confirmed = count
+            confirmed = intake.confirm(count)
         if demand or confirmed or held:
             intake.open += demand
             subscription = upstream.subscription
@@ -761,8 +955,9 @@ class StageLoop(Loop):
             ref = upstream.subscription.ref
             counts[ref] = counts.get(ref, 0) + count
         for ref, count in counts.items():
-            if ref in self.upstreams:
-                self._send(self.upstreams[ref].subscription.pid, Ask(ref, 0, count))
+            source = self.upstreams.get(ref)
+            if source is not None and (confirmed := source.intake.confirm(count)):
+                self._send(source.subscription.pid, Ask(ref, 0, confirmed))
 
     def _closed(self, item: Closed) -> Any:
         return self._end(self.upstreams.get(item.ref), ("cancel", item.reason))
@@ -779,6 +974,7 @@ class StageLoop(Loop):
         """Forget a subscription whose events are handled, and call ``handle_cancel``."""
         subscription = upstream.subscription
         del self.upstreams[subscription.ref]
+        upstream.forget_unread()
         why = upstream.end
         assert why is not None
         if why[0] == "cancel":
@@ -833,6 +1029,10 @@ class StageLoop(Loop):
         address = item.ref if item.alias else item.consumer
         self.downstreams[item.ref] = Downstream(subscription, monitor, options, address)
         self.monitors[monitor] = item.ref
+        router = self.proc.node.router
+        keeps = dispatcher.subscribers[item.ref].flight is not None
+        if keeps and router is not None and router.understands(item.consumer.node, READS_GAPS):
+            self._send(address, Keeps(item.ref))
 
         def callback(_: Any, state: Any) -> Any:
             return self.module.handle_subscribe("consumer", options, subscription, state)
@@ -866,6 +1066,22 @@ class StageLoop(Loop):
         if item.ref not in dispatcher.subscribers:
             return None
         dispatcher.ask(item.ref, item.demand, item.handled, item.held)
+        return self._go_on()
+
+    def _given_back(self, item: GiveBack) -> Any:
+        if self.dispatcher is None or item.ref not in self.dispatcher.subscribers:
+            return None
+        self.dispatcher.give_back(item.ref, item.positions)
+        name = type(self.module).__qualname__
+        self.problem = Problem(self.proc.node, LOG, "stage_events_wait", name)
+        text = f"{name} has events that wait for a consumer that can read them: {item.why}"
+        self.problem.report(text, logging.ERROR, after=RETRY_INTERVAL)
+        return self._go_on()
+
+    def _offer_again(self, item: OfferAgain) -> Any:
+        if self.dispatcher is None:
+            return None
+        self.dispatcher.offer_again(item.ref)
         return self._go_on()
 
     def _go_on(self) -> Any:
@@ -909,7 +1125,13 @@ class StageLoop(Loop):
         """Send all events that consumers have asked for."""
         dispatcher = self.dispatcher
         assert dispatcher is not None
-        sends: list[Send] = dispatcher.step()
+        sends: list[Send] = []
+        if self.problem is not None:
+            sends = dispatcher.step_aside()
+            if not dispatcher.aside:
+                self.problem.clear()
+                self.problem = None
+        sends += dispatcher.step()
         for key, events, alone in sends:
             self._send(self.downstreams[key].address, Events(key, events, alone))
         if dispatcher.notices or dispatcher.failed or dispatcher.broken or dispatcher.filled:
@@ -1074,6 +1296,11 @@ HANDLERS: Final[dict[type, Callable[[Any, Any], Any]]] = {
     Leave: StageLoop._leave,
     Down: StageLoop._down,
     Failing: StageLoop._failing,
+    UnreadMessage: StageLoop._unread,
+    ReadAgain: StageLoop._read_again,
+    Keeps: StageLoop._keeps,
+    GiveBack: StageLoop._given_back,
+    OfferAgain: StageLoop._offer_again,
 }
 ROLES: Final[dict[type, Role]] = {
     Producer: "producer",

@@ -12,7 +12,7 @@ from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.arguments import check_function
 from otpy.runtime.logger import logger
-from otpy.runtime.process_state import Alias, Monitor, Process
+from otpy.runtime.process_state import Alias, Monitor, Process, TaskAlias
 from otpy.runtime.reports import (
     MAX_TEXT,
     Reporting,
@@ -286,6 +286,9 @@ def adopt(me: Process, pid: Pid, fn: Callable[..., T], link: bool) -> Task[T]:
         if link:
             process.link(pid)
         ref = process.monitor(pid, alias="demonitor")
+        with me.owned:
+            if me.aliases is not None and ref in me.aliases:
+                me.aliases[ref] = TaskAlias("demonitor")
         process.send(pid, Order(me.pid, ref))
     except BaseException:
         me.node.delivery.signal(ExitSignal(me.pid, pid, KILL, False))

@@ -36,6 +36,7 @@ from otpy.behaviours._stage_loop import (
     Emit,
     Events,
     Inform,
+    Keeps,
     Leave,
     Manual,
     Options,
@@ -50,6 +51,7 @@ from otpy.behaviours._stage_loop import (
     check_demand,
     checked_options,
     located,
+    read_message,
     subscriptions,
 )
 from otpy.behaviours.gen_server import GenServer, cast, reply
@@ -75,6 +77,7 @@ from otpy.runtime.logger import ASIDE
 from otpy.runtime.process import Dest
 from otpy.runtime.process_state import Process
 from otpy.runtime.tasks import become_process, run_sync
+from otpy.runtime.unreadable import UnreadMessage, accept_unread
 from otpy.terms.errors import (
     BadArgument,
     CallExit,
@@ -82,7 +85,7 @@ from otpy.terms.errors import (
     WouldBlockLoop,
 )
 from otpy.terms.messages import Down
-from otpy.terms.pid import Pid
+from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import pid_text
 from otpy.terms.reasons import NORMAL, is_shutdown
 from otpy.terms.texts import shown, text_of
@@ -370,6 +373,15 @@ def from_enumerable(
 # Streams: a thread, a process or a coroutine as the consumer.
 
 
+STREAMED = (Events, Closed, Keeps, UnreadMessage)  # the messages of a stream's producer
+
+
+def _ref(message: Any) -> Ref:
+    """Return the subscription of a message to a stream."""
+    ref: Ref = message.dest if type(message) is UnreadMessage else message.ref
+    return ref
+
+
 class Stream(ClosingIterator, Generic[T]):
     """The events of producers, for ``for`` or, in a coroutine, ``async for``.
 
@@ -424,7 +436,8 @@ class Stream(ClosingIterator, Generic[T]):
             return  # a dead process has no subscriptions
         mine = current_or_none() is me
         for ref, upstream in upstreams.items():
-            taken = self._size - left if upstream is self._from else 0
+            taken = upstream.intake.confirm(self._size - left if upstream is self._from else 0)
+            upstream.forget_unread()
             producer, leave = upstream.subscription.pid, Leave(ref, NORMAL, taken)
             if mine:
                 process.demonitor(ref, flush=True)
@@ -434,7 +447,7 @@ class Stream(ClosingIterator, Generic[T]):
         if mine:
             with contextlib.suppress(ReceiveTimeout):
                 while True:
-                    process.receive_nowait(Events, Closed, where=lambda one: one.ref in upstreams)
+                    process.receive_nowait(*STREAMED, where=lambda one: _ref(one) in upstreams)
 
     def __del__(self) -> None:
         if self._upstreams:
@@ -455,6 +468,10 @@ class Stream(ClosingIterator, Generic[T]):
         while self._upstreams or self._absent:
             due = self._retry_absent(me)
             for upstream in self._upstreams.values():
+                if upstream.retry_at is not None and upstream.retry_at <= me.node.clock.now():
+                    upstream.read_again()
+                if upstream.retry_at is not None:
+                    due.append(upstream.retry_at)
                 events = upstream.intake.take(me.node.clock.now())
                 if events:
                     self._events, self._size, self._from = iter(events), len(events), upstream
@@ -464,6 +481,7 @@ class Stream(ClosingIterator, Generic[T]):
             for ref, upstream in list(self._upstreams.items()):
                 if upstream.end is not None and not upstream.intake.size:
                     del self._upstreams[ref]
+                    upstream.forget_unread()
                     self._ended(upstream)
             if self._upstreams or due:
                 self._wait(max(0.0, min(due) - me.node.clock.now()) if due else None)
@@ -479,6 +497,7 @@ class Stream(ClosingIterator, Generic[T]):
             return
         ref = process.monitor(given if producer is None else producer, alias="demonitor")
         self._upstreams[ref] = Upstream(Subscription(producer, ref), request, now)
+        accept_unread(me.node, ref, self._upstreams[ref])
         if producer is not None:
             process.send(producer, Subscribe(ref, me.pid, options, alias=True))
             process.send(producer, Ask(ref, options.max_demand))
@@ -502,18 +521,30 @@ class Stream(ClosingIterator, Generic[T]):
         demand = upstream.intake.handled(count)
         if demand and upstream.end is None:
             ref = upstream.subscription.ref
-            process.send(upstream.subscription.pid, Ask(ref, demand, demand))
+            process.send(
+                upstream.subscription.pid, Ask(ref, demand, upstream.intake.confirm(demand))
+            )
 
     def _wait(self, timeout: float | None) -> None:
         mine = self._upstreams
         try:
             message: Any = process.receive(
-                Events, Closed, Down, where=lambda one: one.ref in mine, timeout=timeout
+                *STREAMED, Down, where=lambda one: _ref(one) in mine, timeout=timeout
             )
         except ReceiveTimeout:
             return
-        upstream = mine[message.ref]
-        if type(message) is Events:
+        upstream = mine[_ref(message)]
+        if type(message) is UnreadMessage:
+            unread, message = message, read_message(message)
+            if type(message) is Events:
+                upstream.put_with_gaps(message, "gen_stage.stream")
+                return
+            if type(message) is not Closed:
+                unread.drop(current().node)
+                return
+        if type(message) is Keeps:
+            upstream.gives_back = True
+        elif type(message) is Events:
             upstream.intake.put(message.events, message.alone, current().node.clock.now())
         else:
             kind = "down" if type(message) is Down else "cancel"

@@ -39,7 +39,9 @@ from otpy.runtime.connections import SessionUp
 from otpy.runtime.logger import ASIDE, logger
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import From
+from otpy.runtime.unreadable import UnreadMessage, accept_unread
 from otpy.terms.errors import NotDistributed, NotSendable
+from otpy.terms.gaps import readable_reason
 from otpy.terms.messages import Down, NameFree, NodeDown, Response
 from otpy.terms.names import At, is_node_name
 from otpy.terms.pid import Pid, Ref
@@ -78,6 +80,7 @@ class NameServer(GenServer["State"]):
     def init(self, arg: Service) -> Ok["State"]:
         process.flag(trap_exit=True)
         me, state = current(), State(arg)
+        accept_unread(me.node, me.pid, state)
         for up in me.node.connections.watch(me):
             state.began(up)
         return Ok(state)
@@ -134,6 +137,8 @@ class NameServer(GenServer["State"]):
         match message:
             case (str("global"), str(sender), body):
                 state.message(sender, body)
+            case UnreadMessage():
+                state.unread(message)
             case SessionUp(peer) if is_node_name(peer):
                 state.began(message)
             case NodeDown(peer) if is_node_name(peer):
@@ -317,6 +322,14 @@ class State:
         self.heard[sender] = None
         if message is not None:  # garbage is ignored, as in OTP
             self.do(self.names.message(sender, message))
+
+    def unread(self, message: UnreadMessage) -> None:
+        """Free a name although the exit reason of its holder cannot be read."""
+        match message.read():
+            case (str("global"), str(sender), (str("gone"), name, pid, reason)):
+                self.message(sender, ("gone", name, pid, readable_reason(reason)))
+            case _:
+                message.drop(self.node)
 
     def began(self, up: SessionUp) -> None:
         """Note a new session. Messages to the node belong to it, even if it has ended by now."""

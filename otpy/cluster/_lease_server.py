@@ -20,7 +20,9 @@ from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import From
+from otpy.runtime.unreadable import UnreadMessage, accept_unread
 from otpy.terms.errors import BadArgument, StartError
+from otpy.terms.gaps import readable_reason
 from otpy.terms.messages import Down, Exit, NameFree, NodeDown, NodeUp
 from otpy.terms.names import is_node_name, quorum_of
 from otpy.terms.pid import Pid, Ref
@@ -38,6 +40,7 @@ class LeaseServer(GenServer["LeaseServerState"]):
     def init(self, arg: Service) -> Ok["LeaseServerState"]:
         process.flag(trap_exit=True)
         me, state = current(), LeaseServerState(arg)
+        accept_unread(me.node, me.pid, state)
         for up in me.node.connections.watch(me):
             state.node_up(up.node)
         state.flush()
@@ -199,6 +202,8 @@ class LeaseServerState(Candidates):
         match message:
             case (str("lease"), str(sender), body):
                 self.message(sender, body)
+            case UnreadMessage():
+                self.unread(message)
             case (str("lease_due"), float(wake)):
                 self.due(wake)
             case NodeUp(peer) if is_node_name(peer):
@@ -233,6 +238,14 @@ class LeaseServerState(Candidates):
                 self.note_confirmed(sender)
             case _:
                 self.dispatch(sender, body)
+
+    def unread(self, message: UnreadMessage) -> None:
+        """Free a name although the exit reason of its holder cannot be read."""
+        match message.read():
+            case (str("lease"), str(sender), (str("gone"), name, pid, reason)):
+                self.message(sender, ("gone", name, pid, readable_reason(reason)))
+            case _:
+                message.drop(self.node)
 
     def is_of(self, name: Any, pid: Pid, sender: str) -> bool:
         """Return whether ``pid`` is the sender's, because a node reports only its own holders."""

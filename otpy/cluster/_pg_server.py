@@ -34,8 +34,11 @@ from otpy.machines.pg import (
 )
 from otpy.runtime import process
 from otpy.runtime._current import current
+from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
+from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From
+from otpy.runtime.unreadable import RETRY_INTERVAL, Unread
 from otpy.terms.errors import BadArgument
 from otpy.terms.messages import Down, GroupJoin, GroupLeave, NodeDown, NodeUp
 from otpy.terms.names import At
@@ -44,6 +47,7 @@ from otpy.terms.texts import shown
 from otpy.terms.values import is_hashable, is_tuple
 
 T = TypeVar("T")
+LOG = logger("otpy.pg")
 LONGEST_NAME = 64 * 1024  # bytes of a group's name, which is part of every message about the group
 
 
@@ -79,16 +83,27 @@ def readable(keys: Sequence[Key]) -> list[tuple[Key, Any]]:
     return found
 
 
+def _cause(key: Key) -> str | None:
+    """Return why a group cannot be read, or None."""
+    try:
+        decode(key[0])
+    except DecodeError as error:
+        return str(error)
+    return None
+
+
 class Scope:
     """The data that a scope's server shares. ``groups`` is changed only under the lock."""
 
-    __slots__ = ("__weakref__", "groups", "lock", "name", "pid")
+    __slots__ = ("__weakref__", "groups", "lock", "missed", "name", "pid")
 
     def __init__(self, name: str, pid: Pid, groups: Groups | None = None) -> None:
         self.name = name
         self.pid = pid
         self.groups = groups or Groups(pid)
         self.lock = threading.RLock()
+        # For each group that cannot be read here, the monitors that do not know its members.
+        self.missed: dict[Key, dict[Ref, None]] = {}
 
 
 class Scopes:
@@ -170,6 +185,19 @@ def begin_monitor(scope: Scope, begin: Callable[[Ref, Pid], T]) -> tuple[Ref, T]
     return ref, members
 
 
+def begin_scope_monitor(scope: Scope) -> tuple[Ref, list[tuple[Any, list[Pid]]]]:
+    """Let the current process monitor a scope; return the readable groups with their members."""
+
+    def begin(ref: Ref, pid: Pid) -> list[tuple[Any, list[Pid]]]:
+        table = scope.groups.monitor_scope(ref, pid)
+        found = readable(list(table))
+        for key in table.keys() - {key for key, _ in found}:
+            scope.missed.setdefault(key, {})[ref] = None
+        return [(group, table[key]) for key, group in found]
+
+    return begin_monitor(scope, begin)
+
+
 def starting(node: Node, name: str) -> Scope | None:
     """Return an empty scope if the server of that name has not run its ``init`` yet, else None."""
     pid = node.names.whereis(name)
@@ -243,6 +271,9 @@ class ScopeServer(GenServer["State"], kernel=True):
                 state.do(effects)
             case UpdateMonitor(pid):
                 state.update_monitor(pid)
+                state.read_later()
+            case (str("$read_again"),):
+                state.read_again()
             case Down(ref, _, _):
                 state.down(ref)
             case NodeUp(peer):
@@ -263,6 +294,12 @@ class State:
         self.groups = scope.groups
         self.watched: dict[Pid, Ref] = {}
         self.refs: dict[Ref, Pid] = {}
+        title = f"pg scope {scope.name}"
+        problem = Problem(node, LOG, "unreadable_values", title)
+        self.unread: Unread[Key] = Unread(
+            problem, f"monitors of the {title} miss groups that cannot be read"
+        )
+        self.retries = False  # True while a timer runs for them
 
     def do(self, effects: Effects) -> None:
         """Carry out the effects that the state machine returned."""
@@ -299,9 +336,44 @@ class State:
         pids: tuple[Pid, ...],
     ) -> None:
         """Send an event to the monitors, which are aliases."""
-        for _, group in readable([key]):
+        found = readable([key])
+        if not found:
+            with self.scope.lock:
+                self.scope.missed.setdefault(key, {}).update(dict.fromkeys(refs))
+            self.read_later()
+        missed = self.scope.missed.get(key, ())
+        for _, group in found:
             for ref in refs:
-                process.send(ref, event(ref, group, pids))
+                if ref not in missed:  # else it gets all members in a moment
+                    process.send(ref, event(ref, group, pids))
+
+    def read_later(self) -> None:
+        """Set the timer for the groups that monitors have missed, if there are any."""
+        if self.scope.missed and not self.retries:
+            self.retries = True
+            process.send_after(self.scope.pid, ("$read_again",), RETRY_INTERVAL)
+
+    def read_again(self) -> None:
+        """Report the members of the groups that can be read by now as joins."""
+        missed, table = self.scope.missed, self.groups.table
+        self.retries = False
+        ready: list[Key] = []
+        for key in list(missed):
+            if key not in table:
+                self.unread.discard(key)
+                del missed[key]
+            elif key not in self.unread:
+                why = _cause(key)
+                if why is None:
+                    ready.append(key)
+                else:
+                    self.unread.add(key, why)
+        for key, group in readable([*ready, *self.unread.retry(_cause)]):
+            with self.scope.lock:
+                refs = missed.pop(key)
+            for ref in refs:
+                process.send(ref, GroupJoin(ref, group, tuple(table[key])))
+        self.read_later()
 
     def watch(self, pid: Pid) -> None:
         """Monitor a process, if that is not done yet."""

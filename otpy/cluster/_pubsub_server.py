@@ -26,10 +26,11 @@ from otpy.distribution.codec import encode
 from otpy.machines.pubsub import Broadcast, Subscriptions, read
 from otpy.runtime import process
 from otpy.runtime._current import current
+from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.runtime.scheduler import put_to_all
-from otpy.terms.errors import CallExit, NotRegistered
+from otpy.terms.errors import CallExit, NotRegistered, NotSendable
 from otpy.terms.messages import Down
 from otpy.terms.names import At, local_key
 from otpy.terms.pid import Pid
@@ -37,6 +38,7 @@ from otpy.terms.reasons import is_shutdown
 from otpy.terms.signals import Signal
 from otpy.terms.texts import shown
 
+LOG = logger("otpy.pubsub")
 Name = str | type
 TAG = "pubsub"  # the first part of each message between servers
 GROUP = "servers"  # the group of ``pg`` that the servers join, in a scope of their pubsub
@@ -154,7 +156,10 @@ class PubSubTable:
                         held, lambda: node.delivery.put_message(self.server, ("$flush", peer))
                     )
                     return
-            process.send(server, body)
+            try:
+                process.send(server, body)
+            except NotSendable as error:  # the node is of a release that lacks the kind of value
+                LOG.error("the pubsub %s drops a message for %s: %s", self.name, peer, error)
             with self.lock:
                 backlog.waiting.popleft()
                 backlog.size -= size

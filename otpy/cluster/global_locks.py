@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 from otpy.behaviours import gen_server
 from otpy.cluster._global_server import SERVER, server_of
-from otpy.distribution.codec import encode
+from otpy.distribution.codec import SIMPLE, encode, encode_key
 from otpy.machines.global_locks import (
     GONE,
     Ask,
@@ -28,7 +28,7 @@ from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.terms.names import At
 from otpy.terms.texts import shown
-from otpy.terms.values import is_hashable, is_seconds
+from otpy.terms.values import is_hashable, is_seconds, is_tuple
 
 LockId = tuple[Any, Any]
 T = TypeVar("T")
@@ -37,23 +37,32 @@ T = TypeVar("T")
 def set_lock(lock: LockId, nodes: list[str] | None = None, retries: float = float("inf")) -> bool:
     """Take the lock ``(resource, requester)`` on the nodes: ``global:set_lock/3``.
 
-    ``nodes`` are by default all that this node knows. A node that is out of reach is skipped. If
-    another requester has the lock, this tries again ``retries`` times, after random waits of up to
-    8 s, and then returns False.
+    ``nodes`` are by default all that this node knows. A node that is out of reach is skipped, and
+    so is one that cannot read the resource, because nobody can lock it there. If another requester
+    has the lock, this tries again ``retries`` times, after random waits of up to 8 s,
+    and then returns False.
 
     Processes with the same requester share the lock. It is free when each of them has released it
     or ended, or its node is out of reach. Raises ``BadArgument``, ``NotSendable``,
-    ``NotDistributed``.
+    ``NotDistributed``, and ``CallExit`` if none of the nodes can read the resource.
     """
     check_may_wait("global_.set_lock")
     checked = _checked_lock(lock, nodes)
     check_retries(retries)
-    return take_lock(
-        retries,
-        lambda: _places(nodes),
-        lambda place: _call(place, "lock", checked),
-        lambda place: _call(place, "unlock", checked),
-    )
+    answers: dict[str, Any] = {}
+
+    def ask(place: str) -> str:
+        answer = _call(place, "lock", checked)
+        if is_tuple(answer) and type(checked[1]) not in SIMPLE:
+            answer = _call(place, "lock", _with_encoded_requester(checked))
+        answers[place] = answer
+        return answer if isinstance(answer, str) else GONE
+
+    taken = take_lock(retries, lambda: _places(nodes), ask, lambda place: _unlock(place, checked))
+    unreadable = [answer for answer in answers.values() if is_tuple(answer)]
+    if taken and unreadable and all(is_tuple(one) or one == GONE for one in answers.values()):
+        raise CallExit(unreadable[0], ("global_", "set_lock", (lock,)))
+    return taken
 
 
 def take_lock(
@@ -92,7 +101,7 @@ def del_lock(lock: LockId, nodes: list[str] | None = None) -> None:
     check_may_wait("global_.del_lock")
     checked = _checked_lock(lock, nodes)
     for place in sorted(_places(nodes), reverse=True):
-        _call(place, "unlock", checked)
+        _unlock(place, checked)
 
 
 def trans(
@@ -135,12 +144,24 @@ def _places(nodes: list[str] | None) -> list[str]:
     return list(nodes) if nodes is not None else all_nodes()
 
 
-def _call(place: str, what: str, lock: LockId) -> str:
+def _call(place: str, what: str, lock: LockId) -> Any:
+    """Return the answer of a node, or ``("unreadable", why)``."""
     try:
-        answer: str = gen_server.call(At(SERVER, place), (what, lock), None)
-    except CallExit:
-        return GONE  # a node that is gone holds no lock
-    return answer
+        return gen_server.call(At(SERVER, place), (what, lock), None)
+    except CallExit as error:
+        unreadable = is_tuple(error.reason) and error.reason[:1] == ("unreadable",)
+        return error.reason if unreadable else GONE  # a node that is gone holds no lock
+
+
+def _unlock(place: str, lock: LockId) -> None:
+    _call(place, "unlock", lock)
+    if type(lock[1]) not in SIMPLE and place != current().node.name:
+        _call(place, "unlock", _with_encoded_requester(lock))
+
+
+def _with_encoded_requester(lock: LockId) -> LockId:
+    """Return a lock for a node that cannot read its requester, which it only has to compare."""
+    return lock[0], ("$encoded", encode_key(lock[1], "lock"))
 
 
 def check_retries(retries: Any) -> None:

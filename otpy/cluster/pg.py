@@ -23,6 +23,7 @@ from otpy.cluster._pg_server import (
     ScopeServer,
     UpdateMonitor,
     begin_monitor,
+    begin_scope_monitor,
     checked_key,
     key_of,
     local_groups,
@@ -179,11 +180,11 @@ def monitor_scope(*, scope: ScopeName = DEFAULT) -> tuple[Ref, dict[Any, list[Pi
     works for each of them.
     """
     found = _running("monitor_scope", scope)
-    ref, table = begin_monitor(found, found.groups.monitor_scope)
+    ref, table = begin_scope_monitor(found)
     groups: dict[Any, list[Pid]] = {}
-    for key, group in readable(list(table)):
+    for group, members in table:
         try:
-            groups[group] = table[key]
+            groups[group] = members
         except BaseException as error:  # hash and comparison may be code of users
             if ends_caller(error):
                 raise

@@ -25,6 +25,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from otpy.machines.session import PROTOCOL
+from otpy.runtime.unreadable import READS_GAPS
 from otpy.runtime.view import NodeView
 from otpy.terms.pid import Creation
 
@@ -33,6 +34,7 @@ NAMED_FIELDS = "values 2"  # it reads version 2 of the encoding: ``codec/format.
 UNDERSTOOD = (
     "zones",  # times with their fold and the key or name of their zone
     NAMED_FIELDS,
+    READS_GAPS,
 )
 INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
 Members = list[tuple[str, str]]

@@ -33,6 +33,7 @@ from otpy.distribution.codec import (
     open_payload,
     why_unreadable,
 )
+from otpy.distribution.codec.salvaging import salvaged_bytes
 from otpy.distribution.fragments import MIN_FREE_MEMORY, Assembly, FragmentError, Growing, Whole
 from otpy.distribution.frames import PAYLOAD, Stream, carries_unreadable, open_signal, read_frame
 from otpy.distribution.reading import reading, signal_around
@@ -41,9 +42,11 @@ from otpy.machines.interleaving import Entry, LargeMessage, SendQueue
 from otpy.runtime._current import THREAD, ends_caller
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
-from otpy.runtime.process_state import Call, Cast
+from otpy.runtime.process_state import Call, Cast, TaskAlias
 from otpy.runtime.spawning import undefined
+from otpy.runtime.unreadable import Acceptors, UnreadMessage
 from otpy.terms.names import At
+from otpy.terms.pid import Ref
 from otpy.terms.signals import (
     CallSignal,
     CastSignal,
@@ -129,10 +132,9 @@ def hand_in_value(node: Node, peer: str, held: Signal | Stream, value: Any) -> N
 def _hand_in_stream(node: Node, peer: str, stream: Stream) -> None:
     items = stream.bodies
     if Unreadable in set(map(type_of, items)):
-        for body in items:
-            if type(body) is Unreadable:
-                _unreadable(node, peer, "cast" if stream.cast else "message", body.why)
-        items = [body for body in items if type(body) is not Unreadable]
+        items = list[Any]()
+        for body in stream.bodies:
+            items += _in_place_of(node, peer, stream, body) if type(body) is Unreadable else [body]
     try:
         node.delivery.inbound_items(stream.dest, [*map(Cast, items)] if stream.cast else items)
     except BaseException as error:  # a bad message must not end the I/O thread and with it the node
@@ -141,9 +143,27 @@ def _hand_in_stream(node: Node, peer: str, stream: Stream) -> None:
         LOG.exception("%s: messages of %s could not be handed in", node.name, peer)
 
 
-def _unreadable(node: Node, peer: str, what: str, why: str) -> None:
-    node.events.emit("message_unreadable", peer=peer, why=why)
-    LOG.error("%s: %s of %s: %s", node.name, what, peer, why)
+def _in_place_of(
+    node: Node, peer: str, held: Stream | Message | CastSignal, body: Unreadable
+) -> list[UnreadMessage]:
+    """Return an unreadable message for a receiver that accepts it; else log that it is dropped."""
+    node.events.emit("message_unreadable", peer=peer, why=body.why)
+    cast = held.cast if isinstance(held, Stream) else isinstance(held, CastSignal)
+    dest = held.dest if isinstance(held.dest, Ref) else node.delivery.leads_to(held.dest)
+    if not cast and body.salvage is not None and dest in node.own(Acceptors).table:
+        return [UnreadMessage(dest, peer, body.why, body.salvage)]
+    LOG.error("%s: %s of %s: %s", node.name, "cast" if cast else "message", peer, body.why)
+    if isinstance(dest, Ref):
+        _fail_task(node, dest, body.why)
+    return []
+
+
+def _fail_task(node: Node, alias: Ref, why: str) -> None:
+    """Notify the owner of a task whose result is unreadable; the task itself ends normally."""
+    pid = node.delivery.leads_to(alias)
+    owner = None if pid is None else node.procs.get(pid)
+    if owner is not None and isinstance((owner.aliases or {}).get(alias), TaskAlias):
+        node.delivery.inbound(DownSignal(owner.pid, alias, ("unreadable", why)))
 
 
 def _hand_in_signal(node: Node, peer: str, signal: Signal) -> None:
@@ -162,7 +182,8 @@ def _hand_in_unreadable(node: Node, peer: str, signal: Any) -> None:
     """Handle a signal whose payload cannot be read here, and log the reason.
 
     The reason replaces the payload of an exit, a monitor's message or an answer. A call fails with
-    the reason, and a requested process ends with it. A message or cast is dropped.
+    the reason, and a requested process ends with it. A message or cast is dropped, unless its
+    receiver accepts an ``UnreadMessage``.
     """
     why: str
     match signal:
@@ -178,8 +199,9 @@ def _hand_in_unreadable(node: Node, peer: str, signal: Any) -> None:
             node.delivery.inbound(msgspec.structs.replace(signal, args=(undefined, (why,))))
         case CallSignal(sender, _, ref, _, Unreadable(why)):
             node.delivery.signal(ReplySignal(sender, ref, False, ("unreadable", why)))
-        case Message(body=Unreadable(why)) | CastSignal(request=Unreadable(why)):
-            _unreadable(node, peer, type(signal).__name__, why)
+        case Message(body=Unreadable() as body) | CastSignal(request=Unreadable() as body):
+            for unread in _in_place_of(node, peer, signal, body):
+                node.delivery.inbound(msgspec.structs.replace(signal, body=unread))
             return
         case _:
             raise AssertionError(f"{signal!r} carries nothing unreadable")
@@ -230,10 +252,12 @@ class Large:
         self.value: Any = Unreadable("no memory for it")
         self.begin: Callable[[Unpacking], Generator[int, None, Any]] | None = None
         self.steps: Generator[int, None, Any] | None = None
+        self.salvage: Callable[[], Any] | None = None  # for a message, whose payload comes last
         self.away = False  # true while another thread reads it
         if not whole.last:
             homeward = names.homeward if names is not None else None
             self.begin = partial(reading, first, at, homeward)
+            self.salvage = partial(salvaged_bytes, memoryview(first)[at:], self.parts, homeward)
             self._begin(shared)
 
     def _begin(self, shared: bool) -> None:
@@ -266,12 +290,14 @@ class Large:
         except BaseException as error:  # hostile bytes may break anything
             if ends_caller(error):
                 raise
-            self.end(Unreadable(why_unreadable(error)))
+            salvage = None if isinstance(error, MemoryError) else self.salvage
+            self.end(Unreadable(why_unreadable(error), salvage))
         return True
 
     def end(self, value: Any) -> None:
         """Stop reading and use ``value`` as the payload."""
         self.value, self.begin, self.steps, self.parts = value, None, None, []
+        self.salvage = None
 
     def hand_in(self, node: Node, peer: str) -> None:
         """Deliver the message."""

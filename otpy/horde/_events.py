@@ -28,24 +28,40 @@ def taken_over(horde: "Horde", key: Key, entry: Entry) -> None:
         _, since = horde.replica.exchange.away.get(owner, (None, None))
         seconds = None if since is None else here.clock.now() - since
     before = None if owner is None else owner.node
-    _emit("child_moved", horde, entry, before, here.name, reason, seconds)
+    _emit("child_moved", horde, horde.children.spec(key, entry), before, here.name, reason, seconds)
 
 
-def given_up_for(horde: "Horde", entry: Entry, node: str) -> None:
+def given_up_for(horde: "Horde", key: Key, entry: Entry, node: str) -> None:
     """Emit ``child_moved``: this node stops its copy of a child, because another one runs it."""
-    _emit("child_moved", horde, entry, current().node.name, node, "conflict", None)
+    _emit(
+        "child_moved",
+        horde,
+        horde.children.spec(key, entry),
+        current().node.name,
+        node,
+        "conflict",
+        None,
+    )
 
 
-def refused(horde: "Horde", entry: Entry, reason: Any) -> None:
+def refused(horde: "Horde", key: Key, entry: Entry, reason: Any) -> None:
     """Emit ``child_refused``: this node gives up a child."""
     before = None if entry.pid is None else entry.pid.node
-    _emit("child_refused", horde, entry, before, current().node.name, reason_text(reason), None)
+    _emit(
+        "child_refused",
+        horde,
+        horde.children.spec(key, entry),
+        before,
+        current().node.name,
+        reason_text(reason),
+        None,
+    )
 
 
 def _emit(
     event: str,
     horde: "Horde",
-    entry: Entry,
+    spec: bytes,
     from_node: str | None,
     to_node: str,
     reason: str,
@@ -54,7 +70,7 @@ def _emit(
     current().node.events.emit(
         event,
         supervisor=local_key(horde.options.name),
-        child=child_text(entry),
+        child=child_text(spec),
         from_node=from_node,
         to_node=to_node,
         reason=reason,
@@ -62,10 +78,10 @@ def _emit(
     )
 
 
-def child_text(entry: Entry) -> str:
+def child_text(spec: bytes) -> str:
     """Return the class of a child, or the module of its start function."""
     try:
-        code = decode(entry.spec).code
+        code = decode(spec).code
     except DecodeError as error:
         return f"unreadable: {error}"
     return class_name(code[0]) if is_tuple(code) and code else str(plain(code))

@@ -19,12 +19,16 @@ from otpy.behaviours.results import Ok
 from otpy.cluster._dead_pids import DeadPids
 from otpy.horde import _listing
 from otpy.horde._replica import Replica, let_others_run
+from otpy.horde._values import cause_of
 from otpy.machines.presence import Diff, Presences, Steps
 from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.connections import NodeEnded
+from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
+from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import Process
+from otpy.runtime.unreadable import Unread
 from otpy.terms.errors import NotRegistered
 from otpy.terms.messages import NodeUp
 from otpy.terms.names import local_key
@@ -34,6 +38,7 @@ from otpy.terms.signals import Signal
 from otpy.terms.texts import shown
 
 T = TypeVar("T")
+LOG = logger("otpy.horde")
 Name = str | type
 Fetch = Callable[[str, dict[Any, Any]], dict[Any, Any]]
 HANDLE_DIFF_INTERVAL = 3.0  # seconds between two starts of it; a supervisor allows 3 in 5 s
@@ -66,6 +71,12 @@ class Tracker:
         self.ended = Ended(me.pid, CHANGED)
         self.handler: Pid | None = None
         self.attached_at = float("-inf")
+        title = f"presence {local_key(name)}"
+        problem = Problem(me.node, LOG, "unreadable_values", title, outlives=True)
+        # Topic, key and process of the entries that readers have left out.
+        self.unread: Unread[tuple[str, str | int, Pid]] = Unread(
+            problem, f"{title} has entries that cannot be read"
+        )
 
     def serve(self, me: Process) -> None:
         """Let a new server take over, which is the replica's new identity."""
@@ -88,6 +99,12 @@ class Tracker:
         with self.lock:
             self.presences.withdraw()
             self.running = False
+        self.unread.retry(lambda _: None)
+
+    def cause(self, entry: tuple[str, str | int, Pid]) -> str | None:
+        """Return why an entry cannot be read; None if it can, or is gone."""
+        topic, key, pid = entry
+        return cause_of(self.presences.topics.get(topic, {}).get(key, {}).get(pid))
 
     def work(self, steps: Steps[T]) -> T:
         """Carry out work of the machine, as the server; between two steps other processes run."""
@@ -205,6 +222,8 @@ class PresenceServer(InternalServer[State]):
                 if isinstance(message, NodeUp) and message.node in peers:
                     with tracker.lock:
                         presences.node_up(peers[message.node])
+                if message == ("$tick",):
+                    tracker.unread.retry(tracker.cause)
                 if message == ("$tick",) and replica.exchange.is_first():
                     with tracker.lock:
                         presences.forget(replica.me.node.clock.now())

@@ -16,26 +16,28 @@ from otpy.behaviours._ended import Ended
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.results import Ok, Reply
 from otpy.cluster._dead_pids import DeadPids
-from otpy.distribution.codec import decode, encode, encode_key, encode_released
+from otpy.distribution.codec import DecodeError
 from otpy.horde import _listing
 from otpy.horde._replica import Replica, let_others_run
+from otpy.horde._values import cause_of, loaded, loaded_or_cause
 from otpy.machines.horde_registry import Conflict, Names, Registered, Undecided, Unregistered
-from otpy.machines.patterns import PLAIN
 from otpy.machines.replica_messages import BLOCK_ROWS
 from otpy.machines.replicated_map import Key
 from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
+from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From, Process
-from otpy.terms.errors import BadArgument, CallExit, NotRegistered
+from otpy.runtime.unreadable import Unread
+from otpy.terms.errors import CallExit, NotRegistered
 from otpy.terms.messages import Down, NodeDown, NodeUp
 from otpy.terms.names import Via, local_key
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL
 from otpy.terms.signals import ExitSignal, Signal
 from otpy.terms.texts import shown
-from otpy.terms.values import is_hashable, is_tuple
+from otpy.terms.values import is_tuple
 
 LOG = logger("otpy.horde")
 Name = str | type
@@ -46,44 +48,12 @@ CHANGED = ("$changed",)  # a message to the server: processes have written the t
 ENDED_AT_ONCE = 200  # ended processes whose keys are removed before other processes run
 DECISION_TIMEOUT = 5.0  # seconds that the user's rule for conflicts may take
 ABSENCE_TIMEOUT = 600.0  # seconds after which the names of a node that is out of reach are removed
-SCALARS = frozenset((str, int, float, bool, bytes, type(None), Pid, Ref))
-
-
-def stored_key(key: Any) -> Key:
-    """Return the form in which a key is stored and sent. Raises ``BadArgument``, ``NotSendable``.
-
-    Two keys are the same if they are equal and have the same types.
-    """
-    if type(key) in PLAIN:
-        return checked_scalar(key, "key")
-    if not is_hashable(key):
-        raise BadArgument(f"{shown(key):.80} is a {type(key).__name__}; expected a hashable key")
-    return (encode_key(key, "key"),)
-
-
-def stored(value: Any) -> Any:
-    """Return the form in which a value is stored and sent. Raises ``NotSendable``."""
-    if type(value) in SCALARS:
-        return checked_scalar(value, "value")
-    return (encode_released(value, "value"),)
-
-
-def checked_scalar(scalar: Any, what: str) -> Any:
-    """Return a scalar. Raises ``NotSendable`` for a str that is not valid Unicode."""
-    if type(scalar) is str and not scalar.isascii():
-        encode(scalar, what)
-    return scalar
-
-
-def loaded(value: Any) -> Any:
-    """Return the key or value of a stored form; a container is a new copy each time."""
-    return decode(value[0]) if is_tuple(value) else value
 
 
 class Registry:
     """The data of a registry that its server shares with the processes of the node."""
 
-    __slots__ = ("__weakref__", "all", "ended", "name", "names", "pid", "replica")
+    __slots__ = ("__weakref__", "all", "ended", "name", "names", "pid", "replica", "unread")
 
     def __init__(self, name: Name, me: Process, reports: bool, asks: bool) -> None:
         self.all = me.node.own(Registries)
@@ -92,6 +62,10 @@ class Registry:
         self.replica = Replica(me, local_key(name))
         self.names = Names(self.replica.map, me.node.is_here, reports, asks)
         self.ended = Ended(me.pid, CHANGED)
+        title = f"horde.registry {local_key(name)}"
+        problem = Problem(me.node, LOG, "unreadable_values", title)
+        # The keys of entries that a reader has left out, or that the listeners do not know yet.
+        self.unread: Unread[Key] = Unread(problem, f"{title} has entries that cannot be read")
 
     def changed(self, node: Node) -> None:
         """Notify the server of changes."""
@@ -144,6 +118,7 @@ class State:
         self.listeners = listeners
         self.resolve = resolve
         self.deciding: dict[Ref, Undecided] = {}  # by the monitor of the process that decides
+        self.unannounced: dict[Key, None] = {}  # keys whose process the listeners do not know
         self.gone: dict[str, float] = {}  # lost nodes, and since when
         self.returned = False  # True if a node came up that may have ended before
 
@@ -195,8 +170,26 @@ class RegistryServer(InternalServer[State]):
                     with registry.replica.lock:
                         registry.names.changed(keys[first : first + BLOCK_ROWS])
                 self._clean(message, state)
+                if message == ("$tick",):
+                    self._read_again(state)
         self._settle(state)
         return None
+
+    def _read_again(self, state: State) -> None:
+        """Notify the listeners of the entries that can be read by now."""
+        self._settle(state)  # earlier events come first
+        registry = state.registry
+        names = registry.names
+
+        def cause(key: Key) -> str | None:
+            row = names.rows.get(key)
+            return None if row is None else cause_of(key, row[1])
+
+        keys = registry.unread.retry(cause)
+        with registry.replica.lock:
+            for key in keys if state.listeners else ():
+                if (row := names.rows.get(key)) is not None:
+                    names.events.append(Registered(key, row[0], row[1], update=True))
 
     def _clean(self, message: Any, state: State) -> None:
         """Remove the names of nodes that have ended; the node that started first does it."""
@@ -250,7 +243,7 @@ class RegistryServer(InternalServer[State]):
         registry.replica.flush()
         for event in events:
             if isinstance(event, Conflict):
-                about = (loaded(event.key), loaded(event.value))
+                about = (loaded_or_cause(event.key), loaded_or_cause(event.value))
                 if not _is_election(about[0]):
                     _end(event.pid, ("name_conflict", about, registry.name, event.winner))
             elif isinstance(event, Undecided):
@@ -260,10 +253,7 @@ class RegistryServer(InternalServer[State]):
 
     def _ask(self, state: State, event: Undecided) -> None:
         """Ask the user's rule in a process of its own, which may take its time or crash."""
-        first, second = ((pid, loaded(value)) for pid, value, _ in (event.first, event.second))
-        key = loaded(event.key)
-        resolve = _keep_first if _is_election(key) else state.resolve
-        pid, ref = process.spawn_monitor(_decide, resolve, key, first, second)
+        pid, ref = process.spawn_monitor(_decide, state.resolve, event)
         state.deciding[ref] = event
         process.send_after(process.self_pid(), ("$too_late", pid), DECISION_TIMEOUT)
 
@@ -272,17 +262,29 @@ class RegistryServer(InternalServer[State]):
         first, second = event.first[0], event.second[0]
         winner = reason[1] if is_tuple(reason) and reason[:1] == ("decided",) else None
         if winner not in (first, second):
-            about = loaded(event.key), state.registry.name, reason, first
+            about = loaded_or_cause(event.key), state.registry.name, reason, first
             LOG.error("no decision about the key %r of %r (%r); %r keeps it", *about)
         with state.registry.replica.lock:
             state.registry.names.decided(event.key, first if winner == second else second)
 
     def _notify_listeners(self, state: State, event: Registered | Unregistered) -> None:
         node, name = current().node, state.registry.name
-        key = loaded(event.key)
-        message: tuple[Any, ...] = ("unregister", name, key, event.pid)
-        if isinstance(event, Registered):
-            message = ("register", name, key, event.pid, loaded(event.value))
+        unread = state.registry.unread
+        message: tuple[Any, ...]
+        try:
+            if isinstance(event, Registered):
+                message = ("register", name, loaded(event.key), event.pid, loaded(event.value))
+                state.unannounced.pop(event.key, None)
+                unread.discard(event.key)
+            elif state.unannounced.pop(event.key, True):
+                message = ("unregister", name, loaded(event.key), event.pid)
+            else:
+                return
+        except DecodeError as error:
+            unread.add(event.key, str(error))
+            if isinstance(event, Registered) and not event.update:
+                state.unannounced[event.key] = None
+            return
         for listener in state.listeners:
             pid = node.names.whereis(listener)
             if pid is not None:
@@ -293,12 +295,10 @@ def _is_election(key: Any) -> bool:
     return is_tuple(key) and key[:1] == (ELECTION,)
 
 
-def _keep_first(key: Any, first: tuple[Pid, Any], second: tuple[Pid, Any]) -> Pid:
-    return first[0]
-
-
-def _decide(resolve: Resolve, key: Any, first: tuple[Pid, Any], second: tuple[Pid, Any]) -> None:
-    winner = resolve(key, first, second)
+def _decide(resolve: Resolve, event: Undecided) -> None:
+    key = loaded(event.key)
+    first, second = ((pid, loaded(value)) for pid, value, _ in (event.first, event.second))
+    winner = first[0] if _is_election(key) else resolve(key, first, second)
     process.exit(("decided", winner if isinstance(winner, Pid) else shown(winner)))
 
 

@@ -1,10 +1,14 @@
 """A replica's part of a server: it carries out the effects of ``machines/replication.py``."""
 
 import threading
+from collections.abc import Callable
 from typing import Any
 
+import msgspec
+
+from otpy.distribution.handshake import NAMED_FIELDS
 from otpy.machines.global_ import Unwatch, Watch
-from otpy.machines.replica_messages import Message, in_steps, packing, reading
+from otpy.machines.replica_messages import Message, Update, in_steps, packing, reading
 from otpy.machines.replicated_map import Key
 from otpy.machines.replication import Discover, Effects, Exchange, Send, SendChanges
 from otpy.runtime import process
@@ -22,10 +26,13 @@ class Replica:
     """The replicated map of a server, and its peers on other nodes.
 
     The peers have the same local name. The map is changed only under the lock, because other
-    processes of the node write it, too.
+    processes of the node write it, too. ``as_released`` converts a value for a peer of otpy 0.2.
     """
 
-    def __init__(self, me: Process, name: str) -> None:
+    def __init__(
+        self, me: Process, name: str, as_released: Callable[[Any], Any] | None = None
+    ) -> None:
+        self.as_released = as_released
         self.me = me
         self.name = name
         self.exchange = Exchange(me.pid)
@@ -103,6 +110,17 @@ class Replica:
                         process.demonitor(ref, flush=True)
 
     def _send(self, to: Pid | At, message: Message) -> None:
+        convert, router = self.as_released, self.me.node.router
+        if (
+            convert
+            and router
+            and isinstance(message, Update)
+            and not router.understands(to.node, NAMED_FIELDS)
+        ):
+            entries = [
+                (key, events, [*map(convert, values)]) for key, events, values in message.entries
+            ]
+            message = msgspec.structs.replace(message, entries=entries)
         process.send(to, (TAG, message.to_tuple()))
 
 

@@ -4,6 +4,7 @@
 (``_runner.py``), so the server itself never waits for a child, except when it stops.
 """
 
+import logging
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
@@ -13,18 +14,22 @@ from weakref import WeakValueDictionary
 from otpy.behaviours import gen_server
 from otpy.behaviours._children import Trees
 from otpy.behaviours._internal_server import InternalServer, as_request, reply
+from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import NoReply, Ok, Reply
-from otpy.distribution.codec import DecodeError, decode, encode_released
+from otpy.distribution.codec import DecodeError, decode, decode_exact, encode, encode_stored
 from otpy.horde import _events, _listing
 from otpy.horde._replica import Replica
 from otpy.horde._runner import Report, Runner
+from otpy.horde._values import named_spec, released_entry
 from otpy.machines.horde_supervisor import Children, Entry, Start, Stop, place
 from otpy.machines.replicated_map import Key
 from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
+from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From, Process
+from otpy.runtime.unreadable import Unread
 from otpy.terms.defaults import NET_TICKTIME
 from otpy.terms.errors import NotRegistered, NotSendable, ReceiveTimeout, StartError
 from otpy.terms.messages import Down, Exit, NodeDown, NodeUp
@@ -66,7 +71,7 @@ class Horde:
     def __init__(self, options: Options, me: Process) -> None:
         self.options = options
         self.pid = me.pid
-        self.replica = Replica(me, local_key(options.name))
+        self.replica = Replica(me, local_key(options.name), released_entry)
         self.children = Children(self.replica.map, me.pid)
 
     def members(self) -> list[Pid]:
@@ -98,6 +103,7 @@ class State:
     """The state of a server."""
 
     horde: Horde
+    unread: Unread[Key]  # the children that no node within reach can read
     runners: dict[Pid, Key] = field(default_factory=dict[Pid, Key])
     of_child: dict[Key, Pid] = field(default_factory=dict[Key, Pid])
     started: dict[Key, None] = field(default_factory=dict[Key, None])  # no start is under way
@@ -127,14 +133,17 @@ class HordeServer(InternalServer[State]):
         me.node.listings["horde"] = partial(_listing.hordes, me.node, me.node.own(Hordes))
         horde.children.join()
         horde.replica.start()
-        return Ok(State(horde))
+        title = f"the horde {local_key(arg.name)}"
+        problem = Problem(me.node, LOG, "horde_children_wait", local_key(arg.name))
+        text = f"{title} has children that do not run, because no node can read them"
+        return Ok(State(horde, Unread(problem, text, logging.ERROR)))
 
     # Requests.
 
     def handle_call(self, request: Any, from_: From, state: State) -> Any:
         children = state.horde.children
         match as_request(request):
-            case (str("start_child"), Ref() as key, bytes() as spec, node):
+            case (str("start_child"), Ref() as key, bytes() as spec, node, named):
                 able = state.horde.able()
                 if node is not None:
                     able = [one for one in able if one.node == node]
@@ -143,7 +152,7 @@ class HordeServer(InternalServer[State]):
                 owner = place(spec, able)
                 if owner is None:
                     return Reply((False, ("no_alive_nodes" if node is None else "not_a_member")))
-                children.add(key, spec, owner)
+                children.add(key, spec, owner, named)
                 state.starts[key] = from_
                 self._settle(state, [key])
                 return NoReply()
@@ -217,12 +226,37 @@ class HordeServer(InternalServer[State]):
             if exchange.is_first():
                 for pid in exchange.ended:
                     horde.children.forget_supervisor(pid)
+            self._read_again(state)
             if horde.options.redistribution == "active":
                 self._redistribute(state, MOVES_AT_ONCE)
         whole = isinstance(message, (Down, NodeUp, NodeDown)) or message == ("$tick",)
         leaving = any(type(key) is tuple for key in keys)
         self._settle(state, None if whole or leaving else keys)
         return None
+
+    def _read_again(self, state: State) -> None:
+        """Report the children that no node can read, and accept those that this one can by now."""
+        children, unread = state.horde.children, state.unread
+        waiting = dict.fromkeys(children.waiting(state.horde.members()))
+        for key in [key for key in unread.causes if key not in waiting]:
+            unread.discard(key)
+
+        def cause(key: Key) -> str | None:
+            try:
+                _read(children, key, children.entries[key][1])
+            except DecodeError as error:
+                return str(error)
+            return None
+
+        for key in waiting:
+            if key in unread:
+                continue
+            if (why := cause(key)) is None:
+                children.accept(key)
+            else:
+                unread.add(key, why)
+        for key in unread.retry(cause):
+            children.accept(key)
 
     def _reported(self, state: State, message: Report) -> None:
         children, key = state.horde.children, message.key
@@ -244,11 +278,11 @@ class HordeServer(InternalServer[State]):
         state.started.pop(key, None)
         match message.outcome:
             case "finished":
-                children.finished(key, encode_released(("ended", entry.pid)))
+                children.finished(key, encode(("ended", entry.pid)))
             case "failed":
                 children.finished(key, _reason(message.value))
             case "gave_up":
-                _events.refused(state.horde, entry, message.value)
+                _events.refused(state.horde, key, entry, message.value)
                 children.gave_up(key, _reason(message.value))
             case "moved":
                 children.release(key, _handed_over(message.value))
@@ -294,8 +328,7 @@ class HordeServer(InternalServer[State]):
             children.finished(key, _reason("max_children"))
             return
         try:
-            spec = decode(entry.spec)
-            handed_over = None if entry.data is None else decode(entry.data)
+            spec, handed_over = _read(children, key, entry)
             pid = gen_server.start_link(
                 Runner,
                 {
@@ -316,6 +349,8 @@ class HordeServer(InternalServer[State]):
             else:
                 children.finished(key, _reason((NOT_READABLE, str(error), state.horde.pid.node)))
             return
+        if key not in children.named and (named := named_spec(spec)) is not None:
+            children.named[key] = named  # otpy 0.2 has added the child
         if entry.epoch > 0:
             _events.taken_over(state.horde, key, entry)
         state.runners[pid] = key
@@ -328,7 +363,7 @@ class HordeServer(InternalServer[State]):
             return
         entry = state.horde.children.entry(key)
         if why == "owned_elsewhere" and entry is not None and entry.owner is not None:
-            _events.given_up_for(state.horde, entry, entry.owner.node)
+            _events.given_up_for(state.horde, key, entry, entry.owner.node)
         process.shut_down(pid)
         if why == "no_quorum":
             process.send_after(state.horde.pid, ("$kill", pid), CHILDREN_TIMEOUT)
@@ -422,6 +457,12 @@ class HordeServer(InternalServer[State]):
                 return
 
 
+def _read(children: Children, key: Key, entry: Entry) -> tuple[ChildSpec, Any]:
+    """Return the specification and the hand-off of a child. Raises ``DecodeError``."""
+    spec = decode_exact(children.spec(key, entry))
+    return spec, None if entry.data is None else decode_exact(entry.data)
+
+
 def _has_quorum(horde: Horde) -> bool:
     """Return whether more than half of the quorum's nodes are within reach, or there is none."""
     quorum = horde.options.quorum
@@ -474,22 +515,25 @@ def _result(entry: Entry | None) -> tuple[bool, Any]:
         return False, "not_found"  # it was terminated meanwhile
     if entry.state == "running":
         return True, entry.pid
-    outcome, value = ("ended", None) if entry.data is None else decode(entry.data)
+    try:
+        outcome, value = ("ended", None) if entry.data is None else decode(entry.data)
+    except DecodeError as error:
+        outcome, value = "failed", ("unreadable", str(error))
     return (True, value) if outcome == "ended" else (False, ("start", value))
 
 
 def _reason(reason: Any) -> bytes:
     try:
-        return encode_released(("failed", reason), "reason")
+        return encode(("failed", reason), "reason")
     except NotSendable:
-        return encode_released(("failed", shown(reason)))
+        return encode(("failed", shown(reason)))
 
 
 def _handed_over(value: Any) -> bytes | None:
     if value is None:
         return None
     try:
-        return encode_released(value, "hand-off")
+        return encode_stored(value, "hand-off")
     except NotSendable as error:
         LOG.error("a hand-off is lost, and the successor starts anew: %s", error)
         return None

@@ -13,6 +13,8 @@ one starts the child again, whatever its restart type is.
 - When a supervisor stops in order, each of its children moves as soon as it has stopped. A child
   whose class has ``hand_off(state)`` hands over what this returns: its successor's ``init`` gets it
   from ``handed_over()``.
+- A node starts a child only if it can read all of its specification and hand-off. A child that no
+  node can read waits with its hand-off, and is reported as the problem ``horde_children_wait``.
 
 ``start_child`` returns when two nodes know of the child, so the end of either loses nothing.
 """
@@ -24,7 +26,7 @@ from otpy.behaviours._children import ChildCount, ChildInfo, start_error
 from otpy.behaviours.child_spec import ChildSpec, keywords
 from otpy.behaviours.dynamic_supervisor import check_child, check_pid
 from otpy.behaviours.supervisor import check_intensity
-from otpy.distribution.codec import DecodeError, decode, encode_released
+from otpy.distribution.codec import DecodeError, decode
 from otpy.horde._registry_server import Registries
 from otpy.horde._runner import handed_over
 from otpy.horde._supervisor_server import (
@@ -36,6 +38,7 @@ from otpy.horde._supervisor_server import (
     Options,
     find,
 )
+from otpy.horde._values import named_spec, stored_spec
 from otpy.machines.horde_supervisor import place
 from otpy.runtime import process
 from otpy.runtime._current import current, current_for_blocking
@@ -153,14 +156,14 @@ def start_child(
     check_timeout(timeout)
     found = _running(me.node, horde)
     spec = check_child(child)
-    encoded = encode_released(spec, "child specification")
+    encoded, named = stored_spec(spec), named_spec(spec)
     now = me.node.clock.now
     until = float("inf") if timeout is None else now() + timeout
     unable: list[str] = []  # nodes that cannot read the specification
     while True:
         where = _chosen(found, spec, encoded, unable) if node is None else node
         left = None if timeout is None else max(0.0, until - now())
-        ok, value = _start(found, encoded, where, left)
+        ok, value = _start(found, encoded, named, where, left)
         if ok or node is not None or not _is_unreadable(value):
             break
         unable.append(value[1][2])
@@ -175,11 +178,13 @@ def start_child(
     return started
 
 
-def _start(found: Horde, spec: bytes, where: str | None, timeout: float | None) -> tuple[bool, Any]:
+def _start(
+    found: Horde, spec: bytes, named: bytes | None, where: str | None, timeout: float | None
+) -> tuple[bool, Any]:
     key = process.make_ref()
     try:
         answer: tuple[bool, Any] = gen_server.call(
-            found.pid, ("start_child", key, spec, where), timeout=timeout
+            found.pid, ("start_child", key, spec, where, named), timeout=timeout
         )
     except CallTimeout:
         gen_server.cast(found.pid, ("abandon", key))
@@ -240,11 +245,11 @@ def which_children(horde: Name) -> list[ChildInfo]:
     """
     found = find(current().node, horde)
     rows: list[ChildInfo] = []
-    for _, entry in list(found.children.entries.values()):
+    for key, (_, entry) in list(found.children.entries.items()):
         if entry.state in ("ending", "ended"):
             continue
         try:
-            spec: ChildSpec = decode(entry.spec)
+            spec: ChildSpec = decode(found.children.spec(key, entry))
         except DecodeError:  # its module is not loaded here
             rows.append(ChildInfo("undefined", entry.pid, "worker", "dynamic"))
         else:

@@ -19,7 +19,8 @@ from otpy.election.store import (
     pid_of,
 )
 from otpy.horde import registry
-from otpy.horde._registry_server import ELECTION, stored_key
+from otpy.horde._registry_server import ELECTION
+from otpy.horde._values import stored_key
 from otpy.runtime._current import current
 from otpy.terms.errors import NotRegistered, StoreRefused
 from otpy.terms.names import text_of_pid

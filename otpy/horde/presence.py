@@ -9,11 +9,12 @@ it. The process is only monitored: a crash of the tracker, or of ``handle_diff``
 and the tracker restarts with all its entries.
 
 Topics are texts; keys are texts or integers. Metadata is sent to other nodes, so it must be a value
-that can be sent. Each read returns a new copy of metadata that is a container.
+that can be sent. Each read returns a new copy of metadata that is a container. An entry whose
+metadata this node cannot read is left out until it can, and then it joins.
 """
 
+from collections import Counter
 from collections.abc import Iterable
-from contextlib import suppress
 from dataclasses import dataclass
 from operator import itemgetter
 from typing import Any, Generic, TypeVar, overload
@@ -25,12 +26,13 @@ from otpy.behaviours.child_spec import ChildSpec, check_may_start, keywords, of_
 from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import InitResult, Next, Ok
 from otpy.distribution.codec import DecodeError
-from otpy.horde._presence_server import Changed, PresenceServer, Tracker, Trackers, find
-from otpy.horde._registry_server import checked_scalar, loaded, stored
+from otpy.horde._presence_server import LOG, Changed, PresenceServer, Tracker, Trackers, find
+from otpy.horde._values import cause_of, checked_scalar, loaded, loaded_or_cause, stored
 from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.marks import handles_message
-from otpy.runtime.node import Node
+from otpy.runtime.problems import Problem
+from otpy.runtime.unreadable import RETRY_INTERVAL, Unread
 from otpy.terms.errors import AlreadyRegistered, BadArgument, NotRegistered
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
@@ -41,8 +43,10 @@ S = TypeVar("S")
 Name = str | type
 Key = str | int
 Metas = list[tuple[Key, Any]]
+Join = tuple[str, Key, Any]  # topic, key and stored metadata
 Diff = dict[str, tuple[Metas, Metas]]  # joins and leaves, by topic
 ATTACH = object()  # the message that ends the pause after a crash
+READ_AGAIN = object()  # the message of a timer: try the joins that could not be read
 ALL: Any = object()  # stands for every topic and key
 INT_LIMIT = 2**63  # keys that are greater numbers cannot be sent
 
@@ -58,13 +62,15 @@ class Attached:
 class PresenceLoop(Loop):
     """The loop of a ``Presence``, which also handles the changes that its tracker reports."""
 
-    __slots__ = ("tracker",)
+    __slots__ = ("tracker", "unread", "withheld")
 
     def __init__(self, module: Any, arg: Any, *rest: Any) -> None:
         if not isinstance(arg, Attached):
             raise BadArgument(f"start {type(module).__name__} as a child, or with its start_link")
         super().__init__(module, arg.arg, *rest)
         self.tracker = arg.name
+        self.unread: Unread[Join] | None = None  # None while no timer runs
+        self.withheld = Counter[Join]()  # the joins that ``handle_diff`` has not got yet
 
     def answer_starter(self, ok: bool, value: Any) -> None:
         """Answer the starter; after ``init`` let the tracker report changes."""
@@ -83,24 +89,57 @@ class PresenceLoop(Loop):
         if item is ATTACH:
             self._attach()
             return None
-        if type_of(item) is not Changed:
+        if item is not READ_AGAIN and type_of(item) is not Changed:
             return super().handle(item)
-        if self.special and (later := self.aside(item, Changed)) is not NOW:
+        if self.special and (later := self.aside(item, type_of(item))) is not NOW:
             return later
-        diff = {
-            topic: (_readable(joins), _readable(leaves))
-            for topic, (joins, leaves) in item.diff.items()
-        }
-        return self._run(self.module.handle_diff, diff, item)
+        diff = self._read_again() if item is READ_AGAIN else self._readable(item.diff)
+        return self._run(self.module.handle_diff, diff, item) if diff else None
 
+    def _readable(self, stored_diff: Diff) -> Diff:
+        """Return changes as users know them, without the entries that cannot be read here."""
+        diff: Diff = {}
+        for topic, (joins, leaves) in stored_diff.items():
+            left = [one for key, meta in leaves for one in self._leave((topic, key, meta))]
+            joined = [one for key, meta in joins for one in self._join((topic, key, meta))]
+            if joined or left:
+                diff[topic] = (joined, left)
+        return diff
 
-def _readable(metas: Metas) -> Metas:
-    """Return the metadata of keys as users know it, without that of classes not loaded here."""
-    found: Metas = []
-    for key, meta in metas:
-        with suppress(DecodeError):
-            found.append((key, loaded(meta)))
-    return found
+    def _join(self, join: Join) -> Metas:
+        try:
+            return [(join[1], loaded(join[2]))]
+        except DecodeError as error:
+            if self.unread is None:
+                title = f"{type(self.module).__qualname__}.handle_diff"
+                problem = Problem(self.proc.node, LOG, "unreadable_values", title)
+                self.unread = Unread(problem, f"{title} misses entries that cannot be read")
+                process.send_after(self.proc.pid, READ_AGAIN, RETRY_INTERVAL)
+            self.unread.add(join, str(error))
+            self.withheld[join] += 1
+            return []
+
+    def _leave(self, join: Join) -> Metas:
+        if self.unread is None or join not in self.withheld:
+            return [(join[1], loaded_or_cause(join[2]))]
+        self.withheld[join] -= 1
+        if not self.withheld[join]:
+            del self.withheld[join]
+            self.unread.discard(join)
+        return []
+
+    def _read_again(self) -> Diff:
+        """Return the joins that can be read by now."""
+        assert self.unread is not None
+        diff: Diff = {}
+        for join in self.unread.retry(lambda join: cause_of(join[2])):
+            joins, _ = diff.setdefault(join[0], ([], []))
+            joins += [(join[1], join[2])] * self.withheld.pop(join)
+        if self.unread:
+            process.send_after(self.proc.pid, READ_AGAIN, RETRY_INTERVAL)
+        else:
+            self.unread = None
+        return self._readable(diff)
 
 
 class Presence(GenServer[S], Generic[S]):
@@ -277,11 +316,10 @@ def list_(presence: Name, topic: str) -> dict[Key, Any]:
     ``Phoenix.Presence.list/2``.
     """
     _check_topic("list_", topic)
-    node = current().node
-    trackers, tracker = find(node, presence)
+    trackers, tracker = find(current().node, presence)
     found: dict[Key, Any] = {}
     for key, metas in tracker.presences.topics.get(topic, {}).copy().items():
-        living = _living(node, trackers, metas)
+        living = _living(trackers, tracker, topic, key, metas)
         if living:
             found[key] = {"metas": [meta for _, meta in living]}
     return tracker.fetch(topic, found)
@@ -294,21 +332,24 @@ def get_by_key(presence: Name, topic: str, key: Key) -> list[tuple[Pid, Any]]:
     """
     _check_topic("get_by_key", topic)
     _check_key("get_by_key", key)
-    node = current().node
-    trackers, tracker = find(node, presence)
-    return _living(node, trackers, tracker.presences.topics.get(topic, {}).get(key, {}))
+    trackers, tracker = find(current().node, presence)
+    metas = tracker.presences.topics.get(topic, {}).get(key, {})
+    return _living(trackers, tracker, topic, key, metas)
 
 
-def _living(node: Node, trackers: Trackers, metas: dict[Pid, Any]) -> list[tuple[Pid, Any]]:
+def _living(
+    trackers: Trackers, tracker: Tracker, topic: str, key: Key, metas: dict[Pid, Any]
+) -> list[tuple[Pid, Any]]:
     """Return the processes that are not known to have ended, with their metadata, sorted."""
+    node = tracker.node
     procs, dead_pids = node.procs, trackers.deaths.pids
     living: list[tuple[Pid, Any]] = []
     for pid, meta in list(metas.items()):
         if pid in procs or not (pid in dead_pids or node.is_here(pid)):
             try:
                 living.append((pid, loaded(meta)))
-            except DecodeError:
-                continue  # its class is not loaded on this node
+            except DecodeError as error:
+                tracker.unread.add((topic, key, pid), str(error))
     if len(living) > 1:
         living.sort(key=itemgetter(0))
     return living

@@ -11,6 +11,10 @@ without counting that as a restart.
 
 Keys and values are sent to other nodes, so they must be values that can be sent. Each read returns
 a new copy of a value that is a container.
+
+An entry may have a class that this node has not loaded. Its process is found all the same.
+Reading its value raises ``DecodeError``, and ``select`` and ``keys`` leave it out, until the class
+is there.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -19,18 +23,17 @@ from typing import Any, Literal
 from otpy.behaviours import gen_server
 from otpy.behaviours._registry_server import options as checked_options
 from otpy.behaviours.child_spec import ChildSpec, keywords
+from otpy.distribution.codec import DecodeError
 from otpy.horde._registry_server import (
     Name,
     Registries,
     RegistryServer,
     Resolve,
     find,
-    loaded,
-    stored,
-    stored_key,
 )
 from otpy.horde._registry_server import Registry as _Table
-from otpy.machines.patterns import ANY, Var, clauses, selected, value_test
+from otpy.horde._values import loaded, stored, stored_key
+from otpy.machines.patterns import ANY, Clause, Var, clauses, selected, value_test
 from otpy.runtime import process
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_function
@@ -206,7 +209,8 @@ def update_value(registry: Name, key: Any, callback: Callable[[Any], Any]) -> tu
 def lookup(registry: Name | Via, key: Any = MISSING) -> list[Entry]:
     """Return ``[(pid, value)]``, or ``[]`` if no process has the key: ``Horde.Registry.lookup/2``.
 
-    ``lookup(Via(horde.registry, (name, key)))`` is the same as ``lookup(name, key)``.
+    ``lookup(Via(horde.registry, (name, key)))`` is the same as ``lookup(name, key)``. Raises
+    ``DecodeError`` if this node cannot read the value.
     """
     name: Any = registry
     if isinstance(registry, Via):
@@ -229,7 +233,17 @@ def keys(registry: Name, pid: Pid) -> list[Any]:
     if not registries.deaths.reaches(node, pid):
         return []
     with found.replica.lock:
-        return list(loaded(key) for key in found.names.keys_of(pid))
+        held = found.names.keys_of(pid)
+    return [key for one in held if (key := _readable(found, one, one)) is not MISSING]
+
+
+def _readable(found: _Table, key: Any, part: Any) -> Any:
+    """Return the key or the value of an entry; ``MISSING`` if it cannot be read, which is noted."""
+    try:
+        return loaded(part)
+    except DecodeError as error:
+        found.unread.add(key, str(error))
+        return MISSING
 
 
 def match(registry: Name, key: Any, pattern: Any, guards: Guards = ()) -> list[Entry]:
@@ -254,11 +268,28 @@ def count(registry: Name) -> int:
 def select(registry: Name, spec: Sequence[tuple[Any, RowGuards, Any]]) -> list[Any]:
     """Apply the clauses of ``spec`` to all entries and return the results.
 
-    Clauses are those of ``registry.select``. ``Horde.Registry.select/2``.
+    Clauses are those of ``registry.select``. An entry whose key or value cannot be read here is
+    left out, unless the clauses do not use that part. ``Horde.Registry.select/2``.
     """
     made = clauses("horde.registry.select", spec, 3, 3)
-    rows = ((loaded(key), pid, loaded(value)) for key, pid, value in _rows(registry))
-    return [result for row in rows for result in selected(made, row)]
+    _, found = find(current().node, registry)
+    results: list[Any] = []
+    for key, pid, value in _rows(registry):
+        row = (_readable(found, key, key), pid, _readable(found, key, value))
+        whole = row[0] is not MISSING and row[2] is not MISSING
+        results += selected(made, row) if whole else _selected_in_part(made, row)
+    return results
+
+
+def _selected_in_part(made: list[Clause], row: tuple[Any, Pid, Any]) -> tuple[Any, ...]:
+    """Do as ``selected`` for a row with ``MISSING`` parts; () if the result depends on them."""
+    missing = [at for at, part in enumerate(row) if part is MISSING]
+    for clause in made:
+        if clause.reads(missing):
+            return ()
+        if result := selected([clause], row):
+            return result
+    return ()
 
 
 def _rows(registry: Name) -> Iterator[tuple[Any, Pid, Any]]:

@@ -13,7 +13,7 @@ Each key has at most one row ``(pid, value, epoch)``. Rules:
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, TypeGuard
 
@@ -27,11 +27,12 @@ Row = tuple[Pid, Any, int]
 
 @dataclass(slots=True)
 class Registered:
-    """A key has a new process or value."""
+    """A key has a new process, or with ``update`` only a new value."""
 
     key: Key
     pid: Pid
     value: Any
+    update: bool = field(default=False, compare=False)
 
 
 @dataclass(slots=True)
@@ -274,7 +275,7 @@ class Names:
             if moved:
                 self._hold(new[0], key)
             if self.reports:
-                self.events.append(Registered(key, new[0], new[1]))
+                self.events.append(Registered(key, new[0], new[1], update=not moved))
 
     def _hold(self, pid: Pid, key: Key) -> None:
         keys = self.held.get(pid, NONE)

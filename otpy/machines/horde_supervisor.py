@@ -11,6 +11,8 @@ the child, and in which state it is. Rules:
    the owners. All nodes choose the same one, and the other owner stops its copy.
 4. An end is written into the entry, because a takeover that had not received it would win against a
    deleted entry.
+5. A supervisor that cannot read a child *declines* it. The child stays free with its hand-off until
+   a supervisor takes it that has not declined it, or that can read it by now.
 
 | state    | meaning                                                            | final |
 |----------|--------------------------------------------------------------------|-------|
@@ -46,7 +48,8 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
     """A child. ``data`` belongs to the state: a hand-off, or the reason of an end.
 
     ``spec`` and ``data`` are encoded, so a node that cannot read them can still pass them on. Such
-    a node declines the child, and ``declined`` has the supervisors that did.
+    a node declines the child, and ``declined`` has the supervisors that did. In the map, the fields
+    may be followed by the specification with the names of its fields (``horde/_values.py``).
     """
 
     spec: bytes
@@ -56,6 +59,9 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
     pid: Pid | None = None
     data: bytes | None = None
     declined: tuple[Pid, ...] = ()
+
+
+ENTRY_FIELDS = len(Entry.__struct_fields__)
 
 
 @dataclass(slots=True)
@@ -82,7 +88,7 @@ def read(value: Any) -> Entry | None:
     if not is_tuple(value):
         return None
     try:
-        entry = Entry(*value)
+        entry = Entry(*value[:ENTRY_FIELDS])
         good = (
             type(entry.spec) is bytes
             and type(entry.epoch) is int
@@ -114,6 +120,7 @@ class Children:
         self.map = replicated
         self.me = me
         self.entries: dict[Key, tuple[Version, Entry]] = {}
+        self.named: dict[Key, bytes] = {}  # specifications with the names of their fields
         self.by_pid: dict[Pid, Key] = {}
         self.local: dict[Key, bool] = {}  # the children here; True for those that are to stop
         self.taken_from: dict[
@@ -125,8 +132,10 @@ class Children:
 
     # Requests.
 
-    def add(self, key: Key, spec: bytes, owner: Pid) -> None:
+    def add(self, key: Key, spec: bytes, owner: Pid, named: bytes | None = None) -> None:
         """Add a child, to be started by ``owner``."""
+        if named is not None:
+            self.named[key] = named
         self._put(key, Entry(spec, 0, owner, "assigned"))
 
     def terminate(self, key: Key) -> bool:
@@ -201,6 +210,23 @@ class Children:
             free = Entry(entry.spec, entry.epoch, None, "free", None, entry.data, declined)
             self._put(key, free)
 
+    def waiting(self, members: Iterable[Pid]) -> list[Key]:
+        """Return the free children that this supervisor and all others have declined."""
+        able = self.able(members)
+        return [
+            key
+            for key, (_, entry) in self.entries.items()
+            if entry.state == "free" and self.me in entry.declined and _place(entry, able) is None
+        ]
+
+    def accept(self, key: Key) -> None:
+        """Take back that this supervisor has declined a free child, because it can read it now."""
+        entry = self.entry(key)
+        if entry is not None and entry.state == "free":
+            declined = tuple(one for one in entry.declined if one != self.me)
+            # With a higher epoch, it wins against what others have declined meanwhile.
+            self._put(key, msgspec.structs.replace(entry, epoch=entry.epoch + 1, declined=declined))
+
     def stopped(self, key: Key) -> None:
         """Record that a child has been stopped, or that its process was lost."""
         self.local.pop(key, None)
@@ -218,6 +244,10 @@ class Children:
         """Return the entry that counts."""
         found = self.entries.get(key)
         return None if found is None else found[1]
+
+    def spec(self, key: Key, entry: Entry) -> bytes:
+        """Return the specification of a child, with the names of its fields if they are known."""
+        return self.named.get(key, entry.spec)
 
     def changed(self, keys: Iterable[Key]) -> None:
         """Read entries again that changes of other nodes have named."""
@@ -241,7 +271,11 @@ class Children:
             del self.by_pid[old.pid]
         if new is None:
             self.entries.pop(key, None)
+            self.named.pop(key, None)
             return
+        for named in new[0].value[ENTRY_FIELDS:][:1]:  # it is missing if otpy 0.2 wrote the entry
+            if type(named) is bytes:
+                self.named[key] = named
         self.entries[key] = new
         if new[1].pid is not None:
             self.by_pid[new[1].pid] = key
@@ -337,7 +371,8 @@ class Children:
                 self._read(key)
 
     def _put(self, key: Key, entry: Entry) -> None:
-        self.map.put(key, msgspec.structs.astuple(entry))
+        named = (self.named[key],) if key in self.named else ()
+        self.map.put(key, (*msgspec.structs.astuple(entry), *named))
         self._read(key)
 
 

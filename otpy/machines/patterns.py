@@ -237,11 +237,12 @@ class Clause:
     ``test(row, bound)`` says whether a row matches, and stores the values of variables.
     """
 
-    __slots__ = ("body", "pattern", "test")
+    __slots__ = ("body", "guarded", "pattern", "test")
 
     def __init__(self, pattern: Any, guards: Sequence[Guard], body: Any = ANY) -> None:
         self.pattern = pattern
         self.body = body
+        self.guarded = bool(guards)
         matches_pattern = matcher(pattern)
 
         def test(row: Row, bound: Bound) -> bool:
@@ -253,6 +254,17 @@ class Clause:
             return True
 
         self.test: Matcher = test if guards else matches_pattern
+
+    def reads(self, positions: Sequence[int]) -> bool:
+        """Return whether the outcome may depend on the parts of a row at these positions."""
+        if self.guarded or callable(self.body):
+            return True
+        used = [*_variables(self.pattern), *_variables(self.body)]
+        parts = [self.pattern[at] if is_tuple(self.pattern) else self.pattern for at in positions]
+        return not all(
+            type(part) is Anything or (type(part) is Var and used.count(part.name) == 1)
+            for part in parts
+        )
 
     def result(self, row: Row, bound: Bound) -> Any:
         """Return the result for a row that matches."""

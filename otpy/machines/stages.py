@@ -12,6 +12,9 @@ Rules of a dispatcher:
   handles its events in order, in lists of at most ``most``, and reports each list. So only the
   first ``most`` events that it has not reported can have ended it. Each of these is then delivered
   alone, and an event that ends ``max_deliveries`` consumers is given up.
+- A consumer *gives back* the events in flight that its node cannot read, and keeps their credit.
+  They are set aside until a subscriber that has not given them back has credit. Such an event is
+  neither confirmed nor given up, and is offered to the same consumer again only when that asks.
 - Each emitted list has a number. ``oldest`` is that of the oldest event that is still queued or in
   flight; a stage in the middle confirms its own events when everything made of them is gone.
 """
@@ -26,24 +29,28 @@ from otpy.terms.texts import shown
 from otpy.terms.values import is_whole
 
 BUFFER_SIZE = 10_000  # events that a producer, or each partition, buffers by default
+MAX_UNREAD = 10_000  # unreadable events for which their consumer gets others in their place
 NO_LIMIT = float("inf")
 Send = tuple[Any, list[Any], bool]  # the subscriber's key, its events, True if each comes alone
 Keep = Literal["first", "last"]
 WhenFull = Literal["fail", "wait"]
+NOBODY = frozenset[Any]()
 
 
 class Parcel:
     """Events that are queued or sent together.
 
     ``deliveries`` is 0, or for a single event the number of consumers that it may have ended.
+    ``unable`` are the subscribers that have given back a single event.
     """
 
-    __slots__ = ("deliveries", "events", "number")
+    __slots__ = ("deliveries", "events", "number", "unable")
 
     def __init__(self, events: list[Any], number: int, deliveries: int = 0) -> None:
         self.events = events
         self.number = number
         self.deliveries = deliveries
+        self.unable: frozenset[Any] = NOBODY
 
 
 class Notice:
@@ -177,6 +184,7 @@ class Subscriber:
         "most",
         "passed",
         "place",
+        "withheld",
     )
 
     def __init__(self, key: Any, most: float, max_deliveries: float | None, place: Any) -> None:
@@ -189,6 +197,7 @@ class Subscriber:
         self.max_deliveries = max_deliveries
         self.flight: deque[Parcel] | None = None if max_deliveries is None else deque()
         self.place = place  # its partition or selector
+        self.withheld = 0  # credit that it gets back when fewer events are set aside
 
     def confirm(self, handled: int) -> None:
         """Forget the first ``handled`` events in flight."""
@@ -202,6 +211,24 @@ class Subscriber:
             else:
                 first.events = first.events[handled:]
             handled -= size
+
+    def remove(self, positions: list[int]) -> list[Parcel]:
+        """Remove the events at these positions from those in flight, and return each alone."""
+        wanted, begin = set(positions), 0
+        kept: deque[Parcel] = deque()
+        removed: list[Parcel] = []
+        for parcel in self.flight or ():
+            events, begin = list(enumerate(parcel.events, begin)), begin + len(parcel.events)
+            for at, event in events:
+                if at in wanted:
+                    removed.append(Parcel([event], parcel.number, parcel.deliveries))
+                    removed[-1].unable = parcel.unable
+            parcel.events = [event for at, event in events if at not in wanted]
+            if parcel.events:
+                kept.append(parcel)
+        if self.flight is not None:
+            self.flight = kept
+        return removed
 
     def in_flight(self) -> int | None:
         """Return how many events are not confirmed; None if nobody counts them."""
@@ -221,6 +248,8 @@ class Dispatcher:
         self.broken: list[tuple[Any, Any]] = []  # keys of subscriptions to cancel, and why
         self.filled: list[Any] = []  # the partitions whose queue is full now and was not before
         self._full: set[Any] = set()
+        # The events that were given back, by partition and by the subscribers that did so.
+        self.aside: dict[tuple[Any, frozenset[Any]], deque[Parcel]] = {}
         self.used = False  # True once it belongs to a stage
 
     # Changes.
@@ -235,6 +264,21 @@ class Dispatcher:
         gone = self.subscribers.pop(key)
         if gone.flight:
             self.put_back(gone, self._returned(gone, crashed))
+        self.offer_again(key)
+
+    def give_back(self, key: Any, positions: list[int]) -> None:
+        """Set aside the events in flight that a subscriber cannot read."""
+        subscriber = self.subscribers[key]
+        for parcel in subscriber.remove(positions):
+            group = (self.partition(subscriber), parcel.unable | {key})
+            self.aside.setdefault(group, deque()).append(parcel)
+            subscriber.withheld += 1
+
+    def offer_again(self, key: Any) -> None:
+        """Forget that a subscriber has given back events."""
+        for partition, unable in [group for group in self.aside if key in group[1]]:
+            parcels = self.aside.pop((partition, unable))
+            self.aside.setdefault((partition, unable - {key}), deque()).extend(parcels)
 
     def close(self, key: Any) -> None:
         """Send a subscriber no more events; it leaves when it has handled those it has."""
@@ -285,6 +329,35 @@ class Dispatcher:
         """Return what can be sent, and record it as sent; then give up what no queue can hold."""
         raise NotImplementedError
 
+    def step_aside(self) -> list[Send]:
+        """Do as ``step`` for the events that are set aside; it must be called first."""
+        sends: list[Send] = []
+        for subscriber in self.subscribers.values():
+            mine = [
+                group
+                for group in self.aside
+                if group[0] == self.partition(subscriber) and subscriber.key not in group[1]
+            ]
+            if mine or self.set_aside() <= MAX_UNREAD:
+                subscriber.credit += 0 if subscriber.closed else subscriber.withheld
+                subscriber.withheld = 0
+            for group in mine:
+                parcels = self.aside[group]
+                while parcels and subscriber.credit > 0:
+                    parcels[0].unable = group[1]
+                    self._deliver(subscriber, parcels.popleft(), sends)
+                if not parcels:
+                    del self.aside[group]
+        if self.set_aside() <= MAX_UNREAD and any(
+            one.withheld for one in self.subscribers.values()
+        ):
+            return sends + self.step_aside()  # a later subscriber has made room
+        return sends
+
+    def set_aside(self) -> int:
+        """Return how many events wait for a consumer that can read them."""
+        return sum(map(len, self.aside.values()))
+
     def wanted(self) -> int:
         """Return how many more events the consumers could be sent at once."""
         raise NotImplementedError
@@ -304,6 +377,7 @@ class Dispatcher:
     def oldest(self) -> float:
         """Return the lowest number of an event that is queued or in flight; infinity for none."""
         flights = [one.flight for one in self.subscribers.values() if one.flight]
+        flights += self.aside.values()
         queued = [queue.oldest() for queue in self.queues()]
         return min(
             [*queued, *(parcel.number for flight in flights for parcel in flight)],
@@ -312,7 +386,7 @@ class Dispatcher:
 
     def buffered(self) -> int:
         """Return how many events are queued."""
-        return sum(queue.size for queue in self.queues())
+        return sum(queue.size for queue in self.queues()) + self.set_aside()
 
     def buffered_for(self, key: Any) -> int:
         """Return how many events are queued that a subscriber may get."""
@@ -323,6 +397,10 @@ class Dispatcher:
         return None
 
     # The parts that differ.
+
+    def partition(self, subscriber: Subscriber) -> Any:
+        """Return the partition whose events a subscriber gets; None if there are none."""
+        return None
 
     def queues(self) -> Iterable[Queue]:
         """Return all queues."""
@@ -410,7 +488,7 @@ class DemandDispatcher(Dispatcher):
         subscriber = self.subscribers.get(key)
         if subscriber is None or subscriber.closed or len(self.subscribers) > 1:
             return -1
-        if self.queue.parcels or self._full:
+        if self.queue.parcels or self._full or self.aside:
             return -1
         if handled and subscriber.flight:
             subscriber.confirm(handled)
@@ -610,6 +688,9 @@ class PartitionDispatcher(Dispatcher):
         subscriber = self.subscribers.get(key)
         return 0 if subscriber is None else self.by_partition[subscriber.place].size
 
+    def partition(self, subscriber: Subscriber) -> Any:
+        return subscriber.place
+
     def place_text(self, subscriber: Subscriber) -> str | None:
         return shown(subscriber.place)
 
@@ -645,6 +726,9 @@ class Intake:
         "rate",
         "size",
         "step",
+        "unread",
+        "unsettled",
+        "withheld",
     )
 
     def __init__(
@@ -668,6 +752,9 @@ class Intake:
         self.size = 0
         self.due: float | None = None  # when ``take`` may return events, if it returned none
         self.ended = False  # no more events will come
+        self.unread = 0  # events that the consumer keeps until it can read them
+        self.withheld = 0  # handled events that are not confirmed, because they follow unread ones
+        self.unsettled = 0  # events to handle before those that were read late are handled
         self._lists: deque[tuple[list[Any], bool]] = deque()
         self._arrived: deque[tuple[float, int]] = deque()  # for batches: when, and how many
         self._recent: deque[tuple[float, int]] = deque()  # for rates: handled when, and how many
@@ -747,6 +834,31 @@ class Intake:
             if size > count:
                 arrived.appendleft((when, size - count))
             count -= min(size, count)
+
+    def keep_unread(self, count: int, unconfirmed: int = 0) -> int:
+        """Note that ``count`` events are kept unread now; return the change of demand.
+
+        Other events are asked for in their place, and that demand is taken back when they have been
+        read and put. ``unconfirmed`` events are handled by then, and not yet passed to ``confirm``.
+        """
+        demand = min(count, MAX_UNREAD) - min(self.unread, MAX_UNREAD)
+        self.unread, self.unsettled = count, self.size + unconfirmed
+        self.open += demand
+        return demand
+
+    def confirm(self, count: int) -> int:
+        """Return how many events to confirm now that ``count`` more are done.
+
+        A confirmation is a number of events from the front, so none may pass an unread event.
+        """
+        if not (self.unread or self.unsettled):
+            return count
+        self.withheld += count
+        self.unsettled = max(0, self.unsettled - count)
+        if self.unread or self.unsettled:
+            return 0
+        count, self.withheld = self.withheld, 0
+        return count
 
     def handled(self, count: int) -> int:
         """Note that ``count`` events were handled; return how many to ask for."""

@@ -288,6 +288,12 @@ class Alias:
         self.mode = mode
 
 
+class TaskAlias(Alias):
+    """The alias and monitor of a task. If its result cannot be read, the monitor reports that."""
+
+    __slots__ = ()
+
+
 class Monitor:
     """A monitor that this process holds: the target, and the tag of the ``Down`` message."""
 

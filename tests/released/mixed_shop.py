@@ -6,7 +6,9 @@ makes requests until ``close_shop``. The other functions check one subsystem eac
 
 import itertools
 import threading
-from dataclasses import dataclass, field
+from collections import deque
+from contextlib import suppress
+from dataclasses import dataclass, field, make_dataclass
 from typing import Any
 
 from otpy import (
@@ -17,6 +19,7 @@ from otpy import (
     GenServer,
     GenStage,
     Leader,
+    NotRegistered,
     Ok,
     Presence,
     PubSub,
@@ -364,3 +367,68 @@ def leader(kind: str, name: str, where: str) -> str | None:
     """The node of the leader, as the store names it."""
     pid = election.leader(chosen(kind, name, where))
     return None if pid is None else pid.node
+
+
+# Values that the latest release cannot read, or reads by position.
+
+
+def open_horde() -> None:
+    children = [
+        (Recorder, None),
+        (registry.Registry, {"name": "users", "listeners": ["recorder"]}),
+        (dynamic_supervisor.DynamicSupervisor, {"name": "carts"}),
+    ]
+    supervisor.start_link(children, strategy="one_for_one", name="shop")
+
+
+class Recorder(GenServer):
+    @classmethod
+    def start_link(cls, arg):
+        return gen_server.start_link(cls, arg, name="recorder")
+
+    def init(self, arg):
+        return Ok(None)
+
+    def handle_info(self, message, state):
+        hear("keys", [message[2]])
+
+
+def in_horde(names: list[str]) -> None:
+    eventually(lambda: dynamic_supervisor.members("carts") == names, TIMEOUT)
+
+
+def use_deques() -> None:
+    """Register a deque, and put one into a cart of this node."""
+    registry.register("users", "queue", deque([1]))
+    dynamic_supervisor.start_child("carts", (Cart, Basket("ann")), node=node.self_())
+    gen_server.call(cart("ann"), deque([2]))
+
+
+def value_of(key: str) -> str:
+    """The value of a key, once the listener has heard of it."""
+    eventually(lambda: key in HEARD.get("keys", []), TIMEOUT)
+    return repr(registry.lookup("users", key)[0][1])
+
+
+def items_of(owner: str) -> str:
+    eventually(lambda: registry.lookup(cart(owner)), TIMEOUT)
+    return repr(gen_server.call(cart(owner), None).items)
+
+
+def put_transfer() -> None:
+    registry.put_meta("users", "transfer", Transfer("ann", "bob", Item("tea")))
+
+
+def swap_fields() -> None:
+    """Replace ``Transfer`` as a later release of the program might."""
+    fields = ["payee", "payer", "item"]
+    globals()["Transfer"] = make_dataclass("Transfer", fields)
+    Transfer.__module__ = __name__
+
+
+def payer() -> str:
+    def transfer() -> Any:
+        with suppress(NotRegistered):
+            return registry.meta("users", "transfer")
+
+    return eventually(transfer, TIMEOUT).payer

@@ -107,3 +107,23 @@ def test_a_released_node_that_joins_later_reads_what_new_nodes_have_made(
     bank = deploy.running.pop("a")
     deploy.finish()
     bank.kill()
+
+
+def test_new_kinds_of_values_and_the_names_of_fields_pass_through_a_released_node(
+    start_members: Callable[[], Start],
+) -> None:
+    start = start_members()
+    first, old = both = start({"imports": "mixed_shop"}, a="current", b=LATEST)
+    ask_all(both, "mixed_shop:open_horde")
+    ask_all(both, "mixed_shop:in_horde", [first.name, old.name])
+    first.ask("mixed_shop:put_transfer")
+    first.ask("mixed_shop:use_deques")
+    assert old.ask("mixed_shop:value_of", "queue").startswith("('unreadable', ")
+    first.ask("mixed_shop:close_shop")
+    first.stop()
+    (later,) = start({"imports": "mixed_shop"}, c="current")
+    later.ask("mixed_shop:swap_fields")
+    later.ask("mixed_shop:open_horde")
+    assert later.ask("mixed_shop:items_of", "ann") == "[deque([2])]"
+    assert ask_all([old, later], "mixed_shop:payer") == ["ann", "ann"]
+    assert "Traceback" not in old.complaints()

@@ -14,6 +14,7 @@ are already loaded. ``format.py`` has the tags.
 
 import hashlib
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -35,6 +36,7 @@ from otpy.distribution.codec.format import (
 )
 from otpy.distribution.codec.naming import loaded_function, names_of, oldest
 from otpy.distribution.codec.packing import Packing
+from otpy.distribution.codec.salvaging import salvaged
 from otpy.distribution.codec.sharing import Search, pack_shared
 from otpy.distribution.codec.unpacking import Unpacking
 from otpy.runtime._current import ends_caller
@@ -47,9 +49,13 @@ SIMPLE = PLAIN | {Pid, Ref}  # types that msgspec encodes without ``Packing``
 
 
 class Unreadable(msgspec.Struct, frozen=True):
-    """Replaces a payload that this node cannot read; ``why`` is the reason."""
+    """Replaces a payload that this node cannot read; ``why`` is the reason.
+
+    ``salvage()`` returns the payload with gaps, if its bytes have arrived.
+    """
 
     why: str
+    salvage: Callable[[], Any] | None = None
 
 
 def function_text(function: Any, what: str = "function") -> str:
@@ -217,7 +223,7 @@ def open_payload(packed: Any, shared: bool = False) -> Any:
     except BaseException as error:  # hostile bytes or the value's code may break anything
         if ends_caller(error):
             raise
-        return Unreadable(why_unreadable(error))
+        return Unreadable(why_unreadable(error), partial(salvaged, packed))
 
 
 def why_unreadable(error: BaseException) -> str:

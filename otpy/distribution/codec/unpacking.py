@@ -37,6 +37,7 @@ from otpy.distribution.codec.packing import COLLECTIONS, key_or_none
 from otpy.distribution.codec.text_values import FROM_TEXT
 from otpy.runtime.logger import logger
 from otpy.terms.errors import OtpyError, ProcessExit
+from otpy.terms.gaps import Gap
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
@@ -46,7 +47,7 @@ _SEQUENCES = (list, tuple, set, frozenset, deque)
 _MAPPINGS = (dict, *COLLECTIONS.values())
 
 
-class Missing:
+class Missing(Gap):
     """Stands for a value that cannot be made here. ``key`` has its bytes, if they are known."""
 
     def __init__(self, error: DecodeError, key: bytes | None = None) -> None:
@@ -84,7 +85,7 @@ class Unpacking:
 
     def whole(self, value: Any) -> Any:
         """Return a value that has been unpacked. Raises ``DecodeError`` if a part is missing."""
-        if self.missing and (missing := _missing_in([value])) is not None:
+        if self.missing and (missing := missing_in([value])) is not None:
             raise DecodeError(missing.why)
         return value
 
@@ -109,7 +110,7 @@ class Unpacking:
                 raise DecodeError(f"{len(values)} values for {plan.count} fields of {plan.name}")
             if plan.runs_code and self.shared:
                 raise RunsCode
-            if self.missing and (missing := _missing_in(map(values.__getitem__, plan.used))):
+            if self.missing and (missing := missing_in(map(values.__getitem__, plan.used))):
                 return Missing(DecodeError(missing.why))  # without the key of a part
             if plan.unknown:
                 self._drop_unknown(plan, values)
@@ -151,7 +152,7 @@ class Unpacking:
         self.blanks = dict(zip(blanks[::2], blanks[1::2], strict=True))
         for number, entry in zip(entries[::2], entries[1::2], strict=True):
             made = self.unpack(entry)
-            if self.missing and (missing := _missing_in([made])) is not None:
+            if self.missing and (missing := missing_in([made])) is not None:
                 if number in objects:  # other objects hold its blank already
                     raise DecodeError(missing.why)
                 made = missing
@@ -189,7 +190,7 @@ class Unpacking:
                 blank[key] = value
 
 
-def _missing_in(values: Iterable[Any]) -> Missing | None:
+def missing_in(values: Iterable[Any]) -> Missing | None:
     """Return a ``Missing`` among some values or in their containers."""
     left, seen = [*values], set[int]()
     while left:
@@ -319,7 +320,7 @@ def _made_module(reader: Unpacking, items: list[Any]) -> Any:
 
 def _made_error(reader: Unpacking, items: list[Any]) -> Any:
     kind, args, state = items
-    if reader.missing and (missing := _missing_in(items)) is not None:
+    if reader.missing and (missing := missing_in(items)) is not None:
         return missing
     if not (isinstance(kind, type) and issubclass(kind, (OtpyError, ProcessExit))):
         raise DecodeError(f"{shown(kind):.80} is not an exception of otpy")
