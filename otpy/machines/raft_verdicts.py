@@ -42,6 +42,7 @@ class Verdicts:
         "codes",
         "early",
         "failed",
+        "last_unnamed",
         "last_verdict",
         "received",
         "seals",
@@ -52,6 +53,7 @@ class Verdicts:
     def __init__(self) -> None:
         self.received = 0  # the last committed entry that the member has seen
         self.settled = 0
+        self.last_unnamed = 0  # the index of the latest command in format 1
         self.last_verdict = 0  # the index of the latest entry with a verdict
         self.early = (0, 0)  # a settled index, and the entry with a verdict that must come first
         self.failed: dict[int, str] = {}  # the errors of commands, until their verdicts are applied
@@ -69,6 +71,8 @@ class Verdicts:
                 command = read_command(data)
                 if command.settled > settled:
                     settled = command.settled
+                elif command.settled < 0:
+                    self.last_unnamed = first + len(commands)
                 if command.kind:
                     self._note(first + len(commands), term, command)
             elif kind == NOTHING:

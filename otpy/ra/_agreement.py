@@ -192,7 +192,8 @@ class Agreement:
             bool(self.stopped),
             **fields,
         )
-        message = ("ra_status", applying.uid, pack(status))
+        awaited = 0 if status.digest is None else status.digest.index  # the member must not gather
+        message = ("ra_status", applying.uid, awaited, pack(status))
         for name in applying.nodes if to is None else (to,):
             if name != me and is_current(self.node, name):
                 process.send(At(applying.cluster, name), message, nosuspend=True, noconnect=True)
@@ -206,7 +207,7 @@ class Agreement:
                 if self.applying.replicated.format == 1:
                     self.comparison.add(member, Digest(index, checksum))
                     self.judge_state(complete=False)
-            case ("ra_status", _, bytes(data)):
+            case ("ra_status", _, _, bytes(data)):
                 try:
                     status = read_status(data)
                 except ValueError:

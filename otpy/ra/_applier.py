@@ -434,7 +434,6 @@ class Applying:
         self.covered = 0  # the last entry that a snapshot or checkpoint covers
         self.copies: set[type[MachineEffect]] = set()  # copies of the state that the machine wants
         self.cursor = 0  # the greatest index of a ``ReleaseCursor``
-        self.outdated = False  # the log has commands in format 1, and the cluster format 2
         self.spreads = False  # another member must act on what was applied
         if self.origin.format == 2:
             self.replicated.use_format_2()
@@ -608,8 +607,10 @@ class Applying:
         self.progress_at = self.activity.began
         self.publish()
         self.answer_waiting()
-        if self.outdated or self.weight >= self.snapshot_bytes:
-            self.outdated = False
+        if 0 < self.verdicts.last_unnamed <= self.activity.settled:
+            self.verdicts.last_unnamed = 0
+            self.copy_state()  # in place of the entries that have fields by position
+        elif self.weight >= self.snapshot_bytes:
             self.copy_state()
         if self.copies or self.cursor:
             self.copy_as_wanted()
@@ -632,21 +633,28 @@ class Applying:
             end = min(end, agreement.compare_index + 1 - first)
         posted: dict[Pid, Answers] = defaultdict(list)
         until, goes_on = activity.began + ANSWER_DELAY, True
-        for index in range(first + at, first + end):
-            term, kind, data = batch.entries[index - first]
-            command = batch.commands[index - first]
+        # Up to here commands need no more than ``attempt``, as most do.
+        plain = (
+            0 if self.needs_care() else first + end if agreement.deciding else self.verdicts.settled
+        )
+        share = zip(batch.entries[at:end], batch.commands[at:end], strict=True)
+        for index, ((term, kind, data), command) in enumerate(share, first + at):
             if command is None:
                 self.pass_entry(index, term, kind, data)
                 continue
             activity.what = (index, data)
-            outcome = self.outcome_of(index, term, command)
-            if outcome is None:
+            try:
+                if index <= plain:
+                    outcome = replicated.attempt(index, term, command)
+                elif (outcome := self.outcome_of(index, term, command)) is None:
+                    goes_on = False
+                    break
+            except (Raised, DecodeError, MachineTooOld) as error:
+                self.hold_at(index, term, error)
                 goes_on = False
                 break
             self.term = term
             self.weight += len(data)
-            if command.settled < 0 and replicated.format == 2:
-                self.outdated = True
             caller = callers.get(index)
             if command.answer:
                 caller = self.chosen(command.answer, caller, index > self.replayed)
@@ -657,13 +665,15 @@ class Applying:
                     self.report_failure(index, data, outcome.reply)
             if command.kind or outcome.effects:
                 self.follow_up(command, outcome, batch.leads, index > self.replayed)
+                if self.diverged:
+                    break
             if not index % self.snapshot_entries:
                 self.copy_state(compare=True)
             now = clock()
             if now - activity.began > SLOW_COMMAND:
                 activity.note((index, data), now - activity.began)
             activity.began = now
-            if now > until or self.diverged:
+            if now > until:
                 break
         for courier, answers in posted.items():
             if not is_current(self.node, courier.node):
@@ -683,35 +693,45 @@ class Applying:
             self.lead(term == self.agreement.term)
         self.agreement.upgrade()
 
+    def needs_care(self) -> bool:
+        """Return whether the next commands may be ones that have failed, or that are tried again."""
+        agreement = self.agreement
+        return bool(
+            self.verdicts.failed
+            or agreement.raised
+            or agreement.stopped
+            or self.activity.settled < 0
+        )
+
     def outcome_of(self, index: int, term: int, command: Command) -> Outcome | None:
-        """Apply a command; return None if it has to wait."""
+        """Apply a command, or return None if it has to wait. Raises as ``attempt`` does."""
         replicated, verdicts, agreement = self.replicated, self.verdicts, self.agreement
-        try:
-            if replicated.format == 1:
-                outcome = replicated.apply(index, term, command)
-            elif index in verdicts.failed:
-                outcome = replicated.fail(index, term, command, verdicts.failed[index])
-                self.skipped.add(index)
-            elif agreement.deciding or index <= verdicts.settled or command.kind in BOOKKEEPING:
-                outcome = replicated.attempt(index, term, command)
-            else:
-                return None
-        except Raised as raised:
-            agreement.raised = (index, term, raised.with_traceback(None))
-            self.report_rebuild(raised)
+        if replicated.format == 1:
+            outcome = replicated.apply(index, term, command)
+        elif index in verdicts.failed:
+            outcome = replicated.fail(index, term, command, verdicts.failed[index])
+            self.skipped.add(index)
+        elif agreement.deciding or index <= verdicts.settled or command.kind in BOOKKEEPING:
+            outcome = replicated.attempt(index, term, command)
+        else:
             return None
-        except DecodeError as error:
-            if agreement.deciding and index > verdicts.settled and replicated.format == 2:
-                agreement.raised = (index, term, Raised(error_text(error), True, False))
-            else:
-                self.stop_unreadable(index, "the command", error)
-            return None
-        except MachineTooOld as error:
-            self.report_old_code(index, error)
-            raise
         if agreement.raised or agreement.stopped:
             agreement.go_on()
         return outcome
+
+    def hold_at(self, index: int, term: int, error: Raised | DecodeError | MachineTooOld) -> None:
+        """Wait at a command that this member has not been able to apply."""
+        agreement = self.agreement
+        if isinstance(error, MachineTooOld):
+            self.report_old_code(index, error)
+            raise error
+        if isinstance(error, Raised):
+            agreement.raised = (index, term, error.with_traceback(None))
+            self.report_rebuild(error)
+        elif agreement.deciding and index > self.verdicts.settled and self.replicated.format == 2:
+            agreement.raised = (index, term, Raised(error_text(error), True, False))
+        else:
+            self.stop_unreadable(index, "the command", error)
 
     def report_rebuild(self, raised: Raised) -> None:
         """Say how to make a failed command cheap, if building the state again took long."""

@@ -300,7 +300,12 @@ class Member(GenServer["MemberState"]):
             case (str("ra_piece"), *_):
                 if (whole := state.transfers.take(message)) is not None:
                     state.do("receive", whole)
-            case (str("ra_status" | "ra_copy" | "ra_version" | "ra_digest"), state.uid, *_):
+            case (str("ra_status"), state.uid, int(awaited), *_):
+                gen_server.cast(state.applier, message)
+                if awaited > state.applied:
+                    state.awaited = max(state.awaited, awaited)
+                    state.catch_up()
+            case (str("ra_copy" | "ra_version" | "ra_digest"), state.uid, *_):
                 state.send_to_applier(message)
             case (str("ra_here"), state.uid, str(name), str(node), (int(at), float(time)), asks):
                 if not state.locate(name, node, (at, time), asks):
