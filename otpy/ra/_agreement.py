@@ -44,8 +44,11 @@ RETRY_INTERVAL = 1.0  # seconds after which a stopped member tries again, at lea
 COPY_AFTER = 10.0  # seconds after which a stopped member asks for the leader's state, at least
 COMPARE_INTERVAL = 0.5  # seconds between two comparisons of states, at least
 PAUSE_FACTOR = 50  # a comparison or a retry is followed by a pause this many times as long
-QUIET_AFTER = 1.0  # seconds without a command after which a cluster is quiet
+BUSY_INTERVAL = 2.0  # seconds that are added to this while commands arrive
+QUIET_AFTER = 0.2  # seconds without a command after which a cluster is quiet
+BUSY_BATCH = 64  # entries that a follower gets together only in a busy cluster
 SLOW_DIGEST = 0.1  # seconds; such a state is compared in a quiet cluster and at snapshots only
+LARGE_STATE = 8 << 20  # bytes of a snapshot from which on that is expected
 
 
 class Status(msgspec.Struct, frozen=True):
@@ -162,8 +165,12 @@ class Agreement:
         if now >= self.retry_at:
             self.retry_at, self.raised = float("inf"), None
             self.applying.retry()
-            if self.retry_at < float("inf"):
-                self.retry_at += PAUSE_FACTOR * (self.node.clock.now() - now)
+            failing = ("failed", self.applying.replicated.index + 1) in self.proposed
+            if self.stopped and not self.applying.diverged and not failing:
+                ended = self.node.clock.now()
+                self.retry_at = ended + max(RETRY_INTERVAL, PAUSE_FACTOR * (ended - now))
+                if not self.term and self.applying.leader is not None:
+                    self.send(self.applying.leader, wants=self.applying.replicated.index + 1)
         if now >= self.judge_at:
             self.judge_at = float("inf")
             self.judge_state(complete=True)
@@ -248,6 +255,9 @@ class Agreement:
         """Note the term in which this member leads, or 0; greet another leader."""
         applying = self.applying
         if term != self.term:
+            if self.stopped and not applying.diverged:  # a verdict may be lost with the term
+                self.retry_at = min(self.retry_at, self.node.clock.now() + RETRY_INTERVAL)
+                self.wake(self.retry_at)
             self.seal()
             self.term, self.deciding, self.led_since = term, False, self.node.clock.now()
             self.statuses.clear()
@@ -323,11 +333,11 @@ class Agreement:
 
     def next_check(self) -> float:
         """Return when a leader has to hand over or to compare states."""
-        applying, soon = self.applying, self.node.clock.now() + ASK_INTERVAL
+        applying, now = self.applying, self.node.clock.now()
         if self.stopped:
-            return soon
+            return now + ASK_INTERVAL
         if applying.leads and self.compared != applying.replicated.index:
-            return max(self.compare_at, soon)
+            return max(self.compare_at, now + QUIET_AFTER)
         return float("inf")
 
     def ask(self, awaited: bool) -> None:
@@ -335,6 +345,10 @@ class Agreement:
         applying, now = self.applying, self.node.clock.now()
         if applying.leader is None:
             return  # the next leader is greeted
+        quiet_at = applying.progress_at + QUIET_AFTER
+        if not awaited and now < quiet_at and len(applying.queue[-1].entries) >= BUSY_BATCH:
+            self.wake(quiet_at)  # the next commands will say it
+            return
         index = applying.replicated.index + 1
         if now >= self.asked_at + ASK_INTERVAL or (awaited and index != self.asked):
             self.asked, self.asked_at = index, now
@@ -346,6 +360,10 @@ class Agreement:
         replicated = self.applying.replicated
         if replicated.format == 2:
             self.propose_once("settled", replicated.index, pack(None))
+
+    def may_decide(self, index: int) -> bool:
+        """Return whether the result of a command is open, and this member has to decide it."""
+        return self.deciding and index > self.verdicts.settled and index not in self.verdicts.failed
 
     def decide(self, index: int, term: int, raised: Raised) -> None:
         """Find out what it means that ``apply`` has raised here on the next command."""
@@ -449,9 +467,11 @@ class Agreement:
         if replicated.format == 1 or len(applying.nodes) == 1:
             self.compared, self.compare_at = replicated.index, now + COMPARE_INTERVAL
             return
-        due = self.compare_at
-        if self.digest_cost > SLOW_DIGEST and not anyway:
-            due = max(due, applying.progress_at + QUIET_AFTER)
+        due, quiet_at = self.compare_at, applying.progress_at + QUIET_AFTER
+        if self.digest_cost <= SLOW_DIGEST and len(replicated.saved) <= LARGE_STATE:
+            due = max(due, min(quiet_at, max(due, self.led_since) + BUSY_INTERVAL))
+        elif not anyway:
+            due = max(due, applying.progress_at + 5 * QUIET_AFTER)
         if now < due:
             self.wake(due)
             return

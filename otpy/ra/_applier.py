@@ -487,6 +487,7 @@ class Applying:
         if snapshot is not self.unread:
             self.queue.clear()
             self.verdicts.received, self.members = snapshot.index, snapshot.members
+            self.verdicts.last_verdict = max(self.verdicts.last_verdict, snapshot.index)
         self.agreement.raised = None
         try:
             with self.reporting_old_code(snapshot.index):
@@ -523,8 +524,6 @@ class Applying:
         """Go on from the leader's state, in place of commands that this member cannot apply."""
         try:
             index, term, members, state = read_copy(data)
-            if not self.agreement.stopped or index <= max(self.replicated.index, self.unread_index):
-                return
             self.offered = Snapshot(index, term, read_membership(members), state)
         except ValueError:
             return  # no member has sent that
@@ -538,7 +537,8 @@ class Applying:
     def take_offered(self, copy: Snapshot) -> None:
         """Load the leader's state, now that the own log has its last entry."""
         self.offered = None
-        if self.agreement.stopped and copy.index > max(self.replicated.index, self.unread_index):
+        needed = self.agreement.stopped and not self.agreement.term and not self.diverged
+        if needed and copy.index > max(self.replicated.index, self.unread_index):
             try:
                 self.load(copy)
             except (DecodeError, MachineTooOld):
@@ -728,7 +728,7 @@ class Applying:
         if isinstance(error, Raised):
             agreement.raised = (index, term, error.with_traceback(None))
             self.report_rebuild(error)
-        elif agreement.deciding and index > self.verdicts.settled and self.replicated.format == 2:
+        elif self.replicated.format == 2 and agreement.may_decide(index):
             agreement.raised = (index, term, Raised(error_text(error), True, False))
         else:
             self.stop_unreadable(index, "the command", error)
@@ -811,7 +811,7 @@ class Applying:
     def note_conversion(self, reply: Any) -> None:
         """Report it if ``apply`` has raised on ``NewVersion``."""
         problem = Problem(self.node, LOG, "raft_version", self.cluster)
-        if isinstance(reply, Failure) and self.replicated.format == 2:
+        if isinstance(reply, Failure) and self.replicated.version < self.agreement.version:
             problem.report(
                 f"The Raft cluster {self.cluster!r} stays at version {self.replicated.version} of "
                 f"its machine, because apply raised on NewVersion: {reply.error}. The state is "

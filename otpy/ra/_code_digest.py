@@ -2,7 +2,8 @@
 
 It covers the methods of the class, and the functions, classes and constants of the program that
 they name, however indirectly. It leaves out line numbers, files and all that may differ between two
-nodes with the same code, such as variables. Of Python's own library only the names count.
+nodes with the same code, such as variables. Of Python's own library only the names count, and of
+other installed packages only what the program names itself.
 """
 
 import hashlib
@@ -26,10 +27,11 @@ def code_digest(machine: type) -> bytes:
     seen = {id(machine)}
     home = machine.__module__.partition(".")[0]
     for part in parts:
+        follows = not _is_installed(part, home)
         for name, value in _members(part) if isinstance(part, type) else _uses(part):
             if isinstance(value, CodeType) or (name.isupper() and _is_constant(value)):
                 digest.update(f"{name}={_text(value)};".encode(errors="replace"))
-            for found in _definitions(value):
+            for found in _definitions(value) if follows else ():
                 if id(found) not in seen and len(parts) < MAX_PARTS and _is_own(found, home):
                     seen.add(id(found))
                     parts.append(found)
@@ -39,6 +41,11 @@ def code_digest(machine: type) -> bytes:
 def _is_own(part: Any, home: str) -> bool:
     package = str(part.__module__).partition(".")[0]
     return package == home or not (package == "otpy" or package in sys.stdlib_module_names)
+
+
+def _is_installed(part: Any, home: str) -> bool:
+    file = getattr(sys.modules.get(str(part.__module__)), "__file__", None) or ""
+    return "-packages" in file and str(part.__module__).partition(".")[0] != home
 
 
 def _members(kind: type) -> Iterator[tuple[str, Any]]:

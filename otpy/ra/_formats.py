@@ -50,10 +50,10 @@ class Unfit(Exception):
 
 def is_current(node: Node, name: str) -> bool:
     """Return whether a node is known to read format 2: it is this one, or has said so."""
-    if name == node.name:
-        return True
     router = node.router
-    return router is None or router.understands(name, NAMED_FIELDS)
+    if name == node.name or router is None or router.understands(name, NAMED_FIELDS):
+        return True
+    return name == node.original_identity.node
 
 
 def write_origin(machine: type[Machine[Any]], config: Any) -> bytes:

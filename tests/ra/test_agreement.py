@@ -148,9 +148,12 @@ def test_an_answered_command_is_not_failed_by_a_next_leader_without_memory(nodes
     bank(nodes)
     RAISES.update(b=MemoryError, c=MemoryError)
     lose_the_leader_after(nodes, monkeypatch, "new")
-    eventually(lambda: stopped(nodes, "b") or stopped(nodes, "c"))
+    eventually(lambda: stopped(nodes, "b") and stopped(nodes, "c"))
+    follower = "c" if nodes.leader("b") == "b" else "b"
+    eventually(lambda: applying(nodes, follower).agreement.raised is None)  # it has tried again
     RAISES.clear()
-    has(nodes, "b", ["new"])
+    for short in "bc":
+        has(nodes, short, ["new"])
 
 
 def test_an_answered_command_is_not_failed_by_a_next_leader_with_other_code(nodes, monkeypatch):
