@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from otpy.behaviours import gen_server
-from otpy.distribution.codec import fingerprint
+from otpy.distribution.codec import DecodeError, fingerprint
 from otpy.machines.raft_commands import marked
 from otpy.machines.raft_comparison import Comparison, Digest
 from otpy.machines.raft_messages import pack
@@ -488,7 +488,7 @@ class Agreement:
         replicated, self.compare_index = applying.replicated, 0
         try:
             classes, content = fingerprint((replicated.version, replicated.state))
-        except NotSendable as error:
+        except (NotSendable, DecodeError) as error:
             applying.report_unstorable(error)
             return
         finally:

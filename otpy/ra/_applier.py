@@ -694,7 +694,7 @@ class Applying:
         self.agreement.upgrade()
 
     def needs_care(self) -> bool:
-        """Return whether the next commands may be ones that have failed, or that are tried again."""
+        """Return whether the next commands may have failed, be tried again, or have format 1."""
         agreement = self.agreement
         return bool(
             self.verdicts.failed

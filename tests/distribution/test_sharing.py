@@ -232,6 +232,17 @@ def test_a_fingerprint_tells_a_changed_class_from_a_changed_value():
     assert tea[1] != milk[1]
     shop = release("@dataclass\nclass Order:\n    item: str\n    note: str = ''")
     assert fingerprint(shop.Order("tea"))[0] != tea[0]
+    converting = "@formerly(convert={'item': lambda item: item.upper()})\n"
+    shop = release(converting + "@dataclass\nclass Order:\n    item: str")
+    assert fingerprint(shop.Order("TEA"))[0] != tea[0]
+
+
+def test_a_fingerprint_tells_a_renamed_enum_from_a_changed_value():
+    shop = release("import enum\nclass Size(enum.Enum):\n    S = 1")
+    before = fingerprint(shop.Size.S)
+    renaming = f"import enum\n@formerly('{shop.__name__}:Size')\n"
+    shop = release(renaming + "class Format(enum.Enum):\n    S = 1")
+    assert fingerprint(shop.Format.S)[0] != before[0]
 
 
 def test_a_fingerprint_is_the_same_under_every_hash_seed():

@@ -34,7 +34,14 @@ from otpy.distribution.codec.format import (
     read,
     write,
 )
-from otpy.distribution.codec.naming import loaded_function, names_of, oldest
+from otpy.distribution.codec.layouts import changes_of
+from otpy.distribution.codec.naming import (
+    former_names_in,
+    loaded,
+    loaded_function,
+    names_of,
+    oldest,
+)
 from otpy.distribution.codec.packing import Packing
 from otpy.distribution.codec.salvaging import salvaged
 from otpy.distribution.codec.sharing import Search, pack_shared
@@ -165,7 +172,9 @@ def fingerprint(value: Any, what: str = "state") -> tuple[bytes, bytes]:
         if ends_caller(error):
             raise
         raise refusal(what, error) from None
-    classes = hashlib.sha256(write((VERSION, sorted(shapes))))
+    # A renamed enum and a converted field change the content, and leave the shapes as they are.
+    declared = [sorted(changes_of(loaded(read(shape)[0])).converted) for shape in sorted(shapes)]
+    classes = hashlib.sha256(write((VERSION, sorted(shapes), declared, former_names_in(data))))
     return classes.digest()[:16], hashlib.sha256(data).digest()[:16]
 
 
