@@ -19,8 +19,9 @@ import logging
 import re
 import threading
 from collections import Counter
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from otpy.runtime._current import current_or_none
 from otpy.runtime.logger import Logger
@@ -48,8 +49,7 @@ def duration_text(seconds: float) -> str:
     return f"{seconds:.0f} s"
 
 
-@dataclass(slots=True, eq=False)
-class _Open:
+class _Open(msgspec.Struct, eq=False):
     """A problem that has not ended. Times are those of the node's monotonic clock."""
 
     problem: "Problem"  # that reported it last
@@ -60,7 +60,7 @@ class _Open:
     shown: bool = False
     logged_at: float = 0.0
     interval: float = FIRST_REPEAT
-    causes: set[tuple[int, str]] = field(default_factory=set[tuple[int, str]])  # logged lately
+    causes: set[tuple[int, str]] = set()  # logged lately
 
     @property
     def cause(self) -> tuple[int, str]:

@@ -220,9 +220,10 @@ def test_asyncio_still_reports_an_exception_that_nobody_looked_at(node: Node) ->
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(lambda _, context: reported.append(context.get("exception")))
         asyncio.create_task(fails())  # noqa: RUF006 - nobody keeps it: that is the point
-        for _ in range(3):
-            await asyncio.sleep(0)
-        gc.collect()
+        async with asyncio.timeout(30):  # another thread of the node may still hold the task
+            while not reported:
+                await asyncio.sleep(0)
+                gc.collect()
 
     asyncio.run(main())
     assert [str(error) for error in reported] == ["unseen"]
