@@ -404,7 +404,7 @@ class Applying:
                 encode_released,
             )
         self.replicated.ends_caller = ends_caller
-        self.replicated.changed_nothing = self.analysis = Analysis()
+        self.replicated.changed_nothing = self.analysis = Analysis(self.origin.machine)
         self.verdicts = self.replicated.verdicts
         self.agreement = Agreement(self, setup.code)
         self.watches = Watches(self.replicated, self.propose_value)

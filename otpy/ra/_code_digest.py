@@ -17,35 +17,59 @@ from otpy.terms.values import is_list, is_mapping, is_tuple, type_of
 
 MAX_PARTS = 2000  # functions and classes; those that are nearest to the machine come first
 MAX_TABLE = 500  # items of a list or dict in which functions are looked for
+LIBRARIES = ("otpy", "attr", "attrs", "msgspec", "pydantic")
 CONSTANTS = (int, float, str, bytes, bool, type(None))
 
 
 def code_digest(machine: type) -> bytes:
     """Return eight bytes that change with the code of a machine."""
     digest = hashlib.blake2b(digest_size=8)
-    parts: list[Any] = [machine]
-    seen = {id(machine)}
-    home = machine.__module__.partition(".")[0]
-    for part in parts:
-        follows = not _is_installed(part, home)
-        for name, value in _members(part) if isinstance(part, type) else _uses(part):
+    for part in parts_of(machine):
+        for name, value in _named_by(part):
             if isinstance(value, CodeType) or (name.isupper() and _is_constant(value)):
                 digest.update(f"{name}={_text(value)};".encode(errors="replace"))
-            for found in _definitions(value) if follows else ():
-                if id(found) not in seen and len(parts) < MAX_PARTS and _is_own(found, home):
-                    seen.add(id(found))
-                    parts.append(found)
     return digest.digest()
 
 
-def _is_own(part: Any, home: str) -> bool:
-    package = str(part.__module__).partition(".")[0]
-    return package == home or not (package == "otpy" or package in sys.stdlib_module_names)
+def parts_of(machine: type) -> list[Any]:
+    """Return a machine's class, and the functions and classes that it names, however indirectly."""
+    parts: list[Any] = [machine]
+    seen, home = {id(machine)}, _package(machine)
+    for part in parts:
+        if _package(part) != home and _is_installed(part):
+            continue
+        for _, value in _named_by(part):
+            for found in _definitions(value):
+                wanted = _package(found) == home or not is_library(found)
+                if wanted and id(found) not in seen and len(parts) < MAX_PARTS:
+                    seen.add(id(found))
+                    parts.append(found)
+    return parts
 
 
-def _is_installed(part: Any, home: str) -> bool:
-    file = getattr(sys.modules.get(str(part.__module__)), "__file__", None) or ""
-    return "-packages" in file and str(part.__module__).partition(".")[0] != home
+def is_library(part: Any) -> bool:
+    """Return whether a function or class belongs to Python, otpy or a library of data classes."""
+    return _package(part) in LIBRARIES or _package(part) in sys.stdlib_module_names
+
+
+def codes_in(code: CodeType) -> Iterator[CodeType]:
+    """Yield a code object, and all that are nested in it."""
+    yield code
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from codes_in(constant)
+
+
+def _package(part: Any) -> str:
+    return str(part.__module__).partition(".")[0]
+
+
+def _is_installed(part: Any) -> bool:
+    return "-packages" in (getattr(sys.modules.get(str(part.__module__)), "__file__", None) or "")
+
+
+def _named_by(part: Any) -> Iterator[tuple[str, Any]]:
+    return _members(part) if isinstance(part, type) else _uses(part)
 
 
 def _members(kind: type) -> Iterator[tuple[str, Any]]:
@@ -58,7 +82,7 @@ def _uses(function: FunctionType) -> Iterator[tuple[str, Any]]:
     """Yield the code of a function, and the values that it names."""
     yield function.__qualname__, function.__code__
     yield "DEFAULTS", function.__defaults__
-    names = sorted(set(_names(function.__code__)))
+    names = sorted({name for code in codes_in(function.__code__) for name in code.co_names})
     for name in names:
         value = function.__globals__.get(name)
         if isinstance(value, ModuleType):
@@ -69,13 +93,6 @@ def _uses(function: FunctionType) -> Iterator[tuple[str, Any]]:
     for cell in function.__closure__ or ():
         with suppress(ValueError):  # the cell is empty
             yield "", cell.cell_contents
-
-
-def _names(code: CodeType) -> Iterator[str]:
-    yield from code.co_names
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from _names(constant)
 
 
 def _definitions(value: Any) -> Iterable[Any]:

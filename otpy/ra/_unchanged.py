@@ -11,8 +11,12 @@ all that may have run before the point of the failure must be known to be harmle
 | functions of the program whose whole source is harmless                                        |
 | changes of a container that the function has made itself, or that is a variable of its module  |
 
-Anything else is a doubt, as is code without its source, and then the state is built again. The one
-assumption is that the operators and properties of the program's own classes change nothing.
+Anything else is a doubt, as is code without its source, and then the state is built again.
+
+The class of a value is not always known, so properties and operators are judged by their names:
+``_hidden_changes.py`` finds those that change something. That covers the properties of all classes
+that the codec has met, and the operators of those that the machine's code or its modules name. The
+operators of other classes are assumed to change nothing.
 """
 
 import ast
@@ -21,6 +25,7 @@ import enum
 import inspect
 import linecache
 import logging
+import re
 from collections import Counter, OrderedDict, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
@@ -38,17 +43,21 @@ from typing import Any
 
 import msgspec
 
+from otpy.distribution.codec.layouts import LAYOUTS
 from otpy.machines.replicated import Machine
+from otpy.ra._code_digest import codes_in, is_library, parts_of
+from otpy.ra._hidden_changes import changing_readers
 from otpy.terms.values import type_of
 
 MAX_CALL_DEPTH = 6  # of functions that are followed into
 UNKNOWN: Any = object()  # in place of a value
+NEW: Any = object()  # in place of an exception that is being made
 CONTAINERS = (dict, list, set, deque, OrderedDict, Counter, bytearray)
 IMMUTABLE = (str, bytes, int, float, bool, complex, tuple, frozenset, range, type(None))
 VALUE_MODULES = ("math", "decimal", "datetime", "uuid", "fractions", "re")
 FUNCTIONS = """
     abs all any bool bytes callable chr dict divmod enumerate float format frozenset getattr hasattr
-    hash int isinstance issubclass iter len list max min ord print range repr reversed round set
+    hash int isinstance issubclass len list max min ord print range repr reversed round set
     sorted str sum super tuple type zip
 """
 READERS = """
@@ -56,6 +65,8 @@ READERS = """
     most_common total union values
 """
 ATOMIC = ("pop", "popleft", "popitem", "remove", "move_to_end")  # if they raise, nothing is changed
+INDIRECT = ("sub", "subn", "format_map")  # they call a function, or read items
+ITEM_FIELD = re.compile(r"%\(|\{[^}]*[\[.]")  # in a format string, which then reads by itself
 HOOKS = ("__post_init__", "__attrs_post_init__")
 LOOPS = (ast.For, ast.While, ast.ListComp, ast.SetComp, ast.DictComp, ast.GeneratorExp, ast.Lambda)
 DISPLAYS = (ast.List, ast.Dict, ast.Set, ast.ListComp, ast.DictComp, ast.SetComp)
@@ -73,7 +84,11 @@ class Analysis:
     ``doubt`` then names what may have changed the state.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, machine: type | None = None) -> None:
+        self.machine = machine
+        self.parts: list[Any] | None = None  # of the machine's code
+        self.readers: dict[type, frozenset[str]] = {}  # see ``changing_readers``
+        self.changing: set[str] = set()  # the names of properties that change something
         self.doubt = ""
         self.definitions: dict[CodeType, ast.FunctionDef | None] = {}
 
@@ -81,12 +96,30 @@ class Analysis:
         self.doubt = ""
         step = error.__traceback__ and error.__traceback__.tb_next
         try:
+            self.changing = {name for kind in list(LAYOUTS) for name in self.readers_of(kind)}
+            if self.parts is None:
+                self.parts = [] if self.machine is None else parts_of(self.machine)
+            self.check_classes(self.parts)
             while step is not None and not self.is_whole(step, error):
                 step = step.tb_next
         except Exception as doubt:  # noqa: BLE001 - whatever goes wrong, nothing is proven
             self.doubt = str(doubt) if isinstance(doubt, Doubt) else "apply"
             return False
         return True
+
+    def readers_of(self, kind: type) -> frozenset[str]:
+        """Do as ``changing_readers``, once for each class."""
+        if kind not in self.readers:
+            self.readers[kind] = changing_readers(kind)
+        return self.readers[kind]
+
+    def check_classes(self, values: Iterable[Any]) -> None:
+        """Note the properties of classes that change something, and doubt such an operator."""
+        for kind in values:
+            for name in self.readers_of(kind) if issubclass(type_of(kind), type) else ():
+                if name.startswith("__"):
+                    raise Doubt(f"{kind.__qualname__}.{name}")
+                self.changing.add(name)
 
     def is_whole(self, step: TracebackType, error: BaseException) -> bool:
         """Check a frame up to its failure; return whether that covers the frames below it."""
@@ -108,10 +141,11 @@ class Analysis:
 
     def definition(self, code: CodeType, module: dict[str, Any]) -> ast.FunctionDef:
         """Return the source of a function, if that is the one from which it was compiled."""
+        self.check_classes(list(module.values()))
         if code not in self.definitions:
             self.definitions[code] = None
             tree = ast.parse("".join(linecache.getlines(code.co_filename, module)))
-            if code in _codes(compile(tree, code.co_filename, "exec", dont_inherit=True)):
+            if code in codes_in(compile(tree, code.co_filename, "exec", dont_inherit=True)):
                 for node in ast.walk(tree):
                     if isinstance(node, ast.FunctionDef) and node.name == code.co_name:
                         first = min([node.lineno, *(one.lineno for one in node.decorator_list)])
@@ -121,13 +155,6 @@ class Analysis:
         if found is None:
             raise Doubt(f"{code.co_qualname}, whose source is not at hand,")
         return found
-
-
-def _codes(code: CodeType) -> Iterator[CodeType]:
-    yield code
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from _codes(constant)
 
 
 def _contains(node: Any, span: Span) -> bool:
@@ -276,7 +303,7 @@ class Scope:
     def is_apart(self, node: ast.AST) -> bool:
         """Return whether an expression is an object that is no part of the state."""
         found = self.value(node)
-        if issubclass(type_of(found), (type, ModuleType, Machine)):
+        if found is NEW or issubclass(type_of(found), (type, ModuleType, Machine)):
             return True
         if isinstance(node, ast.Attribute):
             return isinstance(self.value(node.value), type) and type_of(found) in CONTAINERS
@@ -322,12 +349,30 @@ class Scope:
                 return self.is_readable(owner)
             case ast.Subscript(owner) | ast.Attribute(owner, _, ast.Store() | ast.Del()):
                 return self.is_apart(owner)
+            case ast.Attribute(owner, name):
+                return self.is_harmless_attribute(owner, name)
+            case ast.MatchClass(_, _, names):
+                return self.analysis.changing.isdisjoint(names)
+            case ast.Constant() | ast.Name():
+                text = self.value(node)
+                return not (
+                    type(text) is str
+                    and (text in self.analysis.changing or ITEM_FIELD.search(text))
+                )
             case ast.AugAssign(target):
                 return self.is_immutable(target) or self.is_apart(target)
             case ast.FunctionDef():
                 return not node.decorator_list
             case _:
                 return not isinstance(node, OPAQUE)
+
+    def is_harmless_attribute(self, owner: ast.expr, name: str) -> bool:
+        """Return whether reading an attribute changes nothing."""
+        found = self.value(owner)
+        member = inspect.getattr_static(type_of(found), name, None)
+        if isinstance(member, property) and isinstance(member.fget, FunctionType):
+            return is_library(member.fget) or self.is_harmless_body(member.fget, [found], {})
+        return name not in self.analysis.changing
 
     def is_readable(self, owner: ast.expr) -> bool:
         """Return whether reading an item of a value leaves it as it is."""
@@ -338,10 +383,23 @@ class Scope:
     def is_harmless_call(self, call: ast.Call) -> bool:
         """Return whether a call changes nothing, if it returns or raises."""
         function = self.value(call.func)
+        name = call.func.attr if isinstance(call.func, ast.Attribute) else ""
+        if name in INDIRECT or getattr(function, "__name__", "") in INDIRECT:
+            return False
+        if name == "__init__":  # of a base class of an exception, all of which are checked
+            return self.code.co_name == name
+        if isinstance(function, type) and issubclass(function, BaseException):
+            return all(
+                self.is_harmless_body(init, [NEW], {})
+                for base in function.__mro__
+                for init in (vars(base).get("__init__"), vars(base).get("__post_init__"))
+                if isinstance(init, FunctionType)
+                and not (is_library(base) or init.__code__.co_filename == "<string>")
+            )
         if any(one.arg in (None, "key") and not self.is_key(one.value) for one in call.keywords):
             return isinstance(function, type) and _makes_data(function)
         if isinstance(call.func, ast.Attribute):
-            owner, name = self.value(call.func.value), call.func.attr
+            owner = self.value(call.func.value)
             kind = type_of(owner)
             if kind in IMMUTABLE or kind.__module__ in VALUE_MODULES or kind is logging.Logger:
                 return True
@@ -353,28 +411,28 @@ class Scope:
         if type_of(function) in (FunctionType, MethodType) and function.__module__ not in (
             VALUE_MODULES
         ):
-            self.check_function(function, call)
-            return True
+            values = [self.value(one) for one in call.args]
+            if any(isinstance(one, ast.Starred) for one in call.args):
+                values = []
+            named = {one.arg: self.value(one.value) for one in call.keywords if one.arg}
+            return self.is_harmless_body(function, values, named)
         return _only_reads(function)
 
     def is_key(self, node: ast.expr) -> bool:
         """Return whether a function that is given to ``sorted`` or the like is checked."""
         return isinstance(node, ast.Lambda) or _only_reads(self.value(node))
 
-    def check_function(self, function: Any, call: ast.Call) -> None:
-        """Check the whole source of a function that was called."""
-        values = [self.value(one) for one in call.args]
+    def is_harmless_body(self, function: Any, values: list[Any], named: dict[str, Any]) -> bool:
+        """Check the whole source of a function that was called with these arguments."""
         if isinstance(function, MethodType):
             function, values = function.__func__, [function.__self__, *values]
         if self.depth >= MAX_CALL_DEPTH or not isinstance(function, FunctionType):
-            raise self.doubt(call)
+            return False
         code = function.__code__
-        known = dict(zip(code.co_varnames[: code.co_argcount], values, strict=False))
-        if any(isinstance(one, ast.Starred) for one in call.args):
-            known = {}
-        known |= {one.arg: self.value(one.value) for one in call.keywords if one.arg}
+        known = dict(zip(code.co_varnames[: code.co_argcount], values, strict=False)) | named
         body = self.analysis.definition(code, function.__globals__).body
         Scope(self.analysis, code, function.__globals__, known, body, self.depth + 1).check(body)
+        return True
 
     def check_failed(
         self, parts: Sequence[ast.AST], path: list[ast.AST], error: BaseException, deeper: bool
@@ -474,8 +532,8 @@ def _only_reads(function: Any) -> bool:
 
 
 def _makes_data(kind: type[Any]) -> bool:
-    """Return whether a class is an exception, or stores its arguments without code of its own."""
-    if issubclass(kind, (BaseException, enum.Enum)) or kind in CONTAINERS:
+    """Return whether a class stores its arguments without code of its own."""
+    if issubclass(kind, enum.Enum) or kind in CONTAINERS:
         return True
     if any(hasattr(kind, hook) for hook in HOOKS):
         return False

@@ -31,9 +31,29 @@ class Account:
         return self.history.pop()
 
     @property
+    def is_empty(self):
+        return not self.history
+
+    @property
+    def next_id(self):
+        self.balance += 1
+        return self.balance
+
+    @property
     def checked(self):
         self.balance += 1
         raise ValueError("a property that changes its object")
+
+
+class Refused(Exception):
+    def __init__(self, who):
+        super().__init__(f"refused for {who}")
+        self.who = who
+
+
+class Careless(Exception):
+    def __init__(self, state):
+        state["list"].append(1)
 
 
 @dataclass
@@ -112,6 +132,27 @@ def clean_caught(state):
 
 def clean_wrong_type(state):
     state["ann"] += "one"
+
+
+def clean_own_exception(state):
+    if not state["account"].is_empty:
+        raise Refused("ann")
+
+
+def dirty_own_exception(state):
+    raise Careless(state)
+
+
+def dirty_property_of_any_object(state):
+    raise ValueError([one.next_id for one in [state["account"]]])
+
+
+def dirty_format(state):
+    raise ValueError("{0[new]}".format(state["counts"]))  # noqa: UP030
+
+
+def dirty_sentinel(state):
+    raise ValueError(list(iter(state["list"].pop, 3)))
 
 
 def dirty_store(state):
@@ -287,6 +328,16 @@ def test_a_source_that_was_replaced_after_the_import_proves_nothing(tmp_path, mo
     module = module_of(tmp_path, monkeypatch, "replaced_machine", source)
     (tmp_path / "replaced_machine.py").write_text(source.replace("clear", "items"))
     assert proven(module.apply, new_state()) is False
+
+
+def test_an_operator_that_changes_its_object_is_a_doubt(tmp_path, monkeypatch):
+    source = (
+        "import dataclasses\n@dataclasses.dataclass\nclass Cache:\n    hits: int = 0\n"
+        "    def __contains__(self, key):\n        self.hits += 1\n"
+        "def apply(state):\n    raise ValueError(1 in state)\n"
+    )
+    module = module_of(tmp_path, monkeypatch, "counting_machine", source)
+    assert proven(module.apply, module.Cache()) is False
 
 
 SIMPLE = [
