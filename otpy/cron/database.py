@@ -107,6 +107,10 @@ class Database(ABC):
         One that is not exclusive is for the statements of a job.
         """
 
+    def turn(self) -> AbstractContextManager[Transaction]:
+        """Return an exclusive transaction that need not begin before its first query."""
+        return self.transaction()
+
     def reading(self) -> AbstractContextManager[Transaction]:
         """Return a transaction that only reads, and keeps no other one waiting if it can."""
         return self.transaction()

@@ -117,8 +117,9 @@ class Ledger:
         """Begin a transaction."""
         turn = None
         try:
-            with ExitStack() as held, self.database.transaction() as made:
+            with ExitStack() as held, self.database.turn() as made:
                 turn = Turn(self, made, held)
+                turn.begin()
                 self._note_contact(turn.now)
                 recovered = self._recover(turn)
                 yield turn
@@ -184,19 +185,26 @@ class Turn:
         self.made = made
         self.held = held or ExitStack()
         self.now = micros(ledger.database.now())
-        self.until = self.now + span(ledger.claim_time)
         self.claimed: list[Claim] = []
         self.closed: list[Closed] = []
         self.is_complete = False  # whether only the commit is missing
         self._ended: list[str] = []
-        self._numbers: dict[str, int] | None = None
+        self._numbers: dict[str, int] = {}
+
+    def begin(self) -> None:
+        """Wait for the other transactions, and read the counters. Raises ``StoreRefused``."""
+        sql = "SELECT name, value FROM otpy_cron_number WHERE name IN ({})"
+        self._numbers = dict(select_all(self.made, sql, COUNTERS))
+        check_format(self.number("format"))
+        self.now = micros(self.ledger.database.now())
+
+    @property
+    def until(self) -> int:
+        """The time until which what this transaction claims or renews is held."""
+        return self.now + span(self.ledger.claim_time)
 
     def number(self, name: str) -> int:
         """Return one of the ``COUNTERS``, or 0 if the ledger does not have it."""
-        if self._numbers is None:
-            sql = "SELECT name, value FROM otpy_cron_number WHERE name IN ({})"
-            self._numbers = dict(select_all(self.made, sql, COUNTERS))
-            check_format(self._numbers.get("format", 0))
         return self._numbers.get(name, 0)
 
     def set_number(self, name: str, value: int) -> None:
@@ -207,8 +215,7 @@ class Turn:
             name,
             value,
         )
-        if self._numbers is not None:
-            self._numbers[name] = value
+        self._numbers[name] = value
 
     def count(self, name: str) -> int:
         """Add one to a counter, and return it."""

@@ -97,7 +97,7 @@ class Settlement:
         rows = [row for row in self._check_claims(claims, rows) if row.name in self.terms]
         statuses = self._judge([row for row in rows if row.state == "claimed"], claims)
         running = {name for (name, _), status in statuses.items() if status != "lapsed"}
-        new = dict.fromkeys(row.name for row in rows if row.state == "new")
+        new = {row.name: row.at or 0 for row in rows if row.state == "new"}
         lapsed = [name for (name, _), status in statuses.items() if status == "lapsed"]
         self.backlog.next_ready(self.now)
         first = islice(self.backlog.first(self.room, running), self.step)
@@ -213,12 +213,15 @@ class Settlement:
             rows += self._read(" UNION ALL ".join([one] * len(part)), *values)
         return rows
 
-    def _rank(self, row: _Row, new: Collection[str]) -> int:
-        """Return the group in which a slot gets room; within a group the earliest goes first."""
+    def _rank(self, row: _Row, new: Mapping[str, int]) -> tuple[int, int]:
+        """Return the group in which a slot gets room; within a group the earliest goes first.
+
+        Behind a long line a frequent job would miss many slots, so the latest to be due is first.
+        """
         if row.kept == REQUESTED and row.at is not None and row.name in self.backlog.long:
-            return 2
+            return 2, 0
         is_long = self.backlog.length(self.terms[row.name].queue) > LONG_LINE
-        return 0 if is_long and row.name in new else 1
+        return (0, -new[row.name]) if is_long and row.name in new else (1, 0)
 
     def _open_slot(self, row: _Row, status: Status | None) -> OpenSlot:
         if row.state == "new":

@@ -48,6 +48,7 @@ IDLE_TIMEOUT = 3.0  # for which the server waits for the holder of the ledger's 
 LOCK_TIMEOUT = 4.0  # for which a statement waits for a lock
 STATEMENT_TIMEOUT = 4.5
 TRANSACTION_TIMEOUT = 60.0  # of the ledger's own, where the server knows that limit
+CHECK_INTERVAL = 0.5  # for which a connection that has answered is used without a check
 HEARTBEAT_INTERVAL = 1.0  # between two signs of life in a job's transaction
 LONGEST_TIMEOUT = 2**31 - 1  # milliseconds that the server accepts
 
@@ -129,6 +130,7 @@ class PostgresDatabase(Database):
         self.schema = schema
         self._connections = database_of(url)
         self._ahead: float | None = None  # seconds from the monotonic clock to the server's
+        self._checked_at = -INFINITE  # when the connection last told the time
         self._is_checked = False  # whether what only deserves a warning has been looked at
         self._heartbeat: _Heartbeat | None = None
 
@@ -252,10 +254,16 @@ class PostgresDatabase(Database):
             with self._of_job() as made:
                 yield made
             return
+        with self.turn() as made:
+            made.change("SELECT 1")
+            yield made
+
+    @contextmanager
+    def turn(self) -> Generator[PostgresTransaction, None, None]:
         with self.reading() as made:
             # A slot that a crash of the server could set back to "waiting" would run twice.
             made.write("SET LOCAL synchronous_commit = on")
-            made.change(f"SELECT pg_advisory_xact_lock({LOCK_NUMBER})")
+            made.write(f"SELECT pg_advisory_xact_lock({LOCK_NUMBER})")
             yield made
 
     @contextmanager
@@ -334,8 +342,13 @@ class PostgresDatabase(Database):
 
     def _connected(self) -> "Connection":
         """Return a connection that works, and compare the clocks."""
-        (((server,),),) = self._connections.ask(CLOCK, {}, self.request_timeout)
-        self._ahead = server - time.monotonic()
+        if (
+            self._connections.connection is None
+            or time.monotonic() > self._checked_at + CHECK_INTERVAL
+        ):
+            (((server,),),) = self._connections.ask(CLOCK, {}, self.request_timeout)
+            self._checked_at = time.monotonic()
+            self._ahead = server - self._checked_at
         return self._connections.connected(time.monotonic() + self.request_timeout)
 
     def now(self) -> datetime:

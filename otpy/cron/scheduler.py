@@ -64,6 +64,7 @@ KEEP_ROWS_TIME = 30 * 86_400.0  # for which rows of slots that have ended are ke
 QUICK_TURN = 2.0  # a transaction that takes less may have more work the next time
 SHUTDOWN_TIMEOUT = 30.0  # for which jobs may go on when the process is shut down
 LAST_SECOND = 1.0  # of these, kept for the ledger
+GATHERING_TIME = 0.1  # for which a transaction may wait for the ends of more jobs
 LAST_ATTEMPTS_TIME = 5.0  # for which a process that stops tries to record the ends of its jobs
 SET_BACK = timedelta(seconds=1)  # by which a clock goes back before that is taken for a change
 
@@ -170,6 +171,7 @@ class Scheduler:
         self.is_open = False
         self.step = MAX_STEP  # smaller after a failure, which too much work may have caused
         self.ends: list[End] = []  # not in the ledger yet
+        self.gathering_time = 0.0  # for which the next tick waits for jobs that have just begun
         self.next_delayed: datetime | None = None
         self.may_wait = True  # whether a slot may wait for the end of a job
         self.now = EPOCH  # by the ledger's clock, at the last tick
@@ -193,7 +195,9 @@ class Scheduler:
 
     def tick(self) -> None:
         """Do what is due, and come back when something is."""
-        self.woken = False
+        self.woken = True  # this tick records the ends that it gathers
+        self.gather_ends(self.gathering_time)
+        self.woken, self.gathering_time = False, 0.0
         began = self.node.clock.now()
         self.limit_job_transactions()
         try:
@@ -209,6 +213,12 @@ class Scheduler:
         if self.timer is not None:
             process.cancel_timer(self.timer)
         self.timer = process.send_after(process.self_pid(), TICK, max(0.0, left))
+
+    def gather_ends(self, seconds: float) -> None:
+        """Wait a moment for more jobs to end, so that one transaction records them all."""
+        until = self.node.clock.now() + seconds
+        while self.jobs.running and (left := until - self.node.clock.now()) > 0:
+            self.jobs.wait(left)
 
     def failed(self, error: StoreError) -> None:
         """Report that the ledger cannot be used, and check everything when it is back."""
@@ -336,6 +346,8 @@ class Scheduler:
         self.committed()
         if verdicts is not None:
             self.carry_out(verdicts)
+            if len(verdicts.run) >= LEAST_STEP:
+                self.gathering_time = min(GATHERING_TIME, (self.node.clock.now() - clock) / 2)
 
     def committed(self) -> None:
         """Report what the transactions have ended without running it."""
@@ -362,6 +374,7 @@ class Scheduler:
         until = clock.now() + self.shutdown - LAST_SECOND
         while self.jobs.claims() and (left := until - clock.now()) > 0:
             self.jobs.wait(min(left, self.renewal, RETRY_INTERVAL if self.silent else left))
+            self.gather_ends(min(GATHERING_TIME, left / 2))
             self.write_down()
         self.jobs.give_up()
         until = min(until, clock.now() + LAST_ATTEMPTS_TIME)

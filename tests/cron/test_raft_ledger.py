@@ -1,11 +1,14 @@
 """Cron on a ledger in a Raft cluster: the tests of each ledger, and three nodes."""
 
+from contextlib import closing
+
 import pytest
 
 from otpy import cron, gen_server, process, ra
 from otpy.cron import Cron, RaftLedger
 from otpy.cron.scheduler import LAST_SECOND
 from otpy.cron.urls import open_database
+from otpy.machines.cron_ledger import KEPT_TRANSACTIONS
 from otpy.ra._requests import store_errors
 from otpy.terms.errors import StoreError
 from otpy.testing import eventually
@@ -119,3 +122,41 @@ def test_each_slot_runs_once_though_the_leader_dies(cluster, tmp_path):  # noqa:
         eventually(lambda: ra.lookup_leader("cron") not in (None, leader))
         slots += [next_slot() for _ in range(4)]
     assert len(set(slots)) == len(slots)
+
+
+def test_a_commit_that_arrives_late_does_not_pass_for_a_later_one(database, monkeypatch):  # noqa: F811
+    send, late = ra.process_command, []
+
+    def unanswered(cluster, command, timeout):
+        if command[0] == "commit":
+            late.append(command)
+            raise ra.MaybeDone("timeout")
+        return send(cluster, command, timeout=timeout)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(ra, "process_command", unanswered)
+        with pytest.raises(StoreError):
+            put(database, 1)
+    with database.transaction():
+        assert send("cron", late[0]).reply == "lost"
+    assert put(database, 2) == []
+
+
+def test_a_copy_that_falls_behind_again_is_brought_up_to_date(database, monkeypatch):  # noqa: F811
+    query, other, counts = ra.consistent_query, database.again(), [KEPT_TRANSACTIONS + 1]
+    with other.transaction() as made:
+        made.change("INSERT INTO otpy_cron_number VALUES ('gone', 0)")
+
+    def slow(*given, **options):
+        answer = query(*given, **options)
+        for value in range(counts.pop() if counts else 0):
+            put(other, value)
+            with other.transaction() as made:
+                made.change("DELETE FROM otpy_cron_number WHERE name = 'gone'")
+        return answer
+
+    monkeypatch.setattr(ra, "consistent_query", slow)
+    with closing(database.again()) as new:
+        new._version = -KEPT_TRANSACTIONS
+        assert put(new, 0) == [(KEPT_TRANSACTIONS,)]
+    other.close()

@@ -104,5 +104,8 @@ class World:
     def ask(self, function, *args, node="a@sim", **options):
         return self.sim.run(lambda: getattr(cron, function)(*args, **options), node=node)
 
+    def problems(self, node="a@sim"):
+        return {one["kind"]: one["text"] for one in self.sim.nodes[node].problems.current()}
+
     def rows(self, name=None):
         return {row.id: row for row in self.ask("runs", name, 10_000)}

@@ -1,0 +1,261 @@
+"""A ledger that is out of reach, leaves a commit unanswered or loses its rows, in virtual time."""
+
+from contextlib import contextmanager
+
+import pytest
+
+from otpy import process
+from otpy.cron import MemoryLedger
+from otpy.cron.database import TABLES
+from otpy.runtime._current import current
+from otpy.terms.errors import StoreError
+from tests.cron.virtual import HOUR, MINUTE, Ran, World
+
+pytestmark = pytest.mark.usefixtures("quiet_log")
+MINUTELY, ONCE = "* * * * *", "1 0 * * *"
+PROMISES = ["at_most_once", "at_least_once"]
+
+
+class Faults:
+    """The nodes that cannot reach the ledger, and a commit whose answer is lost."""
+
+    def __init__(self, monkeypatch):
+        self.cut_off = set()
+        self.unanswered = None  # a part of a statement, in the next transaction that has it
+        self.then_cut_off = set()
+        transaction = MemoryLedger.transaction
+
+        @contextmanager
+        def faulty(database, exclusive=True):
+            if current().node.name in self.cut_off:
+                raise StoreError("the network is down")
+            statements = []
+            with transaction(database, exclusive) as made:
+                if exclusive:
+                    made.connection.set_trace_callback(statements.append)
+                yield made
+                if not exclusive:
+                    statements.append("the job's")
+            if self.unanswered and any(self.unanswered in one for one in statements):
+                self.unanswered, self.cut_off = None, self.then_cut_off
+                raise StoreError("no answer in time")
+
+        monkeypatch.setattr(MemoryLedger, "transaction", faulty)
+
+
+@pytest.fixture
+def faults(monkeypatch):
+    return Faults(monkeypatch)
+
+
+def job_on_a(world, crontab, others=("b@sim",)):
+    """Let the slot of 0:01 begin on one node, and then start others."""
+    world.start(crontab)
+    world.until("2026-01-01T00:01:01")
+    for node in others:
+        world.start(crontab, node)
+    world.let_pass(20.0)
+
+
+def states(world, node="a@sim"):
+    return [(row.state, row.attempt) for row in reversed(world.ask("runs", node=node))]
+
+
+@pytest.mark.parametrize("promise", PROMISES)
+@pytest.mark.parametrize("first", ["b@sim", "c@sim"], ids=["an idle node", "a new node"])
+def test_an_outage_kills_no_job_whichever_node_is_back_first(faults, promise, first):
+    job, world = Ran(5 * MINUTE), World()
+    crontab = [(ONCE, job, {"promise": promise})]
+    job_on_a(world, crontab)
+    faults.cut_off = {"a@sim", "b@sim"}
+    world.let_pass(MINUTE)
+    faults.cut_off = {"a@sim", "b@sim"} - {first}
+    if first == "c@sim":
+        world.start(crontab, first)
+    world.let_pass(6.0)
+    faults.cut_off = set()
+    world.let_pass(5 * MINUTE)
+    assert len(job.runs) == len(job.ended) == 1
+    assert states(world) == [("done", 1)]
+
+
+def test_a_node_that_dies_during_an_outage_is_found_afterwards(faults):
+    job, world = Ran(HOUR), World()
+    job_on_a(world, [(ONCE, job, {"promise": "at_least_once"})])
+    faults.cut_off = {"a@sim", "b@sim"}
+    world.kill()
+    world.let_pass(MINUTE)
+    faults.cut_off = set()
+    world.let_pass(17.0)
+    assert [(node, attempt) for node, _, attempt, _ in job.runs] == [("a@sim", 1), ("b@sim", 2)]
+
+
+def test_a_slot_is_not_skipped_for_the_job_of_a_node_that_turns_out_to_be_dead():
+    job, world = Ran(HOUR), World()
+    crontab = [("1 * * * *", job)]
+    job_on_a(world, crontab, others=())
+    world.kill()
+    world.until("2026-01-01T01:01:02")
+    world.start(crontab)
+    assert states(world) == [("claimed", 1), ("waiting", 0)]
+    world.let_pass(9.0)
+    assert job.slots == ["01-01T00:01:00Z", "01-01T01:01:00Z"]
+
+
+def test_an_outage_is_a_problem_until_jobs_run_again(faults):
+    job, world = Ran(), World()
+    world.start([(MINUTELY, job)])
+    faults.cut_off = {"a@sim"}
+    world.let_pass(MINUTE)
+    assert "the network is down" in world.problems()["cron_ledger"]
+    faults.cut_off = set()
+    world.let_pass(1.1)
+    assert (len(job.runs), world.problems()) == (1, {})
+
+
+@pytest.mark.parametrize("away", [0.0, MINUTE], ids=["briefly", "until it is taken for dead"])
+def test_a_slot_runs_although_its_claim_was_not_answered(faults, away):
+    job, world = Ran(), World()
+    world.start([(ONCE, job)])
+    faults.unanswered, faults.then_cut_off = "SET state = 'claimed'", {"a@sim"}
+    world.until("2026-01-01T00:01:00.500")
+    world.start([(ONCE, job)], "b@sim")
+    assert (faults.unanswered, job.runs) == (None, [])
+    world.let_pass(away)
+    faults.cut_off = set()
+    world.let_pass(2.0)
+    assert [attempt for _, _, attempt, _ in job.runs] == [1]
+    assert states(world) == [("done", 1)]
+
+
+def test_reboot_runs_once_although_its_claim_was_not_answered(faults):
+    job, world = Ran(), World()
+    faults.unanswered = "SET state = 'claimed'"
+    world.start([("@reboot", job)])
+    world.let_pass(MINUTE)
+    assert (faults.unanswered, len(job.runs)) == (None, 1)
+
+
+def test_a_slot_that_an_unanswered_commit_has_skipped_is_reported_once(faults):
+    world = World()
+    world.start([(MINUTELY, Ran(90.0))])
+    faults.unanswered = "was still running"
+    world.let_pass(2 * MINUTE)
+    assert (faults.unanswered, len(world.noted("skipped"))) == (None, 1)
+
+
+def test_a_job_that_ended_well_while_its_node_was_cut_off_is_done(faults):
+    job, world = Ran(MINUTE), World()
+    job_on_a(world, [(ONCE, job)])
+    faults.cut_off = {"a@sim"}
+    world.let_pass(MINUTE)
+    assert states(world, "b@sim") == [("interrupted", 1)]
+    faults.cut_off = set()
+    world.let_pass(2.0)
+    assert states(world) == [("done", 1)]
+
+
+def test_a_request_whose_commit_is_not_answered_is_made_once(faults):
+    job, world = Ran(), World()
+    world.start([(ONCE, job, {"name": "job"})])
+    faults.unanswered = "INSERT INTO otpy_cron_slot"
+    slot = world.ask("run_now", "job")
+    world.let_pass(2.0)
+    assert (faults.unanswered, job.slots) == (None, [slot])
+
+
+def test_the_transaction_of_a_slot_waits_for_the_ledger_and_looks_up_its_commit(faults):
+    world, after = World(), []
+
+    def job(slot):
+        faults.cut_off, faults.unanswered = {"a@sim"}, "the job's"
+        with slot.transaction() as connection:
+            connection.execute("CREATE TABLE effect (slot TEXT)")
+        after.append(slot.attempt)
+
+    world.start([(ONCE, job, {"name": "job"})])
+    world.until("2026-01-01T00:01:05")
+    faults.cut_off = set()
+    world.let_pass(5.0)
+    assert (faults.unanswered, after, states(world)) == (None, [1], [("done", 1)])
+
+
+def test_a_node_that_stops_waits_a_moment_to_record_an_end(faults):
+    world = World()
+
+    def heal():
+        process.sleep(3.0)
+        faults.cut_off = set()
+
+    def job():
+        process.sleep(30.0)
+        faults.cut_off = {"a@sim"}
+        process.spawn(heal, green=True)
+
+    job_on_a(world, [(ONCE, job, {"name": "job"})])
+    world.stop()
+    assert states(world, "b@sim") == [("done", 1)]
+
+
+def change(world, *statements):
+    def run():
+        with world.ledger.again().transaction() as made:
+            for statement in statements:
+                made.change(statement)
+
+    world.sim.run(run)
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [
+        [f"DROP TABLE {table}" for table in TABLES],
+        [f"DELETE FROM {table}" for table in TABLES],
+        ["DROP TABLE otpy_cron_slot"],
+        ["DELETE FROM otpy_cron_entry"],
+    ],
+    ids=["dropped", "emptied", "without slots", "without entries"],
+)
+def test_a_ledger_that_loses_its_rows_kills_no_job_and_repeats_no_slot(statements):
+    long, short, paused, world = Ran(3 * MINUTE), Ran(), Ran(), World()
+    crontab = [
+        (ONCE, long, {"name": "long", "promise": "at_least_once"}),
+        (MINUTELY, short, {"name": "short"}),
+        ("3 * * * *", paused, {"name": "paused"}),
+    ]
+    job_on_a(world, crontab)
+    world.ask("pause", "paused")
+    world.let_pass(2.0)
+    change(world, *statements)
+    world.until("2026-01-01T00:04:30")
+    assert (len(long.runs), len(long.ended), paused.runs) == (1, 1, [])
+    assert short.slots == [f"01-01T00:0{minute}:00Z" for minute in (1, 2, 3, 4)]
+    assert world.ask("last_run", "long").state == "done"
+
+
+def test_a_ledger_that_is_set_back_repeats_no_slot_that_a_node_remembers():
+    job, world = Ran(), World()
+    world.start([(MINUTELY, job)])
+    change(world, *(f"CREATE TABLE copy_{table} AS SELECT * FROM {table}" for table in TABLES))
+    world.until("2026-01-01T00:02:10")
+    for table in TABLES:
+        change(world, f"DELETE FROM {table}", f"INSERT INTO {table} SELECT * FROM copy_{table}")
+    world.until("2026-01-01T00:03:10")
+    assert job.slots == [f"01-01T00:0{minute}:00Z" for minute in (1, 2, 3)]
+
+
+def test_a_job_that_idles_in_its_transaction_does_not_keep_the_ledger_locked():
+    other, world = Ran(), World()
+
+    def hangs(slot):
+        with slot.transaction() as connection:
+            connection.execute("CREATE TABLE effect (slot TEXT)")
+            process.sleep(2 * MINUTE)
+            connection.execute("CREATE TABLE late (slot TEXT)")
+
+    world.start([(ONCE, hangs, {"name": "hangs"}), ("25 1 0 * * *", other)])
+    world.until("2026-01-01T00:01:26")
+    assert len(other.runs) == 1
+    world.let_pass(2 * MINUTE)
+    assert "idle, for over 15 s" in world.ask("last_run", "hangs").reason
+    change(world, "CREATE TABLE effect (slot TEXT)", "CREATE TABLE late (slot TEXT)")
