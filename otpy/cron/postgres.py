@@ -228,8 +228,9 @@ class PostgresDatabase(Database):
         for tries_left in (1, 0):
             self._connected()
             try:
-                with self.reading():
-                    return
+                with self.reading() as made:
+                    made.rows("SELECT 1")
+                return
             except StoreError as error:
                 cause = error.__cause__
                 if _state(cause) != PROTOCOL_VIOLATION:

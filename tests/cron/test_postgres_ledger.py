@@ -154,7 +154,7 @@ def test_the_transaction_of_a_slot_keeps_its_isolation_across_a_renewal(place, s
             if not by_default:
                 connection.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
             levels.extend(connection.execute("SELECT current_setting('transaction_isolation')"))
-            expired = "SELECT FROM otpy_cron_node, otpy_cron_slot WHERE alive_until > until + 2e6"
+            expired = "SELECT 1 FROM otpy_cron_node, otpy_cron_slot WHERE alive_until > until + 2e6"
             eventually(lambda: place.sql(expired), timeout=20.0)
 
     entry = (RARELY, job, {"name": "job", "promise": "at_least_once"})
@@ -189,14 +189,15 @@ def test_a_job_that_exits_with_0_commits_its_transaction(place, opened):
 def test_a_commit_whose_answer_is_lost_is_looked_up(place, opened, proxy):
     place.sql(
         "CREATE TABLE effect (); CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS "
-        "'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END'; CREATE CONSTRAINT TRIGGER wait "
-        "AFTER INSERT ON effect INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION wait()"
+        "'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END';"
+        "CREATE CONSTRAINT TRIGGER wait AFTER INSERT ON effect INITIALLY DEFERRED "
+        "FOR EACH ROW EXECUTE FUNCTION wait()"
     )
     ledger = opened(place.url(proxy.port), "one")
 
     def cut_during_the_commit(holder):
         with holder:
-            eventually(lambda: place.sql("SELECT FROM pg_locks WHERE objid = 1 AND NOT granted"))
+            eventually(lambda: place.sql("SELECT 1 FROM pg_locks WHERE objid = 1 AND NOT granted"))
             proxy.cut()
         proxy.heal()
 

@@ -127,11 +127,11 @@ def test_each_slot_runs_once_though_the_leader_dies(cluster, tmp_path):  # noqa:
 def test_a_commit_that_arrives_late_does_not_pass_for_a_later_one(database, monkeypatch):  # noqa: F811
     send, late = ra.process_command, []
 
-    def unanswered(cluster, command, timeout):
+    def unanswered(name, command, timeout):
         if command[0] == "commit":
             late.append(command)
             raise ra.MaybeDone("timeout")
-        return send(cluster, command, timeout=timeout)
+        return send(name, command, timeout=timeout)
 
     with monkeypatch.context() as patched:
         patched.setattr(ra, "process_command", unanswered)
