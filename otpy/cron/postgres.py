@@ -10,6 +10,7 @@ here, and several statements travel as one message.
 """
 
 import re
+import selectors
 import threading
 import time
 from collections.abc import Generator
@@ -343,10 +344,8 @@ class PostgresDatabase(Database):
 
     def _connected(self) -> "Connection":
         """Return a connection that works, and compare the clocks."""
-        if (
-            self._connections.connection is None
-            or time.monotonic() > self._checked_at + CHECK_INTERVAL
-        ):
+        kept = self._connections.connection
+        if kept is None or time.monotonic() > self._checked_at + CHECK_INTERVAL or _has_news(kept):
             (((server,),),) = self._connections.ask(CLOCK, {}, self.request_timeout)
             self._checked_at = time.monotonic()
             self._ahead = server - self._checked_at
@@ -394,6 +393,14 @@ class _Heartbeat:
         """End the heartbeat, and wait until it has left the connection."""
         self._stopped.set()
         self._thread.join()
+
+
+def _has_news(connection: "Connection") -> bool:
+    """Return whether an idle connection has something to read, which is usually its end."""
+    with selectors.DefaultSelector() as selector:
+        if not connection.closed:
+            selector.register(connection.fileno(), selectors.EVENT_READ)
+        return connection.closed or bool(selector.select(0.0))
 
 
 def _state(error: BaseException | None) -> str | None:

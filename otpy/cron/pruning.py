@@ -47,7 +47,6 @@ class Pruning:
             with self.ledger.turn() as turn:
                 began = clock.now()
                 count = turn.prune(self.keep, self.rows)
-                took = clock.now() - began
                 if count < self.rows:
                     count += turn.abandon(self.keep, self.known(), self.rows - count)
         except StoreError as error:
@@ -57,6 +56,7 @@ class Pruning:
             self.next_step = clock.now() + RETRY_INTERVAL
             return
         self.problem.clear()
+        took = clock.now() - began
         if count < self.rows:
             self.rows, self.next_step = MAX_STEP, clock.now() + PRUNE_INTERVAL
             return

@@ -19,6 +19,7 @@ from collections.abc import Mapping
 from otpy.cron.database import select_all, update_all
 from otpy.cron.ledger import Turn
 from otpy.machines.cron_deploy import MEMORY, Crontab, in_force, removed
+from otpy.terms.errors import StoreRefused
 
 NODE, CRONTAB, STORED = "node ", "crontab ", "@crontab "
 
@@ -166,8 +167,7 @@ class Roster:
     def _displaced(self, turn: Turn) -> dict[str, str]:
         sql = "SELECT schedule FROM otpy_cron_entry WHERE name = ?"
         rows = turn.made.rows(sql, f"{STORED}{self.id}")
-        found: dict[str, str] = json.loads(rows[0][0]) if rows else {}
-        return found
+        return _schedules(rows[0][0]) if rows else {}
 
     def _read(self, turn: Turn) -> None:
         rows = turn.made.rows(
@@ -186,7 +186,7 @@ class Roster:
         unknown = [f"{STORED}{id_}" for id_ in arrivals if id_ not in schedules]
         sql = "SELECT name, given FROM otpy_cron_entry WHERE name IN ({})"
         for name, text in select_all(turn.made, sql, unknown):
-            schedules[int(name.removeprefix(STORED))] = json.loads(text)
+            schedules[int(name.removeprefix(STORED))] = _schedules(text)
         self.crontabs = {
             id_: Crontab(schedules[id_], arrived, numbers.get(f"{CRONTAB}{id_}", arrived))
             for id_, arrived in arrivals.items()
@@ -246,3 +246,15 @@ class Roster:
             return turn.count("start")
         spoken = [one for one in alike or related if self._first_seen.get(one) != others[one][0]]
         return max((others[one][1] for one in spoken), default=None)
+
+
+def _schedules(text: str) -> dict[str, str]:
+    """Return stored schedules. Raises ``StoreRefused`` if their row is damaged."""
+    try:
+        found: dict[str, str] = dict(json.loads(text))
+    except (ValueError, TypeError):
+        raise StoreRefused(
+            "a crontab in the ledger is damaged; running nodes write theirs again after: "
+            "DELETE FROM otpy_cron_entry WHERE change = 0"
+        ) from None
+    return found

@@ -346,6 +346,9 @@ class Scheduler:
         self.committed()
         if verdicts is not None:
             self.carry_out(verdicts)
+            if not self.started and turn.now < self.ledger.trusts_at:  # dead nodes may delay it
+                at = instant(self.ledger.trusts_at)
+                self.next_delayed = min(self.next_delayed or at, at)
             if len(verdicts.run) >= LEAST_STEP:
                 self.gathering_time = min(GATHERING_TIME, (self.node.clock.now() - clock) / 2)
 

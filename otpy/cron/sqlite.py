@@ -38,6 +38,7 @@ LOCKED = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
 LOCK_PAUSE = 0.002  # seconds until a transaction tries again to begin
 CREATION_TIME = 10.0  # seconds for which an empty file may be one that another program creates
 RUNNING_TIME = 0.5  # seconds after its last sign for which a statement may still be running
+MAX_CHECKED_BYTES = 8 << 20  # of a file that is checked at the start, which keeps it locked
 PROGRESS_STEPS = 100_000  # of SQLite's virtual machine, between two signs of a running statement
 
 
@@ -75,16 +76,31 @@ class SqliteDatabase(Database):
         folder = os.path.dirname(os.path.abspath(self.path))
         if not os.path.isdir(folder):
             raise StoreRefused(f"{self.path}: there is no folder {folder}")
-        was_emptied = False
+        was_emptied = is_small = False
         with suppress(OSError):
             found = os.stat(self.path)
             was_emptied = not found.st_size and time.time() - found.st_mtime > CREATION_TIME
-        if not self._create():
-            return
-        if was_emptied:
+            is_small = found.st_size <= MAX_CHECKED_BYTES
+        is_checked, is_new = self._connection is not None, self._create()
+        if not is_new:
+            if is_small and not is_checked:
+                self._check_integrity()
+        elif was_emptied:
             LOG.warning("%s was empty, so cron begins a new ledger without earlier runs", self.path)
         else:
             LOG.info("cron has created a new ledger in %s", self.path)
+
+    def _check_integrity(self) -> None:
+        """Warn if the rows of slots do not match their indexes."""
+        with self.transaction() as made:
+            ((finding,), *_) = made.rows("PRAGMA integrity_check(otpy_cron_slot)")
+        if finding != "ok":
+            LOG.warning(
+                "%s is damaged (%s), so cron may repeat or miss a slot; restore the file, or "
+                "rebuild it with the command .recover of sqlite3",
+                self.path,
+                finding,
+            )
 
     def exists(self) -> bool:
         return os.path.exists(self.path) and self._has_tables()
@@ -163,7 +179,7 @@ class SqliteDatabase(Database):
         SQLite's own waiting tries too seldom to find the gaps that a busy node leaves.
         """
         until = time.monotonic() + self.request_timeout
-        connection.execute("PRAGMA busy_timeout = 0")
+        self._wait_for_locks(connection, 0.0)
         try:
             while True:
                 try:
@@ -174,7 +190,10 @@ class SqliteDatabase(Database):
                         raise
                 time.sleep(LOCK_PAUSE)
         finally:
-            connection.execute(f"PRAGMA busy_timeout = {round(self.request_timeout * 1000)}")
+            self._wait_for_locks(connection, self.request_timeout)
+
+    def _wait_for_locks(self, connection: sqlite3.Connection, seconds: float) -> None:
+        connection.execute(f"PRAGMA busy_timeout = {round(seconds * 1000)}")
 
     @contextmanager
     def _watched(self, connection: sqlite3.Connection) -> Generator[None, None, None]:
@@ -264,6 +283,9 @@ class MemoryDatabase(SqliteDatabase):
     @may_use_files
     def _connect(self) -> sqlite3.Connection:
         return sqlite3.connect(self.path, isolation_level=None, check_same_thread=False, uri=True)
+
+    def _wait_for_locks(self, connection: sqlite3.Connection, seconds: float) -> None:
+        pass  # SQLite waits only for files, and the statement itself could meet a lock here
 
     def _identity(self) -> None:
         return None

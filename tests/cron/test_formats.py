@@ -24,6 +24,14 @@ def test_a_ledger_of_format_1(tmp_path, start_supervised):
     assert cron.last_run("paused") is None
 
 
+def test_a_ledger_of_format_1_with_the_crontabs_of_its_nodes(tmp_path, start_supervised, caplog):
+    shutil.copy(FORMATS / "otpy-cron-1-crontabs.db", tmp_path / "cron.db")
+    entries = [("0 9 * * *", print, {"name": "renamed"}), ("0 0 29 2 *", print, {"name": "kept"})]
+    start_supervised((Cron, {"crontab": entries, "ledger": f"sqlite:///{tmp_path}/cron.db"}))
+    assert "'renamed' is new, but looks like 'report'" in caplog.text
+    assert cron.last_run("kept").state == "done"
+
+
 def test_a_ledger_of_a_later_version_is_refused(ledger):
     with closing(open_database(ledger)) as database:
         database.open()

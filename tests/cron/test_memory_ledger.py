@@ -15,7 +15,8 @@ def test_a_transaction_waits_for_one_of_another_thread():
             order.append("second")
 
     thread = threading.Thread(target=second)
-    with ledger.transaction():
+    with ledger.transaction() as made:
+        made.change("CREATE TABLE effect (slot TEXT)")  # locks the schema as well
         thread.start()
         thread.join(0.05)  # time for a transaction that does not wait
         order.append("first")

@@ -218,6 +218,13 @@ def test_a_connection_that_has_become_read_only_is_replaced(place, opened):
     assert patiently(lambda: claim_in(ledger)).attempt == 1
 
 
+def test_a_connection_that_the_server_has_closed_is_replaced_at_once(place, opened):
+    ledger = opened(place.url(), "one")
+    which = f"datname = '{place.name}' AND application_name = 'otpy'"
+    place.sql(f"SELECT pg_terminate_backend(pid, 20000) FROM pg_stat_activity WHERE {which}")
+    assert ledger.rows() == []
+
+
 def test_tables_that_were_dropped_are_made_again(place, start, caplog):  # noqa: F811
     start((RARELY, notify(process.self_pid()), {"name": "job"}), poll=0.05)
     drop = f"SELECT pg_advisory_xact_lock({LOCK_NUMBER}); DROP TABLE {', '.join(TABLES)}"

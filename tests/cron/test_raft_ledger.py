@@ -157,6 +157,5 @@ def test_a_copy_that_falls_behind_again_is_brought_up_to_date(database, monkeypa
 
     monkeypatch.setattr(ra, "consistent_query", slow)
     with closing(database.again()) as new:
-        new._version = -KEPT_TRANSACTIONS
         assert put(new, 0) == [(KEPT_TRANSACTIONS,)]
     other.close()

@@ -102,3 +102,12 @@ def test_a_killed_job_whose_thread_hangs_does_not_keep_the_lock(file, start, qui
     may_go_on.set()
     ended("hangs", "failed")
     assert sql(file, "SELECT name FROM sqlite_master WHERE name IN ('effect', 'late')") == []
+
+
+def test_a_changed_byte_in_a_row_is_warned_of(file, ledger, caplog):
+    open_once(ledger)
+    columns = "name, slot, state, attempt, kept"
+    sql(file, f"INSERT INTO otpy_cron_slot ({columns}) VALUES ('a', 'b', 'done', 1, 0)")
+    file.write_bytes(file.read_bytes().replace(b"abdone", b"acdone"))
+    open_once(ledger)
+    assert f"{file} is damaged" in caplog.text

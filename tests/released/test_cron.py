@@ -1,0 +1,84 @@
+"""A node of the latest release and a current one on one ledger of cron."""
+
+import os
+import subprocess
+import sys
+from collections import Counter
+from contextlib import contextmanager
+
+import pytest
+
+from otpy import cron
+from otpy.cron import Cron
+from otpy.testing import eventually
+from tests.cron.conftest import ledger, postgres  # noqa: F401 - fixtures
+from tests.released.conftest import home_of
+from tests.released.released import LATEST
+
+RARELY, DAILY = "0 0 29 2 *", "0 9 * * *"
+PROGRAM = f"""
+import sys
+from otpy import cron, supervisor
+
+def job(slot):
+    with open(sys.argv[2], "a") as effects:
+        effects.write(slot.id + "\\n")
+
+times = {{"tick": "* * * * * *", "boot": "@reboot", "report": "{RARELY}"}}
+crontab = [(expression, job, {{"name": name}}) for name, expression in times.items()]
+options = {{"crontab": crontab, "ledger": sys.argv[1], "poll": 0.1, "claim_time": 6.0}}
+supervisor.start_link([(cron.Cron, options)], strategy="one_for_one")
+for line in sys.stdin:
+    print(cron.entries()["report"], flush=True)
+"""
+
+
+@contextmanager
+def released_node(home, *arguments):
+    """Run the release; yield a function that returns the expression by which its report runs."""
+    environment = {**os.environ, "PYTHONPATH": str(home), "PYTHONSAFEPATH": "1"}
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    command = [sys.executable, "-c", PROGRAM, *arguments]
+    with subprocess.Popen(command, env=environment, **pipes) as program:
+
+        def expression():
+            print(file=program.stdin, flush=True)
+            return program.stdout.readline().strip()
+
+        try:
+            yield expression
+        finally:
+            program.kill()
+
+
+@pytest.mark.usefixtures("node")
+def test_a_canary_doubles_no_slot_and_leaves_no_schedule_behind(
+    ledger,  # noqa: F811
+    tmp_path,
+    tmp_path_factory,
+    start_supervised,
+    stop_supervised,
+):
+    effects = tmp_path / "effects"
+    effects.touch()
+
+    def job(slot):
+        with effects.open("a") as file:
+            file.write(f"{slot.id}\n")
+
+    def slots():
+        return Counter(effects.read_text().splitlines())
+
+    times = {"tick": "* * * * * *", "boot": "@reboot", "report": DAILY}
+    crontab = [(expression, job, {"name": name}) for name, expression in times.items()]
+    with released_node(home_of(LATEST, tmp_path_factory), ledger, effects) as expression:
+        assert expression() == RARELY
+        eventually(lambda: "boot!start 1" in slots())
+        start_supervised((Cron, {"crontab": crontab, "ledger": ledger}), id="canary")
+        eventually(lambda: expression() == DAILY)
+        requested = [cron.run_now("report") for _ in range(5)]
+        eventually(lambda: slots().keys() >= {*requested} and slots().total() >= 11)
+        stop_supervised("canary")
+        eventually(lambda: expression() == RARELY)
+    assert set(slots().values()) == {1}
+    assert [slot for slot in slots() if slot.startswith("boot")] == ["boot!start 1"]
