@@ -314,7 +314,8 @@ def parse(words: Sequence[str], environment: Mapping[str, str]) -> Options:
             **option.more,
         )
     words = [trimmed(word) if _is_flag(word) else word for word in words if word != "\r"]
-    options, unknown = parser.parse_known_args(words, Options())
+    options = Options()
+    _, unknown = parser.parse_known_args(words, options)
     if unknown:
         parser.error(_unknown(unknown[0]))
     options.target = trimmed(options.target or "")
