@@ -13,6 +13,7 @@ votes and stores the log, so the others go on. It tries again, and it hands lead
 """
 
 import logging
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -139,7 +140,7 @@ class Agreement:
         self.compare_index = 0  # the entry after which a follower has to compare
         self.digest_cost = 0.0
         self.copy_after = COPY_AFTER
-        self.asked = 0  # the entry about which a follower has asked last
+        self.asked: int = 0  # the entry about which a follower has asked last
         self.timer: tuple[float, Ref] | None = None
         self.asked_at = self.hand_over_at = self.compare_at = float("-inf")
         self.retry_at = self.copy_at = self.judge_at = float("inf")
@@ -205,7 +206,7 @@ class Agreement:
             if name != me and is_current(self.node, name):
                 process.send(At(applying.cluster, name), message, nosuspend=True, noconnect=True)
 
-    def hear(self, message: tuple[Any, ...]) -> None:
+    def hear(self, message: Sequence[Any]) -> None:
         """Handle a message of another member; the first two are those of earlier releases."""
         match message:
             case ("ra_version", _, str(member), int(version)):

@@ -643,6 +643,7 @@ class Applying:
                 self.pass_entry(index, term, kind, data)
                 continue
             activity.what = (index, data)
+            outcome: Outcome | None
             try:
                 if index <= plain:
                     outcome = replicated.attempt(index, term, command)

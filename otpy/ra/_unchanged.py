@@ -388,11 +388,12 @@ class Scope:
             return False
         if name == "__init__":  # of a base class of an exception, all of which are checked
             return self.code.co_name == name
-        if isinstance(function, type) and issubclass(function, BaseException):
+        if issubclass(type_of(function), type) and BaseException in function.__mro__:
+            bases: tuple[type, ...] = function.__mro__
             return all(
                 self.is_harmless_body(init, [NEW], {})
-                for base in function.__mro__
-                for init in (vars(base).get("__init__"), vars(base).get("__post_init__"))
+                for base in bases
+                for init in (base.__dict__.get("__init__"), base.__dict__.get("__post_init__"))
                 if isinstance(init, FunctionType)
                 and not (is_library(base) or init.__code__.co_filename == "<string>")
             )
@@ -539,6 +540,7 @@ def _makes_data(kind: type[Any]) -> bool:
         return False
     if issubclass(kind, msgspec.Struct):
         return True
-    code = getattr(kind.__new__ if issubclass(kind, tuple) else kind.__init__, "__code__", None)
     is_data = hasattr(kind, "__dataclass_fields__") or hasattr(kind, "_fields")
+    maker = "__new__" if tuple in kind.__mro__ else "__init__"
+    code = getattr(getattr(kind, maker), "__code__", None)
     return is_data and code is not None and code.co_filename.startswith("<")

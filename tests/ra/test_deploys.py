@@ -188,7 +188,6 @@ def test_a_class_changes_in_a_rolling_deploy_and_no_value_is_wrong_or_lost(progr
 
 
 OFTEN = """
-import functools
 from otpy import ra
 ra.Timings = type("Timings", (ra.Timings,), {"__annotations__": {"snapshot_entries": int},
                                              "snapshot_entries": 10})
@@ -212,6 +211,7 @@ def test_a_cluster_of_the_last_release_is_upgraded_under_traffic(programs):
     traffic()
     assert "until all members" in programs.command("a", "shop.deque()")["text"]
     assert [programs.metrics(name)["format"] for name in "ab"] == [1, 1]
+    assert all(programs.metrics(name)["snapshot_index"] for name in "abc")
     programs.deploy("c", ORDERS, prelude=OFTEN)
     traffic()
     answered = programs.ask("d", "shop.stop_client()")
