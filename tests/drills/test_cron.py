@@ -149,7 +149,7 @@ class Shop:
         rows = eventually(self.ended_rows, PATIENT)
         self.check_that_healthy_jobs_were_left_alone(rows)
         interrupted = {id_ for id_, _, state, *_ in rows if state == "interrupted"}
-        limits = {"failed": None, "exits": exits, "named": "cron|ledger|no node"}
+        limits = {"failed": None, "exits": exits, "named": "cron cannot use its ledger"}
         once = self.work["notify"].count(set(slots_of("notify", rows)) - interrupted)
         print(once, "; comebacks:", [f"{one:.1f} s" for one in self.comebacks], interrupted)
         once.check(**limits, pause=None if self.comebacks else COMEBACK)
@@ -219,7 +219,7 @@ def test_a_canary_that_is_taken_back(shop):
 @pytest.mark.parametrize("new_names", [False, True], ids=["same names", "new names"])
 @forms()
 def test_all_nodes_stop_at_once_and_are_killed_at_once(shop, new_names):
-    app = shop(new_names=new_names)
+    app = shop(new_names=new_names, stall=3600.0)  # no node is left that could name the pause
     with app.outage():
         app.d.restart(during=app.form.seconds)
     app.start_long_jobs()
