@@ -166,6 +166,19 @@ class Ledger:
             for one in closed
         ]
 
+    def put_back_if_lapsed(self, turn: "Turn") -> bool:
+        """Return whether the claims of a committed transaction are too old to start their jobs.
+
+        That happens if the host freezes during the commit. Other nodes may have the slots by now.
+        The next transaction puts back those that they have not taken.
+        """
+        age = micros(self.database.now()) - turn.now
+        if not turn.claimed or age < span(max(self.claim_time, self.database.request_timeout)):
+            return False
+        self._unsure_claims.update(turn.claimed)
+        self.backlog = None
+        return True
+
     @property
     def is_unsure(self) -> bool:
         """True if a failed transaction may have claimed slots for this node."""

@@ -344,7 +344,9 @@ class Scheduler:
         self.silent = False
         self.problem.clear(f"{self.node.name}: the ledger of cron answers again")
         self.committed()
-        if verdicts is not None:
+        if self.ledger.put_back_if_lapsed(turn):
+            self.poll_now()
+        elif verdicts is not None:
             self.carry_out(verdicts)
             if not self.started and turn.now < self.ledger.trusts_at:  # dead nodes may delay it
                 at = instant(self.ledger.trusts_at)

@@ -23,6 +23,7 @@ class Faults:
         self.cut_off = set()
         self.unanswered = None  # a part of a statement, in the next transaction that has it
         self.then_cut_off = set()
+        self.freezes = 0.0  # seconds for which the next node that claims a slot stands still
         transaction = MemoryLedger.transaction
 
         @contextmanager
@@ -36,6 +37,9 @@ class Faults:
                 yield made
                 if not exclusive:
                     statements.append("the job's")
+            if self.freezes and any("SET state = 'claimed'" in one for one in statements):
+                seconds, self.freezes = self.freezes, 0.0
+                process.sleep(seconds)
             if self.unanswered and any(self.unanswered in one for one in statements):
                 self.unanswered, self.cut_off = None, self.then_cut_off
                 raise StoreError("no answer in time")
@@ -126,6 +130,18 @@ def test_a_slot_runs_although_its_claim_was_not_answered(faults, away):
     world.let_pass(2.0)
     assert [attempt for _, _, attempt, _ in job.runs] == [1]
     assert states(world) == [("done", 1)]
+
+
+@pytest.mark.parametrize("others", [(), ("b@sim",)], ids=["alone", "taken for dead"])
+@pytest.mark.parametrize("promise", PROMISES)
+def test_a_node_that_froze_during_a_claim_does_not_start_the_job_blindly(faults, promise, others):
+    job, world = Ran(1.0), World()
+    crontab = [(ONCE, job, {"promise": promise})]
+    faults.freezes = MINUTE
+    job_on_a(world, crontab, others)
+    world.let_pass(2 * MINUTE)
+    assert (len(job.runs), len(job.ended)) == (1, 1)
+    assert [state for state, _ in states(world)] == ["done"]
 
 
 def test_reboot_runs_once_although_its_claim_was_not_answered(faults):
