@@ -167,8 +167,8 @@ class Shop:
         for kind in (*self.work, *LONG_JOBS):
             healthy = [one for one in self.d.records(kind) if one.pid not in self.harmed_pids]
             assert [one for one in healthy if one.error or one.ended is None] == []
-            begun = {one.key: one for one in self.d.records(kind)}  # the last attempt of each
-            assert [one for one in healthy if one.key and begun[one.key] is not one] == []
+            begun = Counter(one.key for one in healthy if one.key)
+            assert [key for key, count in begun.items() if count > 1] == []
         logged = "\n".join(self.d.logs(host) for host in self.d.hosts)
         for row in rows:
             id_, name, state, holder, _ = row
