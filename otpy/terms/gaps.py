@@ -35,7 +35,8 @@ def filled(value: Any) -> Any:
     """Return a value in which the gaps that can be read by now are filled."""
     kind = type_of(value)
     if kind in (list, tuple):
-        return kind(map(filled, value))
+        items = [filled(item) for item in value]
+        return items if kind is list else tuple(items)
     return value.read_again() if issubclass(kind, Gap) else value
 
 
