@@ -2,6 +2,7 @@
 
 import importlib.util
 import os
+from contextlib import nullcontext
 from random import Random
 
 import pytest
@@ -102,6 +103,43 @@ def test_an_exact_reader_refuses_an_unknown_field_unless_it_has_its_default(kind
     assert as_released(noted) == noted
 
 
+@pytest.mark.parametrize(
+    ("factory", "is_dropped"),
+    [
+        ("lambda: [1]", True),
+        ("lambda: deque(maxlen=3)", True),
+        ("Address", True),
+        ("lambda: date.today()", False),
+        ("date.today", False),
+        ("Stamp", False),
+    ],
+)
+def test_a_default_from_a_factory_is_dropped_only_if_it_is_always_the_same(factory, is_dropped):
+    more = (
+        "from collections import deque\nfrom datetime import date\n"
+        "@dataclass\nclass Address:\n    lines: list = field(default_factory=list)\n"
+        "@dataclass\nclass Stamp:\n    day: Any = field(default_factory=date.today)"
+    )
+    data = encode_stored(
+        order(f"item: str; new: Any = field(default_factory={factory})", more=more)("tea")
+    )
+    old = order("item: str", more=more)
+    with nullcontext() if is_dropped else pytest.raises(DecodeError, match="'new'"):
+        assert decode_exact(data) == old("tea")
+
+
+def test_combined_flags_keep_their_meaning_when_their_bits_change():
+    source = "Access = enum.IntFlag('Access', '{}', module=__name__)"
+    old = release(source.format("READ WRITE")).Access
+    data = encode([old.READ | old.WRITE, old(0), old.READ | 64])
+    new = release(source.format("LIST READ WRITE")).Access
+    assert decode(data) == [new.READ | new.WRITE, new(0), new.READ | 64]
+    data = encode(new.LIST | new.READ)
+    release(source.format("READ WRITE"))
+    with pytest.raises(DecodeError, match="Access has no member 'LIST'"):
+        decode(data)
+
+
 def test_a_value_that_only_equals_the_default_is_not_dropped():
     data = encode_stored(order("item: str; fee: Any = 0")("tea", False))
     order("item: str")
@@ -193,6 +231,22 @@ def test_a_function_of_the_field_itself_gets_every_value():
     new = order("tags: list", formerly=convert)
     assert decode(data) == [new(["a", "b"])] * 9
     assert decode(encode(new(["c"]))) == new(["c"])
+
+
+def test_a_parameter_of_a_conversion_with_a_default_is_optional():
+    written = [encode(order("weight: int")(2)), encode(order("weight: int; unit: int")(2, 1))]
+    new = order(
+        "grams: int = 0", formerly="convert={'grams': lambda weight, unit=1000: weight * unit}"
+    )
+    assert [*map(decode_exact, written)] == [new(2000), new(2)]
+
+
+def test_a_conversion_that_cannot_run_is_warned_of(caplog):
+    data = encode(order("price: float")(9.95))
+    order("cents: int = 0", formerly="convert={'cents': lambda prise: prise}, removed='price'")
+    decode(data)
+    (warning,) = caplog.messages
+    assert "default of 'cents', because its conversion lacks prise" in warning
 
 
 def test_a_conversion_that_raises_makes_the_value_unreadable():

@@ -14,6 +14,7 @@ from otpy.distribution.codec import (
     decode,
     decode_exact,
     encode,
+    encode_key,
     encode_released,
     encode_stored,
 )
@@ -183,6 +184,28 @@ def test_a_new_field_of_a_model_counts_as_unset():
     release(MODELS.replace("    _seen: int = 0", "    size: int = 1\n    _tries: int = 5"))
     back = decode(data)
     assert (back.size, back._tries, back.model_fields_set) == (1, 5, {"lines"})
+
+
+def test_equal_models_are_the_same_key():
+    pytest.importorskip("pydantic")
+    shop = release("import pydantic\nclass Key(pydantic.BaseModel, frozen=True):\n    id: int = 1")
+    assert encode_key(shop.Key()) == encode_key(shop.Key(id=1))
+    assert decode(encode_key(shop.Key(id=2))) == shop.Key(id=2)
+
+
+def test_an_extra_of_a_model_may_become_a_field():
+    pytest.importorskip("pydantic")
+    data = encode(release(MODELS).Order(lines=[], size=2))
+    shop = release(MODELS.replace("    _seen", "    size: int = 1\n    _seen"))
+    assert decode(data) == shop.Order(lines=[], size=2)
+    assert decode(data).model_fields_set == {"lines", "size"}
+
+
+def test_a_new_private_attribute_with_its_default_is_dropped():
+    pytest.importorskip("pydantic")
+    data = encode_stored(release(MODELS).Order(lines=[]))
+    shop = release(MODELS.replace("    _seen: int = 0", ""))
+    assert decode_exact(data) == shop.Order(lines=[])
 
 
 ARRAYS = [

@@ -10,7 +10,7 @@ A scalar is encoded as it is. Any other value is a MessagePack array whose first
 | ``BIG`` | an int of more than 64 bits, in hexadecimal digits |
 | ``NAMED`` | the name of a class or function, ``module:qualname`` |
 | ``DATA`` | the name of a class, and the values of its fields by position |
-| ``ENUM`` | the name of the class, and that of the member |
+| ``ENUM`` | the name of the class, and that of the member; of flags a tuple of bits and names |
 | ``TEXT`` | the kind of a value such as a date, and its text |
 | ``BYTEARRAY`` | its bytes |
 | ``PART`` | the number of a long buffer that is sent beside the message |

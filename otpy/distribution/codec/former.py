@@ -37,8 +37,8 @@ def formerly(
     ``fields`` gives the former name, or names, of each renamed field.
 
     ``convert`` gives a function for a field that old values lack. Its parameters name the old
-    fields that it needs. A function with a parameter for its own field gets every value, old or
-    new, and must leave a new one as it is.
+    fields that it needs; those with a default are optional. A function with a parameter for its
+    own field gets every value, old or new, and must leave a new one as it is.
 
     ``removed`` lists fields that are gone, whose values may be dropped.
 
@@ -99,8 +99,10 @@ def _conversion(field: str, function: Any) -> Conversion:
             f"formerly: convert has {shown(function)} for {field!r}; expected a function whose "
             "parameters name old fields, such as lambda price: round(price * 100)"
         )
-    bound = hasattr(function, "__self__")
-    return Conversion(function, code.co_varnames[bound : code.co_argcount + code.co_kwonlyargcount])
+    count = code.co_argcount
+    sources = code.co_varnames[hasattr(function, "__self__") : count + code.co_kwonlyargcount]
+    optional = code.co_varnames[count - len(function.__defaults__ or ()) : count]
+    return Conversion(function, sources, frozenset((*optional, *(function.__kwdefaults__ or ()))))
 
 
 def _check(target: Any, changes: Changes) -> None:

@@ -5,12 +5,13 @@ instance is made from its fields without ``__init__`` and without validation, be
 where the value was made. Only a Struct cannot be made like that, and runs ``__post_init__`` again.
 """
 
+import builtins
 import collections
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
 from operator import attrgetter
-from types import FunctionType, SimpleNamespace
+from types import CodeType, FunctionType, SimpleNamespace
 from typing import Any, Literal
 
 import msgspec
@@ -24,8 +25,9 @@ CHANGES = "__otpy_changes__"  # the attribute that ``formerly`` sets
 UNSET, EXTRA, PRIVATE = "$unset", "$extra", "$private"
 _EMPTY: tuple[Any, ...] = (
     *(list, dict, set, tuple, frozenset, str, bytes, bytearray, int, float, bool),
-    *(collections.deque, collections.Counter, collections.OrderedDict),
+    *(collections.deque, collections.Counter, collections.OrderedDict, collections.defaultdict),
 )  # factories whose result is always the same
+_HOOKS = ("__post_init__", "__attrs_post_init__")
 _new: Callable[[Any], Any] = object.__new__
 _tuple: Any = tuple  # to a checker, its items may be anything
 
@@ -42,7 +44,28 @@ def _constant(value: Any) -> Default:
 
 
 def _made_by(factory: Callable[[], Any]) -> Default:
-    return Default(lambda _: factory(), any(factory is known for known in _EMPTY))
+    return Default(lambda _: factory(), _is_fixed(factory))
+
+
+def _is_fixed(factory: Any) -> bool:
+    """Return whether a factory surely makes the same value each time, and does nothing else."""
+    if isinstance(factory, FunctionType):  # such as ``lambda: deque(maxlen=3)``
+        code, scope = factory.__code__, vars(builtins) | factory.__globals__
+        nested = any(isinstance(constant, CodeType) for constant in code.co_consts)
+        named = all(_is_empty(scope.get(name)) for name in code.co_names)
+        return named and not (
+            nested or code.co_freevars or code.co_argcount or code.co_kwonlyargcount
+        )
+    if _is_empty(factory):
+        return True
+    layout = layout_of(factory) if isinstance(factory, type) else None
+    if layout is None or any(hasattr(factory, hook) for hook in _HOOKS):
+        return False
+    return all(name in layout.defaults and layout.defaults[name].fixed for name in layout.names)
+
+
+def _is_empty(factory: Any) -> bool:
+    return any(factory is known for known in _EMPTY)
 
 
 class Conversion(msgspec.Struct, frozen=True):
@@ -50,6 +73,7 @@ class Conversion(msgspec.Struct, frozen=True):
 
     function: Callable[..., Any]
     sources: tuple[str, ...]
+    optional: frozenset[str]
 
 
 class Changes(msgspec.Struct, frozen=True):
@@ -266,7 +290,9 @@ class ModelLayout(Layout):
         if kind.model_config.get("extra") == "allow":
             rest[EXTRA] = _made_by(dict)
         if kind.__private_attributes__:
-            rest[PRIVATE] = _made_by(dict)
+            factories = (one.default_factory for one in kind.__private_attributes__.values())
+            fixed = all(factory is None or _is_fixed(factory) for factory in factories)
+            rest[PRIVATE] = Default(lambda _: _with_private_defaults(kind, {}), fixed)
         frozen = bool(kind.model_config.get("frozen"))
         super().__init__(kind, (*fields, *rest), defaults | rest, frozen)
 
@@ -312,18 +338,28 @@ class ModelLayout(Layout):
         """Set the state of an instance from ``blank``."""
         state = dict(zip(self.names, values, strict=True))
         unset, extra, private = state.pop(UNSET), state.pop(EXTRA, None), state.pop(PRIVATE, None)
+        for name in {*(extra or ())} & {*state}:  # the writer's class did not declare it yet
+            state[name] = (extra or {}).pop(name)
+            unset = tuple(other for other in unset if other != name)
         object.__setattr__(blank, "__dict__", state)
         object.__setattr__(blank, "__pydantic_fields_set__", {*state, *(extra or ())} - {*unset})
         if self.kind.__pydantic_root_model__:
             return
-        for name, attribute in self.kind.__private_attributes__.items():
-            if private is not None and name not in private:
-                factory = attribute.default_factory
-                default = attribute.get_default() if factory is None else factory()
-                if default is not sys.modules["pydantic_core"].PydanticUndefined:
-                    private[name] = default
+        if private is not None:
+            _with_private_defaults(self.kind, private)
         object.__setattr__(blank, "__pydantic_extra__", extra)
         object.__setattr__(blank, "__pydantic_private__", private)
+
+
+def _with_private_defaults(kind: Any, private: dict[str, Any]) -> dict[str, Any]:
+    """Add the defaults of a model's private attributes that are missing."""
+    for name, attribute in kind.__private_attributes__.items():
+        if name not in private:
+            factory = attribute.default_factory
+            default = attribute.get_default() if factory is None else factory()
+            if default is not sys.modules["pydantic_core"].PydanticUndefined:
+                private[name] = default
+    return private
 
 
 def _model_default(field: Any) -> Default:

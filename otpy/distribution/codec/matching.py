@@ -21,8 +21,10 @@ from otpy.distribution.codec.format import DecodeError
 from otpy.distribution.codec.layouts import UNSET, Layout, layout_of
 from otpy.distribution.codec.naming import loaded, newest
 from otpy.runtime._current import ends_caller
+from otpy.runtime.logger import logger
 from otpy.terms.texts import text_of
 
+LOG = logger("otpy.mesh")
 MAX_PLANS = 4096  # plans that are kept
 Getter = Callable[[Sequence[Any], dict[str, Any]], Any]  # of the written and the earlier values
 _read_shape = msgspec.msgpack.Decoder(tuple[str, list[str], dict[str, bytes]]).decode
@@ -86,8 +88,13 @@ class Plan:
         conversion = self.layout.changes.converted.get(name)
         if conversion is not None and (position is None or name in conversion.sources):
             sources = {one: self._position_of(one) for one in conversion.sources}
-            if None not in sources.values():
-                return self._converting(name, conversion.function, sources)
+            lacking = {one for one, at in sources.items() if at is None}
+            if not lacking or (lacking <= conversion.optional and lacking != {*sources}):
+                given = {one: at for one, at in sources.items() if at is not None}
+                return self._converting(name, conversion.function, given)
+            if position is None and name in self.layout.defaults:
+                text = "values of %s get the default of %r, because its conversion lacks %s"
+                LOG.warning(text, self.name, name, ", ".join(sorted(lacking)))
         if position is not None:
             self.used.add(position)
             return lambda values, _: values[position]
@@ -182,7 +189,7 @@ def positions_of(layout: Layout) -> list[str]:
     """The names of the values that are written by position: the declared order, then the rest."""
     order, renamed = layout.changes.order or (), layout.changes.renamed
     later = [name for name in layout.names if {name, *renamed.get(name, ())}.isdisjoint(order)]
-    return [*order, *later]
+    return [*order, *(name for name in later if name != UNSET)]  # equal models differ in that
 
 
 def _by_position(name: Any, count: int) -> Plan:

@@ -496,7 +496,7 @@ def _put_by_position(
     if not layout.released and out.form is _RELEASED:
         raise _too_new(value)
     names: Sequence[str] = layout.names
-    if layout.changes.order is not None:
+    if layout.changes.order is not None or not layout.released:
         names, values = _in_former_order(layout, values)
     out.open(tags.DATA, 1 + len(names))
     out.items.append(oldest(layout.text))
@@ -514,7 +514,7 @@ def _in_former_order(layout: Layout, values: Sequence[Any]) -> tuple[list[str], 
             raise Unfit(
                 "keys and nodes with otpy 0.2 or earlier need this former field", f".{name}"
             )
-    while len(names) > declared:
+    while layout.changes.order is not None and len(names) > declared:
         default = _default_key(layout, names[-1])
         if default is None or default != key_or_none(by_name[names[-1]]):
             break
@@ -549,7 +549,7 @@ def _put_other(out: Packing, value: Any, depth: int) -> None:
 def _unsendable(kind: type) -> Unfit:
     return Unfit(
         f"a {kind.__module__}.{kind.__qualname__} cannot be sent to another node; send plain "
-        "values, dataclasses, msgspec Structs, enums or NamedTuples"
+        "values, or data classes such as dataclasses and pydantic models"
     )
 
 
@@ -559,7 +559,11 @@ def _put_enum(out: Packing, value: enum.Enum, depth: int) -> None:
     out.items.append(names_of(kind) if out.by_name else oldest(names_of(kind)))
     if value.name in kind.__members__:
         out.items.append(value.name)
-    else:  # a combination of flags has no name
+    elif out.by_name and isinstance(value, enum.Flag):  # the bits without a name, and the names
+        flags: list[Any] = [*value]
+        rest = value.value & ~sum(flag.value for flag in flags)
+        out.put((rest, *(flag.name for flag in flags)), depth)
+    else:
         out.put((value.value,), depth)
 
 

@@ -39,6 +39,7 @@ from otpy.runtime.logger import logger
 from otpy.terms.errors import OtpyError, ProcessExit
 from otpy.terms.gaps import Gap
 from otpy.terms.pid import Pid, Ref
+from otpy.terms.plain import class_name
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 
@@ -266,16 +267,22 @@ def _made_enum(reader: Unpacking, items: list[Any]) -> Any:
             raise DecodeError(f"{newest(names)} is not an enum")
         if reader.shared and runs_code(kind):
             raise RunsCode
-        if is_tuple(member):
-            if not issubclass(kind, enum.Flag):
-                raise DecodeError(f"{newest(names)} is not a flag")
-            (bits,) = member
-            return kind(bits)
-        if member not in kind.__members__:
-            raise DecodeError(f"{newest(names)} has no member {shown(member):.80} on this node")
-        return kind[member]
+        if not is_tuple(member):
+            return _member(kind, member)
+        if not issubclass(kind, enum.Flag):
+            raise DecodeError(f"{newest(names)} is not a flag")
+        bits, *flags = member
+        for flag in flags:
+            bits |= _member(kind, flag).value
+        return kind(bits)
     except DecodeError as error:
         return reader.miss(error, write((tags.ENUM, oldest(str(names)), member)))
+
+
+def _member(kind: type[enum.Enum], name: Any) -> Any:
+    if name not in kind.__members__:
+        raise DecodeError(f"{class_name(kind)} has no member {shown(name):.80} on this node")
+    return kind[name]
 
 
 def _made_collection(reader: Unpacking, items: list[Any]) -> Any:
