@@ -180,7 +180,9 @@ class Roster:
         self.links = {
             name.removeprefix(NODE): id_ for name, id_ in numbers.items() if name.startswith(NODE)
         }
-        arrivals = {int(row[1].removeprefix(STORED)): row[2] for row in rows if row[0] == "crontab"}
+        arrivals: dict[int, int] = {
+            int(row[1].removeprefix(STORED)): row[2] for row in rows if row[0] == "crontab"
+        }
         schedules = {id_: one.schedules for id_, one in self.crontabs.items()}
         schedules[self.id] = self.own.schedules
         unknown = [f"{STORED}{id_}" for id_ in arrivals if id_ not in schedules]
