@@ -139,28 +139,24 @@ def test_a_deploy_of_changed_classes_and_its_roll_back(drill, form, pace, new_na
 
 
 @pytest.mark.parametrize("withdraw", ["class", "tuple"])
-@pytest.mark.parametrize("first", ["leader", "follower"])
-def test_a_deploy_whose_new_command_is_sent_at_once(drill, form, withdraw, first):
+@pytest.mark.parametrize("leader", ["a", "c"], ids=["new leader", "old leader"])
+def test_a_deploy_whose_new_command_is_sent_at_once(drill, form, withdraw, leader):
     bank = Bank(drill, form, withdraw)
-    d, leader = bank.d, bank.leader()
-    hosts = sorted(d.hosts, key=lambda host: host == leader, reverse=first == "leader")
+    d = bank.d
 
-    def until_a_withdrawal_is_sent():
-        since = time.monotonic()
+    def withdrawals(since):
+        requests = [one for one in bank.clients.requests if one.sent > since]
+        return {one.outcome for one in requests if one.host == "a" and one.number % 3 == 0}
+
+    def while_both_releases_run():
+        eventually(lambda: bank.ask(leader, "bank:lead"), PATIENT)
+        since, outcome = time.monotonic(), "answered" if leader == "a" else "refused"
         time.sleep(form.seconds)
-        eventually(
-            lambda: (
-                any(
-                    one.sent > since and one.host == hosts[0] and one.number % 3 == 0
-                    for one in bank.clients.requests
-                )
-                or (d.notices()[-1:] and d.notices()[-1].at > since)
-            ),
-            PATIENT,
-        )
+        eventually(lambda: outcome in withdrawals(since), PATIENT)
 
-    d.deploy(2, hosts, between=until_a_withdrawal_is_sent)
-    bank.clients.wait(form.answers)
+    d.deploy(2, between=while_both_releases_run)
+    since = time.monotonic()
+    eventually(lambda: "answered" in withdrawals(since), PATIENT)
     assert any(cents < 0 for _, cents in bank.audit())
 
 

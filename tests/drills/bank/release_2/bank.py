@@ -6,7 +6,7 @@
 import os
 from dataclasses import dataclass
 
-from otpy import process, ra
+from otpy import node, process, ra
 
 ACCOUNTS = 5
 TIMEOUT = 20.0  # seconds; for a busy machine
@@ -85,6 +85,13 @@ def books():
 
 def leader():
     return ra.consistent_query("bank", len).leader
+
+
+def lead():
+    """Ask for this node's member to lead; return whether it does."""
+    if leader() != node.self_():
+        ra.transfer_leadership("bank", node.self_())
+    return leader() == node.self_()
 
 
 def voters():
