@@ -220,7 +220,7 @@ def _learn_names(nodes: list[str], timeout: float) -> None:
 
 
 def start_tree(children: Any, flags: dict[str, Any]) -> Pid:
-    """Start a supervisor that lives until the node stops, and then stops in order."""
+    """Start a supervisor that lives until the node stops, and then stops gracefully."""
     node = current().node
     pid = supervisor.start_link(children, **flags)
     process.unlink(pid)

@@ -146,7 +146,7 @@ class Program:
                 raise ClusterFailed(f"{self.name} goes on, but not as it was asked: {reason}")
 
     def stop(self, timeout: float) -> None:
-        """Stop the node in order, and wait until the process ends. Raises ``ClusterFailed``."""
+        """Stop the node gracefully, and wait until the process ends. Raises ``ClusterFailed``."""
         self.ask("stop")
         if not self.await_end(timeout):
             raise ClusterFailed(f"{self.name} did not stop within {timeout} s")

@@ -267,7 +267,7 @@ class Cluster:
         """Start a supervisor on a node, as ``supervisor.start_link`` does, and return its pid.
 
         The supervisor lives as long as the node. When the node stops, the supervisor stops its
-        children in order. The strategy for a list of children defaults to "one_for_one". Raises
+        children first. The strategy for a list of children defaults to "one_for_one". Raises
         ``RemoteError`` if the supervisor does not start.
         """
         (pid,) = self.start_all(children, [node], **options)
@@ -435,7 +435,7 @@ class Cluster:
         self._gone(node)
 
     def stop(self, node: str, timeout: float = CALL_TIMEOUT) -> None:
-        """Stop a node in order: first the supervisors of ``start``, then the node itself.
+        """Stop a node gracefully: first the supervisors of ``start``, then the node itself.
 
         Raises ``ClusterFailed`` if the node still runs after ``timeout`` seconds, and
         ``BadArgument``.

@@ -37,6 +37,8 @@ class Worker(GenServer):
 
     def terminate(self, reason, state):
         record("terminated", reason=reason)
+        if os.environ.get("MISTAKE") == "crash at the stop":
+            os._exit(7)
 
 
 def children():

@@ -170,6 +170,12 @@ def test_a_node_whose_tree_gives_up_exits_and_is_started_again(drill):
     assert "the tree has ended by itself" in d.logs("a")
 
 
+def test_a_node_that_crashes_while_it_stops_is_counted(drill):
+    d = drill(shop.children, 1, env={"MISTAKE": "crash at the stop"})
+    d.stop()
+    assert d.exits == ["a@127.0.0.1 exited with 7"]
+
+
 def test_a_stop_is_graceful_a_kill_is_not_and_only_a_replaced_host_loses_its_disk(drill):
     d = drill(shop.children, env=ENV)
     assert d.call("a", shop.leave_file) is False
