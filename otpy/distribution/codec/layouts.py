@@ -338,9 +338,10 @@ class ModelLayout(Layout):
         """Set the state of an instance from ``blank``."""
         state = dict(zip(self.names, values, strict=True))
         unset, extra, private = state.pop(UNSET), state.pop(EXTRA, None), state.pop(PRIVATE, None)
-        for name in {*(extra or ())} & {*state}:  # the writer's class did not declare it yet
-            state[name] = (extra or {}).pop(name)
-            unset = tuple(other for other in unset if other != name)
+        for name in self.fields if extra else ():
+            if name in extra:  # the writer's class did not declare it yet
+                state[name] = extra.pop(name)
+                unset = tuple(other for other in unset if other != name)
         object.__setattr__(blank, "__dict__", state)
         object.__setattr__(blank, "__pydantic_fields_set__", {*state, *(extra or ())} - {*unset})
         if self.kind.__pydantic_root_model__:

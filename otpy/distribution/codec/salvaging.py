@@ -25,9 +25,8 @@ class Salvaging(Unpacking):
     def unpack(self, value: Any) -> Any:
         made = _or_missing(self._unpack, value)
         gap = None if type_of(made) in (list, tuple) else missing_in([made])
-        if gap is None or (
-            gap is made and hasattr(gap, "read_again")
-        ):  # as ``instance`` has made it
+        is_instance = gap is made and hasattr(gap, "read_again")  # as ``instance`` has made it
+        if gap is None or is_instance:
             return made
         whole = Missing(DecodeError(gap.why))
         whole.read_again = partial(self.unpack, value)
