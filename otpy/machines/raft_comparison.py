@@ -8,6 +8,10 @@
 | the leader's, and no majority has one state            | "differs"  | only one state may answer |
 
 States whose classes have different fields are not compared.
+
+A member that has stopped for its state is a *suspect* after a restart, because the answers came
+from another state. Its digest counts against no member that is not a suspect, even if it leads or
+other suspects agree with it. It is cleared when it has the state of such a member.
 """
 
 from collections import Counter
@@ -25,6 +29,7 @@ class Digest(msgspec.Struct, frozen=True, array_like=True):
     content: bytes | int
     classes: bytes = b""
     code: bytes = b""
+    suspect: bool = False
 
 
 class Comparison:
@@ -49,6 +54,10 @@ class Comparison:
         if own is None:
             return None
         alike = {name: one for name, one in self.digests.items() if one.classes == own.classes}
+        if own.suspect and (witness := self.witness(me, leader)) is not None:
+            return None if witness.content == own.content else "differs"
+        if not own.suspect:
+            alike = {name: one for name, one in alike.items() if not one.suspect}
         leaders = own if leader is None else alike.get(leader, own)
         if leaders.code == own.code:
             contents = Counter(one.content for one in alike.values() if one.code == own.code)
@@ -58,3 +67,9 @@ class Comparison:
             if not complete:
                 return None
         return None if leaders.content == own.content else "differs"
+
+    def witness(self, me: str, leader: str | None) -> Digest | None:
+        """Return the digest that a suspect has to match: if possible that of the leader."""
+        classes = self.digests[me].classes
+        ranked = sorted(self.digests.items(), key=lambda item: item[0] != leader)
+        return next((one for _, one in ranked if one.classes == classes and not one.suspect), None)

@@ -51,6 +51,17 @@ BUSY_BATCH = 64  # entries that a follower gets together only in a busy cluster
 SLOW_DIGEST = 0.1  # seconds; such a state is compared in a quiet cluster and at snapshots only
 LARGE_STATE = 8 << 20  # bytes of a snapshot from which on that is expected
 
+# The causes of states that differ.
+NOT_DETERMINISTIC = (
+    "Either its machine is not deterministic (random numbers, a clock, the order of a set?), or it "
+    "was changed without a new version"
+)
+OTHER_CODE = "A member runs other code without a new version of the machine. Install that code"
+SPLIT_OBJECTS = (
+    ". Or the state held one object in two places while the cluster had the format of otpy 0.2, in "
+    "which each restart makes two objects of it; a restart does not repair that"
+)
+
 
 class Status(msgspec.Struct, frozen=True):
     """The knowledge and the wishes of a member. A later release may add fields."""
@@ -114,6 +125,7 @@ class Agreement:
         "retry_at",
         "statuses",
         "stopped",
+        "suspect",
         "term",
         "timer",
         "tries",
@@ -136,6 +148,7 @@ class Agreement:
         self.stopped = ""  # why the member applies nothing
         self.tries = 0  # of a stopped member, to hand leadership over or to get a copy
         self.comparison = Comparison()
+        self.suspect = applying.checkpoints.is_suspect(applying.cluster)
         self.compared = 0  # the last entry after which the leader has begun a comparison
         self.compare_index = 0  # the entry after which a follower has to compare
         self.digest_cost = 0.0
@@ -469,7 +482,9 @@ class Agreement:
             self.compared, self.compare_at = replicated.index, now + COMPARE_INTERVAL
             return
         due, quiet_at = self.compare_at, applying.progress_at + QUIET_AFTER
-        if self.digest_cost <= SLOW_DIGEST and len(replicated.saved) <= LARGE_STATE:
+        if self.suspect:
+            pass  # it answers from a state that may be wrong, so it does not wait for a lull
+        elif self.digest_cost <= SLOW_DIGEST and len(replicated.saved) <= LARGE_STATE:
             due = max(due, min(quiet_at, max(due, self.led_since) + BUSY_INTERVAL))
         elif not anyway:
             due = max(due, applying.progress_at + 5 * QUIET_AFTER)
@@ -495,7 +510,7 @@ class Agreement:
         finally:
             self.digest_cost = self.node.clock.now() - began
         applying.report_unstorable(None)
-        digest = Digest(replicated.index, content, classes, self.code)
+        digest = Digest(replicated.index, content, classes, self.code, self.suspect)
         self.send(None, digest=digest)
         self.comparison.add(self.node.name, digest)
         self.judge_at = self.node.clock.now() + STATUS_TIMEOUT + 2 * self.digest_cost
@@ -530,20 +545,32 @@ class Agreement:
         self.wake(self.judge_at)
         leader = applying.leader if applying.replicated.format == 2 else None
         finding = comparison.finding(me, leader, members.majority, complete)
-        if finding is None or applying.diverged:
+        if applying.diverged or me not in comparison.digests:
+            return
+        if finding is None:
+            if comparison.digests[me].suspect and comparison.witness(me, leader) is not None:
+                self.set_suspect(False)
             return
         whose = "the leader" if finding == "differs" else "a majority"
+        if comparison.digests[me].suspect:
+            whose = "another member, as it did before the restart"
+        self.set_suspect(True)
         same = all(one.code == comparison.digests[me].code for one in comparison.digests.values())
-        cause = (
-            "so its machine is not deterministic (random numbers, a clock, the order of a set?) or "
-            "was changed without a new version"
-            if same
-            else "which runs other code without a new version of the machine. Install that code"
-        )
+        cause = NOT_DETERMINISTIC if same else OTHER_CODE
+        if applying.origin.format == 1:
+            cause += SPLIT_OBJECTS
         applying.diverge(
             comparison.index,
-            f"its state differs from that of {whose}, {cause}. The latest command that failed "
+            f"its state differs from that of {whose}. {cause}. The latest command that failed "
             f"here: {applying.activity.failed}",
         )
         if finding == "outvoted":
             gen_server.cast(applying.member, Outvoted(comparison.index))
+
+    def set_suspect(self, suspect: bool) -> None:
+        """Note whether the own state has differed, so that the member knows it after a restart."""
+        applying, self.suspect = self.applying, suspect
+        try:
+            applying.checkpoints.set_suspect(applying.cluster, suspect)
+        except OSError as error:
+            LOG.warning("%s: the result of a comparison is not stored: %s", applying.cluster, error)

@@ -34,6 +34,7 @@ from otpy.distribution.codec import (
     decode_exact,
     encode_released,
     encode_stored,
+    shares_objects,
 )
 from otpy.machines.raft_commands import BOOKKEEPING, Command, read_command, read_verdict
 from otpy.machines.raft_log import Log, Snapshot
@@ -393,6 +394,7 @@ class Applying:
         self.cluster, self.member, self.origin = setup.cluster, setup.member, setup.origin
         self.node = current().node
         self.activity = setup.activity
+        self.uid, self.checkpoints = setup.uid, setup.checkpoints
         stopped_problem(self.node, self.cluster).clear()
         with self.reporting_old_code(0):
             self.replicated = Replicated(
@@ -430,7 +432,6 @@ class Applying:
         self.replayed = setup.replayed
         self.members = setup.snapshot.members  # as of the last applied entry
         self.addresses = setup.addresses
-        self.uid, self.checkpoints = setup.uid, setup.checkpoints
         self.covered = 0  # the last entry that a snapshot or checkpoint covers
         self.copies: set[type[MachineEffect]] = set()  # copies of the state that the machine wants
         self.cursor = 0  # the greatest index of a ``ReleaseCursor``
@@ -504,6 +505,7 @@ class Applying:
             self.replicated.load(snapshot.data)
         else:
             self.replicated.begin(decode_exact(self.origin.config))
+            self.report_shared()
         self.verdicts.received = max(self.verdicts.received, snapshot.index)
         self.verdicts.forget_until(snapshot.index)
         self.term, self.weight, self.members = snapshot.term, 0, snapshot.members
@@ -896,7 +898,21 @@ class Applying:
             self.report_unstorable(error)
             return None
         self.report_unstorable(None)
+        self.report_shared()
         return data
+
+    def report_shared(self) -> None:
+        """Report it if the copy that was just made has two objects where the state has one."""
+        problem = Problem(self.node, LOG, "raft_shared_objects", self.cluster)
+        if self.replicated.format == 1 and shares_objects(self.replicated.state):
+            problem.report(
+                f"The state of the Raft cluster {self.cluster!r} holds one object in several "
+                "places. As long as a member runs otpy 0.2, a restart makes separate objects of "
+                "it, so the members' states may come to differ. Upgrade all members, and then "
+                "call ra.replace_member for each that stops"
+            )
+        else:
+            problem.clear()
 
     def report_unstorable(self, error: Exception | None) -> None:
         """Report that the state cannot be encoded; without an error, that it can."""

@@ -3,6 +3,8 @@
 A checkpoint replaces nothing. One that a power cut has torn, or that is damaged, is not used, and
 the member applies the log instead. So no checkpoint is synced.
 
+The same store has the mark of a member that has stopped because its state differs.
+
 There are two stores, as for the log: files, and their twin in memory for tests.
 """
 
@@ -21,6 +23,7 @@ from otpy.runtime.logger import logger
 LOG = logger("otpy.ra")
 HEADER = b"otpy raft checkpoint 1\n"
 MAX_CHECKPOINTS = 10  # checkpoints of a member whose machine keeps its log
+SUSPECT = "\0suspect"  # follows the name of a cluster in that of its mark, an empty checkpoint
 _content = msgspec.msgpack.Decoder(tuple[str, int, int, bytes, bytes])
 
 
@@ -73,6 +76,19 @@ class Checkpoints(ABC):
         for index in self.indexes(cluster):
             if most is None or index <= most:
                 self.remove(cluster, index)
+        if most is None:
+            self.set_suspect(cluster, False)
+
+    def is_suspect(self, cluster: str) -> bool:
+        """Return whether a member has stopped for its state, and has not matched another since."""
+        return bool(self.indexes(cluster + SUSPECT))
+
+    def set_suspect(self, cluster: str, suspect: bool) -> None:
+        """Set or remove the mark that ``is_suspect`` reads. Raises ``OSError``."""
+        if suspect:
+            self.write(cluster + SUSPECT, b"", 0)
+        elif self.is_suspect(cluster):
+            self.remove(cluster + SUSPECT, 0)
 
 
 def _read(data: bytes, uid: str) -> Snapshot | None:

@@ -53,3 +53,21 @@ def test_rbet_23_the_leader_a_and_its_followers_compare_states(contents, codes, 
         comparison.add(name, Digest(7, content.encode(), fields.encode(), code.encode()))
     comparison.add("c", Digest(6, b"late"))
     assert [comparison.finding(name, "a", 2, True) for name in "abc"[: len(codes)]] == findings
+
+
+@pytest.mark.parametrize(
+    ("contents", "suspects", "findings"),
+    [
+        ("xyz", "ac", ["differs", None, "differs"]),
+        ("xyy", "bc", [None, "differs", "differs"]),
+        ("xxy", "ab", ["differs", "differs", None]),
+        ("xxx", "ab", [None, None, None]),
+        ("xyy", "c", [None, "differs", "differs"]),
+        ("xyz", "abc", [None, "differs", "differs"]),
+    ],
+)
+def test_members_that_have_differed_count_against_no_other(contents, suspects, findings):
+    comparison = Comparison()
+    for name, content in zip("abc", contents, strict=True):
+        comparison.add(name, Digest(7, content.encode(), suspect=name in suspects))
+    assert [comparison.finding(name, "a", 2, True) for name in "abc"] == findings

@@ -240,6 +240,63 @@ def test_a_majority_that_ignores_a_new_command_does_not_outvote_the_leader(nodes
     nodes.run("b", ra.stop_server, "counter")
     nodes.run("b", ra.restart_server, "counter")
     has(nodes, "b", ["ignored"])
+    eventually(lambda: not nodes.store(nodes.name("b")).checkpoints.is_suspect("counter"))
+    assert nodes.store(nodes.name("c")).checkpoints.is_suspect("counter")
+
+
+def restart(nodes, short):
+    nodes.run(short, ra.stop_server, "counter")
+    nodes.run(short, ra.restart_server, "counter")
+
+
+def test_a_member_that_has_differed_stops_nobody_when_it_restarts_and_leads(nodes, monkeypatch):
+    bank(nodes)
+    nodes.add("random")
+    answered = nodes.value()
+    eventually(lambda: stopped(nodes, "b") and stopped(nodes, "c"))
+    assert "otpy 0.2" not in stopped(nodes, "c")
+    with monkeypatch.context() as patch:
+        patch.setattr(_agreement.Agreement, "compare_if_due", lambda *args, **options: None)
+        restart(nodes, "c")
+        nodes.run("a", ra.transfer_leadership, "counter", nodes.name("c"))
+        eventually(lambda: applying(nodes, "c").leads)
+    assert "as it did before the restart" in eventually(lambda: stopped(nodes, "c"))
+    eventually(lambda: nodes.leader() == "a")
+    assert not stopped(nodes, "a")
+    assert nodes.value() == answered
+
+
+class Shared(ra.Machine):
+    def init(self, config):
+        both = []
+        return both, both
+
+    def apply(self, meta, command, state):
+        state[0].append(command)
+        return state, None
+
+
+def test_an_object_that_format_1_splits_is_reported_and_named_as_the_cause(nodes, monkeypatch):
+    def warned(short):
+        return "raft_shared_objects" in [one["kind"] for one in nodes[short].problems.current()]
+
+    with monkeypatch.context() as patch:
+        patch.setattr(_formats, "is_current", lambda node, name: False)
+        patch.setattr(_agreement.Agreement, "upgrade", lambda self: None)
+        nodes.run("a", ra.start_cluster, "counter", Shared, nodes.names())
+        eventually(lambda: all(map(warned, "abc")))
+        for number, short in enumerate("bc"):
+            nodes.add(number)
+            nodes.value(short)
+            restart(nodes, short)
+        nodes.add(2)
+    nodes.run("a", process.send, nodes["a"].own(Members).table["counter"].applier, "check")
+    eventually(lambda: all("one object in two places" in stopped(nodes, one) for one in "bc"))
+    assert not warned("a")
+    for short in "bc":
+        nodes.run("a", ra.replace_member, "counter", nodes.name(short))
+        has(nodes, short, ([0, 1, 2], [0, 1, 2]))
+        assert not nodes.store(nodes.name(short)).checkpoints.is_suspect("counter")
 
 
 def compared(nodes):
