@@ -26,6 +26,13 @@ MOVED: tuple[tuple[str, str, str], ...] = (
     ("otpy.cron.entry", "otpy.cron.callables", "Call"),
     ("otpy.cron.scheduler", "otpy.cron.options", "CronOptions"),
     ("otpy.cron.scheduler", "otpy.cron.slot", "Slot SlotLost"),
+    (
+        "otpy.ra._applier",
+        "otpy.ra._answers",
+        "Applied Rejected cast_if_connected send_if_connected",
+    ),
+    ("otpy.ra._applier", "otpy.ra._applier_messages", "AuxCommand"),
+    ("otpy.ra._applier", "otpy.ra._effects", "MachineEvent"),
     ("otpy.runtime.belongings", "otpy.runtime.resources", "controlling_process disown own"),
     ("otpy.runtime.dictionary", "otpy.runtime.process", "delete get get_keys put"),
     ("otpy.runtime.info", "otpy.runtime.process", "alive info list_"),

@@ -48,18 +48,14 @@ from otpy.machines.replicated import (
     Timer,
 )
 from otpy.ra._addresses import SERVER
-from otpy.ra._applier import Applied, AuxCommand, FailCommand, MachineEvent, Rejected
+from otpy.ra._answers import Applied, Rejected
+from otpy.ra._applier_messages import AuxCommand, FailCommand
 from otpy.ra._changes import Changes
+from otpy.ra._effects import MachineEvent
 from otpy.ra._election import Elections, Raft
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError, RaftStoreError
 from otpy.ra._formats import for_earlier_release, is_current, write_origin
-from otpy.ra._founding import (
-    ClusterSpec,
-    Joining,
-    check_cluster,
-    check_nodes,
-    found_cluster,
-)
+from otpy.ra._founding import ClusterSpec, Joining, check_cluster, check_nodes, found_cluster
 from otpy.ra._member import (
     Ask,
     GoOnAlone,

@@ -505,11 +505,11 @@ class Agreement:
         try:
             classes, content = fingerprint((replicated.version, replicated.state))
         except (NotSendable, DecodeError) as error:
-            applying.report_unstorable(error)
+            applying.copies.report_unstorable(error)
             return
         finally:
             self.digest_cost = self.node.clock.now() - began
-        applying.report_unstorable(None)
+        applying.copies.report_unstorable(None)
         digest = Digest(replicated.index, content, classes, self.code, self.suspect)
         self.send(None, digest=digest)
         self.comparison.add(self.node.name, digest)

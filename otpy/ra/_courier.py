@@ -20,7 +20,7 @@ from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok
 from otpy.distribution.codec import MIN_SEPARATE_BYTES, decode
 from otpy.machines.raft_messages import pack
-from otpy.ra._applier import read_answers
+from otpy.ra._answers import read_answers
 from otpy.ra._member import Carried, Parcel, Propose
 from otpy.runtime._current import current
 from otpy.runtime.delivery import answer

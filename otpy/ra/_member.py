@@ -50,29 +50,20 @@ from otpy.machines.raft_state import (
     Write,
 )
 from otpy.ra import _events, _health
+from otpy.ra._activity import Activity
 from otpy.ra._addresses import Addresses
 from otpy.ra._agreement import HandOver, Outvoted
-from otpy.ra._applier import (
-    EOL,
-    NOTHING,
-    Activity,
-    Answers,
-    Applier,
+from otpy.ra._answers import NOTHING, Answers, Caller, Piped, Posted, Rejected, send_if_connected
+from otpy.ra._applier import EOL, Applier, Setup, end
+from otpy.ra._applier_messages import (
     AuxCommand,
     Batch,
-    Caller,
     Event,
     FailCommand,
     Lead,
-    Piped,
-    Posted,
     Query,
     ReadEntries,
-    Rejected,
-    Setup,
     Taken,
-    end,
-    send_if_connected,
 )
 from otpy.ra._code_digest import code_digest
 from otpy.ra._disk import Disk, StoreFailed, WriteRequest

@@ -17,7 +17,7 @@ from otpy.behaviours import gen_server
 from otpy.cluster import node
 from otpy.distribution.codec import MIN_SEPARATE_BYTES, DecodeError, decode, encode_stored
 from otpy.machines.raft_messages import pack
-from otpy.ra._applier import read_reply
+from otpy.ra._answers import read_reply
 from otpy.ra._courier import Couriers
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError
 from otpy.ra._formats import REFUSED, for_earlier_release, is_current

@@ -1,0 +1,170 @@
+"""The answers to commands and queries, for each kind of caller."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from otpy.behaviours import gen_server
+from otpy.distribution.codec import PLAIN, DecodeError, decode, encode_released, encode_stored
+from otpy.machines.raft_messages import pack
+from otpy.machines.replicated import Failure, Outcome
+from otpy.ra._backlog import Backlog
+from otpy.ra._formats import for_earlier_release, is_current
+from otpy.runtime import process
+from otpy.runtime._current import current
+from otpy.runtime.logger import logger
+from otpy.runtime.process_state import From
+from otpy.terms.errors import NotSendable
+from otpy.terms.names import At
+from otpy.terms.pid import Pid
+
+LOG = logger("otpy.ra")
+
+
+@dataclass(frozen=True, slots=True)
+class Applied:
+    """Notify a process of the results of its pipelined commands, in the order of application.
+
+    ``replies`` has pairs of a correlation and the reply.
+    """
+
+    leader: str | None
+    replies: tuple[tuple[Any, Any], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Rejected:
+    """Notify a process that its pipelined command was not taken; ``leader`` is a better address.
+
+    ``why`` is "not_leader", "disk_full", or "lost" if the command may still be applied.
+    """
+
+    why: str
+    leader: str | None
+    correlation: Any
+
+
+read_reply: Callable[[bytes], tuple[str | None, bytes]] = msgspec.msgpack.Decoder(
+    tuple[str | None, bytes]
+).decode
+
+
+class Piped(msgspec.Struct):
+    """The sender of a pipelined command."""
+
+    pid: Pid
+    correlation: Any
+
+
+class Posted(msgspec.Struct, gc=False):
+    """The sender of a command that a courier has brought: see ``_courier.py``."""
+
+    courier: Pid
+    tag: int
+
+
+Caller = From | Piped | Posted
+Answers = list[tuple[int, str, bytes]]  # tags, each with what happened and the encoded reply
+Replies = dict[Pid, list[tuple[Any, Any]]]  # to pipelined commands: correlations and replies
+read_answers: Callable[[bytes], tuple[str | None, Answers]] = msgspec.msgpack.Decoder(
+    tuple[str | None, Answers]
+).decode
+NOTHING = encode_released(None)
+
+
+def send_if_connected(to: Any, message: Any) -> None:
+    """Send a message, unless the node of its receiver is not connected."""
+    process.send(to, message, noconnect=True)
+
+
+def cast_if_connected(to: Any, message: Any) -> None:
+    """Cast a message, unless the node of its receiver is not connected."""
+    node = current().node
+    if not isinstance(to, (Pid, At)) or node.is_here(to) or to.node in node.peers:
+        gen_server.cast(to, message)
+
+
+def own_copy(value: Any) -> Any:
+    """Return a value that later commands cannot change, as another node would get it."""
+    if type(value) in PLAIN:
+        return value
+    try:
+        return decode(encode_stored(value))
+    except (NotSendable, DecodeError):
+        return value  # only a process of this node can get it
+
+
+def answer_of(reply: Any) -> tuple[str, Any]:
+    """Return what happened to a command, and the reply or error."""
+    if isinstance(reply, Failure):
+        return "unknown" if reply.unknown else "failed", reply.error
+    return "ok", reply
+
+
+class Answering:
+    """The part of an applier that sends answers. ``leader`` goes with each of them."""
+
+    __slots__ = ("backlog", "cluster", "leader", "node")
+
+    def __init__(self, cluster: str, backlog: Backlog) -> None:
+        self.cluster, self.backlog, self.node = cluster, backlog, current().node
+        self.leader: str | None = None
+
+    def answer_command(
+        self, caller: Caller, outcome: Outcome, posted: dict[Pid, Answers], piped: Replies
+    ) -> bool:
+        """Answer a caller, or add the answer to those that leave together.
+
+        Returns False if the caller wants no answer.
+        """
+        if isinstance(caller, Posted):
+            if outcome.data:
+                posted[caller.courier].append((caller.tag, "ok", outcome.data))
+            else:
+                what, value = answer_of(outcome.reply)
+                posted[caller.courier].append((caller.tag, what, encode_released(value)))
+        elif isinstance(caller, From):
+            if data := outcome.data:
+                if not is_current(self.node, caller.pid.node):
+                    data = for_earlier_release(data)
+                self.reply(caller, pack((self.leader, data)))
+            else:
+                self.answer(caller, outcome.reply)
+        elif caller.correlation is None:
+            return False
+        else:
+            piped.setdefault(caller.pid, []).append((caller.correlation, own_copy(outcome.reply)))
+        return True
+
+    def post(self, posted: dict[Pid, Answers]) -> None:
+        """Send couriers the answers that leave together."""
+        for courier, answers in posted.items():
+            if not is_current(self.node, courier.node):
+                answers = [(tag, what, for_earlier_release(data)) for tag, what, data in answers]
+            self.backlog.send(
+                courier.node, send_if_connected, courier, pack((self.leader, answers))
+            )
+
+    def answer(self, caller: From, reply: Any) -> None:
+        """Answer the caller of a command."""
+        self.reply(caller, (*answer_of(reply), self.leader))
+
+    def reply(self, caller: From, answer: Any) -> None:
+        """Answer a call, without waiting for a busy node."""
+        self.backlog.send(caller.pid.node, self.reply_now, caller, answer)
+
+    def reply_now(self, caller: From, answer: Any) -> None:
+        """Answer a call, with an error if the answer cannot be sent."""
+        try:
+            gen_server.reply(caller, answer)
+        except NotSendable as error:
+            gen_server.reply(caller, ("failed", str(error), self.leader))
+
+    def notify(self, pid: Pid, message: Applied) -> None:
+        """Send the results of pipelined commands."""
+        try:
+            self.backlog.send(pid.node, send_if_connected, pid, message)
+        except NotSendable as error:
+            LOG.error("%s: the replies for %r cannot be sent: %s", self.cluster, pid, error)

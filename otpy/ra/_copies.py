@@ -1,0 +1,147 @@
+"""The snapshots and checkpoints that an applier takes of its state."""
+
+import logging
+import zlib
+from typing import TYPE_CHECKING
+
+from otpy.behaviours import gen_server
+from otpy.distribution.codec import shares_objects
+from otpy.machines.raft_log import Snapshot
+from otpy.machines.replicated import Checkpoint, MachineEffect, ReleaseCursor
+from otpy.ra._applier_messages import Taken
+from otpy.ra._checkpoints import MAX_CHECKPOINTS
+from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
+from otpy.terms.texts import text_of
+
+if TYPE_CHECKING:
+    from otpy.ra._applier import Applying
+
+LOG = logger("otpy.ra")
+
+
+class Copies:
+    """The part of an applier that copies the state."""
+
+    __slots__ = (
+        "applying",
+        "checkpoints",
+        "cluster",
+        "covered",
+        "cursor",
+        "node",
+        "replicated",
+        "uid",
+        "wanted",
+        "weight",
+    )
+
+    def __init__(self, applying: "Applying") -> None:
+        self.applying, self.replicated, self.node = applying, applying.replicated, applying.node
+        self.cluster, self.uid = applying.cluster, applying.uid
+        self.checkpoints = applying.checkpoints
+        self.covered = 0  # the last entry that a snapshot or checkpoint covers
+        self.weight = 0  # bytes of the commands since the last copy
+        self.wanted: set[type[MachineEffect]] = set()  # the copies that the machine has asked for
+        self.cursor = 0  # the greatest index of a ``ReleaseCursor``
+
+    def copy_state(self, compare: bool = False) -> None:
+        """Take a snapshot, or a checkpoint if the machine keeps its log.
+
+        ``compare``: all members do so at the same index, and compare what they have.
+        """
+        keeps_log = self.replicated.machine.keeps_log
+        data = self.take_checkpoint() if keeps_log else self.take_snapshot()
+        if compare and self.replicated.format == 2:
+            self.applying.agreement.compare_if_due(self.node.clock.now(), anyway=True)
+        elif compare and data is not None:
+            self.applying.agreement.share_checksum(self.replicated.index, zlib.crc32(data))
+
+    def copy_as_wanted(self) -> None:
+        """Take the copies that the machine has asked for, one for many requests."""
+        if ReleaseCursor in self.wanted:
+            self.take_snapshot()
+        elif Checkpoint in self.wanted:
+            self.take_checkpoint()
+        self.wanted.clear()
+        if self.cursor:
+            self.release(self.cursor)
+            self.cursor = 0
+
+    def saved(self) -> bytes | None:
+        """Return a copy of everything; None if it cannot be encoded, or is not to be kept."""
+        self.weight = 0
+        if self.applying.diverged or self.applying.unread is not None:
+            return None
+        try:
+            data = self.replicated.save()
+        except Exception as error:  # noqa: BLE001 - the class of a value may raise anything
+            self.report_unstorable(error)
+            return None
+        self.report_unstorable(None)
+        self.report_shared()
+        return data
+
+    def report_shared(self) -> None:
+        """Report it if the copy that was just made has two objects where the state has one."""
+        problem = Problem(self.node, LOG, "raft_shared_objects", self.cluster)
+        if self.replicated.format == 1 and shares_objects(self.replicated.state):
+            problem.report(
+                f"The state of the Raft cluster {self.cluster!r} holds one object in several "
+                "places. As long as a member runs otpy 0.2, a restart makes separate objects of "
+                "it, so the members' states may come to differ. Upgrade all members, and then "
+                "call ra.replace_member for each that stops"
+            )
+        else:
+            problem.clear()
+
+    def report_unstorable(self, error: Exception | None) -> None:
+        """Report that the state cannot be encoded; without an error, that it can."""
+        problem = Problem(self.node, LOG, "raft_unstorable", self.cluster)
+        if error is None:
+            problem.clear()
+        else:
+            problem.report(
+                f"{self.cluster}: the state after the entry {self.replicated.index} cannot be "
+                f"stored, so the log grows: {text_of(error)}",
+                logging.ERROR,
+            )
+
+    def take_snapshot(self) -> bytes | None:
+        """Give the member a copy of the state, which replaces the log up to here."""
+        data = self.saved()
+        if data is not None:
+            self.covered = self.replicated.index
+            gen_server.cast(self.applying.member, Taken(self.covered, data))
+            self.forget(self.covered)
+        return data
+
+    def take_checkpoint(self, again: bool = False) -> bytes | None:
+        """Write a copy of the state beside the log; ``again``: even if there is one already."""
+        index = self.replicated.index
+        if index <= self.covered and not again:
+            return None
+        data = self.saved()
+        if data is not None:
+            one = Snapshot(index, self.applying.term, self.applying.members, data)
+            most = MAX_CHECKPOINTS if self.replicated.machine.keeps_log else 1
+            try:
+                self.checkpoints.keep(self.cluster, self.uid, one, most)
+                self.covered = index
+            except OSError as error:  # a full disk: the log has it all
+                LOG.warning("%s: no checkpoint at %d: %s", self.cluster, index, error)
+        return data
+
+    def release(self, cursor: int) -> None:
+        """Make the latest checkpoint up to an index the snapshot."""
+        found = self.checkpoints.latest(self.cluster, self.uid, cursor)
+        if found is not None:
+            gen_server.cast(self.applying.member, Taken(found.index, found.data))
+            self.forget(found.index)
+
+    def forget(self, index: int) -> None:
+        """Remove the checkpoints that a snapshot replaces."""
+        try:
+            self.checkpoints.forget(self.cluster, index)
+        except OSError as error:
+            LOG.warning("%s: a checkpoint remains: %s", self.cluster, error)
