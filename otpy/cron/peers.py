@@ -18,6 +18,7 @@ from otpy.terms.pid import Pid
 
 LOG = logger("otpy.cron")
 ANSWER = "peer_entries"
+LEAVING = ("draining", "stopping")
 
 # Seconds.
 ASK_INTERVAL = 30.0  # between two questions to a node; it doubles while all is well
@@ -78,6 +79,8 @@ def _ask(asker: Pid, other: str) -> None:
     options = {"kind": "cron", "most": MAX_ENTRIES}
     try:
         items = erpc.call(other, answer, "names", options, timeout=ASK_TIMEOUT).get("items", [])
+        if items and erpc.call(other, answer, "node", {}, timeout=ASK_TIMEOUT)["state"] in LEAVING:
+            items = []  # a node that stops leaves its ledger before it disconnects
     except OtpyError:  # it has gone, or is of a version without cron
         return
     process.send(asker, (ANSWER, other, [one["name"] for one in items if not one.get("silent")]))
