@@ -349,9 +349,10 @@ class Hosts(Cluster):
     def problems(self) -> list[str]:
         """Run ``otpy ls``; return the problems that it shows, or its complaint."""
         done = self.otpy("ls", "--json", "--timeout", str(LS_TIMEOUT))
-        if not done.stdout:
+        listed: dict[str, Any] = json.loads(done.stdout or "{}")
+        if "warnings" not in listed:  # it has found no node
             return [done.stderr.strip()]
         return [
             " ".join(filter(None, (one["node"], one.get("name"), one["text"])))
-            for one in json.loads(done.stdout)["warnings"]
+            for one in listed["warnings"]
         ]

@@ -78,6 +78,17 @@ def test_the_witness_reads_otpy_ls_during_a_stall(drill):
     tally.check(named="^a@127.0.0.1 ")
 
 
+def test_otpy_ls_says_so_while_all_nodes_are_down(drill):
+    d = drill(no_children, 1)
+    d.stop()
+    (problem,) = d.problems()
+    assert "no node" in problem
+
+
+def no_children():
+    return []
+
+
 def test_recorded_work_is_counted(drill):
     d = drill(shop.children, 2, env=ENV)
     jobs = d.watch("job")
