@@ -5,7 +5,7 @@ They exchange one kind of message, the ``Status``, and only when there is a reas
 | subject                         | rules                                                          |
 |---------------------------------|----------------------------------------------------------------|
 | the results of commands         | ``machines/raft_verdicts.py``                                  |
-| the comparison of states        | ``machines/raft_comparison.py``                                |
+| the comparison of states        | ``machines/raft_comparison.py``, ``_state_checks.py``          |
 | format 2, versions of a machine | the leader puts them in force when every member has them       |
 
 A member that cannot apply the next entry *stops*: it reports why, and refuses queries. It still
@@ -14,26 +14,23 @@ votes and stores the log, so the others go on. It tries again, and it hands lead
 
 import logging
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from otpy.behaviours import gen_server
-from otpy.distribution.codec import DecodeError, fingerprint
 from otpy.machines.raft_commands import marked
-from otpy.machines.raft_comparison import Comparison, Digest
+from otpy.machines.raft_comparison import Digest
 from otpy.machines.raft_messages import pack
 from otpy.machines.replicated import Raised
+from otpy.ra._alarm import Alarm
+from otpy.ra._applier_messages import HandOver
 from otpy.ra._formats import is_current
 from otpy.runtime import process
-from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem
-from otpy.terms.errors import NotSendable
 from otpy.terms.names import At
-from otpy.terms.pid import Ref
 
 if TYPE_CHECKING:
     from otpy.ra._applier import Applying
@@ -43,24 +40,9 @@ ASK_INTERVAL = 0.05  # seconds between two questions for the settled index, unle
 STATUS_TIMEOUT = 0.5  # seconds for which a status of another member is waited for
 RETRY_INTERVAL = 1.0  # seconds after which a stopped member tries again, at least
 COPY_AFTER = 10.0  # seconds after which a stopped member asks for the leader's state, at least
-COMPARE_INTERVAL = 0.5  # seconds between two comparisons of states, at least
 PAUSE_FACTOR = 50  # a comparison or a retry is followed by a pause this many times as long
-BUSY_INTERVAL = 2.0  # seconds that are added to this while commands arrive
 QUIET_AFTER = 0.2  # seconds without a command after which a cluster is quiet
 BUSY_BATCH = 64  # entries that a follower gets together only in a busy cluster
-SLOW_DIGEST = 0.1  # seconds; such a state is compared in a quiet cluster and at snapshots only
-LARGE_STATE = 8 << 20  # bytes of a snapshot from which on that is expected
-
-# The causes of states that differ.
-NOT_DETERMINISTIC = (
-    "Either its machine is not deterministic (random numbers, a clock, the order of a set?), or it "
-    "was changed without a new version"
-)
-OTHER_CODE = "A member runs other code without a new version of the machine. Install that code"
-SPLIT_OBJECTS = (
-    ". Or the state held one object in two places while the cluster had the format of otpy 0.2, in "
-    "which each restart makes two objects of it; a restart does not repair that"
-)
 
 
 class Status(msgspec.Struct, frozen=True):
@@ -81,20 +63,6 @@ class Status(msgspec.Struct, frozen=True):
 read_status = msgspec.msgpack.Decoder(Status).decode
 
 
-@dataclass(frozen=True, slots=True)
-class HandOver:
-    """Ask the own member to make another one the leader."""
-
-    to: str
-
-
-@dataclass(frozen=True, slots=True)
-class Outvoted:
-    """Ask the own member to end, because a majority has another state after this entry."""
-
-    index: int
-
-
 def stopped_problem(node: Node, cluster: str) -> Problem:
     """Return the problem of a member that applies no commands. It outlives the member."""
     return Problem(node, LOG, "raft_stopped", cluster, outlives=True)
@@ -104,20 +72,15 @@ class Agreement:
     """The part of an applier that deals with the other members."""
 
     __slots__ = (
+        "alarm",
         "applying",
         "asked",
         "asked_at",
         "code",
-        "compare_at",
-        "compare_index",
-        "compared",
-        "comparison",
         "copy_after",
         "copy_at",
         "deciding",
-        "digest_cost",
         "hand_over_at",
-        "judge_at",
         "led_since",
         "node",
         "proposed",
@@ -125,9 +88,7 @@ class Agreement:
         "retry_at",
         "statuses",
         "stopped",
-        "suspect",
         "term",
-        "timer",
         "tries",
         "verdicts",
         "version",
@@ -147,35 +108,18 @@ class Agreement:
         self.raised: tuple[int, int, Raised] | None = None  # the next entry, with its term
         self.stopped = ""  # why the member applies nothing
         self.tries = 0  # of a stopped member, to hand leadership over or to get a copy
-        self.comparison = Comparison()
-        self.suspect = applying.checkpoints.is_suspect(applying.cluster)
-        self.compared = 0  # the last entry after which the leader has begun a comparison
-        self.compare_index = 0  # the entry after which a follower has to compare
-        self.digest_cost = 0.0
         self.copy_after = COPY_AFTER
         self.asked: int = 0  # the entry about which a follower has asked last
-        self.timer: tuple[float, Ref] | None = None
-        self.asked_at = self.hand_over_at = self.compare_at = float("-inf")
-        self.retry_at = self.copy_at = self.judge_at = float("inf")
+        self.alarm = Alarm("check", least=0.001)
+        self.asked_at = self.hand_over_at = float("-inf")
+        self.retry_at = self.copy_at = float("inf")
 
     # Time.
 
-    def wake(self, at: float) -> None:
-        """See to it that ``check`` is called at a time, or earlier."""
-        if self.timer is not None:
-            if self.timer[0] <= at:
-                return
-            process.cancel_timer(self.timer[1])
-            self.timer = None
-        if at < float("inf"):
-            after = max(0.001, at - self.node.clock.now())
-            self.timer = (at, process.send_after(current().pid, "check", after))
-
     def check(self) -> None:
         """Do what is due."""
-        if self.timer is not None:
-            process.cancel_timer(self.timer[1])
-        self.timer, now = None, self.node.clock.now()
+        self.alarm.cancel()
+        checks, now = self.applying.checks, self.node.clock.now()
         if now >= self.retry_at:
             self.retry_at, self.raised = float("inf"), None
             self.applying.retry()
@@ -185,16 +129,16 @@ class Agreement:
                 self.retry_at = ended + max(RETRY_INTERVAL, PAUSE_FACTOR * (ended - now))
                 if not self.term and self.applying.leader is not None:
                     self.send(self.applying.leader, wants=self.applying.replicated.index + 1)
-        if now >= self.judge_at:
-            self.judge_at = float("inf")
-            self.judge_state(complete=True)
+        if now >= checks.judge_at:
+            checks.judge_at = float("inf")
+            checks.judge_state(complete=True)
         if self.stopped:
             self.seek_help(now)
         if self.term:
             self.upgrade()
-            self.compare_if_due(now)
+            checks.compare_if_due(now)
         self.applying.advance()
-        self.wake(min(self.retry_at, self.judge_at))
+        self.alarm.set(min(self.retry_at, checks.judge_at))
 
     # Messages.
 
@@ -226,8 +170,8 @@ class Agreement:
                 self.note_status(Status(member, version))
             case ("ra_digest", _, str(member), int(index), int(checksum)):
                 if self.applying.replicated.format == 1:
-                    self.comparison.add(member, Digest(index, checksum))
-                    self.judge_state(complete=False)
+                    self.applying.checks.comparison.add(member, Digest(index, checksum))
+                    self.applying.checks.judge_state(complete=False)
             case ("ra_status", _, _, bytes(data)):
                 try:
                     status = read_status(data)
@@ -245,12 +189,12 @@ class Agreement:
         before, self.statuses[member] = self.statuses.get(member), status
         self.verdicts.hear(status.settled, status.last_verdict, status.seals)
         if status.digest is not None:
-            self.note_digest(member, status.digest)
+            applying.checks.note_digest(member, status.digest)
         if status.wants is not None:
             self.wanted[member] = status.wants if self.term else 0
         if self.term:
             if status.wants == 0:  # it has just started, or found this leader
-                self.compared = 0
+                applying.checks.compared = 0
             if status.stopped and not self.stopped and not (before and before.stopped):
                 self.record_settled()
             if status.wants_copy and not self.stopped:
@@ -263,7 +207,7 @@ class Agreement:
         self.statuses.pop(name, None)
         self.wanted.pop(name, None)
         if self.term:
-            self.wake(self.node.clock.now() + STATUS_TIMEOUT)
+            self.alarm.set(self.node.clock.now() + STATUS_TIMEOUT)
 
     def lead(self, term: int, leader: str | None) -> None:
         """Note the term in which this member leads, or 0; greet another leader."""
@@ -271,13 +215,13 @@ class Agreement:
         if term != self.term:
             if self.stopped and not applying.diverged:  # a verdict may be lost with the term
                 self.retry_at = min(self.retry_at, self.node.clock.now() + RETRY_INTERVAL)
-                self.wake(self.retry_at)
+                self.alarm.set(self.retry_at)
             self.seal()
             self.term, self.deciding, self.led_since = term, False, self.node.clock.now()
             self.statuses.clear()
             self.wanted.clear()
             self.proposed.clear()
-            self.compared = 0
+            self.applying.checks.compared = 0
         if term or leader is None:
             return
         if is_current(self.node, leader):
@@ -319,7 +263,7 @@ class Agreement:
                 self.asked_at = now
                 for name in missing:
                     self.send(name, wants=0)
-            self.wake(self.asked_at + STATUS_TIMEOUT)
+            self.alarm.set(self.asked_at + STATUS_TIMEOUT)
             return
         names = applying.nodes
         others = [status for name, status in self.statuses.items() if name in names]
@@ -342,16 +286,16 @@ class Agreement:
             for member in [one for one, index in self.wanted.items() if index <= known]:
                 del self.wanted[member]
                 self.send(member)
-        if self.term and (self.timer is None or self.stopped):
-            self.wake(self.next_check())
+        if self.term and (self.alarm.ref is None or self.stopped):
+            self.alarm.set(self.next_check())
 
     def next_check(self) -> float:
         """Return when a leader has to hand over or to compare states."""
         applying, now = self.applying, self.node.clock.now()
         if self.stopped:
             return now + ASK_INTERVAL
-        if applying.leads and self.compared != applying.replicated.index:
-            return max(self.compare_at, now + QUIET_AFTER)
+        if applying.leads and applying.checks.compared != applying.replicated.index:
+            return max(applying.checks.compare_at, now + QUIET_AFTER)
         return float("inf")
 
     def ask(self, awaited: bool) -> None:
@@ -361,13 +305,13 @@ class Agreement:
             return  # the next leader is greeted
         quiet_at = applying.progress_at + QUIET_AFTER
         if not awaited and now < quiet_at and len(applying.queue[-1].entries) >= BUSY_BATCH:
-            self.wake(quiet_at)  # the next commands will say it
+            self.alarm.set(quiet_at)  # the next commands will say it
             return
         index = applying.replicated.index + 1
         if now >= self.asked_at + ASK_INTERVAL or (awaited and index != self.asked):
             self.asked, self.asked_at = index, now
             self.send(applying.leader, wants=index)
-        self.wake(self.asked_at + ASK_INTERVAL)
+        self.alarm.set(self.asked_at + ASK_INTERVAL)
 
     def record_settled(self) -> None:
         """Write the settled index into the log, because all members that know it may restart."""
@@ -394,7 +338,7 @@ class Agreement:
         elif self.node.clock.now() < self.led_since + STATUS_TIMEOUT and any(
             self.node.connections.sees(name) for name in self.missing()
         ):
-            self.wake(self.led_since + STATUS_TIMEOUT)
+            self.alarm.set(self.led_since + STATUS_TIMEOUT)
         elif not self.verdicts.doubts(
             index, term, self.term, None if raised.passing else self.code
         ):
@@ -440,8 +384,8 @@ class Agreement:
             self.copy_at = now + self.copy_after if retries else float("inf")
             applying.answer_waiting()
             self.send(None)
-            self.wake(now)
-        self.wake(self.retry_at)
+            self.alarm.set(now)
+        self.alarm.set(self.retry_at)
 
     def go_on(self) -> None:
         """Note that the member applies commands again."""
@@ -468,109 +412,4 @@ class Agreement:
             self.tries += 1
             self.copy_at = now + self.copy_after * 2 ** min(self.tries, 8)
             self.send(applying.leader, wants_copy=True)
-        self.wake(now + (ASK_INTERVAL if self.term else RETRY_INTERVAL))
-
-    # The comparison of states.
-
-    def compare_if_due(self, now: float, anyway: bool = False) -> None:
-        """Begin a comparison as the leader. ``anyway``: although it delays commands."""
-        applying = self.applying
-        replicated = applying.replicated
-        if not applying.leads or self.stopped or self.compared == replicated.index:
-            return
-        if replicated.format == 1 or len(applying.nodes) == 1:
-            self.compared, self.compare_at = replicated.index, now + COMPARE_INTERVAL
-            return
-        due, quiet_at = self.compare_at, applying.progress_at + QUIET_AFTER
-        if self.suspect:
-            pass  # it answers from a state that may be wrong, so it does not wait for a lull
-        elif self.digest_cost <= SLOW_DIGEST and len(replicated.saved) <= LARGE_STATE:
-            due = max(due, min(quiet_at, max(due, self.led_since) + BUSY_INTERVAL))
-        elif not anyway:
-            due = max(due, applying.progress_at + 5 * QUIET_AFTER)
-        if now < due:
-            self.wake(due)
-            return
-        self.compared = replicated.index
-        self.comparison = Comparison()
-        self.share_digest()
-        self.compare_at = self.node.clock.now() + max(
-            COMPARE_INTERVAL, PAUSE_FACTOR * self.digest_cost
-        )
-
-    def share_digest(self) -> None:
-        """Send all members the digest of the present state."""
-        applying, began = self.applying, self.node.clock.now()
-        replicated, self.compare_index = applying.replicated, 0
-        try:
-            classes, content = fingerprint((replicated.version, replicated.state))
-        except (NotSendable, DecodeError) as error:
-            applying.copies.report_unstorable(error)
-            return
-        finally:
-            self.digest_cost = self.node.clock.now() - began
-        applying.copies.report_unstorable(None)
-        digest = Digest(replicated.index, content, classes, self.code, self.suspect)
-        self.send(None, digest=digest)
-        self.comparison.add(self.node.name, digest)
-        self.judge_at = self.node.clock.now() + STATUS_TIMEOUT + 2 * self.digest_cost
-        self.judge_state(complete=False)
-
-    def share_checksum(self, index: int, checksum: int) -> None:
-        """Send all members the checksum of a snapshot in format 1, this one included."""
-        applying = self.applying
-        about = ("ra_digest", applying.uid, self.node.name, index, checksum)
-        for name in applying.nodes:
-            process.send(At(applying.cluster, name), about, nosuspend=True)
-
-    def note_digest(self, member: str, digest: Digest) -> None:
-        """Take the digest of another member. The leader's asks for the own one."""
-        applying = self.applying
-        if member not in applying.nodes:
-            return
-        self.comparison.add(member, digest)
-        if member == applying.leader and not self.stopped:
-            if digest.index == applying.replicated.index:
-                self.share_digest()
-            elif digest.index > applying.replicated.index:
-                self.compare_index = digest.index
-        self.judge_state(complete=False)
-
-    def judge_state(self, complete: bool) -> None:
-        """Stop or end the member if the digests show that its state is wrong."""
-        applying, comparison = self.applying, self.comparison
-        members, me = applying.members, self.node.name
-        if comparison.digests.keys() >= set(applying.nodes):
-            complete, self.judge_at = True, float("inf")
-        self.wake(self.judge_at)
-        leader = applying.leader if applying.replicated.format == 2 else None
-        finding = comparison.finding(me, leader, members.majority, complete)
-        if applying.diverged or me not in comparison.digests:
-            return
-        if finding is None:
-            if comparison.digests[me].suspect and comparison.witness(me, leader) is not None:
-                self.set_suspect(False)
-            return
-        whose = "the leader" if finding == "differs" else "a majority"
-        if comparison.digests[me].suspect:
-            whose = "another member, as it did before the restart"
-        self.set_suspect(True)
-        same = all(one.code == comparison.digests[me].code for one in comparison.digests.values())
-        cause = NOT_DETERMINISTIC if same else OTHER_CODE
-        if applying.origin.format == 1:
-            cause += SPLIT_OBJECTS
-        applying.diverge(
-            comparison.index,
-            f"its state differs from that of {whose}. {cause}. The latest command that failed "
-            f"here: {applying.activity.failed}",
-        )
-        if finding == "outvoted":
-            gen_server.cast(applying.member, Outvoted(comparison.index))
-
-    def set_suspect(self, suspect: bool) -> None:
-        """Note whether the own state has differed, so that the member knows it after a restart."""
-        applying, self.suspect = self.applying, suspect
-        try:
-            applying.checkpoints.set_suspect(applying.cluster, suspect)
-        except OSError as error:
-            LOG.warning("%s: the result of a comparison is not stored: %s", applying.cluster, error)
+        self.alarm.set(now + (ASK_INTERVAL if self.term else RETRY_INTERVAL))

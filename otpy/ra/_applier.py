@@ -6,13 +6,14 @@ heartbeats nor elections. It answers callers itself.
 A committed entry waits here until its result is known to be the same on all members. The process
 has these further parts:
 
-| file              | job                                                       |
-|-------------------|-----------------------------------------------------------|
-| ``_agreement.py`` | agrees with the other members on results                  |
-| ``_answers.py``   | answers callers                                           |
-| ``_copies.py``    | takes snapshots and checkpoints                           |
-| ``_effects.py``   | carries out effects, and calls the other callbacks        |
-| ``_watches.py``   | turns timers and the ends of processes into commands      |
+| file                 | job                                                  |
+|----------------------|------------------------------------------------------|
+| ``_agreement.py``    | agrees with the other members on results             |
+| ``_answers.py``      | answers callers                                      |
+| ``_copies.py``       | takes snapshots and checkpoints                      |
+| ``_effects.py``      | carries out effects, and calls the other callbacks   |
+| ``_state_checks.py`` | compares the state with those of the other members   |
+| ``_watches.py``      | turns timers and the ends of processes into commands |
 
 When the member stops gracefully, the process writes a checkpoint. A restart then applies nothing
 again.
@@ -73,6 +74,7 @@ from otpy.ra._checkpoints import Checkpoints
 from otpy.ra._copies import Copies
 from otpy.ra._effects import Effects
 from otpy.ra._formats import Origin, is_current
+from otpy.ra._state_checks import StateChecks
 from otpy.ra._unchanged import Analysis
 from otpy.ra._watches import TimerDue, Watches
 from otpy.runtime._current import current, ends_caller
@@ -202,6 +204,7 @@ class Applying:
         self.replicated.changed_nothing = self.analysis = Analysis(self.origin.machine)
         self.verdicts = self.replicated.verdicts
         self.agreement = Agreement(self, setup.code)
+        self.checks = StateChecks(self)
         self.watches = Watches(self.replicated, self.propose_value)
         self.queue: deque[Batch] = deque()  # with entries that are committed, and not yet applied
         self.unread: Snapshot | None = None  # the snapshot that they follow, if it cannot be read
@@ -374,7 +377,7 @@ class Applying:
 
     def apply_queue(self) -> None:
         """Apply entries until one has to wait."""
-        agreement, queue, replicated = self.agreement, self.queue, self.replicated
+        queue, replicated = self.queue, self.replicated
         self.activity.began = self.node.clock.now()
         piped: Replies = {}
         while queue and not self.diverged:
@@ -388,8 +391,8 @@ class Applying:
             else:
                 with Together():
                     goes_on = self.apply_some(batch, at, piped)
-            if agreement.compare_index == replicated.index > 0:
-                agreement.share_digest()
+            if self.checks.compare_index == replicated.index > 0:
+                self.checks.share_digest()
             if not goes_on:
                 break
         self.activity.what = None
@@ -423,8 +426,8 @@ class Applying:
         replicated, activity, clock = self.replicated, self.activity, self.node.clock.now
         agreement, callers, first = self.agreement, batch.callers, batch.first
         end = min(len(batch.entries), at + ANSWERS_AT_ONCE)
-        if agreement.compare_index >= first + at:
-            end = min(end, agreement.compare_index + 1 - first)
+        if self.checks.compare_index >= first + at:
+            end = min(end, self.checks.compare_index + 1 - first)
         posted: dict[Pid, Answers] = defaultdict(list)
         until, goes_on = activity.began + ANSWER_DELAY, True
         # Up to here commands need no more than ``attempt``, as most do.

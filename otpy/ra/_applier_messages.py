@@ -71,6 +71,20 @@ class Lead:
     term: int
 
 
+@dataclass(frozen=True, slots=True)
+class HandOver:
+    """Ask the own member to make another one the leader."""
+
+    to: str
+
+
+@dataclass(frozen=True, slots=True)
+class Outvoted:
+    """Ask the own member to end, because a majority has another state after this entry."""
+
+    index: int
+
+
 @dataclass(slots=True)
 class Taken:
     """The state after ``index`` as bytes, for the member."""

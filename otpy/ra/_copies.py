@@ -53,9 +53,9 @@ class Copies:
         keeps_log = self.replicated.machine.keeps_log
         data = self.take_checkpoint() if keeps_log else self.take_snapshot()
         if compare and self.replicated.format == 2:
-            self.applying.agreement.compare_if_due(self.node.clock.now(), anyway=True)
+            self.applying.checks.compare_if_due(self.node.clock.now(), anyway=True)
         elif compare and data is not None:
-            self.applying.agreement.share_checksum(self.replicated.index, zlib.crc32(data))
+            self.applying.checks.share_checksum(self.replicated.index, zlib.crc32(data))
 
     def copy_as_wanted(self) -> None:
         """Take the copies that the machine has asked for, one for many requests."""

@@ -52,7 +52,7 @@ from otpy.machines.raft_state import (
 from otpy.ra import _events, _health
 from otpy.ra._activity import Activity
 from otpy.ra._addresses import Addresses
-from otpy.ra._agreement import HandOver, Outvoted
+from otpy.ra._alarm import Alarm
 from otpy.ra._answers import NOTHING, Answers, Caller, Piped, Posted, Rejected, send_if_connected
 from otpy.ra._applier import EOL, Applier, Setup, end
 from otpy.ra._applier_messages import (
@@ -60,7 +60,9 @@ from otpy.ra._applier_messages import (
     Batch,
     Event,
     FailCommand,
+    HandOver,
     Lead,
+    Outvoted,
     Query,
     ReadEntries,
     Taken,
@@ -76,7 +78,7 @@ from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From
 from otpy.terms.messages import Down, Exit, NodeDown, NodeUp
-from otpy.terms.pid import Pid, Ref
+from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN
 
 LOG = logger("otpy.ra")
@@ -307,7 +309,7 @@ class Member(GenServer["MemberState"]):
             case "flush":
                 state.flush()
             case "tick":
-                state.timer = None
+                state.alarm.reset()
                 state.tick()
                 state.give_up()
                 state.check_health()
@@ -341,6 +343,7 @@ class MemberState:
         "acting",
         "activity",
         "addresses",
+        "alarm",
         "alone_since",
         "applied",
         "applier",
@@ -365,7 +368,6 @@ class MemberState:
         "sources",
         "system",
         "table",
-        "timer",
         "transfers",
         "uid",
         "waits",
@@ -376,7 +378,7 @@ class MemberState:
         self.me, self.node = me, me.node
         self.cluster, self.uid = start.birth.cluster, start.birth.uid
         self.disk, self.table = start.disk, start.table
-        self.timer: tuple[float, Ref] | None = None
+        self.alarm = Alarm("tick")
         self.batch: list[tuple[Caller | None, bytes]] = []
         # By the index of their entry, which stays in the log as long as the member leads.
         self.callers: dict[int, Caller | None] = {}
@@ -535,14 +537,8 @@ class MemberState:
         at = self.raft.wake_at
         if self.held:
             at = min(at, self.held[0][0])
-        if self.timer is not None:
-            if self.timer[0] <= at:
-                return
-            process.cancel_timer(self.timer[1])
-            self.timer = None
-        if at < float("inf"):
-            after = max(0.0, at - self.node.clock.now())
-            self.timer = (at, process.send_after(self.me.pid, "tick", after))
+        if at < self.alarm.at:  # seldom, and this runs for each event
+            self.alarm.set(at)
 
     def carry_out(self, effect: Effect) -> None:
         """Carry out an effect of the core."""

@@ -10,7 +10,7 @@ import pytest
 
 from otpy import At, node, process, ra, sys
 from otpy.distribution.codec import fingerprint
-from otpy.ra import _agreement, _applier, _formats, _member
+from otpy.ra import _agreement, _applier, _formats, _member, _state_checks
 from otpy.ra._system import Members
 from otpy.testing import eventually
 from tests.ra.machines import value
@@ -256,7 +256,7 @@ def test_a_member_that_has_differed_stops_nobody_when_it_restarts_and_leads(node
     eventually(lambda: stopped(nodes, "b") and stopped(nodes, "c"))
     assert "otpy 0.2" not in stopped(nodes, "c")
     with monkeypatch.context() as patch:
-        patch.setattr(_agreement.Agreement, "compare_if_due", lambda *args, **options: None)
+        patch.setattr(_state_checks.StateChecks, "compare_if_due", lambda *args, **kw: None)
         restart(nodes, "c")
         nodes.run("a", ra.transfer_leadership, "counter", nodes.name("c"))
         eventually(lambda: applying(nodes, "c").leads)
@@ -300,7 +300,7 @@ def test_an_object_that_format_1_splits_is_reported_and_named_as_the_cause(nodes
 
 
 def compared(nodes):
-    comparison = applying(nodes, "c").agreement.comparison
+    comparison = applying(nodes, "c").checks.comparison
     return comparison.index == nodes.raft("a").commit and len(comparison.digests) == 3
 
 
@@ -326,11 +326,11 @@ def test_a_slow_comparison_is_followed_by_a_long_pause(nodes, monkeypatch):
         return fingerprint(state)
 
     bank(nodes)
-    monkeypatch.setattr(_agreement, "fingerprint", slow)
+    monkeypatch.setattr(_state_checks, "fingerprint", slow)
     nodes.add("one")
     eventually(lambda: compared(nodes))
-    agreement = applying(nodes, "a").agreement
-    assert agreement.compare_at - applying(nodes, "a").progress_at >= 10
+    leader = applying(nodes, "a")
+    assert leader.checks.compare_at - leader.progress_at >= 10
 
 
 def test_a_command_is_read_again_when_its_module_has_been_imported(nodes, monkeypatch):
