@@ -69,7 +69,7 @@ def children():
     crontab = [
         (each_second, notify, {"name": "notify", **every_slot}),
         (each_second, export, {"name": "export", **every_slot, **again}),
-        (each_second, report, {"name": "report"}),
+        (each_second, report, {"name": "report", "grace": 5.0}),  # no backlog after an outage
         # With these queues each node takes one run of each.
         (RARELY, long_job, {"name": "backup", "queue": "backup", "overlap": "allow"}),
         (RARELY, long_job, {"name": "reindex", "queue": "reindex", "overlap": "allow", **again}),
