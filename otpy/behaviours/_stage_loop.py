@@ -1,21 +1,7 @@
 """The process of a stage: a GenServer's loop that also passes events.
 
 A producer runs a dispatcher of ``machines/stages.py``, a consumer an ``Intake`` for each
-subscription, and a producer-consumer both.
-
-| message     | from        | to          | meaning                                                |
-|-------------|-------------|-------------|--------------------------------------------------------|
-| ``Subscribe`` | consumer  | producer    | a new subscription, still without demand               |
-| ``Ask``     | consumer    | producer    | send ``demand`` more events; ``handled`` ones are done |
-| ``Events``  | producer    | consumer    | events that were asked for                             |
-| ``Cancel``  | any process | producer    | end the subscription                                   |
-| ``Closed``  | producer    | consumer    | no more events come                                    |
-| ``Leave``   | consumer    | producer    | the consumer takes no more                             |
-
-Three more messages concern events that the consumer's node cannot read, and only pass between
-nodes that know them. ``Keeps`` tells a new consumer that the producer keeps the events in flight.
-The consumer then sends ``GiveBack`` for those that it cannot read, and ``OfferAgain`` once it can.
-Any other consumer keeps them itself, and confirms nothing that follows them.
+subscription, and a producer-consumer both. ``_stage_messages.py`` has the messages between them.
 
 Each side monitors the other. The reference of the consumer's monitor names the subscription.
 
@@ -36,34 +22,37 @@ import msgspec
 
 from otpy.behaviours._loop import NOW, OwnItem
 from otpy.behaviours._server_loop import Loop
-from otpy.behaviours.results import UNSET, NoReply, Ok, Reply
-from otpy.machines.stages import (
-    BUFFER_SIZE,
-    NO_LIMIT,
-    DemandDispatcher,
-    Dispatcher,
-    Intake,
-    Keep,
-    Send,
+from otpy.behaviours._stage_messages import (
+    Ask,
+    Cancel,
+    CancelPolicy,
+    Closed,
+    Events,
+    Leave,
+    Options,
+    Subscribe,
+    Subscription,
 )
+from otpy.behaviours._stage_unreadable import (
+    GiveBack,
+    Keeps,
+    OfferAgain,
+    ReadAgain,
+    UnreadableEvents,
+    read_message,
+)
+from otpy.behaviours.results import UNSET, NoReply, Ok, Reply
+from otpy.machines.stages import BUFFER_SIZE, NO_LIMIT, DemandDispatcher, Dispatcher, Keep, Send
 from otpy.runtime import process
-from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
 from otpy.runtime.marks import handles_message
 from otpy.runtime.names import where
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import ANY, RUNNING, Call, Cast, From, Process
-from otpy.runtime.unreadable import (
-    CAUSES_AT_ONCE,
-    READS_GAPS,
-    RETRY_INTERVAL,
-    Unread,
-    UnreadMessage,
-    accept_unread,
-)
+from otpy.runtime.unreadable import READS_GAPS, RETRY_INTERVAL, UnreadMessage, accept_unread
 from otpy.terms.errors import BadArgument
-from otpy.terms.gaps import Gap, filled, gap_in, readable_reason
+from otpy.terms.gaps import gap_in, readable_reason
 from otpy.terms.messages import Down
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
@@ -76,116 +65,7 @@ S = TypeVar("S")
 LOG = logger("otpy.gen_stage")
 DemandMode = Literal["forward", "accumulate"]
 Role = Literal["producer", "consumer", "producer_consumer"]
-CancelPolicy = Literal["permanent", "transient", "temporary", "resubscribe"]
 FIRST_PAUSE, LAST_PAUSE = 0.01, 1.0  # seconds between tries to subscribe to a producer again
-
-
-class Subscription(msgspec.Struct, frozen=True):
-    """A subscription, as callbacks get it: ``pid`` is the stage at its other end."""
-
-    pid: Any  # a Pid; an At for a producer that was given as one; None if the name is free
-    ref: Ref
-
-
-class Options(msgspec.Struct, frozen=True):
-    """The checked options of a subscription; ``gen_stage.sync_subscribe`` explains them."""
-
-    max_demand: int = 1000
-    min_demand: int = 500
-    cancel: CancelPolicy = "permanent"
-    max_deliveries: float | None = None
-    batch: tuple[int, float] | None = None
-    rate: tuple[int, float] | None = None
-    partition: Any = None
-    selector: Any = None
-
-    def intake(self) -> Intake:
-        """Return the consumer's end of a subscription with these options."""
-        return Intake(
-            self.max_demand,
-            self.min_demand,
-            confirms=self.max_deliveries is not None,
-            batch=self.batch,
-            rate=self.rate,
-        )
-
-
-# Messages between stages.
-
-
-class Subscribe(msgspec.Struct, frozen=True):
-    """A new subscription of the process ``consumer``.
-
-    With ``alias`` the reference is an alias of the consumer, to which events are sent. So none can
-    arrive after the subscription has ended.
-    """
-
-    ref: Ref
-    consumer: Pid
-    options: Options
-    alias: bool = False
-
-
-class Ask(msgspec.Struct, frozen=True, gc=False):
-    """Demand for more events, which also confirms those that were handled.
-
-    ``held`` ones were handled, too, but are confirmed when all that was made of them is.
-    """
-
-    ref: Ref
-    demand: int
-    handled: int = 0
-    held: int = 0
-
-
-class Events(msgspec.Struct, frozen=True, gc=False):
-    """Events of a subscription. With ``alone`` each is to be handled in a list of its own."""
-
-    ref: Ref
-    events: list[Any]
-    alone: bool = False
-
-
-class Cancel(msgspec.Struct, frozen=True):
-    """A request to end a subscription."""
-
-    ref: Ref
-    reason: Any
-
-
-class Closed(msgspec.Struct, frozen=True):
-    """The producer has ended a subscription, or refused it."""
-
-    ref: Ref
-    reason: Any
-
-
-class Leave(msgspec.Struct, frozen=True):
-    """The consumer has ended a subscription, after it has handled so many more events."""
-
-    ref: Ref
-    reason: Any
-    handled: int = 0
-
-
-class Keeps(msgspec.Struct, frozen=True):
-    """The producer keeps the events in flight, so the consumer may give them back."""
-
-    ref: Ref
-
-
-class GiveBack(msgspec.Struct, frozen=True):
-    """The consumer cannot read the events at these positions among the unconfirmed ones."""
-
-    ref: Ref
-    positions: list[int]
-    why: str
-
-
-class OfferAgain(msgspec.Struct, frozen=True):
-    """The consumer can read events that it has given back."""
-
-    ref: Ref
 
 
 # Requests to a stage.
@@ -491,12 +371,6 @@ class Due(msgspec.Struct, frozen=True):
     """The message of a timer: a batch is complete, or a rate allows more events."""
 
 
-class ReadAgain(msgspec.Struct, frozen=True):
-    """The message of a timer: try the events of a subscription that could not be read."""
-
-    ref: Ref
-
-
 class Again(msgspec.Struct, frozen=True):
     """The message of a timer after ``pause`` seconds: subscribe if the producer is there."""
 
@@ -513,49 +387,19 @@ def located(me: Process, producer: Any) -> Pid | At | None:
     return producer if isinstance(producer, At) else where(me, producer)
 
 
-def read_message(message: UnreadMessage) -> Any:
-    """Return a message between stages with gaps in place of what cannot be read.
-
-    Returns a ``Gap`` or a value with one for any other message.
-    """
-    value = message.read()
-    if isinstance(value, Gap) and value.kind in (Events, Subscribe):
-        return value.kind(*value.values)
-    if isinstance(value, Gap) and value.kind in (Cancel, Closed, Leave):
-        return value.kind(*map(readable_reason, value.values))
-    return value
-
-
-class UnreadEvent:
-    """An event that has gaps."""
-
-    __slots__ = ("event",)
-
-    def __init__(self, event: Any) -> None:
-        self.event = event
-
-    def read(self) -> str | None:
-        """Fill the gaps; return the cause if one remains."""
-        self.event = filled(self.event)
-        gap = gap_in(self.event)
-        return None if gap is None else gap.why
-
-
 class Upstream:
     """The consumer's record of a subscription to a producer."""
 
     __slots__ = (
         "__weakref__",
         "end",
-        "gives_back",
         "intake",
         "options",
         "request",
-        "retry_at",
         "since",
         "subscription",
         "timer",
-        "unread",
+        "unreadable",
     )
 
     def __init__(self, subscription: Subscription, request: SubscribeTo, since: float) -> None:
@@ -566,64 +410,7 @@ class Upstream:
         self.intake = request.options.intake()
         self.end: tuple[str, Any] | None = None  # why it ends, once its events are handled
         self.timer: Ref | None = None
-        self.gives_back = False  # True if the producer has sent ``Keeps``
-        # The events that cannot be read; of those that were given back, one for each cause.
-        self.unread: Unread[UnreadEvent] | None = None
-        self.retry_at: float | None = None  # when to read them again
-
-    def put_with_gaps(self, item: Events, consumer: str, unconfirmed: int = 0) -> None:
-        """Take events of which some cannot be read. ``unconfirmed`` earlier ones are handled."""
-        node, intake = current().node, self.intake
-        now = node.clock.now()
-        if self.unread is None:
-            problem = Problem(node, LOG, "stage_events_unreadable", consumer)
-            self.unread = Unread(problem, f"{consumer} cannot read some events", logging.ERROR)
-        first = intake.size + unconfirmed
-        gaps = {at: gap for at, event in enumerate(item.events) if (gap := gap_in(event))}
-        events = [event for at, event in enumerate(item.events) if at not in gaps]
-        if events:
-            intake.put(events, item.alone, now)
-        if not gaps:
-            return
-        for at, gap in gaps.items():
-            known = gap.why in self.unread.by_cause or len(self.unread) >= CAUSES_AT_ONCE
-            if not (self.gives_back and known):
-                self.unread.add(UnreadEvent(item.events[at]), gap.why)
-        if self.retry_at is None:
-            self.retry_at = now + RETRY_INTERVAL
-        if self.gives_back:
-            intake.open += len(gaps)
-            why = next(iter(gaps.values())).why
-            self._send(GiveBack(item.ref, [first + at for at in gaps], why))
-        else:
-            self._send(Ask(item.ref, intake.keep_unread(len(self.unread))))
-
-    def read_again(self, unconfirmed: int = 0) -> None:
-        """Take the events that can be read by now, or ask the producer for them."""
-        assert self.unread is not None
-        intake, ref, now = self.intake, self.subscription.ref, current().node.clock.now()
-        # A consumer that asks by itself has asked for others in their place.
-        read = self.unread.retry(UnreadEvent.read, intake.most if intake.manual else None)
-        self.retry_at = now + RETRY_INTERVAL if self.unread else None
-        if read and self.gives_back:
-            self._send(OfferAgain(ref))
-        elif read:
-            intake.put([one.event for one in read], False, now)
-            self._send(Ask(ref, intake.keep_unread(len(self.unread), unconfirmed)))
-
-    def forget_unread(self) -> None:
-        """Give up the events that cannot be read, because the subscription is over."""
-        unread, self.unread, self.retry_at = self.unread, None, None
-        if unread:
-            if not self.gives_back:
-                why = next(iter(unread.by_cause))
-                LOG.error(
-                    "%s and gives up %d, whose subscription ends: %s", unread.text, len(unread), why
-                )
-            unread.problem.clear()
-
-    def _send(self, message: Any) -> None:
-        process.send(self.subscription.pid, message)
+        self.unreadable = UnreadableEvents(subscription, self.intake)
 
     def again(self, now: float) -> Again | None:
         """Return when to subscribe again after the end; None if that is not wanted or possible."""
@@ -840,9 +627,10 @@ class StageLoop(Loop):
         upstream = self.upstreams.get(item.ref)
         if upstream is None:
             return None
-        retries = upstream.retry_at is not None
+        unreadable = upstream.unreadable
+        retries = unreadable.retry_at is not None
         upstream.intake.open -= len(item.events)
-        upstream.put_with_gaps(item, type(self.module).__qualname__, self._unconfirmed(upstream))
+        unreadable.put_with_gaps(item, type(self.module).__qualname__, self._unconfirmed(upstream))
         if not retries:
             self._read_later(upstream)
         return self._take()
@@ -851,14 +639,14 @@ class StageLoop(Loop):
         upstream = self.upstreams.get(item.ref)
         if upstream is None:
             return None
-        upstream.read_again(self._unconfirmed(upstream))
+        upstream.unreadable.read_again(self._unconfirmed(upstream))
         self._read_later(upstream)
         return self._take()
 
     def _read_later(self, upstream: Upstream) -> None:
-        if upstream.retry_at is not None:
+        if upstream.unreadable.retry_at is not None:
             message = ReadAgain(upstream.subscription.ref)
-            process.send_after(self.proc.pid, message, upstream.retry_at, abs=True)
+            process.send_after(self.proc.pid, message, upstream.unreadable.retry_at, abs=True)
 
     def _unconfirmed(self, upstream: Upstream) -> int:
         """Return how many events of a subscription are handled and wait for the next stage."""
@@ -866,7 +654,7 @@ class StageLoop(Loop):
 
     def _keeps(self, item: Keeps) -> None:
         if item.ref in self.upstreams:
-            self.upstreams[item.ref].gives_back = True
+            self.upstreams[item.ref].unreadable.gives_back = True
 
     def _may_handle(self) -> bool:
         """Return whether the consumers of a producer-consumer want more events."""
@@ -974,7 +762,7 @@ class StageLoop(Loop):
         """Forget a subscription whose events are handled, and call ``handle_cancel``."""
         subscription = upstream.subscription
         del self.upstreams[subscription.ref]
-        upstream.forget_unread()
+        upstream.unreadable.forget()
         why = upstream.end
         assert why is not None
         if why[0] == "cancel":

@@ -15,14 +15,8 @@ from otpy.behaviours._callback_module import SupervisorClass
 from otpy.behaviours._children import LOG, ChildCount, ChildInfo, become_supervisor
 from otpy.behaviours._internal_server import as_request
 from otpy.behaviours._requests import waits_as
-from otpy.behaviours._stage_loop import (
-    Consumer,
-    Manual,
-    Options,
-    StageLoop,
-    Subscription,
-    subscriptions,
-)
+from otpy.behaviours._stage_loop import Consumer, Manual, StageLoop, subscriptions
+from otpy.behaviours._stage_messages import Options, Subscription
 from otpy.behaviours.child_spec import ChildSpec, child_spec, of_class
 from otpy.behaviours.dynamic_supervisor import Driver
 from otpy.behaviours.dynamic_supervisor import init as check_flags

@@ -10,16 +10,7 @@ import contextlib
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from operator import length_hint
-from typing import (
-    Any,
-    Generic,
-    NamedTuple,
-    NoReturn,
-    Self,
-    TypedDict,
-    TypeVar,
-    Unpack,
-)
+from typing import Any, Generic, NamedTuple, NoReturn, Self, TypedDict, TypeVar, Unpack
 
 from otpy.behaviours import gen_server
 from otpy.behaviours._closing import ClosingIterator
@@ -27,33 +18,34 @@ from otpy.behaviours._requests import waits_as
 from otpy.behaviours._stage_loop import (
     LOG,
     Again,
-    Ask,
-    Cancel,
-    CancelPolicy,
-    Closed,
     Consumer,
     DemandMode,
     Emit,
-    Events,
     Inform,
-    Keeps,
-    Leave,
     Manual,
-    Options,
     Producer,
     ProducerConsumer,
     SetDemand,
     StageLoop,
-    Subscribe,
     SubscribeTo,
-    Subscription,
     Upstream,
     check_demand,
     checked_options,
     located,
-    read_message,
     subscriptions,
 )
+from otpy.behaviours._stage_messages import (
+    Ask,
+    Cancel,
+    CancelPolicy,
+    Closed,
+    Events,
+    Leave,
+    Options,
+    Subscribe,
+    Subscription,
+)
+from otpy.behaviours._stage_unreadable import Keeps, read_message
 from otpy.behaviours.gen_server import GenServer, cast, reply
 from otpy.behaviours.results import Next, NoReply
 from otpy.machines.stages import (
@@ -78,12 +70,7 @@ from otpy.runtime.process import Dest
 from otpy.runtime.process_state import Process
 from otpy.runtime.tasks import become_process, run_sync
 from otpy.runtime.unreadable import UnreadMessage, accept_unread
-from otpy.terms.errors import (
-    BadArgument,
-    CallExit,
-    ReceiveTimeout,
-    WouldBlockLoop,
-)
+from otpy.terms.errors import BadArgument, CallExit, ReceiveTimeout, WouldBlockLoop
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import pid_text
@@ -437,7 +424,7 @@ class Stream(ClosingIterator, Generic[T]):
         mine = current_or_none() is me
         for ref, upstream in upstreams.items():
             taken = upstream.intake.confirm(self._size - left if upstream is self._from else 0)
-            upstream.forget_unread()
+            upstream.unreadable.forget()
             producer, leave = upstream.subscription.pid, Leave(ref, NORMAL, taken)
             if mine:
                 process.demonitor(ref, flush=True)
@@ -468,10 +455,11 @@ class Stream(ClosingIterator, Generic[T]):
         while self._upstreams or self._absent:
             due = self._retry_absent(me)
             for upstream in self._upstreams.values():
-                if upstream.retry_at is not None and upstream.retry_at <= me.node.clock.now():
-                    upstream.read_again()
-                if upstream.retry_at is not None:
-                    due.append(upstream.retry_at)
+                unreadable = upstream.unreadable
+                if unreadable.retry_at is not None and unreadable.retry_at <= me.node.clock.now():
+                    unreadable.read_again()
+                if unreadable.retry_at is not None:
+                    due.append(unreadable.retry_at)
                 events = upstream.intake.take(me.node.clock.now())
                 if events:
                     self._events, self._size, self._from = iter(events), len(events), upstream
@@ -481,7 +469,7 @@ class Stream(ClosingIterator, Generic[T]):
             for ref, upstream in list(self._upstreams.items()):
                 if upstream.end is not None and not upstream.intake.size:
                     del self._upstreams[ref]
-                    upstream.forget_unread()
+                    upstream.unreadable.forget()
                     self._ended(upstream)
             if self._upstreams or due:
                 self._wait(max(0.0, min(due) - me.node.clock.now()) if due else None)
@@ -537,13 +525,13 @@ class Stream(ClosingIterator, Generic[T]):
         if type(message) is UnreadMessage:
             unread, message = message, read_message(message)
             if type(message) is Events:
-                upstream.put_with_gaps(message, "gen_stage.stream")
+                upstream.unreadable.put_with_gaps(message, "gen_stage.stream")
                 return
             if type(message) is not Closed:
                 unread.drop(current().node)
                 return
         if type(message) is Keeps:
-            upstream.gives_back = True
+            upstream.unreadable.gives_back = True
         elif type(message) is Events:
             upstream.intake.put(message.events, message.alone, current().node.clock.now())
         else:

@@ -23,6 +23,11 @@ MOVED: tuple[tuple[str, str, str], ...] = (
         "Request RequestId RequestIds reqids_add reqids_new reqids_size reqids_to_list",
     ),
     ("otpy.behaviours._rex", "otpy.distribution.rpc", "in_turn"),
+    (
+        "otpy.behaviours._stage_loop",
+        "otpy.behaviours._stage_messages",
+        "Ask Cancel Closed Events Leave Options Subscribe Subscription",
+    ),
     ("otpy.cron.entry", "otpy.cron.callables", "Call"),
     ("otpy.cron.scheduler", "otpy.cron.options", "CronOptions"),
     ("otpy.cron.scheduler", "otpy.cron.slot", "Slot SlotLost"),
