@@ -1,4 +1,4 @@
-"""One timer for all the deadlines of a process."""
+"""A single timer for all the deadlines of a process."""
 
 import math
 
