@@ -183,10 +183,10 @@ class Problems:
             return
         self._checked_at = now
         with self._lock:
-            abandoned = [one for one in list(self.open.values()) if one.problem.is_abandoned]
+            abandoned = list(one for one in list(self.open.values()) if one.problem.is_abandoned)
             for one in abandoned:
                 self.open.pop(one.problem.key, None)
-            steps = [(one, self._step(one, now)) for one in list(self.open.values())]
+            steps = list((one, self._step(one, now)) for one in list(self.open.values()))
         for one in abandoned:
             if one.shown:
                 text = "The problem {} of {} has ended with its process".format(*one.problem.key)

@@ -32,7 +32,8 @@ _HINTS = (
 _PASSWORD = r"(?:password|passwd|passphrase|pwd)"
 _SECRET = rf"(?:{_PASSWORD}|secret|token|cookie|(?:api|secret|access)[_-]?key|authorization)"
 _ADDRESS = r"(?:ledger|url|uri|dsn|conninfo|direct|endpoints?|address|server)"
-_QUOTED = r"""(?P<quote>['"])(?P<text>(?:\\.|(?!(?P=quote))[^\\\n])*+)(?P=quote)"""
+# No group has a possessive quantifier, because Python before 3.11.5 matches those wrongly.
+_QUOTED = r"""(?P<quote>['"])(?P<text>(?:\\.|(?!(?P=quote))[^\\\n])*)(?P=quote)"""
 _LITERAL = rf"""(?<![\w'"\\-])(?P<name>['"]?[\w-]++(?:['"]: ?|=))?(?P<bytes>b?){_QUOTED}"""
 _SCHEME = r"(?:://|(?<=postgres)[:/]{1,4}|(?<=postgresql)[:/]{1,4}|(?<=http):/|(?<=https):/)"
 _USER = r"[^\s:/\[]{0,256}+"
@@ -44,14 +45,14 @@ _IN_PROSE = (
     rf"(?i)(?P<kept>https?://)[^\s:/@]{{1,{LONGEST_SECRET}}}+(?=@)",  # a token in place of a user
     rf"""(?i)(?P<kept>[?&][\w-]{{0,40}}{_SECRET}=)[^\s&'"]+""",
     rf"""(?i)(?P<kept>{_PASSWORD}=)(?!\.\.\.|\*\*\*|None\b|b?['"])[^\s)]\S*?(?={_END})""",
-    r"(?P<kept>PRIVATE KEY-----)(?:\\[rn]|[\w\s+/=:,]|-(?!----))++",
+    r"(?P<kept>PRIVATE KEY-----)(?:\\[rn]|[\w\s+/=:,]|-(?!----))+",
     rf"(?i)(?P<kept>(?<!\S)--[a-z-]{{0,20}}{_SECRET}[= ])[^\s;]+",
     r"(?P<kept>\bBearer )[\w.~+/=-]{8,}",
 )
 # In a text that is one value, a secret may contain blanks and quotes.
 _KEYWORD = (
     rf"(?is)(?P<kept>(?:^|[\s;]){_PASSWORD}\s*=\s*)(?!\.\.\.)"
-    rf"(?:'(?:\\.|[^\\'])*+'(?!\S)|.+?(?=[\s;]{{1,8}}+{_NEXT_KEY}|$))"
+    rf"(?:'(?:\\.|[^\\'])*'(?!\S)|.+?(?=[\s;]{{1,8}}+{_NEXT_KEY}|$))"
 )
 _BEGINS_AS_URL = rf"(?i)(?:\W|\\\w+?)*?[\w+.-]{{1,40}}?{_SCHEME}{_USER}:(?!\d+(?:[:/,?\s]|$))"
 _IN_ADDRESS = (

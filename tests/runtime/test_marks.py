@@ -22,6 +22,7 @@ from otpy import (
     Reply,
     agent,
     application,
+    cron,
     erpc,
     gen_server,
     gen_statem,
@@ -122,6 +123,17 @@ def of_function_of_a_beam() -> bool:
     return seen[0]
 
 
+def of_cron_job() -> bool:
+    me = self_pid()
+    crontab = [("@yearly", lambda: process.send(me, ends()), {"name": "job"})]
+    scheduler = cron.Cron.start_link({"crontab": crontab, "ledger": cron.MemoryLedger()})
+    cron.run_now("job")
+    try:
+        return process.receive(bool)
+    finally:
+        gen_server.stop(scheduler)
+
+
 def here() -> str:
     return self_pid().node
 
@@ -142,6 +154,7 @@ PLACES: dict[str, Callable[[], Any]] = {
     "a remote call": lambda: erpc.call(here(), ends, green=True),
     "a remote call of the old kind": lambda: rpc.call(here(), ends),
     "a remote call that waits for its turn": lambda: rpc.block_call(here(), ends),
+    "a cron job": of_cron_job,
     "a published function": of_function_of_a_beam,
 }
 
