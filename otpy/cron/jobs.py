@@ -10,8 +10,9 @@ process. So a slot that this node claims is also *held* while code of its entry 
 
 from collections import Counter
 from collections.abc import Callable, Container, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import timedelta
+from functools import partial
 from typing import Any
 
 from otpy.cron.entry import Planned
@@ -20,8 +21,8 @@ from otpy.cron.job_code import CODE_ENDED, CodeOfNode, JobCode
 from otpy.cron.job_problems import JobProblems
 from otpy.cron.ledger import Claim, End, Ledger, State, Turn
 from otpy.cron.options import CronOptions
-from otpy.cron.slot import Slot, SlotTransaction
-from otpy.machines.cron import YEAR
+from otpy.cron.slot import Effect, Slot, SlotTransaction
+from otpy.machines.cron import MAX_NODE_DEATHS, YEAR
 from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -42,6 +43,7 @@ WAITING_OVERLAPS = ("skip", "queue")  # with which a job keeps later slots from 
 
 # Seconds.
 START_RETRY_INTERVAL = 1.0  # until the next attempt to start a job for which there was no thread
+CUT_OFF_PAUSE = 1.0  # until the next attempt of a job whose transaction has lost the ledger
 FALLBACK_BACKOFF = 15.0  # until the next attempt, if the back-off function of an entry fails
 HANG_TIME = 1.0  # for which a job runs, or its code runs on, before it may be reported
 UNWIND_TIME = 0.25  # for the code of jobs to end that are killed because ``Cron`` stops
@@ -74,6 +76,7 @@ class Running:
     stopped: str | None = None  # why it must end before its time
     is_late: bool = False  # it has used up its time
     outcome: Outcome | None = None  # once its process has ended
+    effect: Effect = field(default_factory=Effect)
     is_recorded: bool = False
     limit_timer: Ref | None = None
     check_timer: Ref | None = None
@@ -198,10 +201,8 @@ class Jobs:
         runner = self.runners.get(claim.name)
         if runner is None:
             runner = self.runners[claim.name] = Runner(entry.job, self.around)
-        ledger = self.ledger
-        slot = Slot(
-            claim.name, claim.at, claim.attempt, claim.id, lambda: SlotTransaction(ledger, claim)
-        )
+        transaction = partial(SlotTransaction, self.ledger, claim, job.effect)
+        slot = Slot(claim.name, claim.at, claim.attempt, claim.id, transaction)
         body = Attempt(runner, slot)
         try:
             proc, ref = launch(
@@ -262,9 +263,16 @@ class Jobs:
         if is_word(reason, NORMAL) or (job.body is not None and job.body.succeeded and not killed):
             self.problems.recovered(claim.name)
             return Outcome("done")
+        text = f"it ran for more than {entry.timeout:g} s" if job.is_late else text_of(reason)
+        if job.effect.is_committed:
+            after = "%s: %s is done, because its transaction is committed, but then it failed: %s"
+            LOG.error(after, self.node.name, claim.id, job.stopped or text)
+            self.problems.recovered(claim.name)
+            return Outcome("done")
         if job.stopped is not None:
             return Outcome("interrupted", job.stopped)
-        text = f"it ran for more than {entry.timeout:g} s" if job.is_late else text_of(reason)
+        if job.effect.is_cut_off:
+            return self.cut_off(job, f"its transaction lost the connection to the ledger: {text}")
         pause = self.pause_after(job) if claim.attempt < entry.max_attempts else None
         if pause is None:
             LOG.error("%s: %s failed: %s", self.node.name, claim.id, text)
@@ -273,6 +281,24 @@ class Jobs:
             LOG.warning("%s: %s failed; %s: %s", self.node.name, claim.id, again, text)
         self.problems.failed(claim.name, text, self.database.now())
         return Outcome("failed", text, pause)
+
+    def cut_off(self, job: Running, text: str) -> Outcome:
+        """Return the outcome of a job whose transaction was interrupted, as by a node's death.
+
+        If the commit went through after all, the slot is done, and the ledger ignores this outcome.
+        """
+        entry, claim = job.planned.entry, job.claim
+        most = entry.max_attempts + (MAX_NODE_DEATHS if entry.promise == "at_least_once" else 0)
+        if claim.attempt < most:
+            again = "%s: %s is interrupted, and runs again unless it was committed: %s"
+            LOG.warning(again, self.node.name, claim.id, text)
+        else:
+            LOG.error("%s: %s is interrupted: %s", self.node.name, claim.id, text)
+        self.problems.failed(claim.name, text, self.database.now())
+        if claim.attempt >= most:
+            return Outcome("interrupted", text)
+        pause = CUT_OFF_PAUSE if entry.promise == "at_least_once" else self.pause_after(job)
+        return Outcome("interrupted", text, pause)
 
     def pause_after(self, job: Running) -> float:
         """Return the seconds until the next attempt of a job."""

@@ -69,6 +69,8 @@ WHERE locktype = 'advisory' AND granted AND (classid, objid, objsubid) = (0, %(l
 AND datname = current_database() AND application_name = current_setting('application_name')
 AND wait_event_type = 'Client' AND state_change < now() - %(seconds)s * interval '1 second'
 """
+SCHEMA_OF = """(SELECT nspname::text FROM pg_class
+JOIN pg_namespace ON pg_namespace.oid = relnamespace WHERE pg_class.oid = to_regclass(?))"""
 # The schemas with a ledger that the search path does not lead to, and whether a role owns each.
 OTHER_LEDGERS = """
 SELECT nspname::text, nspname IN (SELECT rolname FROM pg_roles)
@@ -134,6 +136,7 @@ class PostgresDatabase(Database):
         self._checked_at = -INFINITE  # when the connection last told the time
         self._is_checked = False  # whether what only deserves a warning has been looked at
         self._heartbeat: _Heartbeat | None = None
+        self._found_schema: str | None = None  # to which the search path has led
 
     def in_schema(self, schema: object) -> "PostgresDatabase":
         name = trimmed(schema) if isinstance(schema, str) else ""
@@ -163,7 +166,9 @@ class PostgresDatabase(Database):
                 self._create(made)
             wanted = [(self.qualified(table), right) for table in TABLES for right in RIGHTS]
             rights = ", ".join(["has_table_privilege(?, ?)"] * len(wanted))
-            if not all(made.rows(f"SELECT {rights}", *chain.from_iterable(wanted))[0]):
+            values = (self.qualified("otpy_cron_slot"), *chain.from_iterable(wanted))
+            ((self._found_schema, *granted),) = made.rows(f"SELECT {SCHEMA_OF}, {rights}", *values)
+            if not all(granted):
                 raise StoreRefused(f"PostgreSQL: the role lacks a right. {self._grant}")
             check_format(stored_format(made))
             others = [] if self._is_checked else self._others(made)
@@ -316,7 +321,7 @@ class PostgresDatabase(Database):
         connection = self._connected()
         made = PostgresTransaction(self, connection)
         connection.until = time.monotonic() + self.request_timeout
-        has_begun = False
+        has_begun = has_timed_out = False
         try:
             with connection.transaction():
                 made.limit(idle_in_transaction_session_timeout=self.idle_limit)
@@ -334,9 +339,12 @@ class PostgresDatabase(Database):
                     connection.until = time.monotonic() + self.request_timeout
                     self._heartbeat.stop()
         except (psycopg.Error, TimeoutError) as error:
+            has_timed_out = isinstance(error, TimeoutError) and time.monotonic() >= connection.until
             if has_begun:
                 raise
             raise self._error(error) from error
+        finally:
+            self.is_lost = has_begun and (connection.broken or has_timed_out)
 
     @property
     def may_conflict(self) -> bool:
@@ -357,7 +365,8 @@ class PostgresDatabase(Database):
         return datetime.fromtimestamp(time.monotonic() + (self._ahead or 0.0), UTC)
 
     def again(self) -> "PostgresDatabase":
-        return PostgresDatabase(self.url, self.schema)
+        # A job may change the search path of this connection.
+        return PostgresDatabase(self.url, self.schema or self._found_schema)
 
     def close(self) -> None:
         self._connections.close()

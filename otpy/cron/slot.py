@@ -5,11 +5,11 @@ from collections.abc import Callable
 from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar
 
 from otpy.cron.ledger import Claim, End, Ledger, Turn
 from otpy.runtime._current import current_or_none
-from otpy.terms.errors import OtpyError, StoreError, StoreRefused
+from otpy.terms.errors import BadArgument, OtpyError, StoreError, StoreRefused
 
 T = TypeVar("T")
 LEAST_IDLE_LIMIT = 6.0  # seconds for which a job's transaction may be silent, with any claim_time
@@ -17,7 +17,7 @@ RETRY_INTERVAL = 0.5  # seconds between two attempts to reach the ledger
 
 
 class SlotLost(OtpyError):
-    """The slot belongs to another node, or to nobody, so its transaction must not be committed."""
+    """The slot belongs to another node or has ended, so its transaction must not be committed."""
 
 
 @dataclass(frozen=True)
@@ -44,6 +44,14 @@ class Slot:
         return self._transaction()
 
 
+@dataclass(slots=True)
+class Effect:
+    """What has become of the latest transaction of an attempt."""
+
+    is_committed: bool = False
+    is_cut_off: bool = False  # from the ledger, through no fault of the job
+
+
 class SlotTransaction:
     """The transaction in which a job's effect and its end are committed.
 
@@ -51,14 +59,30 @@ class SlotTransaction:
     and when the answer to its commit is lost.
     """
 
-    def __init__(self, ledger: Ledger, claim: Claim) -> None:
+    def __init__(self, ledger: Ledger, claim: Claim, effect: Effect | None = None) -> None:
+        self.effect = effect or Effect()
         self.of_cron = ledger
         self.claim = claim
         self.database = ledger.database.again()
         self.database.idle_limit = max(ledger.claim_time, LEAST_IDLE_LIMIT)
         self.ledger = Ledger(self.database, ledger.holder)
 
+    async def __aenter__(self) -> NoReturn:
+        raise BadArgument(
+            "slot.transaction() gives a blocking connection, so it does not support 'async with'. "
+            "Use 'with' in a plain function, which a coroutine can run with asyncio.to_thread"
+        )
+
+    async def __aexit__(self, *error: object) -> None:
+        """Python looks for this method before it calls ``__aenter__``."""
+
     def __enter__(self) -> Any:
+        if self.effect.is_committed:
+            raise SlotLost(
+                f"{self.claim.id} has ended with the commit of its first slot.transaction(); "
+                "put all statements into one block"
+            )
+        self.effect.is_cut_off = False
         me, inside = current_or_none(), self.of_cron.job_transactions
         with ExitStack() as cleanup:
             cleanup.callback(self.database.close)
@@ -76,6 +100,7 @@ class SlotTransaction:
 
     def __exit__(self, kind: Any, error: BaseException | None, traceback: Any) -> None:
         with self._cleanup:
+            self._cleanup.callback(self._note_loss)
             if error is not None and not (isinstance(error, SystemExit) and not error.code):
                 self._open.__exit__(kind, error, traceback)
                 return
@@ -90,6 +115,10 @@ class SlotTransaction:
             except Exception:
                 if not self._patiently(self._is_done):
                     raise
+            self.effect.is_committed = True
+
+    def _note_loss(self) -> None:
+        self.effect.is_cut_off = self.effect.is_cut_off or self.database.is_lost
 
     def _is_done(self) -> bool:
         with self.ledger.turn() as turn:
@@ -101,6 +130,9 @@ class SlotTransaction:
             try:
                 return action()
             except StoreError as error:
-                if isinstance(error, StoreRefused) or time.monotonic() >= until:
+                if isinstance(error, StoreRefused):
+                    raise
+                if time.monotonic() >= until:
+                    self.effect.is_cut_off = True
                     raise
             time.sleep(RETRY_INTERVAL)

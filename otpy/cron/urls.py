@@ -1,6 +1,7 @@
 """The ledger that a URL names, or that a crontab has without one."""
 
 import os
+import re
 from collections.abc import Mapping
 from pathlib import PurePath
 from typing import Any
@@ -13,6 +14,7 @@ from otpy.cron.sqlite import SqliteDatabase
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown_address
 
+CONNINFO = re.compile(r"[a-z_]+\s*=")  # libpq's other form, such as "host=db dbname=shop"
 EXPECTED = (
     "sqlite:///FILE, such as sqlite:///jobs.db, postgresql://USER@HOST/DATABASE, raft, or "
     "raft://CLUSTER"
@@ -40,10 +42,11 @@ def open_database(ledger: object) -> Database:
     url = unquoted(ledger)
     scheme, found, rest = url.partition("://")
     kind = scheme.lower().partition("+")[0]  # SQLAlchemy names a driver there
+    is_conninfo = CONNINFO.match(url) is not None
     if kind == "sqlite" and rest.startswith("/"):
         if path := unquote(urlsplit(f"sqlite://{rest}").path[1:]):
             return SqliteDatabase(os.path.expanduser(path))
-    elif kind in ("postgresql", "postgres") and found:
+    elif is_conninfo or (kind in ("postgresql", "postgres") and found):
         from otpy.cron.postgres import PostgresDatabase
 
         return PostgresDatabase(url)

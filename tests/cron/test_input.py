@@ -154,8 +154,8 @@ URL = f"postgresql://shop:{SECRET}@127.0.0.1/shop"
                 URL.replace("postgresql", "sqlite"),
                 URL.replace("postgresql://", ""),
                 f"jdbc:postgresql://127.0.0.1/shop?user=shop&password={SECRET}",
-                f"host=127.0.0.1 password={SECRET} dbname=shop",
-                f"password='a {SECRET}'",
+                f"host=127.0.0.1 password={SECRET} dbnam=shop",
+                f"password='a {SECRET}",
             )
         ),
     ],

@@ -196,6 +196,21 @@ def test_the_transaction_of_a_slot_waits_for_the_ledger_and_looks_up_its_commit(
     assert (faults.unanswered, after, states(world)) == (None, [1], [("done", 1)])
 
 
+def test_a_slot_runs_again_whose_transaction_waited_in_vain_for_the_ledger(faults):
+    def job(slot):
+        if slot.attempt == 1:
+            faults.cut_off = {"a@sim"}
+        with slot.transaction() as connection:
+            connection.execute("CREATE TABLE effect (slot TEXT)")
+
+    world = World()
+    world.start([(ONCE, job, {"name": "job", "promise": "at_least_once"})])
+    world.let_pass(2 * MINUTE)
+    faults.cut_off = set()
+    world.let_pass(5.0)
+    assert states(world) == [("done", 2)]
+
+
 def test_a_node_that_stops_waits_a_moment_to_record_an_end(faults):
     world = World()
 

@@ -148,6 +148,30 @@ def test_the_transaction_of_a_job_that_exits_with_0_is_committed(start):
     assert ended().state == "done"
 
 
+def test_a_slot_is_done_with_its_commit_whatever_follows(caplog):
+    def twice(slot):
+        for _ in range(2):
+            with slot.transaction():
+                pass
+
+    world = World()
+    world.start([("1,2 0 * * *", twice, {"name": "job", "max_attempts": 2})])
+    world.let_pass(180.0)
+    assert [event[0] for event in world.events] == ["done", "done"]
+    assert not world.problems()
+    assert "but then it failed" in caplog.text
+    assert "put all statements into one block" in caplog.text
+
+
+def test_async_with_is_refused_with_the_remedy(start):
+    async def job(slot):
+        async with slot.transaction():
+            pass
+
+    start(job)
+    assert "asyncio.to_thread" in ended().reason
+
+
 def test_a_task_of_otpy_that_a_job_returns_is_awaited(start):
     done = []
     start(lambda: task.async_(lambda: process.sleep(0.05) or done.append(True)))

@@ -316,3 +316,51 @@ def test_a_long_backfill_beside_new_slots_through_a_pooler(place, opened, pooler
         turn.add([Due("new", "900", instant(900))])
         claims = turn.settle([], terms, {"default": 3}).run
     assert [claim.slot for claim in claims] == ["900", "000", "001"]
+
+
+@pytest.mark.parametrize("then", ["SELECT 1", None], ids=["at a statement", "at the end"])
+@pytest.mark.parametrize(
+    ("promise", "state", "effects"),
+    [("at_least_once", "done", [(2,)]), ("at_most_once", "interrupted", [])],
+)
+def test_a_transaction_that_loses_its_connection_is_interrupted(
+    place,
+    start,  # noqa: F811
+    then,
+    promise,
+    state,
+    effects,
+):
+    def job(slot):
+        with slot.transaction() as connection:
+            connection.execute("INSERT INTO effect VALUES (%s)", (slot.attempt,))
+            if slot.attempt == 1:
+                place.sql(f"SELECT pg_terminate_backend({connection.info.backend_pid}, 20000)")
+            if then:
+                connection.execute(then)
+
+    place.sql("CREATE TABLE effect (attempt int)")
+    start((RARELY, job, {"name": "job", "promise": promise}))
+    cron.run_now("job")
+    eventually(lambda: cron.last_run("job").finished, timeout=30.0)
+    assert (cron.last_run("job").state, place.sql("SELECT * FROM effect")) == (state, effects)
+
+
+@pytest.mark.parametrize(
+    ("statement", "state"), [("SELECT 1 / 0", "failed"), ("SET LOCAL search_path = shop", "done")]
+)
+def test_the_statements_of_a_job_decide_its_outcome(start, statement, state):  # noqa: F811
+    def job(slot):
+        with slot.transaction() as connection:
+            connection.execute(statement)
+
+    start((RARELY, job, {"name": "job", "promise": "at_least_once"}))
+    cron.run_now("job")
+    row = eventually(lambda: (row := cron.last_run("job")).finished and row, timeout=30.0)
+    assert (row.state, row.attempt) == (state, 1)
+
+
+def test_a_ledger_may_be_given_in_keywords(place, opened):
+    keywords = f"host=127.0.0.1 port={place.server.port} user=postgres dbname={place.name}"
+    claim_in(opened(keywords, "one"))
+    assert len(opened(place.url()).rows()) == 1
