@@ -13,7 +13,7 @@ are already loaded. ``format.py`` has the tags.
 """
 
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any
 
@@ -43,6 +43,7 @@ from otpy.distribution.codec.naming import (
     oldest,
 )
 from otpy.distribution.codec.packing import Packing
+from otpy.distribution.codec.projection import Projection
 from otpy.distribution.codec.salvaging import salvaged
 from otpy.distribution.codec.sharing import Search, pack_shared
 from otpy.distribution.codec.unpacking import Unpacking
@@ -178,6 +179,25 @@ def fingerprint(value: Any, what: str = "state") -> tuple[bytes, bytes]:
     return classes.digest()[:16], hashlib.sha256(data).digest()[:16]
 
 
+def common_fingerprint(
+    value: Any, leave_out: Collection[str] = ()
+) -> tuple[tuple[str, ...], bytes]:
+    """The classes and fields in a value, and a digest of its content. Raises ``NotSendable``.
+
+    Equal values have the same digest in every OS process, after they were stored and read, and in
+    releases that differ only in names, in the order of fields, or in what ``leave_out`` has. Two
+    digests can be compared only if their classes and fields are the same.
+    """
+    projection = Projection(leave_out)
+    try:
+        data, _ = pack_shared(value, False, projection)
+    except BaseException as error:
+        if ends_caller(error):
+            raise
+        raise refusal("state", error) from None
+    return tuple(sorted(projection.used)), hashlib.sha256(data).digest()[:16]
+
+
 def decoding(work: Callable[[Any], Any], data: Any) -> Any:
     """Return ``work(data)``. Any failure is raised as a ``DecodeError``."""
     try:
@@ -258,6 +278,7 @@ __all__ = [
     "Unreadable",
     "array_head",
     "as_released",
+    "common_fingerprint",
     "decode",
     "decode_exact",
     "decoding",

@@ -101,6 +101,7 @@ class Layout:
     """The fields of a class whose instances keep them as attributes, such as a dataclass."""
 
     released = True  # whether otpy 0.1 and 0.2 read such classes
+    has_attributes = True  # whether ``reader`` finds the fields by their names
     can_be_blank = True  # whether an instance can exist before the values of its fields
 
     def __init__(
@@ -115,9 +116,9 @@ class Layout:
         self.shapes: dict[bool, bytes] = {}  # by whether they have the defaults
         self.warned = False  # true once an unknown field has been logged
         self.examined = False  # true once a stored instance was searched for other attributes
-        self.values = self._reader()
+        self.values = self.reader()
 
-    def _reader(self) -> Callable[[Any], Sequence[Any]]:
+    def reader(self) -> Callable[[Any], Sequence[Any]]:
         """Return the function that reads the values of an instance's fields."""
         names = self.names
         if len(names) > 1:
@@ -181,9 +182,9 @@ class Layout:
 class TupleLayout(Layout):
     """The fields of a NamedTuple."""
 
-    can_be_blank = False
+    has_attributes = can_be_blank = False
 
-    def _reader(self) -> Callable[[Any], Sequence[Any]]:
+    def reader(self) -> Callable[[Any], Sequence[Any]]:
         return lambda value: _tuple.__getitem__(value, slice(None))
 
     @cached_property
@@ -278,7 +279,7 @@ def _attrs_default(field: Any) -> Default:
 class ModelLayout(Layout):
     """The fields of a pydantic model, followed by the rest of its state."""
 
-    released = False
+    released = has_attributes = False
 
     def __init__(self, kind: type[Any]) -> None:
         fields: dict[str, Any] = kind.model_fields
@@ -308,7 +309,7 @@ class ModelLayout(Layout):
             return names_of(origin)
         return names_of(origin) if "|" in own or own.count(":") > 1 else f"{own}|{names_of(origin)}"
 
-    def _reader(self) -> Callable[[Any], Sequence[Any]]:
+    def reader(self) -> Callable[[Any], Sequence[Any]]:
         fields, extra, private = self.fields, EXTRA in self.names, PRIVATE in self.names
 
         def values(model: Any) -> list[Any]:

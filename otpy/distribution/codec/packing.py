@@ -38,6 +38,7 @@ from otpy.distribution.codec.format import (
 from otpy.distribution.codec.layouts import LAYOUTS, Layout, layout_of
 from otpy.distribution.codec.matching import positions_of
 from otpy.distribution.codec.naming import LateModule, is_named, module_name, names_of, oldest
+from otpy.distribution.codec.projection import Projection
 from otpy.distribution.codec.text_values import TEXTS, text_items
 from otpy.distribution.fragments import copied, join
 from otpy.runtime.scheduler import let_others_run
@@ -88,6 +89,7 @@ class Packing:
     shapes: dict[bytes, int] | None = None  # the numbers of those that have been written out
     outward: Callable[[Any], Any] | None = None
     reason = False  # true for an exit reason, which may name a registry that cannot be sent
+    projection: Projection | None = None  # for a digest
     sliced = 0  # items of the slices since the last step
     shared: frozenset[int] | set[int] = frozenset()  # ids of objects that ``put`` must see
 
@@ -144,6 +146,13 @@ class Packing:
         head = (b"\xdb" if isinstance(value, str) else b"\xc6") + len(data).to_bytes(4, "big")
         self.chunks += (head, data)
 
+    def name(self, value: Any) -> str:
+        """The name of a class or function, with its former names if the form has room for them."""
+        names = names_of(value)
+        if self.projection is not None:
+            return self.projection.name(names)
+        return names if self.by_name else oldest(names)
+
     def shape(self, layout: Layout) -> bytes | int:
         """The shape of a class, or its number if it has been written out."""
         stored = self.form is _STORED
@@ -161,6 +170,7 @@ class Packing:
         """The bytes of a value by position, whatever has been packed before it."""
         inner = Packing(Form.KEY if self.by_name else self.form, self.apart and not self.by_name)
         inner.outward, inner.parts, inner.reason = self.outward, self.parts, self.reason
+        inner.projection = self.projection
         inner.put(value, depth)
         self.parts = inner.parts
         return inner.get()
@@ -333,7 +343,11 @@ def _put_rows(out: Packing, items: list[Any], depth: int) -> bool:
             return False
     else:
         layout = None if kind is Pid or kind is Ref else layout_of(kind)
-        if layout is None or not layout.names or issubclass(kind, enum.Enum):
+        if layout is None or issubclass(kind, enum.Enum):
+            return False
+        if out.projection is not None:
+            layout = out.projection.layout(layout)
+        if not layout.names:
             return False
         shape = out.shape(layout)
         try:
@@ -476,6 +490,8 @@ def _default_key(layout: Layout, name: str) -> bytes | None:
 
 def _put_record(out: Packing, value: Any, depth: int) -> None:
     layout = LAYOUTS[type_of(value)]
+    if out.projection is not None:
+        layout = out.projection.layout(layout)
     try:
         values = layout.checked_values(value) if layout.open else layout.values(value)
     except (AttributeError, KeyError):
@@ -529,7 +545,7 @@ def _put_other(out: Packing, value: Any, depth: int) -> None:
     kind = type_of(value)
     if is_named(value):
         out.open(tags.NAMED, 1)
-        out.items.append(names_of(value) if out.by_name else oldest(names_of(value)))
+        out.items.append(out.name(value))
     elif isinstance(value, enum.Enum):
         _put_enum(out, value, depth)
     elif layout_of(kind) is not None:
@@ -556,7 +572,7 @@ def _unsendable(kind: type) -> Unfit:
 def _put_enum(out: Packing, value: enum.Enum, depth: int) -> None:
     kind = type(value)
     out.open(tags.ENUM, 2)
-    out.items.append(names_of(kind) if out.by_name else oldest(names_of(kind)))
+    out.items.append(out.name(kind))
     if value.name in kind.__members__:
         out.items.append(value.name)
     elif out.by_name and isinstance(value, enum.Flag):  # the bits without a name, and the names

@@ -36,6 +36,7 @@ from otpy.distribution.codec.format import (
 )
 from otpy.distribution.codec.layouts import Layout, layout_of
 from otpy.distribution.codec.packing import COLLECTIONS, Packing
+from otpy.distribution.codec.projection import Projection
 from otpy.distribution.fragments import join
 from otpy.runtime.logger import logger
 from otpy.runtime.scheduler import let_others_run
@@ -92,12 +93,12 @@ def _warn_of_attributes(layout: Layout, instance: Any) -> None:
         LOG.warning(text, class_name(kind), ", ".join(others))
 
 
-def kind_of(kind: type[Any]) -> Kind | None:
+def kind_of(kind: type[Any], projection: Projection | None) -> Kind | None:
     """Describe a class; None if its instances are plain values, whose identity does not count."""
     if kind in _SEQUENCES or kind in _MAPPINGS:
         mutable = vars(kind).get("__hash__") is None
-        children = chain.from_iterable if kind in _SEQUENCES else _keys_and_values
-        return Kind(children, mutable, not mutable, mutable)
+        members = chain.from_iterable if kind in _SEQUENCES else _keys_and_values
+        return Kind(members, mutable, not mutable, mutable)
     if kind is bytearray or (is_array(kind) and kind.__name__ == "ndarray"):
         return Kind(lambda _: (), True, False, False)
     layout = None if kind in _LEAVES or issubclass(kind, enum.Enum) else layout_of(kind)
@@ -106,7 +107,8 @@ def kind_of(kind: type[Any]) -> Kind | None:
     hashed = layout.hashed()
     mutable = not layout.frozen or hashed == "identity"
     rigid = hashed == "fields" or not layout.can_be_blank
-    return Kind(_fields(layout), mutable, rigid, layout.can_be_blank)
+    children = _fields(layout if projection is None else projection.layout(layout))
+    return Kind(children, mutable, rigid, layout.can_be_blank)
 
 
 class Search:
@@ -115,7 +117,8 @@ class Search:
     Without ``immutable``, equal values give equal results, whichever tuples they share.
     """
 
-    def __init__(self, value: Any, immutable: bool) -> None:
+    def __init__(self, value: Any, immutable: bool, projection: Projection | None = None) -> None:
+        self.projection = projection
         self.immutable = immutable
         self.kinds: dict[type, Kind | None] = {}
         self.seen: set[int] = set()
@@ -129,7 +132,7 @@ class Search:
     def kind(self, kind: type) -> Kind | None:
         """Do as ``kind_of``, once for each class."""
         if kind not in self.kinds:
-            self.kinds[kind] = kind_of(kind)
+            self.kinds[kind] = kind_of(kind, self.projection)
         return self.kinds[kind]
 
     def _groups(self, values: list[Any]) -> Iterator[tuple[Kind, list[Any]]]:
@@ -207,12 +210,12 @@ class _Sorting(Packing):
 
     def key_of(self, value: Any, depth: int) -> bytes:
         """The key of a member of a set inside of the member."""
-        return b"\xc0" if id(value) in self.shared else _sorting_key(self.shared, value, depth)
+        return b"\xc0" if id(value) in self.shared else _sorting_key(self, value, depth)
 
 
-def _sorting_key(shared: frozenset[int] | set[int], value: Any, depth: int) -> bytes:
+def _sorting_key(outer: Packing, value: Any, depth: int) -> bytes:
     inner = _Sorting(Form.KEY)
-    inner.shared = shared
+    inner.shared, inner.projection = outer.shared, outer.projection
     Packing.put(inner, value, depth)  # the member itself may have a number
     return inner.get()
 
@@ -223,7 +226,7 @@ class GraphPacking(Packing):
     def __init__(self, value: Any, search: Search) -> None:
         super().__init__(Form.STORED)
         self.search = search
-        self.shared = search.numbered
+        self.shared, self.projection = search.numbered, search.projection
         self.table: dict[bytes, int] = {}  # the numbers of the shapes
         self.objects = [value]  # by number
         self.numbers = {id(value): 0}
@@ -249,7 +252,7 @@ class GraphPacking(Packing):
 
     def key_of(self, value: Any, depth: int) -> bytes:
         """The key by which a member of a set is sorted."""
-        return _sorting_key(self.shared, value, depth)
+        return _sorting_key(self, value, depth)
 
     def _taken(self) -> bytes:
         data = self.get()
@@ -320,7 +323,8 @@ class GraphPacking(Packing):
             raise Unfit(f"a circle through a {kind.__qualname__} without a list or dict in it")
         if layout is not None:
             self.open(BLANK, 1)
-            self.items.append(self.shape(layout))
+            written = layout if self.projection is None else self.projection.layout(layout)
+            self.items.append(self.shape(written))
         elif kind is deque:
             self.put(deque(maxlen=value.maxlen))
         else:
@@ -342,15 +346,18 @@ def _post_order(first: int, holds: Callable[[int], list[int]], begun: set[int]) 
             path.append((held, iter(holds(held))))
 
 
-def pack_shared(value: Any, immutable: bool = True) -> tuple[bytes, Iterable[bytes]]:
+def pack_shared(
+    value: Any, immutable: bool = True, projection: Projection | None = None
+) -> tuple[bytes, Iterable[bytes]]:
     """The bytes of a value with its shared objects, and the shapes in it.
 
     ``immutable`` is as in ``Search``. Raises what ``Packing.put`` raises.
     """
-    search = Search(value, immutable)
+    search = Search(value, immutable, projection)
     if search.numbered:
         graph = GraphPacking(value, search)
         return graph.graph(), graph.table
     tree = Packing(Form.STORED)
+    tree.projection = projection
     tree.put(value, 1)  # from this depth on, all shapes are noted
     return tree.get(), tree.shapes or ()
