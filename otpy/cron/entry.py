@@ -96,7 +96,8 @@ class Entry:
     def terms(self) -> Terms:
         """The options that decide about slots in the ledger."""
         latest = max(self.max_lateness, LEAST_GRACE) + self.jitter
-        return Terms(self.promise, self.overlap, self.queue, self.max_attempts, latest)
+        grace = self.grace + self.jitter if self.catch_up != "all" else None
+        return Terms(self.promise, self.overlap, self.queue, self.max_attempts, latest, grace)
 
     @property
     def schedule(self) -> str:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from otpy.cron.claims import Claim, Closed, State, Verdicts, full_id
 from otpy.cron.database import chunks, instant, micros, select_all, span, update_all
-from otpy.machines.cron import Decision, OpenSlot, Status, Verdict, decide
+from otpy.machines.cron import MAX_ROWS, Decision, OpenSlot, Status, Verdict, decide
 from otpy.machines.cron_backlog import Backlog
 
 if TYPE_CHECKING:
@@ -102,7 +102,7 @@ class Settlement:
         self.backlog.next_ready(self.now)
         first = islice(self.backlog.first(self.room, running), self.step)
         names = [*dict.fromkeys([*new, *lapsed, *first, *filter(self.terms.__contains__, ended)])]
-        rows += self._waiting(names)
+        rows += self._waiting(names, new)
         rows.sort(key=lambda row: (self._rank(row, new), row.at or 0, row.slot))
         by_key = {(row.name, row.slot): row for row in rows}
         slots = [self._open_slot(row, statuses.get(key)) for key, row in by_key.items()]
@@ -191,7 +191,7 @@ class Settlement:
                 self.again.append(max(trusts_at, self.now))
         return found
 
-    def _waiting(self, names: list[str]) -> list[_Row]:
+    def _waiting(self, names: list[str], new: Collection[str]) -> list[_Row]:
         """Return the waiting slots of entries; of those that have many only the first ones."""
         short = [name for name in names if name not in self.backlog.long]
         rows = [_Row(*row) for row in select_all(self.made, f"{WAITING} AND name IN ({{}})", short)]
@@ -200,10 +200,11 @@ class Settlement:
             terms = self.terms[name]
             overlaps = terms.overlap == "allow"
             most = min(self.room.get(terms.queue, 0), self.step) + 1 if overlaps else 2
+            may_skip = terms.skips_overdue and name in new
             for kept in (ALONE, KEPT, REQUESTED):
                 # A slot that waits for its next attempt keeps new ones out, so it is read too.
                 until = self.now if kept or overlaps else 2**62
-                parts.append((name, kept, until, most))
+                parts.append((name, kept, until, MAX_ROWS if may_skip and kept == KEPT else most))
         one = (
             f"SELECT * FROM ({WAITING} AND name = ? AND kept = ? AND COALESCE(until, 0) <= ? "
             "ORDER BY COALESCE(at, 0), slot LIMIT ?) AS part"
@@ -229,9 +230,15 @@ class Settlement:
         elif status is None:
             status = "delayed" if (row.until or 0) > self.now else "waiting"
         is_planned = row.kept != REQUESTED and row.holder is not None and not row.attempt
-        limit = self.terms[row.name].max_lateness if is_planned else None
+        terms = self.terms[row.name]
+        limit = terms.max_lateness if is_planned else None
         is_late = limit is not None and row.at is not None and row.at + span(limit) < self.now
-        return OpenSlot(row.name, row.slot, status, row.attempt, bool(row.kept), is_late)
+        one = OpenSlot(row.name, row.slot, status, row.attempt, bool(row.kept), is_late)
+        if terms.skips_overdue and row.kept == KEPT and row.holder and row.at is not None:
+            one.is_overdue = True
+            # A slot that was past its grace when it began to wait is one that ``catch_up`` wants.
+            one.is_missed = (row.until or self.now) < row.at + span(terms.grace or 0) <= self.now
+        return one
 
     # Writing.
 

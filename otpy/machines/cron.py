@@ -26,6 +26,10 @@ delays them and never removes them.
 
 While the node of that run is silent, a new slot stays new, until the node speaks or is taken for
 dead. A slot that has not begun within ``max_lateness`` is left out wherever it waits.
+
+With ``overlap="skip"`` a slow job must not work off old slots in place of fresh ones. So there a
+slot that is kept only for being late is *overdue*, unless ``catch_up="all"`` asks for it. It is
+left out behind a punctual run, after waiting beyond ``grace``, or when two fresh slots have come.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -159,6 +163,8 @@ class OpenSlot:
     attempt: int = 0  # the number of the last one that has begun
     kept: bool = False
     is_late: bool = False  # it has not begun within ``max_lateness``
+    is_overdue: bool = False
+    is_missed: bool = False  # its ``grace`` has run out while it waited
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,6 +176,12 @@ class Terms:
     queue: str = "default"
     max_attempts: int = 1
     max_lateness: float | None = None  # seconds from the planned time to the latest start
+    grace: float | None = None  # None if late slots must all run
+
+    @property
+    def skips_overdue(self) -> bool:
+        """True if late slots give way to fresh ones."""
+        return self.overlap == "skip" and self.grace is not None
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,9 +216,32 @@ class _Decisions:
         for one in known:
             if one.status in ("running", "silent"):
                 self.running.setdefault(one.name, []).append(one)
+        unbegun: dict[str, list[OpenSlot]] = {one.name: [] for one in known if one.is_overdue}
         for one in known:
-            if one.status not in ("running", "silent"):
+            if one.name in unbegun and one.status in ("new", "waiting") and not one.attempt:
+                unbegun[one.name].append(one)
+        self.behind: set[str] = set()  # entries with overdue slots that stay
+        for name, some in unbegun.items():
+            self.skip_overdue(name, some)
+        skipped = {(made.slot.name, made.slot.slot) for made in self.made}
+        for one in known:
+            if one.status not in ("running", "silent") and (one.name, one.slot) not in skipped:
                 self.decide(one, terms[one.name])
+
+    def skip_overdue(self, name: str, unbegun: list[OpenSlot]) -> None:
+        """Leave out those slots of an entry that are no longer worth running."""
+        fresh = sorted((one for one in unbegun if not one.kept), key=lambda one: one.slot)
+        running = self.running.get(name, ())
+        punctual = [one for one in running if one.status == "running" and not one.kept]
+        for one in unbegun:
+            if len(fresh) > 1 and (one.is_overdue or not one.kept) and one is not fresh[-1]:
+                self.add(one, "skip", f"it was still waiting when {fresh[-1].slot} was due")
+            elif one.is_overdue and punctual:
+                self.add(one, "skip", f"{punctual[0].slot} was still running")
+            elif one.is_overdue and one.is_missed:
+                self.add(one, "skip", "missed")
+            elif one.is_overdue:
+                self.behind.add(name)
 
     def add(self, slot: OpenSlot, verdict: Verdict, reason: str | None = None) -> None:
         self.made.append(Decision(slot, verdict, reason))
@@ -251,7 +286,8 @@ class _Decisions:
         if waiting is not None:
             self.add(one, "skip", f"{waiting.slot} was waiting")
             return True
-        unkept = [other for other in running if not other.kept]
+        is_behind = one.name in self.behind
+        unkept = [it for it in running if not it.kept or (it.is_overdue and not is_behind)]
         if terms.overlap == "skip" and unkept:
             self.add(one, "skip", f"{unkept[0].slot} was still running")
             return True

@@ -9,7 +9,7 @@ from otpy.cron import MemoryLedger
 from otpy.cron.database import TABLES
 from otpy.runtime._current import current
 from otpy.terms.errors import StoreError
-from tests.cron.virtual import HOUR, MINUTE, Ran, World
+from tests.cron.virtual import HOUR, MINUTE, Ran, World, at
 
 pytestmark = pytest.mark.usefixtures("quiet_log")
 MINUTELY, ONCE = "* * * * *", "1 0 * * *"
@@ -104,6 +104,51 @@ def test_a_slot_is_not_skipped_for_the_job_of_a_node_that_turns_out_to_be_dead()
     assert states(world) == [("claimed", 1), ("waiting", 0)]
     world.let_pass(9.0)
     assert job.slots == ["01-01T00:01:00Z", "01-01T01:01:00Z"]
+
+
+def after_a_gap(seconds, **options):
+    """Return the slot and the lateness of each run, after 41 s without a node."""
+    job, world = Ran(seconds), World()
+    crontab = [("*/2 * * * * *", job, options)]
+    world.start(crontab)
+    world.stop()
+    job.runs.clear()
+    world.until("2026-01-01T00:01:11")
+    world.start(crontab)
+    world.let_pass(2 * MINUTE)
+    return [(slot[-9:-1], began - at(slot[-20:-1]).timestamp()) for _, slot, _, began in job.runs]
+
+
+@pytest.mark.parametrize("catch_up", ["skip", "once"])
+@pytest.mark.parametrize("grace", [10.0, 60.0])
+def test_a_slow_job_does_not_work_off_the_slots_of_an_outage(catch_up, grace):
+    first, *others = [late for _, late in after_a_gap(25.0, catch_up=catch_up, grace=grace)]
+    assert first < grace
+    assert len(others) == 4
+    assert max(others) < 1.0
+
+
+def test_no_slot_of_an_outage_begins_after_its_grace():
+    assert max(late for _, late in after_a_gap(2.9, catch_up="skip", grace=9.5)) < 9.5
+
+
+@pytest.mark.parametrize(
+    ("seconds", "options"), [(0.01, {}), (3.0, {"catch_up": "all"})], ids=["quick", "all"]
+)
+def test_the_slots_of_an_outage_run_if_the_job_is_quick_or_all_are_wanted(seconds, options):
+    slots = [slot for slot, _ in after_a_gap(seconds, **options)]
+    assert slots[:20] == [f"00:{one // 60:02}:{one % 60:02}" for one in range(32, 72, 2)]
+
+
+def test_the_slots_of_an_outage_are_skipped_while_an_earlier_run_goes_on(faults):
+    job, world = Ran(25.0), World()
+    world.start([("*/2 * * * * *", job)])
+    world.let_pass(3.0)
+    faults.cut_off = {"a@sim"}
+    world.let_pass(22.5)
+    faults.cut_off = set()
+    world.let_pass(10.0)
+    assert job.slots == ["01-01T00:00:32Z", "01-01T00:00:58Z"]
 
 
 def test_an_outage_is_a_problem_until_jobs_run_again(faults):
