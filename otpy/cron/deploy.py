@@ -23,7 +23,7 @@ from otpy.cron.ledger import EntryRow, Turn
 from otpy.cron.roster import Roster
 from otpy.cron.timetable import Timetable, left_out, slots_of
 from otpy.machines.cron import MAX_ROWS, latest, plan_of
-from otpy.machines.cron_deploy import renamed
+from otpy.machines.cron_deploy import renamed, renamed_beside
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem
@@ -124,7 +124,8 @@ class Deployment:
         stored = {row.name: row.given for row in rows}
         new = {name: one for name, one in self.schedules.items() if name not in stored}
         paused = {row.name for row in rows if row.paused}
-        for name, old in renamed(new, self.roster.own, stored, self.roster.others()).items():
+        found = renamed(new, self.roster.own, stored, self.roster.others())
+        for name, old in (found | renamed_beside(self.roster.own, self.roster.running())).items():
             pause = ", and it is not paused as the old one is" if old in paused else ""
             self._warnings.append(
                 f"the cron entry {name!r} is new, but looks like {old!r} under another name. If "

@@ -68,6 +68,10 @@ class Roster:
         """Return the other crontabs that the ledger remembers."""
         return [one for id_, one in self.crontabs.items() if id_ != self.id]
 
+    def running(self) -> list[Crontab]:
+        """Return the crontabs that nodes run."""
+        return [self.crontabs[id_] for id_ in sorted(self._running())]
+
     def known_entries(self) -> set[str]:
         """Return the entries that a running node has."""
         return {name for id_ in self._running() for name in self.crontabs[id_].schedules}

@@ -56,6 +56,22 @@ def removed(old: Crontab, others: Collection[Crontab]) -> list[str]:
     return [name for name in old.schedules if not any(name in one.schedules for one in others)]
 
 
+def renamed_beside(own: Crontab, running: Iterable[Crontab]) -> dict[str, str]:
+    """Return as ``renamed`` does the entries whose old name an earlier release still runs."""
+    found: dict[str, str] = {}
+    for other in running:
+        if other.arrived < own.arrived and _is_release_of(other, own):
+            new = {name: one for name, one in own.schedules.items() if name not in other.schedules}
+            found |= renamed(new, own, other.schedules, [other])
+    return found
+
+
+def _is_release_of(other: Crontab, own: Crontab) -> bool:
+    """Return whether two crontabs seem to be of one application, even if all names differ."""
+    schedules = sorted(own.schedules.values())
+    return other.is_related(own) or sorted(other.schedules.values()) == schedules
+
+
 def renamed(
     new: Mapping[str, str], own: Crontab, stored: Mapping[str, str], others: Iterable[Crontab]
 ) -> dict[str, str]:
@@ -64,13 +80,7 @@ def renamed(
     ``new`` are the entries that the ledger sees for the first time, ``stored`` those that it has.
     """
     gone = {name: one for name, one in stored.items() if one and name not in own.schedules}
-    schedules = sorted(own.schedules.values())
-    earlier = {
-        name
-        for other in others
-        if other.is_related(own) or sorted(other.schedules.values()) == schedules
-        for name in other.schedules
-    }
+    earlier = {name for other in others if _is_release_of(other, own) for name in other.schedules}
     by_function = {name.partition(":")[2]: name for name in gone if ":" in name}
     by_module = {(name.partition(":")[0], one): name for name, one in gone.items() if ":" in name}
     by_schedule = {one: name for name, one in gone.items() if name in earlier}

@@ -169,6 +169,21 @@ def test_an_entry_under_a_new_name_is_warned_of_with_the_remedy(new, is_warned_o
     assert all("not paused" in text for text in found)
 
 
+def test_each_canary_with_a_moved_job_is_warned_of_while_the_old_name_runs(caplog):
+    old, new = ([Entry("0 9 * * *", named(name))] for name in ("shop.jobs:send", "shop.mail:send"))
+    world = World()
+    world.start(old)
+    for count in (1, 2):
+        world.start(new, "b@sim")
+        world.start(old, "c@sim")
+        assert sum('{"name": "shop.jobs:send"}' in text for text in warnings(caplog)) == count
+        world.stop("b@sim")
+        world.stop("c@sim")
+    world.stop()
+    world.start(new)
+    assert len(warnings(caplog)) == 2
+
+
 def test_reboot_runs_at_each_start_beside_another_application():
     job, world = Ran(), World()
     world.start([OTHER], "c@sim")
