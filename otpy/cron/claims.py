@@ -1,6 +1,6 @@
 """The life of a slot as a node sees it: due, claimed, ended."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Literal, NamedTuple
 
@@ -68,10 +68,12 @@ class Verdicts:
 
     ``lost`` are the claims of this node that another one has taken, or that must end, each with the
     reason. ``next_delayed`` is when there is more to decide. ``others_open`` says whether a slot
-    may be waiting for the end of a job.
+    may be waiting for the end of a job. ``taken_over`` has the dead holder of each claim in ``run``
+    that had one.
     """
 
     run: list[Claim]
     lost: list[tuple[Claim, str]]
     next_delayed: datetime | None
     others_open: bool
+    taken_over: dict[Claim, str] = field(default_factory=dict[Claim, str])

@@ -1,13 +1,15 @@
 """The lasting problems of jobs: an entry that keeps failing, a job that hangs, a full queue.
 
 The node on which a job fails or hangs reports it. The previous failure and the next success may be
-on any node, so a node on which an entry has failed looks for them in the ledger.
+on any node, so a node on which an entry has failed looks for them in the ledger. A node that starts
+does so for all its entries, because a job may have killed the node that knew.
 """
 
 import logging
 from collections.abc import Container, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
+from itertools import islice
 
 from otpy.cron.database import EPOCH, instant
 from otpy.cron.ledger import Claim, Turn
@@ -23,18 +25,18 @@ COMMIT_DELAY = timedelta(seconds=60)  # by which a row may appear later than the
 
 @dataclass(slots=True)
 class _Failures:
-    """The attempts of an entry that have failed on this node since its last success."""
+    """The attempts of an entry that are known to have failed since its last success."""
 
     count: int = 0
     last: datetime = EPOCH  # by the ledger's clock
     reason: str = ""
-    is_looked_up: bool = False  # whether the ledger was asked for the failure before the first
 
 
 class JobProblems:
     """The problems of the jobs of one ``Cron`` process."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, names: Iterable[str]) -> None:
+        self.unread = dict.fromkeys(names)  # entries whose failures the ledger is to be asked for
         self.node = node
         self.failures: dict[str, _Failures] = {}
         self.hanging: dict[str, dict[Claim, str]] = {}  # the cause for each job, by entry
@@ -47,16 +49,17 @@ class JobProblems:
 
     # Failures.
 
-    def failed(self, name: str, reason: str, now: datetime) -> None:
-        """Count a failed attempt."""
+    def failed(self, name: str, reason: str, now: datetime, least: int = 1) -> None:
+        """Count an attempt that has failed or was interrupted, as at least the ``least``-th."""
         if not self.failures:
             self.reviewed = now
-        failures = self.failures.setdefault(name, _Failures())
-        failures.last, failures.reason = now, reason
-        self._count(name, failures)
+        if name not in self.failures:
+            self.unread[name] = None
+        count = self.failures[name].count if name in self.failures else 0
+        self._note(name, _Failures(max(count + 1, least), now, reason))
 
-    def _count(self, name: str, failures: _Failures) -> None:
-        failures.count += 1
+    def _note(self, name: str, failures: _Failures) -> None:
+        self.failures[name] = failures
         if failures.count > 1:
             self.problem(FAILING, name).report(
                 f"{self.node.name}: the job {name} has failed at least {failures.count} times in a "
@@ -70,7 +73,20 @@ class JobProblems:
             self.problem(FAILING, name).clear(f"{self.node.name}: the job {name} {how}")
 
     def review(self, turn: Turn, paused: Container[str]) -> None:
-        """Take up the failures and successes on other nodes, and forget paused entries."""
+        """Take up the failures and successes in the ledger, and forget paused entries."""
+        names = [*islice(reversed(self.unread), MAX_LOOKUPS)]
+        if not self.failures:
+            self.reviewed = instant(turn.now)
+        for row in turn.failing([name for name in names if name not in paused]):
+            count = max(2, row.attempt - (row.state == "claimed"))
+            known = self.failures.get(row.name)
+            if known is None:
+                reason = f"{row.reason or 'its attempts failed or were interrupted'} ({row.id})"
+                known = _Failures(0, row.finished or row.started or instant(turn.now), reason)
+            if known.count < count:
+                self._note(row.name, replace(known, count=count))
+        for name in names:
+            del self.unread[name]
         if not self.failures:
             return
         successes = turn.successes(self.reviewed - COMMIT_DELAY)
@@ -80,13 +96,6 @@ class JobProblems:
                 self.recovered(name)
             elif name in paused:
                 self.recovered(name, "is paused")
-        first = [
-            name for name, one in self.failures.items() if one.count == 1 and not one.is_looked_up
-        ][:MAX_LOOKUPS]
-        for name in turn.failed_twice(first):
-            self._count(name, self.failures[name])
-        for name in first:
-            self.failures[name].is_looked_up = True
 
     # Jobs that do not end.
 

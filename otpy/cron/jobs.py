@@ -119,7 +119,7 @@ class Jobs:
         self.monitors: dict[Ref, Running] = {}
         self.held: dict[str, list[Running]] = {}  # by entry
         self.code = node.own(CodeOfNode).of(options.get("name"))
-        self.problems = JobProblems(node)
+        self.problems = JobProblems(node, planned)
 
     def claims(self) -> list[Claim]:
         """Return the claims that this node must keep."""

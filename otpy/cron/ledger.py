@@ -462,17 +462,32 @@ class Turn:
         )
         return {name: instant(finished) for name, finished in rows if finished is not None}
 
-    def failed_twice(self, names: Sequence[str]) -> list[str]:
-        """Return those of the entries whose last two slots that ran to an end have failed."""
+    def failing(self, names: Sequence[str]) -> list[SlotRow]:
+        """Return rows that show two failures in a row, of any of these entries.
+
+        Those are the last slot of an entry if it has failed twice, or after another one, and an
+        open slot with two attempts behind it. The death of a node counts as a failure.
+        """
+        if not names:
+            return []
+        failed = f"(state = 'failed' OR (state = 'interrupted' AND reason = '{DIED}'))"
         latest = (
-            "(SELECT state FROM otpy_cron_slot WHERE name = entry.name AND finished IS NOT NULL "
-            "AND state IN ('done', 'failed') ORDER BY finished DESC LIMIT 1"
+            "FROM otpy_cron_slot other WHERE other.name = entry.name AND finished IS NOT NULL AND "
+            f"(state = 'done' OR {failed}) ORDER BY finished DESC LIMIT 1"
         )
-        sql = (
-            "SELECT name FROM otpy_cron_entry entry WHERE name IN ({}) AND "
-            f"{latest}) = 'failed' AND {latest} OFFSET 1) = 'failed'"
+        among = f"name IN ({', '.join('?' * len(names))})"
+        ended = self._slots(
+            f"JOIN (SELECT name AS its_name, (SELECT slot {latest}) AS last_slot, "
+            f"(SELECT state {latest} OFFSET 1) AS earlier FROM otpy_cron_entry entry "
+            f"WHERE {among}) lately ON name = its_name AND slot = last_slot "
+            f"WHERE {failed} AND (attempt > 1 OR earlier <> 'done')",
+            *names,
         )
-        return [name for (name,) in select_all(self.made, sql, names)]
+        return ended + self._slots(
+            "WHERE ((state = 'claimed' AND attempt > 2) OR (state = 'waiting' AND attempt > 1)) "
+            f"AND {among}",
+            *names,
+        )
 
     def waiting_entries(self, seconds: float) -> list[str]:
         """Return the entries with a slot that could have begun ``seconds`` ago."""

@@ -264,11 +264,14 @@ class Settlement:
             elif not self._take_over(row, sets, values):
                 row.state = "done"
                 continue
+            dead = row.holder if row.state == "claimed" else None
             row.state, row.until = state, None
             if state == "claimed":
                 row.attempt, row.holder = row.attempt + 1, self.holder
                 self.room[self.terms[row.name].queue] -= 1
                 self.verdicts.run.append(row.claim)
+                if dead is not None:
+                    self.verdicts.taken_over[row.claim] = dead
             elif reason is not None:
                 id_ = full_id(row.name, row.slot, row.at is not None)
                 self.turn.closed.append(Closed(id_, row.name, state, reason))

@@ -36,6 +36,7 @@ from otpy.cron.pruning import Pruning
 from otpy.cron.slot import Slot, SlotLost
 from otpy.cron.timetable import MAX_SLOTS, Timetable, missed_slots, next_runs
 from otpy.cron.urls import ledger_of
+from otpy.machines.cron import DIED
 from otpy.machines.crontab import BadExpression
 from otpy.runtime import process
 from otpy.runtime._current import current
@@ -361,6 +362,8 @@ class Scheduler:
         for id_, name, state, reason in closed:
             if state != "skipped":
                 LOG.error("%s: %s is %s: %s", self.node.name, id_, state, reason)
+            if reason.startswith(DIED):
+                self.jobs.problems.failed(name, f"{reason} ({id_})", self.database.now())
             self.jobs.emit(state, name, id_, reason)
 
     def carry_out(self, verdicts: Verdicts) -> None:
@@ -368,6 +371,11 @@ class Scheduler:
         self.next_delayed, self.may_wait = verdicts.next_delayed, verdicts.others_open
         for claim, reason in verdicts.lost:
             self.jobs.stop(claim, reason)
+        for claim, holder in verdicts.taken_over.items():
+            text = "%s: %s was interrupted, because its node died (%s); attempt %d begins here"
+            LOG.warning(text, self.node.name, claim.id, holder.partition("/")[0], claim.attempt)
+            reason = f"{DIED} ({claim.id})"
+            self.jobs.problems.failed(claim.name, reason, self.database.now(), claim.attempt - 1)
         for claim in verdicts.run:
             self.jobs.run(claim, self.planned[claim.name])
 

@@ -74,6 +74,45 @@ def test_failures_on_different_nodes_count_together():
     assert "b@sim: the job prices has failed" in problems(world)["cron_job_failing", "prices"]
 
 
+@pytest.mark.parametrize(
+    ("expression", "options"), [("1,2 0 * * *", {}), ("1 0 * * *", {"max_attempts": 2})]
+)
+def test_the_problem_outlasts_a_restart_until_the_job_succeeds(expression, options):
+    world, options = World(), {"name": "prices", **options}
+    world.start([(expression, sync_prices, options)])
+    world.let_pass(5 * MINUTE)
+    world.stop()
+    world.start([(expression, Ran(), options)])
+    assert "the supplier answered 502" in problems(world)["cron_job_failing", "prices"]
+    world.ask("run_now", "prices")
+    world.let_pass(1.0)
+    assert not problems(world)
+    world.stop()
+    world.start([(expression, Ran(), options)])
+    assert not problems(world)
+
+
+@pytest.mark.parametrize(
+    ("expression", "promise"), [("1 0 * * *", "at_least_once"), (MINUTELY, "at_most_once")]
+)
+def test_a_job_whose_nodes_keep_dying_is_reported(expression, promise, caplog):
+    world = World()
+    crontab = [(expression, Ran(5 * MINUTE), {"name": "export", "promise": promise})]
+    world.start(crontab)
+    for deaths in (1, 2):
+        world.let_pass(40.0)
+        world.kill()
+        world.start(crontab)
+        world.let_pass(25.0)
+        assert bool(problems(world)) == (deaths == 2)
+    assert "its node died (export@" in problems(world)["cron_job_failing", "export"]
+    lines = [one for one in caplog.messages if "interrupted" in one and "export@2026" in one]
+    assert len(lines) == 2
+    world.kill()
+    world.start(crontab)
+    assert "export@" in problems(world)["cron_job_failing", "export"]
+
+
 def test_a_pause_ends_the_problem():
     world = failing_world()
     world.ask("pause", "prices")
@@ -131,7 +170,7 @@ def test_each_database_answers_what_the_problems_need(ledger):
         supervisor.stop(tree)
     with closing(open_database(ledger)) as database, Ledger(database).turn() as turn:
         turn.request([Due("stuck", "by hand", None)])
-        assert turn.failed_twice(list(outcomes)) == ["broken"]
+        assert [row.name for row in turn.failing(list(outcomes))] == ["broken"]
         assert set(turn.successes(instant(0))) == {"broken", "mended", "flaky"}
         assert (turn.waiting_entries(-1.0), turn.waiting_entries(MINUTE)) == (["stuck"], [])
 
