@@ -46,7 +46,7 @@ class Slot:
 
 @dataclass(slots=True)
 class Effect:
-    """What has become of the latest transaction of an attempt."""
+    """The outcome of the latest transaction of an attempt."""
 
     is_committed: bool = False
     is_cut_off: bool = False  # from the ledger, through no fault of the job
