@@ -1,75 +1,142 @@
 """The comparison of the members' states after the same entry.
 
-| the own state differs from                             | finding    | because                   |
-|--------------------------------------------------------|------------|---------------------------|
-| that of a leader with other code                       | "differs"  | the leader gave the       |
-|                                                        |            | answers                   |
-| that of a majority with the same code                  | "outvoted" | they go on without it     |
-| the leader's, and no majority has one state            | "differs"  | only one state may answer |
+The first row that applies counts:
 
-States whose classes have different fields are not compared.
+| the own state differs from                          | finding      | because                    |
+|-----------------------------------------------------|--------------|----------------------------|
+| one whose unconfirmed commands are older, or none   | "other_code" | the answers came from it   |
+| that of a leader with other code                    | "other_code" | the leader gave the        |
+|                                                     |              | answers                    |
+| that of a majority with the same code               | "outvoted"   | they go on without it      |
+| the leader's, and no majority has one state         | "differs"    | only one state may answer  |
+
+A command is *unconfirmed* in a state if it was applied with other code than that of the leader that
+took it. It is confirmed when the state equals one in which it is not unconfirmed, or the states of
+all members. Snapshots and checkpoints keep this, so a restart with the leader's code hides nothing.
+
+Members whose classes have different fields compare the fields that all of them have. If the digests
+of a round cover different fields, nobody is judged, and the next round leaves those out. Such a
+round confirms nothing that depends on a field which was left out.
 
 A member that has stopped for its state is a *suspect* after a restart, because the answers came
-from another state. Its digest counts against no member that is not a suspect, even if it leads or
-other suspects agree with it. It is cleared when it has the state of such a member.
+from another state. So is a new member. Its digest counts against no member that is not a suspect,
+even if it leads or other suspects agree with it. It is cleared when it has the state of such a
+member, or of all members.
 """
 
 from collections import Counter
+from collections.abc import Collection, Iterable
 from typing import Literal
 
 import msgspec
 
-Finding = Literal["differs", "outvoted"]
+Finding = Literal["differs", "other_code", "outvoted"]
+Unconfirmed = dict[bytes, int]  # by the digest of a leader's code: the last such command
 
 
 class Digest(msgspec.Struct, frozen=True, array_like=True):
-    """The digests of a member's state after an entry, of the classes in it, and of its code."""
+    """The digest of a member's state after an entry, and what is needed to judge it."""
 
     index: int
     content: bytes | int
-    classes: bytes = b""
+    fields: tuple[str, ...] = ()  # that went into ``content``
     code: bytes = b""
     suspect: bool = False
+    unconfirmed: Unconfirmed = {}
+    round: int = 0  # counted by the leader
+    leave_out: tuple[str, ...] = ()  # the fields that the leader has excluded from this round
+    whole: bool = True  # the state has none of them
+
+
+def unconfirmed_in_all(states: Iterable[Unconfirmed]) -> Unconfirmed:
+    """Return what remains unconfirmed in states that are equal."""
+    first, *others = states
+    return {
+        code: min([index, *(one[code] for one in others)])
+        for code, index in first.items()
+        if all(code in one for one in others)
+    }
 
 
 class Comparison:
-    """The digests of the latest entry after which members have compared their states."""
+    """The digests of the latest round in which members have compared their states."""
 
-    __slots__ = ("digests", "index")
+    __slots__ = ("digests", "index", "round")
 
     def __init__(self) -> None:
-        self.index = 0
+        self.index = self.round = 0
         self.digests: dict[str, Digest] = {}
+
+    def precedes(self, digest: Digest) -> bool:
+        """Return whether a digest belongs to a later round."""
+        return (digest.index, digest.round) > (self.index, self.round)
 
     def add(self, member: str, digest: Digest) -> None:
         """Note the digest of a member."""
-        if digest.index > self.index:
-            self.index, self.digests = digest.index, {}
-        if digest.index == self.index:
+        if self.precedes(digest):
+            self.index, self.round, self.digests = digest.index, digest.round, {}
+        if (digest.index, digest.round) == (self.index, self.round):
             self.digests[member] = digest
+
+    def uncommon_fields(self) -> set[str]:
+        """Return the fields that some digests cover, and others do not."""
+        counts = Counter(name for one in self.digests.values() for name in set(one.fields))
+        return {name for name, count in counts.items() if count < len(self.digests)}
 
     def finding(self, me: str, leader: str | None, majority: int, complete: bool) -> Finding | None:
         """Return what is wrong with the own state. ``complete``: no further digest is expected."""
         own = self.digests.get(me)
-        if own is None:
+        if own is None or not self.can_judge(complete):
             return None
-        alike = {name: one for name, one in self.digests.items() if one.classes == own.classes}
-        if own.suspect and (witness := self.witness(me, leader)) is not None:
+        if own.suspect and (witness := self.witness(leader)) is not None:
             return None if witness.content == own.content else "differs"
-        if not own.suspect:
-            alike = {name: one for name, one in alike.items() if not one.suspect}
-        leaders = own if leader is None else alike.get(leader, own)
-        if leaders.code == own.code:
-            contents = Counter(one.content for one in alike.values() if one.code == own.code)
-            common, count = contents.most_common(1)[0]
-            if count >= majority:
-                return None if common == own.content else "outvoted"
-            if not complete:
-                return None
-        return None if leaders.content == own.content else "differs"
+        best = self._best(suspects=own.suspect)
+        if me not in best:
+            return "other_code"
+        leaders = own if leader is None else best.get(leader, own)
+        if leaders.code != own.code:
+            return None if leaders.content == own.content else "other_code"
+        contents = Counter(one.content for one in best.values() if one.code == own.code)
+        common, count = contents.most_common(1)[0]
+        if count >= majority:
+            return None if common == own.content else "outvoted"
+        return "differs" if complete and leaders.content != own.content else None
 
-    def witness(self, me: str, leader: str | None) -> Digest | None:
+    def agree(self, members: Collection[str]) -> bool:
+        """Return whether all members have sent a digest, and have one state."""
+        contents = {one.content for one in self.digests.values()}
+        return len(contents) == 1 and self.digests.keys() >= set(members)
+
+    def can_judge(self, complete: bool) -> bool:
+        """Return whether the digests are comparable, and no missing one can overrule them."""
+        if self.uncommon_fields():
+            return False
+        return complete or not any(one.unconfirmed for one in self.digests.values())
+
+    def witness(self, leader: str | None) -> Digest | None:
         """Return the digest that a suspect has to match: if possible that of the leader."""
-        classes = self.digests[me].classes
-        ranked = sorted(self.digests.items(), key=lambda item: item[0] != leader)
-        return next((one for _, one in ranked if one.classes == classes and not one.suspect), None)
+        best = self._best(suspects=False)
+        return best.get(leader or "") or next(iter(best.values()), None)
+
+    def _best(self, suspects: bool) -> dict[str, Digest]:
+        """Return the digests of the states whose last unconfirmed command is the oldest."""
+        counted = {name: one for name, one in self.digests.items() if suspects or not one.suspect}
+        last: dict[bytes | int, int] = {}
+        for content in {one.content for one in counted.values()}:
+            equal = (one.unconfirmed for one in counted.values() if one.content == content)
+            last[content] = max(unconfirmed_in_all(equal).values(), default=0)
+        oldest = min(last.values(), default=0)
+        return {name: one for name, one in counted.items() if last[one.content] == oldest}
+
+    def confirmed(self, me: str, members: Collection[str]) -> Unconfirmed:
+        """Return those of the own unconfirmed commands that this round confirms."""
+        own = self.digests[me]
+        equal = {
+            name: one.unconfirmed
+            for name, one in self.digests.items()
+            if one.whole and (one.content, one.fields) == (own.content, own.fields)
+        }
+        if equal.keys() >= set(members):
+            return own.unconfirmed
+        remaining = unconfirmed_in_all([own.unconfirmed, *equal.values()])
+        return {code: index for code, index in own.unconfirmed.items() if code not in remaining}

@@ -38,6 +38,7 @@ from otpy.machines.raft_commands import (
 )
 from otpy.machines.raft_commands import read_command as read_command
 from otpy.machines.raft_commands import write_command as write_command
+from otpy.machines.raft_comparison import Unconfirmed
 from otpy.machines.raft_messages import pack
 from otpy.machines.raft_verdicts import Kept, Verdicts
 from otpy.terms.errors import BadArgument, NotSendable
@@ -335,7 +336,7 @@ class MachineTooOld(Exception):
     """The cluster uses a version of the machine that this node does not have."""
 
 
-class Copy(msgspec.Struct, array_like=True):
+class Copy(msgspec.Struct, array_like=True, omit_defaults=True):
     """A snapshot in format 2. A reply is encoded, an error, or None if it was dropped."""
 
     index: int
@@ -344,6 +345,7 @@ class Copy(msgspec.Struct, array_like=True):
     watches: bytes  # the timers and monitors
     sessions: list[tuple[str, float, dict[int, bytes | tuple[str] | None]]]
     verdicts: Kept
+    unconfirmed: Unconfirmed = {}
 
 
 _read_copy = msgspec.msgpack.Decoder(Copy).decode
@@ -422,6 +424,7 @@ class Replicated:
         self.timers: dict[Any, float] = {}
         self.monitors: dict[Pid | str, bool] = {}  # False for a node that is down
         self.verdicts = Verdicts()
+        self.unconfirmed: Unconfirmed = {}  # see ``raft_comparison.py``
         self.saved = b""
         self.since: list[tuple[int, int, Command]] = []  # commands after ``saved``
         self.failed: dict[int, str] = {}  # the errors among them, by index
@@ -468,7 +471,8 @@ class Replicated:
         ]
         state, watches = self.encode(self.state), self.encode((timers, monitors))
         kept = self.verdicts.kept()
-        return marked(pack(Copy(self.index, self.version, state, watches, sessions, kept)))
+        copy = Copy(self.index, self.version, state, watches, sessions, kept, self.unconfirmed)
+        return marked(pack(copy))
 
     def _value(self, reply: bytes | Failure | None) -> Any:
         return self.decode(reply) if isinstance(reply, bytes) else reply
@@ -480,7 +484,7 @@ class Replicated:
 
     def load(self, data: bytes) -> None:
         """Replace everything by a copy. If that cannot be read, nothing changes."""
-        self._load(data)
+        self.unconfirmed = self._load(data)
         self._build_on(data)
 
     def _build_on(self, data: bytes) -> None:
@@ -488,8 +492,10 @@ class Replicated:
         self.since.clear()
         self.failed.clear()
 
-    def _load(self, data: bytes) -> None:
+    def _load(self, data: bytes) -> Unconfirmed:
+        """Read a copy, and return its unconfirmed commands, which a rebuild must not take."""
         content = unmarked(data)
+        unconfirmed: Unconfirmed = {}
         sessions: list[tuple[str, float, Replies]]
         if content is None:
             index, version, state, old, timers, monitors = self.decode(data)
@@ -511,6 +517,7 @@ class Replicated:
                 for client, time, all_ in copy.sessions
             ]
             self.verdicts.restore(copy.verdicts)
+            unconfirmed = copy.unconfirmed
         self.format = 1 if content is None else 2
         self.encode = self.encoders[self.format]
         self.index, self.version, self.machine, self.state = index, version, machine, state
@@ -520,6 +527,7 @@ class Replicated:
             (what[0] if is_tuple(what) else what): not is_tuple(what) for what in monitors
         }
         self._weigh_replies()
+        return unconfirmed
 
     def use_format_2(self) -> None:
         """Store values with their fields by name from now on."""

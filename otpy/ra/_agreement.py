@@ -130,8 +130,7 @@ class Agreement:
                 if not self.term and self.applying.leader is not None:
                     self.send(self.applying.leader, wants=self.applying.replicated.index + 1)
         if now >= checks.judge_at:
-            checks.judge_at = float("inf")
-            checks.judge_state(complete=True)
+            checks.end_round()
         if self.stopped:
             self.seek_help(now)
         if self.term:
@@ -194,10 +193,10 @@ class Agreement:
             self.wanted[member] = status.wants if self.term else 0
         if self.term:
             if status.wants == 0:  # it has just started, or found this leader
-                applying.checks.compared = 0
+                applying.checks.start_over()
             if status.stopped and not self.stopped and not (before and before.stopped):
                 self.record_settled()
-            if status.wants_copy and not self.stopped:
+            if status.wants_copy and not self.stopped and not applying.checks.in_doubt:
                 applying.send_copy(member)
             self.upgrade()
         applying.advance()
@@ -221,7 +220,7 @@ class Agreement:
             self.statuses.clear()
             self.wanted.clear()
             self.proposed.clear()
-            self.applying.checks.compared = 0
+            self.applying.checks.start_over()
         if term or leader is None:
             return
         if is_current(self.node, leader):
@@ -387,6 +386,11 @@ class Agreement:
             self.alarm.set(now)
         self.alarm.set(self.retry_at)
 
+    def want_copy(self) -> None:
+        """Ask for the leader's state soon, when the leader has judged its own."""
+        self.copy_at = self.node.clock.now() + STATUS_TIMEOUT
+        self.alarm.set(self.copy_at)
+
     def go_on(self) -> None:
         """Note that the member applies commands again."""
         applying = self.applying
@@ -410,6 +414,9 @@ class Agreement:
                 gen_server.cast(applying.member, HandOver(sorted(able)[self.tries % len(able)]))
         elif applying.leader is not None and now >= self.copy_at:
             self.tries += 1
-            self.copy_at = now + self.copy_after * 2 ** min(self.tries, 8)
+            pause = STATUS_TIMEOUT if applying.diverged else self.copy_after
+            self.copy_at = now + pause * 2 ** min(self.tries, 8)
             self.send(applying.leader, wants_copy=True)
         self.alarm.set(now + (ASK_INTERVAL if self.term else RETRY_INTERVAL))
+        if self.copy_at > now:
+            self.alarm.set(self.copy_at)

@@ -204,7 +204,7 @@ class Applying:
         self.replicated.changed_nothing = self.analysis = Analysis(self.origin.machine)
         self.verdicts = self.replicated.verdicts
         self.agreement = Agreement(self, setup.code)
-        self.checks = StateChecks(self)
+        self.checks = StateChecks(self, is_new=not setup.snapshot.members.voters)
         self.watches = Watches(self.replicated, self.propose_value)
         self.queue: deque[Batch] = deque()  # with entries that are committed, and not yet applied
         self.unread: Snapshot | None = None  # the snapshot that they follow, if it cannot be read
@@ -311,14 +311,14 @@ class Applying:
         self.answer_waiting()
 
     def send_copy(self, member: str) -> None:
-        """Send the state to a member that cannot apply a command."""
+        """Send the state to a member that has stopped."""
         if self.replicated.format == 2 and (data := self.copies.saved()) is not None:
             copy = pack((self.replicated.index, self.term, pack(self.members), data))
             to = At(self.cluster, member)
             self.backlog.send(member, send_if_connected, to, ("ra_copy", self.uid, copy))
 
     def adopt(self, data: bytes) -> None:
-        """Go on from the leader's state, in place of commands that this member cannot apply."""
+        """Go on from the leader's state, in place of the one with which this member stopped."""
         try:
             index, term, members, state = read_copy(data)
             self.offered = Snapshot(index, term, read_membership(members), state)
@@ -334,7 +334,7 @@ class Applying:
     def take_offered(self, copy: Snapshot) -> None:
         """Load the leader's state, now that the own log has its last entry."""
         self.offered = None
-        needed = self.agreement.stopped and not self.agreement.term and not self.diverged
+        needed = self.agreement.stopped and not self.agreement.term
         if needed and copy.index > max(self.replicated.index, self.unread_index):
             try:
                 self.load(copy)
@@ -344,6 +344,7 @@ class Applying:
             LOG.warning(text, self.cluster, copy.index)
             self.copies.covered = 0
             self.copies.copy_state()
+            self.checks.note_copy()
 
     # Entries.
 
@@ -429,7 +430,7 @@ class Applying:
         if self.checks.compare_index >= first + at:
             end = min(end, self.checks.compare_index + 1 - first)
         posted: dict[Pid, Answers] = defaultdict(list)
-        until, goes_on = activity.began + ANSWER_DELAY, True
+        until, goes_on, codes = activity.began + ANSWER_DELAY, True, self.verdicts.codes
         # Up to here commands need no more than ``attempt``, as most do.
         plain = (
             0 if self.needs_care() else first + end if agreement.deciding else self.verdicts.settled
@@ -452,6 +453,9 @@ class Applying:
                 goes_on = False
                 break
             self.term = term
+            code = codes.get(term)
+            if code and code != agreement.code and command.kind not in BOOKKEEPING:
+                replicated.unconfirmed[code] = index
             self.copies.weight += len(data)
             caller = callers.get(index)
             if command.answer:
@@ -487,6 +491,8 @@ class Applying:
         if opens:
             self.verdicts.forget_before(term)
             self.lead(term == self.agreement.term)
+            if self.leads and self.replicated.format == 2:
+                self.checks.begin_term()
         self.agreement.upgrade()
 
     def needs_care(self) -> bool:
@@ -543,13 +549,18 @@ class Applying:
                 self.analysis.doubt or "apply",
             )
 
-    def diverge(self, index: int, why: str) -> None:
-        """Stop for good, because the state is wrong. A restart then applies the log again."""
+    def diverge(self, index: int, why: str, heals: bool = False) -> None:
+        """Stop, because the state is wrong. ``heals``: until the leader has sent its own."""
         self.diverged = True
         self.copies.forget(self.replicated.index)
-        replace = f"ra.replace_member({self.cluster!r}, {self.node.name!r})"
-        why += f". If a restart with the right code does not help, call on another node: {replace}"
+        if heals:
+            why += ". The member goes on from the leader's state as soon as it can read that"
+        else:
+            replace = f"ra.replace_member({self.cluster!r}, {self.node.name!r})"
+            why += f". Correct the code and restart this node, or call on another node: {replace}"
         self.agreement.stop(index, why, retries=False)
+        if heals:
+            self.agreement.want_copy()
 
     def follow_up(self, command: Command, outcome: Outcome, leads: bool, new: bool) -> None:
         """Carry out the effects of a command, and what follows from its kind."""

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
-from otpy.distribution.codec import decode, encode_stored, fingerprint
+from otpy.distribution.codec import common_fingerprint, decode, encode_stored
 from otpy.machines.raft_commands import Command
 from otpy.machines.replicated import (
     Failure,
@@ -46,12 +46,12 @@ class Trial:
             case _:
                 pass
         index, machine = replicated.index + 1, replicated.machine
-        before = fingerprint(replicated.state) if machine.raises_before_changes else None
+        before = common_fingerprint(replicated.state) if machine.raises_before_changes else None
         entry = Command(START_TIME + index, encode_stored(value, "command"), kind=kind)
         outcome = replicated.apply(index, 1, entry)
         reply = outcome.reply
         if isinstance(reply, Failure):
-            if before is not None and before != fingerprint(replicated.state):
+            if before is not None and before != common_fingerprint(replicated.state):
                 raise BadArgument(
                     f"{type(machine).__qualname__} has raises_before_changes = True, but apply "
                     f"changed the state for {shown(command, 200)} and then raised {reply.error}"

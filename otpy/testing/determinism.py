@@ -11,7 +11,7 @@ import sys
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from otpy.distribution.codec import decode, encode_stored, fingerprint, function_text
+from otpy.distribution.codec import common_fingerprint, decode, encode_stored, function_text
 from otpy.terms.errors import BadArgument, NotSendable
 from otpy.terms.texts import shown
 from otpy.terms.values import is_whole
@@ -111,4 +111,4 @@ def _comparable(value: Any) -> Any:
 
 
 def _described(what: str, value: Any) -> tuple[str, str, str]:
-    return what, b"".join(fingerprint(_comparable(value))).hex(), shown(value, 300)
+    return what, common_fingerprint(_comparable(value))[1].hex(), shown(value, 300)

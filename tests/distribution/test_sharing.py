@@ -14,9 +14,9 @@ import pytest
 from otpy import NotSendable
 from otpy.distribution.codec import (
     DecodeError,
+    common_fingerprint,
     decode_exact,
     encode_stored,
-    fingerprint,
     shares_objects,
 )
 from tests.distribution.releases import release
@@ -125,7 +125,7 @@ def test_a_random_graph_comes_back_with_its_structure():
         value = random_graph(Random(seed))
         back = again(value)
         assert structure(back) == structure(value), f"seed {seed}"
-        assert fingerprint(back) == fingerprint(value), f"seed {seed}"
+        assert common_fingerprint(back) == common_fingerprint(value), f"seed {seed}"
 
 
 def test_jobs_by_id_and_in_a_queue_are_the_same_jobs():
@@ -148,7 +148,7 @@ def test_a_long_chain_needs_no_recursion(link):
     for number in range(5000):
         chain = link(number, chain)
     assert structure(again(chain)) == structure(chain)
-    assert fingerprint(again(chain)) == fingerprint(chain)
+    assert common_fingerprint(again(chain)) == common_fingerprint(chain)
 
 
 def test_instances_that_are_hashed_by_a_field_may_be_in_each_others_sets():
@@ -221,28 +221,8 @@ def test_only_mutable_objects_count_as_shared():
     job, pair = Job(), (1, Frozen())
     assert shares_objects([job, (job,)])
     assert not shares_objects([pair, pair, Job(), Job()])
-    assert fingerprint([pair, pair]) == fingerprint([pair, (1, Frozen())])
-    assert fingerprint([job, job])[1] != fingerprint([job, Job()])[1]
-
-
-def test_a_fingerprint_tells_a_changed_class_from_a_changed_value():
-    shop = release("@dataclass\nclass Order:\n    item: str")
-    tea, milk = fingerprint(shop.Order("tea")), fingerprint(shop.Order("milk"))
-    assert tea[0] == milk[0]
-    assert tea[1] != milk[1]
-    shop = release("@dataclass\nclass Order:\n    item: str\n    note: str = ''")
-    assert fingerprint(shop.Order("tea"))[0] != tea[0]
-    converting = "@formerly(convert={'item': lambda item: item.upper()})\n"
-    shop = release(converting + "@dataclass\nclass Order:\n    item: str")
-    assert fingerprint(shop.Order("TEA"))[0] != tea[0]
-
-
-def test_a_fingerprint_tells_a_renamed_enum_from_a_changed_value():
-    shop = release("import enum\nclass Size(enum.Enum):\n    S = 1")
-    before = fingerprint(shop.Size.S)
-    renaming = f"import enum\n@formerly('{shop.__name__}:Size')\n"
-    shop = release(renaming + "class Format(enum.Enum):\n    S = 1")
-    assert fingerprint(shop.Format.S)[0] != before[0]
+    assert common_fingerprint([pair, pair]) == common_fingerprint([pair, (1, Frozen())])
+    assert common_fingerprint([job, job])[1] != common_fingerprint([job, Job()])[1]
 
 
 def test_a_fingerprint_is_the_same_under_every_hash_seed():
@@ -250,7 +230,7 @@ def test_a_fingerprint_is_the_same_under_every_hash_seed():
         "from tests.distribution.test_sharing import *\n"
         "towns = [Town(str(number), set()) for number in range(20)]\n"
         "for town in towns: town.roads.update(towns[:5])\n"
-        "print(fingerprint([set(towns), {*'abcdefghij', Frozen('x'), Pair('y', 1)}]))"
+        "print(common_fingerprint([set(towns), {*'abcdefghij', Frozen('x'), Pair('y', 1)}]))"
     )
     found = {
         subprocess.check_output(

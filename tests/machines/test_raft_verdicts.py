@@ -42,7 +42,7 @@ def test_every_leader_since_a_command_must_be_known_not_to_have_applied_it():
         ("xxy", "111", "111", [None, None, "outvoted"]),
         ("xyy", "111", "111", ["outvoted", None, None]),
         ("xyz", "111", "111", [None, "differs", "differs"]),
-        ("xyy", "211", "111", [None, "differs", "differs"]),
+        ("xyy", "211", "111", [None, "other_code", "other_code"]),
         ("xyy", "211", "211", [None, None, None]),
         ("xy", "11", "11", [None, "differs"]),
     ],
@@ -50,7 +50,7 @@ def test_every_leader_since_a_command_must_be_known_not_to_have_applied_it():
 def test_rbet_23_the_leader_a_and_its_followers_compare_states(contents, codes, classes, findings):
     comparison = Comparison()
     for name, content, code, fields in zip("abc", contents, codes, classes, strict=False):
-        comparison.add(name, Digest(7, content.encode(), fields.encode(), code.encode()))
+        comparison.add(name, Digest(7, content.encode(), (fields,), code.encode()))
     comparison.add("c", Digest(6, b"late"))
     assert [comparison.finding(name, "a", 2, True) for name in "abc"[: len(codes)]] == findings
 
@@ -71,3 +71,22 @@ def test_members_that_have_differed_count_against_no_other(contents, suspects, f
     for name, content in zip("abc", contents, strict=True):
         comparison.add(name, Digest(7, content.encode(), suspect=name in suspects))
     assert [comparison.finding(name, "a", 2, True) for name in "abc"] == findings
+
+
+@pytest.mark.parametrize("leader", "abc")
+@pytest.mark.parametrize("earlier", [{}, {b"old": 3}])
+def test_the_state_that_gave_the_answers_wins_against_any_majority(leader, earlier):
+    comparison = Comparison()
+    for name in "bc":
+        comparison.add(name, Digest(7, b"y", unconfirmed={b"new": 5}))
+    assert comparison.confirmed("b", "abc") == {}
+    comparison.add("a", Digest(7, b"x", unconfirmed=earlier))
+    findings = [comparison.finding(name, leader, 2, True) for name in "abc"]
+    assert findings == [None, "other_code", "other_code"]
+
+
+def test_a_round_without_a_field_confirms_only_the_commands_of_code_that_lacks_it():
+    comparison = Comparison()
+    comparison.add("a", Digest(7, b"x", unconfirmed={b"old": 7}, whole=False))
+    comparison.add("b", Digest(7, b"x", unconfirmed={b"new": 5}))
+    assert [comparison.confirmed(name, "ab") for name in "ab"] == [{b"old": 7}, {}]

@@ -9,7 +9,7 @@ from dataclasses import make_dataclass
 import pytest
 
 from otpy import At, node, process, ra, sys
-from otpy.distribution.codec import fingerprint
+from otpy.distribution.codec import common_fingerprint
 from otpy.ra import _agreement, _applier, _formats, _member, _state_checks
 from otpy.ra._system import Members
 from otpy.testing import eventually
@@ -230,18 +230,51 @@ def test_rbet_23_states_are_compared_while_commands_arrive(nodes):
     eventually(lambda: nodes.add("one") and stopped(nodes, "b") and stopped(nodes, "c"))
 
 
-def test_a_majority_that_ignores_a_new_command_does_not_outvote_the_leader(nodes):
+def test_a_majority_that_ignores_a_new_command_takes_the_leaders_state(nodes, caplog):
     CODES.update(b=b"older", c=b"older")
     bank(nodes)
     nodes.add("ignored")
-    eventually(lambda: all("other code" in stopped(nodes, short) for short in "bc"))
-    assert nodes.value() == ["ignored"]
-    CODES.clear()
-    nodes.run("b", ra.stop_server, "counter")
-    nodes.run("b", ra.restart_server, "counter")
-    has(nodes, "b", ["ignored"])
-    eventually(lambda: not nodes.store(nodes.name("b")).checkpoints.is_suspect("counter"))
-    assert nodes.store(nodes.name("c")).checkpoints.is_suspect("counter")
+    for short in "abc":
+        has(nodes, short, ["ignored"])
+        eventually(lambda short=short: not stopped(nodes, short))
+    assert "with other code than the leader that answered" in caplog.text
+
+
+@pytest.mark.parametrize("leader", "ab")
+def test_members_that_ignored_a_command_lose_after_they_have_got_the_new_code(
+    nodes, monkeypatch, leader
+):
+    CODES.update(b=b"older", c=b"older")
+    with monkeypatch.context() as patch:
+        patch.setattr(_state_checks.StateChecks, "begin_round", lambda self: None)
+        bank(nodes)
+        nodes.add("ignored")
+        assert [nodes.value(short) for short in "bc"] == [[], []]
+        CODES.clear()
+        for short in "bc":
+            restart(nodes, short)
+            assert nodes.value(short) == []
+        if leader != "a":
+            nodes.run("a", ra.transfer_leadership, "counter", nodes.name(leader))
+    nodes.add("one", timeout=30.0)
+    for short in "bca":
+        has(nodes, short, ["ignored", "one"])
+    restart(nodes, "b")
+    assert nodes.value("b") == ["ignored", "one"]
+
+
+def test_a_restart_or_a_replacement_repairs_what_was_not_deterministic(nodes):
+    bank(nodes)
+    nodes.add("random")
+    answered = nodes.value()
+    eventually(lambda: stopped(nodes, "b") and stopped(nodes, "c"))
+    restart(nodes, "b")
+    nodes.run("a", ra.replace_member, "counter", nodes.name("c"))
+    for short in "bc":
+        has(nodes, short, answered)
+        eventually(lambda short=short: not applying(nodes, short).checks.suspect)
+        restart(nodes, short)
+        assert nodes.value(short) == answered
 
 
 def restart(nodes, short):
@@ -260,8 +293,8 @@ def test_a_member_that_has_differed_stops_nobody_when_it_restarts_and_leads(node
         restart(nodes, "c")
         nodes.run("a", ra.transfer_leadership, "counter", nodes.name("c"))
         eventually(lambda: applying(nodes, "c").leads)
-    assert "as it did before the restart" in eventually(lambda: stopped(nodes, "c"))
-    eventually(lambda: nodes.leader() == "a")
+    has(nodes, "c", answered)
+    assert nodes.leader() == "a"
     assert not stopped(nodes, "a")
     assert nodes.value() == answered
 
@@ -321,12 +354,12 @@ def test_rbet_23_neither_the_text_of_an_error_nor_a_restart_is_a_difference(node
 
 
 def test_a_slow_comparison_is_followed_by_a_long_pause(nodes, monkeypatch):
-    def slow(state):
+    def slow(state, leave_out):
         process.sleep(0.2)
-        return fingerprint(state)
+        return common_fingerprint(state, leave_out)
 
     bank(nodes)
-    monkeypatch.setattr(_state_checks, "fingerprint", slow)
+    monkeypatch.setattr(_state_checks, "common_fingerprint", slow)
     nodes.add("one")
     eventually(lambda: compared(nodes))
     leader = applying(nodes, "a")

@@ -1,5 +1,7 @@
 """New releases of a machine and of its classes, on nodes that are OS processes."""
 
+import pytest
+
 from otpy.testing import eventually
 from tests.ra.programs import programs  # noqa: F401 - a fixture
 from tests.released.released import LATEST
@@ -60,6 +62,53 @@ def test_a_replay_under_other_code_has_the_results_that_were_answered(programs):
     assert programs.query("a")["error"] == "NotDone"
     programs.deploy("a", WITHDRAWING, kill=True)
     programs.awaits("a", {"ann": 30})
+
+
+IGNORING = """
+from dataclasses import dataclass
+from otpy import ra
+
+@dataclass
+class Account:
+    cents: int = 0
+
+class Shop(ra.Machine):
+    def init(self, config):
+        return Account()
+
+    def apply(self, meta, command, state):
+        if command == "deposit":
+            state.cents += 1
+            return state, "done"
+        # more
+        return state, "unknown command"
+"""
+
+
+@pytest.mark.parametrize(("field", "account"), [("cents", [12, 0]), ("bonus", [2, 10])])
+def test_an_answered_command_survives_a_majority_that_has_ignored_it(programs, field, account):
+    newer = IGNORING.replace("cents: int = 0", "cents: int = 0\n    bonus: int = 0").replace(
+        "# more", f"if command == 'bonus': state.{field} += 10; return state, 'credited'"
+    )
+    programs.start("a", newer)
+    programs.start("bc", IGNORING)
+    programs.found()
+    programs.lead("a")
+    assert programs.command("a", "'bonus'") == "credited"
+    if field == "cents":  # which the old members have, too
+        programs.awaits("b", 10, "state.cents")
+    programs.lead("b")
+    programs.command("a", "'deposit'")
+    if field == "bonus":
+        compared = "node.own(ra.Members).table['shop'].applier"
+        unconfirmed = f"__import__('otpy').sys.get_state({compared}).replicated.unconfirmed"
+        eventually(lambda: programs.ask("a", f"not {unconfirmed}"))
+    programs.deploy("cb", newer)
+    programs.command("a", "'deposit'")
+    for name in "bca":
+        programs.awaits(name, account, "[state.cents, state.bonus]")
+        assert not programs.problems(name)
+    assert "differs" not in programs.log("a")
 
 
 COUNTER = """

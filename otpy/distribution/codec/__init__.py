@@ -24,7 +24,6 @@ from otpy.distribution.codec.format import (
     ITEMS_PER_STEP,
     MIN_SEPARATE_BYTES,
     PLAIN,
-    VERSION,
     Buffer,
     DecodeError,
     Form,
@@ -34,10 +33,7 @@ from otpy.distribution.codec.format import (
     read,
     write,
 )
-from otpy.distribution.codec.layouts import changes_of
 from otpy.distribution.codec.naming import (
-    former_names_in,
-    loaded,
     loaded_function,
     names_of,
     oldest,
@@ -101,7 +97,7 @@ def _encode(value: Any, what: str, form: Form) -> bytes:
             pass  # an int of more than 64 bits, or text that cannot be sent
     try:
         if form is Form.STORED and not _is_flat(value):
-            return pack_shared(value)[0]
+            return pack_shared(value)
         out = Packing(form)
         out.put(value)
         return out.get()
@@ -161,24 +157,6 @@ def shares_objects(value: Any) -> bool:
     return bool(Search(value, immutable=False).shared)
 
 
-def fingerprint(value: Any, what: str = "state") -> tuple[bytes, bytes]:
-    """Digests of the classes in a value and of its content. Raises ``NotSendable``.
-
-    Equal values have the same digests in every OS process, also after they were stored and read.
-    The digests of the content can be compared only if those of the classes are equal.
-    """
-    try:
-        data, shapes = pack_shared(value, immutable=False)
-    except BaseException as error:
-        if ends_caller(error):
-            raise
-        raise refusal(what, error) from None
-    # A renamed enum and a converted field change the content, and leave the shapes as they are.
-    declared = [sorted(changes_of(loaded(read(shape)[0])).converted) for shape in sorted(shapes)]
-    classes = hashlib.sha256(write((VERSION, sorted(shapes), declared, former_names_in(data))))
-    return classes.digest()[:16], hashlib.sha256(data).digest()[:16]
-
-
 def common_fingerprint(
     value: Any, leave_out: Collection[str] = ()
 ) -> tuple[tuple[str, ...], bytes]:
@@ -190,7 +168,7 @@ def common_fingerprint(
     """
     projection = Projection(leave_out)
     try:
-        data, _ = pack_shared(value, False, projection)
+        data = pack_shared(value, False, projection)
     except BaseException as error:
         if ends_caller(error):
             raise
@@ -287,7 +265,6 @@ __all__ = [
     "encode_key",
     "encode_released",
     "encode_stored",
-    "fingerprint",
     "function_of",
     "function_text",
     "open_payload",

@@ -33,11 +33,6 @@ def add_former_names(value: Any, names: list[str]) -> None:
     _renamed.update(dict.fromkeys(names, (value.__module__, value.__qualname__)))
 
 
-def former_names_in(data: bytes) -> list[str]:
-    """The former names of classes and functions that occur in an encoded value."""
-    return sorted(name for name in list(_renamed) if f"|{name}".encode() in data)
-
-
 def names_of(value: Any) -> str:
     """The name of a class or function, with its former names. Raises ``Unfit``."""
     module, name = value.__module__, value.__qualname__

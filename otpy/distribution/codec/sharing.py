@@ -346,18 +346,15 @@ def _post_order(first: int, holds: Callable[[int], list[int]], begun: set[int]) 
             path.append((held, iter(holds(held))))
 
 
-def pack_shared(
-    value: Any, immutable: bool = True, projection: Projection | None = None
-) -> tuple[bytes, Iterable[bytes]]:
-    """The bytes of a value with its shared objects, and the shapes in it.
+def pack_shared(value: Any, immutable: bool = True, projection: Projection | None = None) -> bytes:
+    """The bytes of a value with its shared objects.
 
     ``immutable`` is as in ``Search``. Raises what ``Packing.put`` raises.
     """
     search = Search(value, immutable, projection)
     if search.numbered:
-        graph = GraphPacking(value, search)
-        return graph.graph(), graph.table
+        return GraphPacking(value, search).graph()
     tree = Packing(Form.STORED)
     tree.projection = projection
     tree.put(value, 1)  # from this depth on, all shapes are noted
-    return tree.get(), tree.shapes or ()
+    return tree.get()
