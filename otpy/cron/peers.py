@@ -5,6 +5,7 @@ A node that is connected but not in this node's ledger is asked for its entries,
 """
 
 from collections.abc import Collection
+from typing import Any
 
 from otpy.distribution import erpc
 from otpy.inspection.answers import answer
@@ -77,6 +78,7 @@ class Peers:
 def _ask(asker: Pid, other: str) -> None:
     """Send the entries of a node whose ledger works."""
     options = {"kind": "cron", "most": MAX_ENTRIES}
+    items: list[dict[str, Any]]
     try:
         items = erpc.call(other, answer, "names", options, timeout=ASK_TIMEOUT).get("items", [])
         if items and erpc.call(other, answer, "node", {}, timeout=ASK_TIMEOUT)["state"] in LEAVING:

@@ -279,6 +279,7 @@ class MemoryDatabase(SqliteDatabase):
     def __init__(self, path: str | None = None) -> None:
         super().__init__(path or f"file:otpy-cron-{id(self)}?mode=memory&cache=shared")
         self._kept = self._connect() if path is None else None  # without any, the data is gone
+        self._first: MemoryDatabase | None = None  # kept alive, so that its id names no other one
 
     @may_use_files
     def _connect(self) -> sqlite3.Connection:
@@ -300,7 +301,9 @@ class MemoryDatabase(SqliteDatabase):
         return self._has_tables()
 
     def again(self) -> "MemoryDatabase":
-        return MemoryDatabase(self.path)
+        other = MemoryDatabase(self.path)
+        other._first = self._first or self
+        return other
 
 
 def _has_tables(made: SqliteTransaction) -> bool:

@@ -24,3 +24,14 @@ def test_a_transaction_waits_for_one_of_another_thread():
     assert order == ["first", "second"]
     other.close()
     ledger.close()
+
+
+def test_a_new_ledger_is_not_one_that_a_node_still_uses():
+    in_use = []
+    for _ in range(20):
+        database = MemoryLedger().again()
+        in_use.append(database)
+        assert not database.exists()
+        database.open()
+    for database in in_use:
+        database.close()
