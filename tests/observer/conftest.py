@@ -11,15 +11,15 @@ from tests.observer.running import Running
 def two(tmp_path_factory, otpy_fork_server):
     folder = tmp_path_factory.mktemp("two")
     with Cluster(2, modules=[shop], folder=folder, forks=otpy_fork_server) as made:
-        made.start_all(shop.children())
+        made.start_all(shop.children(f"sqlite:///{folder}/cron.db"))
         yield made
 
 
 @pytest.fixture
-def own(cluster):
+def own(cluster, tmp_path):
     """A cluster that a test may harm."""
     made = cluster(2, modules=[shop])
-    made.start_all(shop.children())
+    made.start_all(shop.children(f"sqlite:///{tmp_path}/cron.db"))
     return made
 
 

@@ -16,7 +16,7 @@ from otpy import (
     process,
     supervisor,
 )
-from otpy.cron import Cron, MemoryLedger
+from otpy.cron import Cron
 from otpy.inspection import answers
 from otpy.observer.poller import POLL_INTERVAL
 from otpy.runtime._current import current
@@ -62,14 +62,15 @@ class Jobs(Supervisor):
 
     def init(self, arg):
         crontab = [("0 9 * * *", port, {"name": "report"})]
-        jobs = (Cron, {"crontab": crontab, "ledger": MemoryLedger()})
+        jobs = (Cron, {"crontab": crontab, "ledger": arg})
         return supervisor.init([jobs], strategy="one_for_one")
 
 
-def children():
+def children(ledger=None):
+    """The tree of a node. All nodes need the same ledger, or they report that."""
     names = ("orders", MARKUP)
     servers = [supervisor.child_spec((Orders, name), id=name) for name in names]
-    return [*servers, (Leader, "CacheWarmer"), (Jobs, None)]
+    return [*servers, (Leader, "CacheWarmer"), (Jobs, ledger)]
 
 
 def port():

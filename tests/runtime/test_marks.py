@@ -6,6 +6,7 @@ without it, makes the code that it calls impossible to interrupt, which these te
 
 import sys
 from collections.abc import Callable
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
@@ -123,10 +124,10 @@ def of_function_of_a_beam() -> bool:
     return seen[0]
 
 
-def of_cron_job() -> bool:
+def of_cron_job(**options: Any) -> bool:
     me = self_pid()
     crontab = [("@yearly", lambda: process.send(me, ends()), {"name": "job"})]
-    scheduler = cron.Cron.start_link({"crontab": crontab, "ledger": cron.MemoryLedger()})
+    scheduler = cron.Cron.start_link({"crontab": crontab, "ledger": cron.MemoryLedger(), **options})
     cron.run_now("job")
     try:
         return process.receive(bool)
@@ -155,6 +156,7 @@ PLACES: dict[str, Callable[[], Any]] = {
     "a remote call of the old kind": lambda: rpc.call(here(), ends),
     "a remote call that waits for its turn": lambda: rpc.block_call(here(), ends),
     "a cron job": of_cron_job,
+    "a cron job in an async hook": lambda: of_cron_job(around=AsyncExitStack),
     "a published function": of_function_of_a_beam,
 }
 

@@ -50,7 +50,8 @@ def test_lost_packets_are_found_by_the_tick_and_a_heal_joins_the_nodes(
     c.restart("b")
     assert views(c) == [[], [C], [B]]
     c.heal()
-    assert views(c) == [[B, C], [A, C], [A, B]]
+    # With so short a tick, links that return some time apart count as overlapping partitions.
+    c.wait_for(lambda: views(c) == [[B, C], [A, C], [A, B]])
     c.close()
     assert interfaces() == before
 
@@ -74,7 +75,8 @@ def test_a_pair_that_loses_its_packets_is_in_two_groups_in_the_end(
     line = f"session with {lonely} ended and not reopened, to prevent overlapping partitions"
     c.wait_for(lambda: [c.logs(name).count(line) for name in c.nodes] == [0, 1, 0])
     c.heal()
-    assert views(c) == [[B, C], [A, C], [A, B]]
+    # With so short a tick, links that return some time apart count as overlapping partitions.
+    c.wait_for(lambda: views(c) == [[B, C], [A, C], [A, B]])
 
 
 def test_the_machines_own_network_is_never_touched() -> None:
