@@ -451,7 +451,8 @@ def replace_member(
 
     To be called on another node of the cluster. The data on ``node`` is deleted when the removal is
     committed. Returns the index and the term of the change as ``add_member`` does. ``force`` and
-    the errors are those of ``remove_member``.
+    the errors are those of ``remove_member``. If ``ra`` does not answer on ``node``, nothing is
+    changed. If a later step fails, the error says so, and the call can be repeated.
     """
     check_may_wait("ra.replace_member")
     check_flag("force", force)

@@ -325,10 +325,13 @@ class Agreement:
     def decide(self, index: int, term: int, raised: Raised) -> None:
         """Find out what it means that ``apply`` has raised here on the next command."""
         if index <= self.verdicts.settled:
+            remedy = "install the leader's code here"
+            if raised.passing:
+                remedy = "check the memory and the other resources of this node"
             self.stop(
                 index,
                 f"apply raised {raised.error}, but the command has succeeded on the leader. The "
-                "member goes on when it can apply the command: install the leader's code here",
+                f"member goes on when it can apply the command: {remedy}",
             )
         elif not self.deciding or ("failed", index) in self.proposed:
             return

@@ -147,15 +147,28 @@ class Changes:
         """Remove the member of a node, delete its data, and add an empty one."""
         view = self.view()
         # A member that cannot start has not announced its present address.
-        about = call_system(node, ("about", self.cluster))[1]
+        there, about = call_system(node, ("about", self.cluster))
+        if not there:
+            raise NotDone(
+                about,
+                f"ra does not answer on {node}, so nothing was changed. Start it there, or call "
+                "ra.remove_member if the node is gone for good",
+            )
         own = about["name"] if is_mapping(about) else None
         listed = next((one for one, name in view.names.items() if name == own), node)
         if listed in view.names:
             self.remove(view, listed, force)
-        answer = self.delete(self.await_removal(listed), node)
-        if answer != "ok":
-            raise NotDone(answer)
-        return self.add(node, "later")
+        view = self.await_removal(listed)
+        try:
+            if (answer := self.delete(view, node)) != "ok":
+                raise NotDone(answer)
+            return self.add(node, "later")
+        except NotDone as error:
+            raise NotDone(
+                error.reason,
+                f"the old member on {node} has been removed, but no new one was added. Call "
+                "ra.replace_member again",
+            ) from None
 
     def request(self, request: Any) -> tuple[int, int]:
         """Ask the leader for a change; return the index and the term of its entry."""

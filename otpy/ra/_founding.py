@@ -203,6 +203,18 @@ class About:
         return self.birth is not None and (self.term != 0 or not self.birth.members.voters)
 
 
+def _awaited_after(error: RaftError) -> str:
+    """Return what a node waits for whose step has failed.
+
+    The text of a request without an answer ends with the previous such sentence, so only its
+    reason is used.
+    """
+    reason = getattr(error, "reason", None)
+    if is_mapping(reason) or reason == "timeout":
+        return f"a leader among the other members: {reason}"
+    return f"the other members: {error}"
+
+
 class Joining:
     """The work of one node for a specification. ``setup`` is the encoded machine."""
 
@@ -221,7 +233,7 @@ class Joining:
             try:
                 waits_for = self.step()
             except RaftError as error:
-                waits_for = f"the other members: {error}"
+                waits_for = _awaited_after(error)
             if waits_for is None:
                 break
             if self.cluster in self.forming:

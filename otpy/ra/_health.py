@@ -7,6 +7,7 @@ from otpy.behaviours import gen_server
 from otpy.machines.raft import Raft
 from otpy.ra._addresses import SERVER, Addresses
 from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem
 from otpy.runtime.spawning import spawn
 from otpy.terms.errors import CallExit
@@ -34,7 +35,11 @@ def check(raft: Raft, addresses: Addresses) -> None:
         return
     no_leader = Problem(node, LOG, "raft_no_leader", cluster)
     if leaderless:
-        no_leader.report(_why_leaderless(raft, addresses), logging.ERROR, after=REPORT_AFTER)
+        voters = addresses.nodes_of(raft.members.voters)
+        if any(one in node.peers for one in voters):
+            spawn(_report_leaderless, no_leader, cluster, voters, green=True)
+        else:
+            _report_leaderless(no_leader, cluster, voters)
     else:
         no_leader.clear(f"the Raft cluster {cluster!r} has a leader again")
     missing = Problem(node, LOG, "raft_member_missing", cluster)
@@ -46,13 +51,35 @@ def check(raft: Raft, addresses: Addresses) -> None:
         _report_silent(missing, cluster, silent)
 
 
-def _why_leaderless(raft: Raft, addresses: Addresses) -> str:
-    node, voters = addresses.node, addresses.nodes_of(raft.members.voters)
-    text = f"the Raft cluster {addresses.cluster!r} has no leader, as far as this node knows"
+def _report_leaderless(problem: Problem, cluster: str, voters: Sequence[str]) -> None:
+    """Report that nobody leads, with the voters that are away or have lost their data."""
+    node = problem.node
+    text = f"the Raft cluster {cluster!r} has no leader, as far as this node knows"
     away = [one for one in voters if one != node.name and one not in node.peers]
-    if not away:
-        return f"{text}; a majority of its members must run: {', '.join(voters)}"
-    return f"{text}; it is not connected to {', '.join(away)}"
+    emptied = [one for one in voters if _has_lost_data(node, cluster, one)]
+    if away:
+        text += f"; it is not connected to {', '.join(away)}"
+    if emptied:
+        text += f"; the members on {', '.join(emptied)} have lost their data"
+    if not (away or emptied):
+        text += f"; a majority of its members must run: {', '.join(voters)}"
+    elif 2 * len({*away, *emptied}) >= len(voters):
+        text += (
+            f". If they are lost for good, call ra.force_shrink_to({cluster!r}), which may lose "
+            "the latest commands"
+        )
+    problem.report(text, logging.ERROR, after=REPORT_AFTER)
+
+
+def _has_lost_data(node: Node, cluster: str, other: str) -> bool:
+    """Return whether another node is connected, and says that it has no data of a cluster."""
+    if other not in node.peers:
+        return False
+    try:
+        about: object = gen_server.call(At(SERVER, other), ("about", cluster), CHECK_INTERVAL)
+    except CallExit:
+        return False
+    return is_mapping(about) and about["birth"] is None
 
 
 def _report_silent(problem: Problem, cluster: str, silent: Sequence[str]) -> None:
@@ -63,13 +90,7 @@ def _report_silent(problem: Problem, cluster: str, silent: Sequence[str]) -> Non
 def _report_missing(problem: Problem, cluster: str, silent: Sequence[str]) -> None:
     """Report silent members, and first one whose node says that it has no data."""
     for node in silent:
-        if node not in problem.node.peers:
-            continue
-        try:
-            about: object = gen_server.call(At(SERVER, node), ("about", cluster), CHECK_INTERVAL)
-        except CallExit:
-            continue
-        if is_mapping(about) and about["birth"] is None:
+        if _has_lost_data(problem.node, cluster, node):
             problem.report(
                 f"the member of the Raft cluster {cluster!r} on {node} has lost its data; call "
                 f"ra.replace_member({cluster!r}, {node!r})",

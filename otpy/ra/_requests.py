@@ -26,6 +26,7 @@ from otpy.ra._system import Members
 from otpy.runtime import process
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_seconds
+from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.terms.errors import BadArgument, CallExit, CallTimeout, ReceiveTimeout, StoreError
 from otpy.terms.messages import Down
@@ -268,10 +269,22 @@ def _ask(
     if errors == {me.node.name: "noproc"}:
         raise NotDone(
             reason,
-            f"no member of {cluster!r} runs on this node. To ask other nodes, give "
-            f"[At({cluster!r}, node), ...] in place of the name",
+            f"no member of {cluster!r} runs on this node{_why_no_member(me.node, str(cluster))}. "
+            f"To ask other nodes, give [At({cluster!r}, node), ...] in place of the name",
         )
+    if errors == {me.node.name: "not_member"}:
+        raise NotDone(reason, f"this node's member has been removed from {cluster!r}")
     raise NotDone(reason)
+
+
+def _why_no_member(here: Node, cluster: str) -> str:
+    """Return why the member of a node does not run, as the end of a sentence; "" if it had none."""
+    texts = {
+        one["kind"]: one["text"] for one in here.problems.current() if one["subject"] == cluster
+    }
+    if text := texts.get("raft_stopped") or texts.get("raft_member_down"):
+        return f": {text}"
+    return ", because the cluster has removed it" if cluster in here.own(Members).removed else ""
 
 
 def encoded_command(command: Any) -> bytes:

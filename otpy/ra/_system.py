@@ -83,6 +83,7 @@ class Members:
         self.table: dict[str, MemberState] = {}
         self.disk: Disk | None = None
         self.forming: dict[str, str] = {}  # clusters that this node is joining, and its progress
+        self.removed: set[str] = set()  # clusters that have removed this node's member
 
     def end(self) -> None:
         """End all members, and then the thread of their disk. Nothing may be left of either.
@@ -258,6 +259,7 @@ class SystemState:
         cluster = found.birth.cluster
         identity = found.identity or Identity(self.node.name)
         self.known[cluster] = (found.birth, identity)
+        self.members.removed.discard(cluster)
         if found.stored is None:
             return ("error", found.damage)
         try:
@@ -331,6 +333,8 @@ class SystemState:
             began, members = member.raft.log.memberships[-1]
             if began > index and member.raft.me in members.names:
                 return "already_member"
+        if cluster in self.known:
+            self.members.removed.add(cluster)
         return self.manage("delete", cluster)
 
     def delete_unused(self, cluster: str) -> Any:

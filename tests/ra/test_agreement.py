@@ -87,6 +87,7 @@ def test_rbet_23_a_member_on_which_alone_apply_raises_stops_until_it_can(nodes):
     RAISES["c"] = MemoryError
     assert nodes.add("new").reply == 1
     assert "entry 2: apply raised MemoryError" in eventually(lambda: stopped(nodes, "c"))
+    assert "check the memory" in stopped(nodes, "c")
     assert "MemoryError" in nodes.run("c", ra.key_metrics, "counter")["stopped"]
     with pytest.raises(ra.NotDone, match="MemoryError"):
         nodes.run("c", ra.local_query, "counter", value)

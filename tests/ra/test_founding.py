@@ -9,6 +9,7 @@ import pytest
 from otpy import At, BadArgument, Node, StartError, gen_server, ra, supervisor
 from otpy.distribution.start import start_mesh
 from otpy.machines.raft_messages import Membership
+from otpy.ra import _founding
 from otpy.ra._formats import write_origin
 from otpy.ra._store import Birth
 from otpy.ra._system import Create, call_system
@@ -113,6 +114,29 @@ def test_a_node_that_lost_its_disk_joins_as_a_new_member(pods, counted, caplog):
     assert pods.value("a") == 5
     assert pods.raft("a").born.index > before.index
     assert "on a@127.0.0.1 has lost its data or is gone" in caplog.text
+
+
+def test_a_majority_that_has_lost_its_disks_is_named_with_the_way_out(pods, monkeypatch):
+    def problem(short, kind):
+        found = pods[short].problems.open.get((kind, "counter"))  # also before it is shown
+        return "" if found is None else found.text
+
+    def step(joining):
+        steps.append(joining.node.name)
+        return take_step(joining)
+
+    pods.boot("abc")
+    pods.add(5, timeout=30.0)
+    pods.await_voters("abc")
+    pods.wipe("bc")
+    steps, take_step = [], _founding.Joining.step
+    monkeypatch.setattr(_founding.Joining, "step", step)
+    pods.boot("bc")
+    lost = f"{', '.join(pods.names('bc'))} have lost their data. If they are lost for good"
+    eventually(lambda: lost in problem("a", "raft_no_leader"), 30.0)
+    assert "ra.force_shrink_to('counter')" in problem("a", "raft_no_leader")
+    eventually(lambda: steps.count(pods.name("b")) > 3, 60.0)
+    assert problem("b", "raft_not_joined").count("waits for") == 1
 
 
 def test_a_founding_that_was_cut_off_is_finished(pods):

@@ -7,7 +7,7 @@ import pytest
 
 from otpy import At, gen_server, process, ra, sys
 from otpy.ra import _transfers
-from otpy.ra._system import Members
+from otpy.ra._system import Members, SystemState
 from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.ra.conftest import with_timings
@@ -35,6 +35,26 @@ def test_ra_57_changes_without_effect_are_refused_and_write_nothing(nodes):
     with pytest.raises(ra.NotDone, match="not_member"):
         nodes.run("a", ra.remove_member, "counter", nodes.name("c"))
     assert nodes.run("a", ra.key_metrics, "counter")["last_index"] == before
+
+
+def test_a_member_whose_node_does_not_answer_is_not_replaced_and_stays(nodes):
+    nodes.counter()
+    nodes.run("c", gen_server.stop, "ra", "shutdown")
+    with pytest.raises(ra.NotDone, match="nothing was changed"):
+        nodes.run("a", ra.replace_member, "counter", nodes.name("c"))
+    assert nodes.name("c") in nodes.run("a", ra.members, "counter")[0]
+
+
+def test_a_replacement_that_fails_halfway_says_so_and_can_be_repeated(nodes, monkeypatch):
+    nodes.counter()
+    with monkeypatch.context() as patch:
+        patch.setattr(SystemState, "create", lambda *args: ("error", "no space"))
+        with pytest.raises(ra.NotDone, match=r"no space.*has been removed, but no new one"):
+            nodes.run("a", ra.replace_member, "counter", nodes.name("c"))
+    with pytest.raises(ra.NotDone, match="because the cluster has removed it"):
+        nodes.add(1, "c")
+    nodes.run("a", ra.replace_member, "counter", nodes.name("c"))
+    assert nodes.name("c") in nodes.run("a", ra.members_info, "counter")
 
 
 def test_ra_05_and_rbet_17_a_member_with_data_is_not_replaced_by_an_empty_one(nodes):

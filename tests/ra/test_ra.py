@@ -548,6 +548,9 @@ def test_rbet_23_a_member_whose_state_differs_is_found(nodes):
         nodes.add(1)
     with pytest.raises(ra.NotDone, match="noproc"):
         eventually(lambda: nodes.run("c", ra.key_metrics, "counter") is None)
+    eventually(lambda: nodes.run("c", process.whereis, "counter") is None)
+    with pytest.raises(ra.NotDone, match=r"runs on this node: .* its state differs"):
+        nodes.add(1, "c")
     assert nodes.add(1).reply == 23
 
 
