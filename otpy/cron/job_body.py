@@ -27,6 +27,7 @@ from otpy.cron.callables import (
     starts_process,
     takes_slot,
 )
+from otpy.cron.default_hook import closing_connections
 from otpy.cron.slot import Slot
 from otpy.runtime import process
 from otpy.runtime._current import current, current_or_none
@@ -59,7 +60,7 @@ class Runner:
         self.takes_slot = takes_slot(self.function)
         self.kind = "async" if is_async(self.function) else "thread"
         if around is None:
-            around = nullcontext
+            around = closing_connections if self.kind == "thread" else nullcontext
         self.around: Any = around
         self.is_reused = is_manager(around) or is_manager(around, ASYNC)
         self.hook_takes_slot = not self.is_reused and takes_slot(around)

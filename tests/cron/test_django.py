@@ -1,4 +1,4 @@
-"""With the manual's hook, jobs return Django's connections to its pool."""
+"""Jobs return their connections to the pool of Django."""
 
 import subprocess
 import sys
@@ -37,6 +37,8 @@ async def async_query():
     await sync_to_async(query)()
 
 jobs = {"plain": query, "fails": fails, "async": async_query, "lambda": lambda: async_query()}
+if not ClosingConnections:
+    del jobs["async"], jobs["lambda"]
 crontab = [("0 0 29 2 *", job, {"name": name}) for name, job in jobs.items()]
 options = {"crontab": crontab, "around": ClosingConnections, "ledger": cron.MemoryLedger()}
 supervisor.start_link([(cron.Cron, options)], strategy="one_for_one")
@@ -46,10 +48,20 @@ for name in [*jobs, *jobs]:
 """
 
 
-def test_jobs_of_each_kind_share_a_pool_of_one_connection(postgres):
+def outcomes(hook, postgres):
     pytest.importorskip("django")
     pytest.importorskip("psycopg_pool")
-    hook = MANUAL.read_text().partition("### Django")[2].split("```")[1].removeprefix("python")
     command = [sys.executable, "-c", PROGRAM.replace("HOOK", hook), postgres.url()]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.stdout.split() == ["done", "failed", "done", "done"] * 2, done.stderr
+    assert done.returncode == 0, done.stderr
+    return done.stdout.split()
+
+
+def test_jobs_of_each_kind_share_a_pool_of_one_connection(postgres):
+    hook = MANUAL.read_text().partition("### Django")[2].split("```")[1].removeprefix("python")
+    assert outcomes(hook, postgres) == ["done", "failed", "done", "done"] * 2
+
+
+def test_plain_jobs_need_no_hook(postgres):
+    hook = "from django.db import connections\nClosingConnections = None"
+    assert outcomes(hook, postgres) == ["done", "failed"] * 2
