@@ -40,7 +40,6 @@ import msgspec
 
 from otpy.terms.errors import OtpyError
 
-VERSION = 2
 TUPLE, LIST, DICT, SET, FROZENSET, PID, REF, BIG, NAMED, DATA, ENUM, TEXT = range(12)
 BYTEARRAY, PART = 12, 13
 RECORD, ROWS, NATIVE, PAIRS, JOINED, COLLECTION, ARRAY, MODULE, ERROR = range(14, 23)

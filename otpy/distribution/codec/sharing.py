@@ -356,5 +356,5 @@ def pack_shared(value: Any, immutable: bool = True, projection: Projection | Non
         return GraphPacking(value, search).graph()
     tree = Packing(Form.STORED)
     tree.projection = projection
-    tree.put(value, 1)  # from this depth on, all shapes are noted
+    tree.put(value)
     return tree.get()
