@@ -67,9 +67,9 @@ def test_gs_41_any_message_cancels_the_pending_timeout(run: Runner) -> None:
             lambda pid: gen_server.call(pid, "x"),
         ]
         for poke in pokes:
-            pid = gen_server.start(cls, lambda: Ok(0, timeout=0.05))
+            pid = gen_server.start(cls, lambda: Ok(0, timeout=0.25))
             poke(pid)
-            process.send_after(pid, "later", 0.1)
+            process.send_after(pid, "later", 0.3)
             heard = process.receive(timeout=5)
             assert heard == "later" or (heard, process.receive(timeout=5)) == ("poke", "later")
             gen_server.stop(pid)
@@ -83,13 +83,19 @@ def test_gs_42_a_system_message_begins_the_timeout_anew(run: Runner) -> None:
 
     def body() -> None:
         clock = current().node.clock
-        pid = gen_server.start(told_infos(run), lambda: Ok(0, timeout=0.05))
-        process.send_after(self_pid(), "midway", 0.03)
-        assert process.receive(timeout=5) == "midway"
-        asked = clock.now()
-        assert sys.get_state(pid) == 0
-        assert process.receive(timeout=5) == Timeout()
-        assert clock.now() >= asked + 0.05
+        pid = gen_server.start(told_infos(run), lambda: Ok(0))
+        timeout = 0.025
+        while True:  # until the system message arrives before the timeout, also on a busy machine
+            timeout, began = 2 * timeout, clock.now()
+            cast(pid, lambda _, timeout=timeout: NoReply(timeout=timeout))
+            process.sleep(timeout / 2)
+            asked = clock.now()
+            assert sys.get_state(pid) == 0
+            in_time = clock.now() < began + timeout
+            assert process.receive(timeout=30) == Timeout()
+            if in_time:
+                break
+        assert clock.now() >= asked + timeout
         gen_server.stop(pid)
 
     run(body)
