@@ -6,6 +6,8 @@ on first use, so ``import otpy`` is cheap.
 
 from typing import TYPE_CHECKING, Any
 
+from otpy import _old_paths as _old_paths
+
 __version__ = "0.3.0.dev0"
 
 _ERRORS = (
@@ -76,28 +78,28 @@ _HOMES: dict[str, str] = {
         ("Ok", "Reply", "NoReply", "Stop", "IGNORE", "InitResult", "CallResult", "Next"),
         "otpy.behaviours.results",
     ),
-    **dict.fromkeys(("GenServer", "Request"), "otpy.behaviours.gen_server"),
-    "ConsumerSupervisor": "otpy.behaviours.consumer_supervisor",
-    "GenStage": "otpy.behaviours.gen_stage",
-    "GenStatem": "otpy.behaviours.gen_statem",
-    **dict.fromkeys(("Application", "ApplicationSpec"), "otpy.behaviours.application"),
+    **dict.fromkeys(("GenServer", "Request"), "otpy.gen_server"),
+    "ConsumerSupervisor": "otpy.consumer_supervisor",
+    "GenStage": "otpy.gen_stage",
+    "GenStatem": "otpy.gen_statem",
+    **dict.fromkeys(("Application", "ApplicationSpec"), "otpy.application"),
     "From": "otpy.runtime.process_state",
     "Node": "otpy.runtime.node",
     "ChildSpec": "otpy.behaviours.child_spec",
-    "Supervisor": "otpy.behaviours.supervisor",
-    "Agent": "otpy.behaviours.agent",
-    "Task": "otpy.behaviours._task",
-    "Presence": "otpy.horde.presence",
-    "PubSub": "otpy.cluster.pubsub",
-    "TaskSupervisor": "otpy.behaviours.task_supervisor",
+    "Supervisor": "otpy.supervisor",
+    "Agent": "otpy.agent",
+    "Task": "otpy.task._process",
+    "Presence": "otpy.presence",
+    "PubSub": "otpy.pubsub",
+    "TaskSupervisor": "otpy.task_supervisor",
     **dict.fromkeys(("Done", "Exited"), "otpy.behaviours.results"),
-    "DynamicSupervisor": "otpy.behaviours.dynamic_supervisor",
-    "PartitionSupervisor": "otpy.behaviours.partition_supervisor",
-    **dict.fromkeys(("self_pid", "make_ref", "actor_ref"), "otpy.runtime.process"),
-    "phash2": "otpy.machines.partition",
+    "DynamicSupervisor": "otpy.dynamic_supervisor",
+    "PartitionSupervisor": "otpy.partition_supervisor",
+    **dict.fromkeys(("self_pid", "make_ref", "actor_ref"), "otpy.process"),
+    "phash2": "otpy.terms.hashing",
     "formerly": "otpy.distribution.codec.former",
-    "pykka_child": "otpy.bridges.pykka_",
-    **dict.fromkeys(("Dns", "Gossip", "LocalDirectory", "Static"), "otpy.distribution.discovery"),
+    "pykka_child": "otpy._pykka",
+    **dict.fromkeys(("Dns", "Gossip", "LocalDirectory", "Static"), "otpy.discovery"),
     # This module also loads what the commands call that look at a node.
     **dict.fromkeys(("start_mesh", "start_node"), "otpy.cluster.start"),
     **dict.fromkeys(("ClusterReady", "cluster_ready"), "otpy.cluster.ready"),
@@ -108,75 +110,46 @@ _HOMES: dict[str, str] = {
     "Cron": "otpy.cron",
     **dict.fromkeys(("seconds", "minutes", "hours"), "otpy.runtime.arguments"),
 }
-_MODULES: dict[str, str] = {
-    "process": "otpy.runtime.process",
-    "node": "otpy.cluster.node",
-    "gen_server": "otpy.behaviours.gen_server",
-    "gen_stage": "otpy.behaviours.gen_stage",
-    "consumer_supervisor": "otpy.behaviours.consumer_supervisor",
-    "agent": "otpy.behaviours.agent",
-    "task": "otpy.behaviours.task",
-    "task_supervisor": "otpy.behaviours.task_supervisor",
-    "gen_statem": "otpy.behaviours.gen_statem",
-    "supervisor": "otpy.behaviours.supervisor",
-    "dynamic_supervisor": "otpy.behaviours.dynamic_supervisor",
-    "partition_supervisor": "otpy.behaviours.partition_supervisor",
-    "sys": "otpy.behaviours.sys",
-    "registry": "otpy.behaviours.registry",
-    "ets": "otpy.behaviours.ets",
-    "counters": "otpy.behaviours.counters",
-    "application": "otpy.behaviours.application",
-    "timer": "otpy.behaviours.timer",
-    "discovery": "otpy.distribution.discovery",
-    "erpc": "otpy.distribution.erpc",
-    "rpc": "otpy.distribution.rpc",
-    "aio": "otpy.bridges.aio",
-    "asgi": "otpy.bridges.asgi",
-    "global_": "otpy.cluster.global_",
-    "pg": "otpy.cluster.pg",
-    "presence": "otpy.horde.presence",
-    "pubsub": "otpy.cluster.pubsub",
-    "beam": "otpy.cluster.beam",
-    "election": "otpy.election",
-    "cron": "otpy.cron",
-    "horde": "otpy.horde",
-    "ra": "otpy.ra",
-    "telemetry": "otpy.runtime.telemetry",
-}
 
 if TYPE_CHECKING:
+    from otpy import agent as agent
+    from otpy import aio as aio
+    from otpy import application as application
+    from otpy import asgi as asgi
+    from otpy import beam as beam
+    from otpy import consumer_supervisor as consumer_supervisor
+    from otpy import counters as counters
     from otpy import cron as cron
+    from otpy import discovery as discovery
+    from otpy import dynamic_supervisor as dynamic_supervisor
     from otpy import election as election
+    from otpy import erpc as erpc
+    from otpy import ets as ets
+    from otpy import gen_server as gen_server
+    from otpy import gen_stage as gen_stage
+    from otpy import gen_statem as gen_statem
+    from otpy import global_ as global_
     from otpy import horde as horde
+    from otpy import node as node
+    from otpy import partition_supervisor as partition_supervisor
+    from otpy import pg as pg
+    from otpy import presence as presence
+    from otpy import process as process
+    from otpy import pubsub as pubsub
     from otpy import ra as ra
-    from otpy.behaviours import agent as agent
-    from otpy.behaviours import application as application
-    from otpy.behaviours import consumer_supervisor as consumer_supervisor
-    from otpy.behaviours import counters as counters
-    from otpy.behaviours import dynamic_supervisor as dynamic_supervisor
-    from otpy.behaviours import ets as ets
-    from otpy.behaviours import gen_server as gen_server
-    from otpy.behaviours import gen_stage as gen_stage
-    from otpy.behaviours import gen_statem as gen_statem
-    from otpy.behaviours import partition_supervisor as partition_supervisor
-    from otpy.behaviours import registry as registry
-    from otpy.behaviours import supervisor as supervisor
-    from otpy.behaviours import sys as sys
-    from otpy.behaviours import task as task
-    from otpy.behaviours import task_supervisor as task_supervisor
-    from otpy.behaviours import timer as timer
-    from otpy.behaviours._task import Task as Task
-    from otpy.behaviours.agent import Agent as Agent
-    from otpy.behaviours.application import Application as Application
-    from otpy.behaviours.application import ApplicationSpec as ApplicationSpec
+    from otpy import registry as registry
+    from otpy import rpc as rpc
+    from otpy import supervisor as supervisor
+    from otpy import sys as sys
+    from otpy import task as task
+    from otpy import task_supervisor as task_supervisor
+    from otpy import telemetry as telemetry
+    from otpy import timer as timer
+    from otpy._pykka import pykka_child as pykka_child
+    from otpy.agent import Agent as Agent
+    from otpy.application import Application as Application
+    from otpy.application import ApplicationSpec as ApplicationSpec
     from otpy.behaviours.child_spec import ChildSpec as ChildSpec
-    from otpy.behaviours.consumer_supervisor import ConsumerSupervisor as ConsumerSupervisor
-    from otpy.behaviours.dynamic_supervisor import DynamicSupervisor as DynamicSupervisor
-    from otpy.behaviours.gen_server import GenServer as GenServer
-    from otpy.behaviours.gen_server import Request as Request
-    from otpy.behaviours.gen_stage import GenStage as GenStage
-    from otpy.behaviours.gen_statem import GenStatem as GenStatem
-    from otpy.behaviours.partition_supervisor import PartitionSupervisor as PartitionSupervisor
     from otpy.behaviours.results import IGNORE as IGNORE
     from otpy.behaviours.results import CallResult as CallResult
     from otpy.behaviours.results import Done as Done
@@ -187,30 +160,18 @@ if TYPE_CHECKING:
     from otpy.behaviours.results import Ok as Ok
     from otpy.behaviours.results import Reply as Reply
     from otpy.behaviours.results import Stop as Stop
-    from otpy.behaviours.supervisor import Supervisor as Supervisor
-    from otpy.behaviours.task_supervisor import TaskSupervisor as TaskSupervisor
-    from otpy.bridges import aio as aio
-    from otpy.bridges import asgi as asgi
-    from otpy.bridges.pykka_ import pykka_child as pykka_child
-    from otpy.cluster import beam as beam
-    from otpy.cluster import global_ as global_
-    from otpy.cluster import node as node
-    from otpy.cluster import pg as pg
-    from otpy.cluster import pubsub as pubsub
-    from otpy.cluster.pubsub import PubSub as PubSub
     from otpy.cluster.ready import ClusterReady as ClusterReady
     from otpy.cluster.ready import cluster_ready as cluster_ready
     from otpy.cluster.start import start_mesh as start_mesh
     from otpy.cluster.start import start_node as start_node
+    from otpy.consumer_supervisor import ConsumerSupervisor as ConsumerSupervisor
     from otpy.cron import Cron as Cron
-    from otpy.distribution import discovery as discovery
-    from otpy.distribution import erpc as erpc
-    from otpy.distribution import rpc as rpc
+    from otpy.discovery import Dns as Dns
+    from otpy.discovery import Gossip as Gossip
+    from otpy.discovery import LocalDirectory as LocalDirectory
+    from otpy.discovery import Static as Static
     from otpy.distribution.codec.former import formerly as formerly
-    from otpy.distribution.discovery import Dns as Dns
-    from otpy.distribution.discovery import Gossip as Gossip
-    from otpy.distribution.discovery import LocalDirectory as LocalDirectory
-    from otpy.distribution.discovery import Static as Static
+    from otpy.dynamic_supervisor import DynamicSupervisor as DynamicSupervisor
     from otpy.election import Consul as Consul
     from otpy.election import Etcd as Etcd
     from otpy.election import KubernetesLease as KubernetesLease
@@ -218,19 +179,24 @@ if TYPE_CHECKING:
     from otpy.election import LeaderChanged as LeaderChanged
     from otpy.election import Pg as Pg
     from otpy.election import Postgres as Postgres
-    from otpy.horde import presence as presence
-    from otpy.horde.presence import Presence as Presence
-    from otpy.machines.partition import phash2 as phash2
-    from otpy.runtime import process as process
-    from otpy.runtime import telemetry as telemetry
+    from otpy.gen_server import GenServer as GenServer
+    from otpy.gen_server import Request as Request
+    from otpy.gen_stage import GenStage as GenStage
+    from otpy.gen_statem import GenStatem as GenStatem
+    from otpy.partition_supervisor import PartitionSupervisor as PartitionSupervisor
+    from otpy.presence import Presence as Presence
+    from otpy.process import actor_ref as actor_ref
+    from otpy.process import make_ref as make_ref
+    from otpy.process import self_pid as self_pid
+    from otpy.pubsub import PubSub as PubSub
     from otpy.runtime.arguments import hours as hours
     from otpy.runtime.arguments import minutes as minutes
     from otpy.runtime.arguments import seconds as seconds
     from otpy.runtime.node import Node as Node
-    from otpy.runtime.process import actor_ref as actor_ref
-    from otpy.runtime.process import make_ref as make_ref
-    from otpy.runtime.process import self_pid as self_pid
     from otpy.runtime.process_state import From as From
+    from otpy.supervisor import Supervisor as Supervisor
+    from otpy.task._process import Task as Task
+    from otpy.task_supervisor import TaskSupervisor as TaskSupervisor
     from otpy.terms.errors import AddressInUse as AddressInUse
     from otpy.terms.errors import AlreadyRegistered as AlreadyRegistered
     from otpy.terms.errors import AlreadyStarted as AlreadyStarted
@@ -267,6 +233,7 @@ if TYPE_CHECKING:
     from otpy.terms.errors import StoreRefused as StoreRefused
     from otpy.terms.errors import WeakCookie as WeakCookie
     from otpy.terms.errors import WouldBlockLoop as WouldBlockLoop
+    from otpy.terms.hashing import phash2 as phash2
     from otpy.terms.messages import Down as Down
     from otpy.terms.messages import Exit as Exit
     from otpy.terms.messages import GroupJoin as GroupJoin
@@ -451,10 +418,10 @@ __all__ = [
 def __getattr__(name: str) -> Any:
     from importlib import import_module
 
-    if name in _MODULES:
-        value: Any = import_module(_MODULES[name])
-    elif name in _HOMES:
-        value = getattr(import_module(_HOMES[name]), name)
+    if name in _HOMES:
+        value: Any = getattr(import_module(_HOMES[name]), name)
+    elif name in __all__ or name == "sys":
+        value = import_module(f"otpy.{name}")
     else:
         raise AttributeError(f"module 'otpy' has no attribute {name!r}")
     globals()[name] = value

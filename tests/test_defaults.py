@@ -29,4 +29,4 @@ def test_no_signature_repeats_a_shared_default():
         for name, default in defaults_in(ast.parse(path.read_text(encoding="utf-8")))
         if name in OPTIONS and isinstance(default, ast.Constant) and default.value is not None
     ]
-    assert repeated == [("distribution/beam_options.py", "net_ticktime")]  # that of Erlang nodes
+    assert repeated == [("beam/_options.py", "net_ticktime")]  # that of Erlang nodes

@@ -6,13 +6,14 @@ import re
 from pathlib import Path
 
 import otpy
-from otpy.distribution.released_names import MOVED
 from otpy.inspection.answers import QUESTIONS
+from otpy.terms.released_names import MOVED, PRESENT
 
 HOME = Path(otpy.__file__).parent
 NAME = re.compile(r"\botpy(?:\.\w+)+")
 NO_MODULES = {
     *(released for released, _, _ in MOVED),  # modules of the released version
+    *PRESENT,
     "otpy.applications",  # a group of entry points
     "otpy.door",  # in the address of a socket
     "otpy.queue_seconds",  # an attribute of spans
@@ -48,7 +49,7 @@ def test_each_module_that_a_string_names_exists():
         for text in strings(ast.parse(path.read_text(encoding="utf-8")))
         for name in NAME.findall(text)
     }
-    assert {"otpy.machines.statem_types", "otpy.behaviours._typed_requests"} <= {*named}
+    assert {"otpy.gen_statem._machines.types", "otpy.beam._typed_requests"} <= {*named}
     assert {name: named[name] for name in named.keys() - NO_MODULES if not exists(name)} == {}
 
 

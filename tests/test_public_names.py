@@ -656,7 +656,7 @@ def test_aio_has_only_functions_of_the_module_of_the_same_name() -> None:
     for name in aio.__all__:
         module = getattr(aio, name)
         if isinstance(module, ModuleType):
-            assert importlib.import_module(f"otpy.bridges.aio.{name}") is module
+            assert importlib.import_module(f"otpy.aio.{name}") is module
             assert {*module.__all__} <= {*getattr(otpy, name).__all__}
             assert module in [listed for listed, _ in MODULES]
 
@@ -711,7 +711,7 @@ FINDS_WITHOUT_IMPORTS = """
 import importlib.util, sys
 import otpy.aio
 before = {*sys.modules}
-assert importlib.util.find_spec("otpy.aio.ra") and importlib.util.find_spec("otpy.bridges.aio.pg")
+assert importlib.util.find_spec("otpy.aio.ra") and importlib.util.find_spec("otpy.aio.pg")
 assert {*sys.modules} == before
 """
 MOCKED_AT_FIRST_USE = """

@@ -5,17 +5,16 @@ import threading
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
-from otpy.behaviours import gen_server
+from otpy import gen_server, process
 from otpy.behaviours._internal_server import InternalServer
+from otpy.behaviours._machines.supervision import Child, Dynamic, Restarts, is_demotion
 from otpy.behaviours._start import await_end
 from otpy.behaviours.child_spec import ChildSpec, Modules
 from otpy.behaviours.results import Ignore
-from otpy.machines.supervision import Child, Dynamic, Restarts, is_demotion
-from otpy.runtime import process
+from otpy.process import Dest
 from otpy.runtime._current import current, current_for_blocking, ends_caller
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
-from otpy.runtime.process import Dest
 from otpy.runtime.process_state import ANY, REPLY, Process
 from otpy.runtime.reports import (
     Reporting,

@@ -10,16 +10,16 @@ server.
 from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar, TypeVar
 
-from otpy.behaviours import gen_server
-from otpy.behaviours.gen_server import GenServer
+from otpy import gen_server
+from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours.results import NoReply
-from otpy.machines.patterns import guarded
-from otpy.machines.supervision import Child
+from otpy.gen_server import GenServer
 from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import ASIDE, Logger, logger
 from otpy.runtime.process_state import From
 from otpy.terms.errors import NotSendable
+from otpy.terms.patterns import guarded
 from otpy.terms.values import is_tuple, type_of
 
 S = TypeVar("S")

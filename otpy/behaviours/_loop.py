@@ -18,8 +18,8 @@ from typing import Any, ClassVar, NoReturn
 
 from otpy.behaviours import _standby, _sys_protocol
 from otpy.behaviours._callback_module import CallbackModule
+from otpy.behaviours._machines.supervision import is_demotion
 from otpy.behaviours._sys_protocol import Debug
-from otpy.machines.supervision import is_demotion
 from otpy.runtime._current import is_cancelled
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
@@ -139,7 +139,7 @@ def _is_event(item: Any) -> bool:
 
     Only a program that has one loads the module of the events.
     """
-    types: Any = sys.modules.get("otpy.machines.statem_types")
+    types: Any = sys.modules.get("otpy.gen_statem._machines.types")
     return types is not None and isinstance(item, types.Event)
 
 

@@ -6,10 +6,10 @@ from functools import wraps
 from typing import Any, Generic, Literal, TypeVar, cast, overload
 
 from otpy.behaviours.results import UNSET
+from otpy.process import Dest, check_instant, scan
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_seconds
 from otpy.runtime.names import where
-from otpy.runtime.process import Dest, check_instant, scan
 from otpy.runtime.process_state import ANY, CallRequest, Process
 from otpy.runtime.traces import TRACING
 from otpy.terms.data_class import DataClass

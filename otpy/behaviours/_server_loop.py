@@ -40,7 +40,7 @@ from otpy.terms.reasons import NORMAL
 from otpy.terms.values import is_seconds, type_of
 
 if TYPE_CHECKING:
-    from otpy.behaviours.gen_server import GenServer
+    from otpy.gen_server import GenServer
 
 TIMEOUT = Timeout()
 
@@ -70,7 +70,7 @@ class Loop(BehaviourLoop):
         self.module = own
         self.handle_call, self.handle_cast = own.handle_call, own.handle_cast
         self.fitted: Callable[[Any], Any] | None = None
-        typed = sys.modules.get("otpy.behaviours._typed_requests")  # loaded with ``otpy.beam``
+        typed = sys.modules.get("otpy.beam._typed_requests")  # loaded with ``otpy.beam``
         if typed is not None and typed.wants_any(type(own)):
             self.handle_call = typed.typed_call(own.handle_call, self._misfit)
             self.handle_cast = typed.typed_cast(own.handle_cast)

@@ -10,7 +10,7 @@ A standby takes over at once from a holder that crashed. After an orderly end it
 from collections import deque
 from typing import TYPE_CHECKING, Any
 
-from otpy.machines.supervision import is_demotion
+from otpy.behaviours._machines.supervision import is_demotion
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
 from otpy.runtime.names import not_distributed

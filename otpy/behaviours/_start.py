@@ -4,11 +4,11 @@ import contextlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
+from otpy import process
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._loop import BehaviourLoop
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.results import UNSET, Ignore
-from otpy.runtime import process
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.names import where
@@ -31,7 +31,7 @@ from otpy.terms.reasons import start_failure
 from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
-    from otpy.behaviours.gen_server import GenServer
+    from otpy.gen_server import GenServer
 
 
 TIMED_OUT = object()
@@ -237,7 +237,7 @@ def entered_server(
     me: Process, module: "type[GenServer[Any]]", state: Any, name: Any, timeout: float | None
 ) -> Loop:
     """Return the GenServer loop that ``me`` enters, with its state."""
-    from otpy.behaviours.gen_server import GenServer
+    from otpy.gen_server import GenServer
 
     given: object = module
     if not (isinstance(given, type) and issubclass(given, GenServer)):

@@ -6,7 +6,7 @@ and begins work that would have to stop again.
 
 from typing import Any
 
-from otpy.behaviours import dynamic_supervisor, supervisor
+from otpy import dynamic_supervisor, supervisor
 from otpy.behaviours._children import ChildInfo
 from otpy.runtime._current import current
 from otpy.runtime.node import Node

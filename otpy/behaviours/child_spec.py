@@ -6,7 +6,7 @@ from typing import Any, Literal, TypedDict, Unpack
 
 from msgspec.structs import replace
 
-from otpy.machines.supervision import Restart
+from otpy.behaviours._machines.supervision import Restart
 from otpy.runtime._current import check_may_wait
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument, BadChildSpec

@@ -3,13 +3,12 @@
 import threading
 from collections.abc import Callable
 
-from otpy.behaviours import gen_server
-from otpy.cluster import global_
-from otpy.cluster._global_server import SERVER
-from otpy.cluster._lease_candidates import SERVER as LEASE_SERVER
+from otpy import gen_server, global_
 from otpy.cluster.start import meet
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import MeshOptions, open_mesh
+from otpy.global_._lease_candidates import SERVER as LEASE_SERVER
+from otpy.global_._server import SERVER
 from otpy.runtime.node import Node
 from otpy.runtime.offload import as_own_process, offload
 from otpy.runtime.process_state import Process

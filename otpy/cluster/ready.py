@@ -10,12 +10,11 @@ joins it. So ``ClusterReady`` asks each node that it meets how large its cluster
 
 from typing import Any
 
-from otpy.behaviours import gen_server
+from otpy import erpc, gen_server, process
 from otpy.behaviours.child_spec import ChildSpec, keywords
 from otpy.behaviours.results import IGNORE, Ignore
-from otpy.cluster._global_server import SERVER, server_of
-from otpy.distribution import erpc
-from otpy.runtime import nodes, process
+from otpy.global_._server import SERVER, server_of
+from otpy.runtime import nodes
 from otpy.runtime._current import check_may_wait, current
 from otpy.runtime.arguments import check_seconds
 from otpy.terms.errors import (

@@ -8,19 +8,18 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from otpy.behaviours import gen_server
-from otpy.cluster import global_
-from otpy.cluster._global_server import SERVER
-from otpy.cluster._lease_store import checked_folder
-from otpy.cluster.global_ import NAMES_PER_MINUTE, check_names_options
-from otpy.cluster.lease import LEASE_TIME
-from otpy.distribution.discovery import Opens, Strategy
+from otpy import gen_server, global_
+from otpy.discovery import Opens, Strategy
+from otpy.distribution._machines.dialing import AutoConnect
 from otpy.distribution.memory import Network
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import MeshOptions, open_mesh
 from otpy.distribution.start import start_mesh as start_mesh
+from otpy.global_ import NAMES_PER_MINUTE, check_names_options
+from otpy.global_._lease import LEASE_TIME
+from otpy.global_._lease_store import checked_folder
+from otpy.global_._server import SERVER
 from otpy.inspection import answers as _answers  # pyright: ignore[reportUnusedImport]  # noqa: F401
-from otpy.machines.discovery import AutoConnect
 from otpy.runtime._current import check_may_wait
 from otpy.runtime.arguments import LONGEST_WAIT, check_seconds
 from otpy.runtime.node import Node
@@ -35,7 +34,7 @@ from otpy.terms.defaults import (
 from otpy.terms.errors import CallExit, NodeError
 
 if TYPE_CHECKING:
-    from otpy.distribution.beam_options import Beam
+    from otpy.beam._options import Beam
 
 # A new node first connects to the nodes that run already.
 #

@@ -8,13 +8,13 @@ import secrets
 from datetime import datetime
 from typing import Any
 
-from otpy.behaviours import gen_server
+from otpy import gen_server
+from otpy.cron._machines.raft_ledger import RaftLedger
 from otpy.cron.entry import Call, Entry
 from otpy.cron.ledger import SlotRow
 from otpy.cron.scheduler import NAME, Cron
 from otpy.cron.slot import Slot, SlotLost
 from otpy.cron.sqlite import MemoryDatabase as MemoryLedger
-from otpy.machines.cron_ledger import RaftLedger
 from otpy.runtime._current import check_may_wait
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.terms.reasons import NOPROC, is_word

@@ -16,14 +16,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 
+from otpy.cron._machines.deploy import renamed, renamed_beside
+from otpy.cron._machines.slots import MAX_ROWS, latest, plan_of
 from otpy.cron.claims import Due
 from otpy.cron.database import FORMAT, instant, micros, update_all
 from otpy.cron.entry import Planned
 from otpy.cron.ledger import EntryRow, Turn
 from otpy.cron.roster import Roster
 from otpy.cron.timetable import Timetable, left_out, slots_of
-from otpy.machines.cron import MAX_ROWS, latest, plan_of
-from otpy.machines.cron_deploy import renamed, renamed_beside
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem

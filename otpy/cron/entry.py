@@ -10,13 +10,21 @@ from pathlib import Path
 from typing import Any, TypedDict, get_args
 from zoneinfo import ZoneInfo
 
+from otpy.cron._machines.expressions import (
+    REBOOT,
+    BadExpression,
+    Days,
+    Expression,
+    classic_spelling,
+    parse,
+)
+from otpy.cron._machines.slots import YEAR, CatchUp, Overlap, Policy, Promise, Terms
 from otpy.cron.callables import Call, check_job
 from otpy.cron.zones import doubt_about_zone, read_zone
-from otpy.machines.cron import YEAR, CatchUp, Overlap, Policy, Promise, Terms
-from otpy.machines.crontab import REBOOT, BadExpression, Days, Expression, classic_spelling, parse
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import module_of_program
+from otpy.terms.released_names import stable_module
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown, unredacted
 from otpy.terms.values import is_list, is_mapping, is_seconds, is_tuple, is_whole
@@ -250,7 +258,7 @@ def job_name(job: object) -> str:
 def _module_name(job: Any) -> str:
     """Return the name by which other programs, such as ``otpy cron``, import a job's module."""
     if job.__module__ != "__main__":
-        return str(job.__module__)
+        return stable_module(str(job.__module__))
     file = getattr(sys.modules["__main__"], "__file__", None)
     return module_of_program() or (Path(file).stem if file else "__main__")
 

@@ -15,8 +15,7 @@ from contextlib import contextmanager, nullcontext
 from functools import partial
 from typing import Any, NoReturn
 
-from otpy.behaviours import gen_server, task
-from otpy.behaviours._task import Task
+from otpy import gen_server, process, task
 from otpy.behaviours.results import IGNORE
 from otpy.cron.callables import (
     HOOKS,
@@ -29,10 +28,10 @@ from otpy.cron.callables import (
 )
 from otpy.cron.default_hook import closing_connections
 from otpy.cron.slot import Slot
-from otpy.runtime import process
 from otpy.runtime._current import current, current_or_none
 from otpy.runtime.marks import expects_exit
 from otpy.runtime.spawning import launch
+from otpy.task._process import Task
 from otpy.terms.awaitables import is_awaitable, is_coroutine
 from otpy.terms.errors import BadArgument, ProcessExit
 from otpy.terms.messages import Down, Exit

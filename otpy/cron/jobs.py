@@ -15,6 +15,8 @@ from datetime import timedelta
 from functools import partial
 from typing import Any
 
+from otpy import process
+from otpy.cron._machines.slots import MAX_NODE_DEATHS, YEAR
 from otpy.cron.entry import Planned
 from otpy.cron.job_body import Attempt, Runner
 from otpy.cron.job_code import CODE_ENDED, CodeOfNode, JobCode
@@ -22,8 +24,6 @@ from otpy.cron.job_problems import JobProblems
 from otpy.cron.ledger import Claim, End, Ledger, State, Turn
 from otpy.cron.options import CronOptions
 from otpy.cron.slot import Effect, Slot, SlotTransaction
-from otpy.machines.cron import MAX_NODE_DEATHS, YEAR
-from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node

@@ -28,6 +28,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from otpy.cron._machines.backlog import Backlog
+from otpy.cron._machines.slots import DIED, Terms
 from otpy.cron.claims import Claim, Closed, Due, End, State, Verdicts, full_id, slot_id
 from otpy.cron.database import (
     Database,
@@ -41,8 +43,6 @@ from otpy.cron.database import (
     update_all,
 )
 from otpy.cron.open_slots import REQUESTED, Settlement
-from otpy.machines.cron import DIED, Terms
-from otpy.machines.cron_backlog import Backlog
 from otpy.terms.errors import StoreError
 from otpy.terms.pid import Pid
 

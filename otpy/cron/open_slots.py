@@ -4,7 +4,7 @@ The work is bounded, however many slots wait. It covers the slots that are new o
 waiting ones of only these entries: those with a new or lapsed slot, those whose job has just
 ended, and the first ones of the backlog. The number of round trips does not grow with the slots.
 
-``machines/cron.py`` makes the decisions.
+``cron/_machines/slots.py`` makes the decisions.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
+from otpy.cron._machines.backlog import Backlog
+from otpy.cron._machines.slots import MAX_ROWS, Decision, OpenSlot, Status, Verdict, decide
 from otpy.cron.claims import Claim, Closed, State, Verdicts, full_id
 from otpy.cron.database import chunks, instant, micros, select_all, span, update_all
-from otpy.machines.cron import MAX_ROWS, Decision, OpenSlot, Status, Verdict, decide
-from otpy.machines.cron_backlog import Backlog
 
 if TYPE_CHECKING:
     from otpy.cron.ledger import Turn

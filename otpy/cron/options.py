@@ -3,8 +3,8 @@
 from difflib import get_close_matches
 from typing import Any, Required, TypedDict
 
+from otpy.cron._machines.slots import YEAR
 from otpy.cron.callables import check_hook
-from otpy.machines.cron import YEAR
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import is_mapping, is_seconds, is_whole

@@ -7,9 +7,9 @@ A node that is connected but not in this node's ledger is asked for its entries,
 from collections.abc import Collection
 from typing import Any
 
-from otpy.distribution import erpc
+from otpy import erpc, process
 from otpy.inspection.answers import answer
-from otpy.runtime import nodes, process
+from otpy.runtime import nodes
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem

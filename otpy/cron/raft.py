@@ -2,8 +2,8 @@
 
 Each process that uses the ledger has a copy in memory, an SQLite database. A transaction first gets
 the changes that the copy has missed, and in the end sends the rows that it has changed
-(``machines/cron_ledger.py``). So all members store the same rows, whatever version of SQLite a node
-has.
+(``cron/_machines/raft_ledger.py``). So all members store the same rows, whatever version of SQLite
+a node has.
 """
 
 import sqlite3
@@ -12,12 +12,11 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Any
 
-from otpy import ra
+from otpy import process, ra
+from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes, whole
 from otpy.cron.database import SCHEMA, Database, check_format, stored_format
 from otpy.cron.sqlite import SqliteTransaction
-from otpy.machines.cron_ledger import LOCK_TIME, Changes, whole
 from otpy.ra._requests import store_errors
-from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.marks import may_use_files
 from otpy.runtime.ports import Clock

@@ -9,16 +9,16 @@
 | entry "@crontab ID", with change 0   | JSON: ``given`` has the schedules, ``schedule`` those of  |
 |                                      | otpy 0.2 that they displaced; ``last`` is the arrival     |
 
-``machines/cron_deploy.py`` draws the conclusions.
+``cron/_machines/deploy.py`` draws the conclusions.
 """
 
 import hashlib
 import json
 from collections.abc import Mapping
 
+from otpy.cron._machines.deploy import MEMORY, Crontab, in_force, removed
 from otpy.cron.database import select_all, update_all
 from otpy.cron.ledger import Turn
-from otpy.machines.cron_deploy import MEMORY, Crontab, in_force, removed
 from otpy.terms.errors import StoreRefused
 
 NODE, CRONTAB, STORED = "node ", "crontab ", "@crontab "

@@ -13,11 +13,12 @@ from functools import partial
 from logging import ERROR, WARNING
 from typing import Any
 
-from otpy.behaviours import gen_server
+from otpy import gen_server, process
 from otpy.behaviours.child_spec import ChildSpec, check_may_start
-from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok, Reply
 from otpy.cron import _listing
+from otpy.cron._machines.expressions import BadExpression
+from otpy.cron._machines.slots import DIED
 from otpy.cron.claims import Due, End, Verdicts
 from otpy.cron.database import EPOCH, Database, chunks, instant
 from otpy.cron.default_ledger import DefaultDatabase
@@ -36,9 +37,7 @@ from otpy.cron.pruning import Pruning
 from otpy.cron.slot import Slot, SlotLost
 from otpy.cron.timetable import MAX_SLOTS, Timetable, missed_slots, next_runs
 from otpy.cron.urls import ledger_of
-from otpy.machines.cron import DIED
-from otpy.machines.crontab import BadExpression
-from otpy.runtime import process
+from otpy.gen_server import GenServer
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem

@@ -4,9 +4,9 @@ import heapq
 from collections.abc import Iterable
 from datetime import datetime, timedelta
 
+from otpy.cron._machines.slots import Plan, delay, plan
 from otpy.cron.claims import Due, slot_id
 from otpy.cron.entry import Planned
-from otpy.machines.cron import Plan, delay, plan
 from otpy.terms.errors import BadArgument
 
 MAX_SLOTS = 10_000  # of one request

@@ -1,8 +1,8 @@
 """The connection with one other node.
 
 Each of the two nodes opens a link to the other. The session begins when both nodes have accepted
-the other one's link, and ends with either link: ``machines/session.py`` decides this. After each
-end, and after each failed attempt, the node tries again as long as there is a reason to
+the other one's link, and ends with either link: ``distribution/_machines/session.py`` decides this.
+After each end, and after each failed attempt, the node tries again as long as there is a reason to
 (``Connection._is_sought``). Signals that are sent in the meantime wait for the next session.
 
 Everything runs on the I/O thread.
@@ -13,11 +13,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, assert_never
 
 from otpy.distribution import handshake
+from otpy.distribution._machines.dialing import tcp
+from otpy.distribution._machines.session import Deliver, Down, Effect, Frame, Session, Up
 from otpy.distribution.codec import Buffer, DecodeError, Form
 from otpy.distribution.inbox import Inbox
 from otpy.distribution.transport import BUSY_LIMIT, Link
-from otpy.machines.discovery import tcp
-from otpy.machines.session import Deliver, Down, Effect, Frame, Session, Up
 from otpy.runtime.counts import Traffic
 from otpy.runtime.logger import logger
 from otpy.runtime.ports import Entropy

@@ -27,8 +27,8 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import asdict
 
+from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.file_lock import FileLock, is_locked
-from otpy.machines.discovery import Entry
 from otpy.runtime.arguments import checked_path
 from otpy.terms.errors import NodeError, NodeNameTaken
 

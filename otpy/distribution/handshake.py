@@ -6,7 +6,7 @@
 |       |                | whether hidden, features beyond the first release                  |
 | A     | acknowledgment | the session id of the H that it answers, start, bits               |
 | M     | members        | names and addresses of the connected nodes                         |
-| V     | reachable      | the nodes it can reach: ``machines/overlapping_partitions.py``     |
+| V     | reachable      | the nodes it can reach: ``_machines/overlapping_partitions.py``    |
 | Q     | question       | a number; asks for the nodes that the peer is connected to         |
 | W     | answer to Q    | that number, whether hidden, visible and hidden connections        |
 | R     | refusal        | the reason why an H was refused                                    |
@@ -24,7 +24,7 @@ from typing import Any, TypeVar, cast
 
 import msgspec
 
-from otpy.machines.session import PROTOCOL
+from otpy.distribution._machines.session import PROTOCOL
 from otpy.runtime.unreadable import READS_GAPS
 from otpy.runtime.view import NodeView
 from otpy.terms.pid import Creation

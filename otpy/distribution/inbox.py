@@ -3,8 +3,8 @@
 A large message is read in steps (``reading.py``), between which the I/O thread does its other
 work. Signals that may overtake the message are delivered at once. Signals from one process to
 another keep their order, so they wait until the message before them has been read
-(``machines/interleaving.py``). Signals without a sender, such as an answer, wait as well if they
-are for the same process.
+(``distribution/_machines/interleaving.py``). Signals without a sender, such as an answer, wait as
+well if they are for the same process.
 
 A message is read on another thread if reading it runs code of a user's class, such as ``__eq__``
 of a dict key (``codec/class_code.py``). That code may wait for a long time. Later signals wait
@@ -24,6 +24,7 @@ from typing import Any, Protocol
 
 import msgspec
 
+from otpy.distribution._machines.interleaving import Entry, LargeMessage, SendQueue
 from otpy.distribution.codec import (
     PLAIN,
     DecodeError,
@@ -38,7 +39,6 @@ from otpy.distribution.fragments import MIN_FREE_MEMORY, Assembly, FragmentError
 from otpy.distribution.frames import PAYLOAD, Stream, carries_unreadable, open_signal, read_frame
 from otpy.distribution.reading import reading, signal_around
 from otpy.distribution.transport import Transport
-from otpy.machines.interleaving import Entry, LargeMessage, SendQueue
 from otpy.runtime._current import THREAD, ends_caller
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node

@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from otpy.distribution import handshake
+from otpy.distribution._machines.overlapping_partitions import OverlappingPartitions, Reconnect
 from otpy.distribution.connection import Connection
 from otpy.distribution.transport import Transport
-from otpy.machines.overlapping_partitions import OverlappingPartitions, Reconnect
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.runtime.view import Answers, NodeView

@@ -18,9 +18,9 @@ from typing import Any
 
 import msgspec
 
+from otpy.distribution._machines.dialing import Entry, tcp
 from otpy.distribution.outbox import Outbox
 from otpy.distribution.transport import Handler, OutboxLock, Transport
-from otpy.machines.discovery import Entry, tcp
 from otpy.runtime._current import ends_caller
 from otpy.runtime.logger import logger
 from otpy.runtime.ports import Clock, SystemClock

@@ -6,8 +6,8 @@ It decides which nodes to connect to. ``connection.py`` does the rest for each o
 |-----------------------------------------------------------------|---------------------------|
 | it was cut off, or this node has excluded it; it is also        | ``Mesh.is_blocked``       |
 | refused when it dials                                           |                           |
-| it drained, or this node drains                                 | ``machines/discovery.py`` |
-| ``auto_connect`` forbids it                                     | ``machines/discovery.py`` |
+| it drained, or this node drains                                 | ``_machines/dialing.py``  |
+| ``auto_connect`` forbids it                                     | ``_machines/dialing.py``  |
 | one of the two is hidden, and nothing waits for a session       | ``Connection``            |
 """
 
@@ -16,13 +16,13 @@ import threading
 from collections.abc import Callable
 
 from otpy.distribution import handshake
+from otpy.distribution._machines.dialing import AutoConnect, AutoConnecting, Dialing, Entry
 from otpy.distribution.codec import Buffer
 from otpy.distribution.connection import Connection
-from otpy.distribution.discovery._strategy import Finding
 from otpy.distribution.membership import Membership
 from otpy.distribution.renaming import latest_incarnation, routing_of
+from otpy.distribution.strategies import Finding
 from otpy.distribution.transport import Handler, Link, Timings, Transport
-from otpy.machines.discovery import AutoConnect, AutoConnecting, Dialing, Entry
 from otpy.runtime.connections import is_of
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node

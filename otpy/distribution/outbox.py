@@ -2,14 +2,15 @@
 
 A run holds many messages, or many casts, from one process to another. Sender and destination are
 written once, so that a stream costs little more than its payloads. A large message is sent in
-pieces between the others: ``fragments.py`` cuts it, and ``machines/interleaving.py`` keeps the
-order.
+pieces between the others: ``fragments.py`` cuts it, and ``distribution/_machines/interleaving.py``
+keeps the order.
 """
 
 import itertools
 from collections.abc import Callable
 from typing import Any, Literal
 
+from otpy.distribution._machines.interleaving import Entry, LargeMessage, SendQueue
 from otpy.distribution.codec import Buffer
 from otpy.distribution.fragments import count, pieces
 from otpy.distribution.frames import encode_run, frame, run_head
@@ -21,7 +22,6 @@ from otpy.distribution.transport import (
     PIECE_BYTES,
     OutboxLock,
 )
-from otpy.machines.interleaving import Entry, LargeMessage, SendQueue
 from otpy.runtime.counts import Traffic
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref

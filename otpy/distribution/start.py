@@ -12,7 +12,8 @@ import msgspec
 from msgspec.structs import replace
 
 # Loaded for the callers of other nodes: a node runs a function only if it has loaded its module.
-from otpy.distribution import rpc as _rpc  # noqa: F401  # pyright: ignore[reportUnusedImport]
+from otpy import rpc as _rpc  # noqa: F401  # pyright: ignore[reportUnusedImport]
+from otpy.distribution._machines.dialing import AutoConnect, bare, check_port
 from otpy.distribution.cookie import (
     check_cookie,
     check_strength,
@@ -20,13 +21,11 @@ from otpy.distribution.cookie import (
     spellings,
     stored_cookie,
 )
-from otpy.distribution.discovery import LocalDirectory, Opens, Strategy
-from otpy.distribution.discovery._polling import DiscoveryThread, check_strategies
-from otpy.distribution.discovery._strategy import Finding
+from otpy.distribution.discovery_thread import DiscoveryThread, check_strategies
 from otpy.distribution.memory import Network, NetworkFinding
 from otpy.distribution.mesh import Mesh
+from otpy.distribution.strategies import Finding, LocalDirectory, Opens, Strategy
 from otpy.distribution.transport import Handler, Timings, Transport
-from otpy.machines.discovery import AutoConnect, bare, check_port
 from otpy.runtime.arguments import check_flag, listed
 from otpy.runtime.node import Node
 from otpy.runtime.scheduler import start_thread
@@ -36,7 +35,7 @@ from otpy.terms.names import NODE_EXPECTED, is_node_name
 from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
-    from otpy.distribution.beam_options import Beam
+    from otpy.beam._options import Beam
 
 MAX_TICK = 3600.0  # seconds
 
@@ -67,7 +66,7 @@ class MeshOptions(msgspec.Struct, frozen=True, kw_only=True):
         _check(self.host, self.port, self.cookie, self.net_ticktime)
         check_flag("hidden", self.hidden)
         if self.beam is not None:
-            from otpy.distribution.beam_options import check_beam
+            from otpy.beam._options import check_beam
 
             check_beam(self.beam)
         check_flag("prevent_overlapping_partitions", self.prevent_overlapping_partitions)
@@ -169,7 +168,7 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
         transport = _sockets(node, secret, options.net_ticktime, options.timings)
     kind: Callable[..., Mesh] = Mesh
     if options.beam is not None:
-        from otpy.distribution.beam import MeshWithBeams  # few nodes need it
+        from otpy.beam._mesh import MeshWithBeams  # few nodes need it
 
         kind = partial(MeshWithBeams, beam=options.beam)
     opened: list[Transport] = []

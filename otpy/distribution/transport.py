@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Protocol
 
-from otpy.machines.discovery import DIAL_AGAIN
+from otpy.distribution._machines.dialing import DIAL_AGAIN
 from otpy.terms.data_class import DataClass
 
 if TYPE_CHECKING:

@@ -49,11 +49,11 @@ import msgspec
 import zmq
 from zmq.utils import z85
 
+from otpy.distribution._machines.dialing import tcp
 from otpy.distribution.outbox import Outbox
 from otpy.distribution.refusals import Refusals, plain_host
 from otpy.distribution.serving import Serving
 from otpy.distribution.transport import MAX_FRAME, PIECE_BYTES, Handler, OutboxLock, Timings
-from otpy.machines.discovery import tcp
 from otpy.runtime._current import THREAD, ends_caller
 from otpy.runtime.logger import logger
 from otpy.runtime.ports import Clock

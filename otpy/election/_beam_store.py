@@ -2,12 +2,11 @@
 
 from typing import Any
 
-from otpy.behaviours import gen_server
-from otpy.cluster import beam_global
-from otpy.cluster._beam_names_server import HeldNames, Register, Release, server_of
+from otpy import gen_server, process
+from otpy.beam import global_ as beam_global
+from otpy.beam._global_server import HeldNames, Register, Release, server_of
 from otpy.election._elector import Elections
 from otpy.election.store import Acquired, Holder, Lost, Now, Store, Taken, Watch, pid_of
-from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.terms.errors import BadArgument, NodeError, NotSendable, ReceiveTimeout, StoreError
 from otpy.terms.errors import StoreRefused as Refused

@@ -1,6 +1,6 @@
 """The elector: a process beside each candidate, which takes part in the election for it.
 
-It runs the machine of ``machines/election.py`` and never blocks, so a term ends in time whatever
+It runs the machine of ``election/_machine.py`` and never blocks, so a term ends in time whatever
 the store does. Its *requester* and its *watcher* (``_requests.py``) do what blocks. A request that
 hangs ends the requester, and the next requester goes on with the same session.
 
@@ -21,15 +21,14 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, cast
 
-from otpy.behaviours import timer
+from otpy import process, timer
 from otpy.behaviours._children import stop_trees
-from otpy.cluster.global_ import end_holders
-from otpy.cluster.lease import NO_TOKEN, NoToken
 from otpy.election import _listing
+from otpy.election._machine import FOREVER, Candidate, Effect, Elected, Ended, Term, Why
 from otpy.election._requests import GRACE, Answer, CheckHolder, Request, serve, watch
 from otpy.election.store import Acquired, Holder, Lost, Now, StoreElection, Taken
-from otpy.machines.election import FOREVER, Candidate, Effect, Elected, Ended, Term, Why
-from otpy.runtime import process
+from otpy.global_ import end_holders
+from otpy.global_._lease import NO_TOKEN, NoToken
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem

@@ -7,9 +7,9 @@ changed. ``look_up`` runs in a third. The connections of each close when it ends
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from otpy import process
+from otpy.election._machine import FOREVER
 from otpy.election.store import Holder, Store, StoreElection
-from otpy.machines.election import FOREVER
-from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.terms.errors import NotDistributed, ReceiveTimeout, StoreError, StoreRefused

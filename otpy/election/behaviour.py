@@ -11,10 +11,10 @@ import inspect
 from collections.abc import Iterable
 from typing import Any, ClassVar, Generic, TypeVar, Unpack, cast
 
+from otpy import process
 from otpy.behaviours._loop import NOW
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import ChildOptions
-from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import UNSET, Next, NoReply
 from otpy.election import _elector
 from otpy.election._elector import (
@@ -33,12 +33,12 @@ from otpy.election._elector import (
 from otpy.election._requests import CheckHolder, look_up
 from otpy.election.names import GlobalElection
 from otpy.election.store import StoreElection
-from otpy.runtime import process
+from otpy.gen_server import GenServer
+from otpy.process import Dest
 from otpy.runtime._current import check_may_wait, current
 from otpy.runtime.arguments import check_flag, check_seconds
 from otpy.runtime.marks import handles_message
 from otpy.runtime.names import where
-from otpy.runtime.process import Dest
 from otpy.terms.errors import BadArgument, NoProcess
 from otpy.terms.messages import Exit
 from otpy.terms.names import Global, pid_of_text

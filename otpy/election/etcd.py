@@ -37,6 +37,7 @@ from otpy.election._credentials import (
     variable,
 )
 from otpy.election._http import Answer, Endpoint, Http, endpoints_of, frozen_urls
+from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
     TTL,
     Acquired,
@@ -49,7 +50,6 @@ from otpy.election.store import (
     Watch,
     check_ttl,
 )
-from otpy.machines.election import DEADLINES_PER_TTL
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown, shown_address

@@ -25,6 +25,7 @@ from http.client import HTTPMessage
 from pathlib import Path
 from typing import Any, ClassVar, TypeAlias
 
+from otpy import process
 from otpy.election._credentials import (
     Credential,
     File,
@@ -35,6 +36,7 @@ from otpy.election._credentials import (
     variable,
 )
 from otpy.election._http import Answer, Endpoint, Http, endpoints_of, frozen_urls
+from otpy.election._machine import DEADLINES_PER_TTL, RENEWALS_PER_TTL
 from otpy.election.store import (
     Acquired,
     Holder,
@@ -47,8 +49,6 @@ from otpy.election.store import (
     Watch,
     check_ttl,
 )
-from otpy.machines.election import DEADLINES_PER_TTL, RENEWALS_PER_TTL
-from otpy.runtime import process
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown

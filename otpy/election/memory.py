@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
+from otpy import process
 from otpy.election.store import (
     TTL,
     Acquired,
@@ -21,7 +22,6 @@ from otpy.election.store import (
     Watch,
     check_ttl,
 )
-from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import ReceiveTimeout

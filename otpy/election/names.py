@@ -8,11 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
-from otpy.cluster import global_, pg
-from otpy.cluster._global_server import SERVER
-from otpy.cluster._lease_candidates import SERVER as LEASE_SERVER
-from otpy.cluster._pg_server import key_of
-from otpy.cluster.global_ import GlobalNames
+from otpy import global_, pg, process
 from otpy.election._elector import Elections
 from otpy.election.store import (
     Acquired,
@@ -25,7 +21,10 @@ from otpy.election.store import (
     Watch,
     pid_of,
 )
-from otpy.runtime import process
+from otpy.global_ import GlobalNames
+from otpy.global_._lease_candidates import SERVER as LEASE_SERVER
+from otpy.global_._server import SERVER
+from otpy.pg._server import key_of
 from otpy.runtime._current import current
 from otpy.terms.errors import (
     AlreadyStarted,

@@ -22,6 +22,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, LiteralString
 
+from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
     TTL,
     Acquired,
@@ -34,7 +35,6 @@ from otpy.election.store import (
     Watch,
     check_ttl,
 )
-from otpy.machines.election import DEADLINES_PER_TTL
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed

@@ -2,7 +2,7 @@
 
 A ``StoreElection`` is the value that users write, such as ``Etcd("warmer")``. Each candidate gets
 a ``Store`` and a ``Watch`` from it. The elector beside the candidate decides when to ask
-(``machines/election.py``) and keeps the *session*: what the candidate has in the store, such as
+(``election/_machine.py``) and keeps the *session*: what the candidate has in the store, such as
 the id of a lease. A session is a value that never changes, so a request that hangs can be given up
 and the next one made by a new ``Store``.
 
@@ -23,7 +23,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, fields
 from typing import Any, ClassVar, Generic, Literal, TypeVar
 
-from otpy.runtime import process
+from otpy import process
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import pid_of_text
 from otpy.terms.pid import Pid

@@ -2,9 +2,9 @@
 
 from typing import TYPE_CHECKING, Any
 
+from otpy.crdt._machines.replicated_map import Key
 from otpy.distribution.codec import DecodeError, decode
-from otpy.machines.horde_supervisor import Entry
-from otpy.machines.replicated_map import Key
+from otpy.horde._machines.supervisor import Entry
 from otpy.runtime._current import current
 from otpy.terms.names import local_key
 from otpy.terms.plain import class_name, plain, reason_text

@@ -7,9 +7,9 @@ from otpy.inspection.names import item
 from otpy.runtime.node import Node
 
 if TYPE_CHECKING:
-    from otpy.horde._presence_server import Trackers
     from otpy.horde._registry_server import Registries
     from otpy.horde._supervisor_server import Hordes
+    from otpy.presence._server import Trackers
 
 
 def hordes(node: Node, found: "Hordes", own: bool) -> Iterator[dict[str, Any]]:

@@ -11,20 +11,19 @@ from functools import partial
 from typing import Any
 from weakref import WeakValueDictionary
 
-from otpy.behaviours import gen_server
+from otpy import gen_server, process
 from otpy.behaviours._ended import Ended
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.results import Ok, Reply
-from otpy.cluster._dead_pids import DeadPids
+from otpy.crdt._machines.messages import BLOCK_ROWS
+from otpy.crdt._machines.replicated_map import Key
+from otpy.crdt.replica import Replica, let_others_run
 from otpy.distribution.codec import DecodeError
 from otpy.horde import _listing
-from otpy.horde._replica import Replica, let_others_run
+from otpy.horde._machines.registry import Conflict, Names, Registered, Undecided, Unregistered
 from otpy.horde._values import cause_of, loaded, loaded_or_cause
-from otpy.machines.horde_registry import Conflict, Names, Registered, Undecided, Unregistered
-from otpy.machines.replica_messages import BLOCK_ROWS
-from otpy.machines.replicated_map import Key
-from otpy.runtime import process
 from otpy.runtime._current import current
+from otpy.runtime.dead_pids import DeadPids
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem

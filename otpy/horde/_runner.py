@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from otpy.behaviours import sys
+from otpy import process, sys
 from otpy.behaviours._children import (
     ended_badly,
     failure_reason,
@@ -20,12 +20,11 @@ from otpy.behaviours._children import (
     stop_children,
 )
 from otpy.behaviours._internal_server import InternalServer
+from otpy.behaviours._machines.supervision import Child, admit, is_demotion, wants_restart
 from otpy.behaviours.child_spec import ChildSpec
-from otpy.behaviours.dynamic_supervisor import ID
 from otpy.behaviours.results import Ok, Stop
+from otpy.dynamic_supervisor import ID
 from otpy.horde._registry_server import Registries
-from otpy.machines.supervision import Child, admit, is_demotion, wants_restart
-from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.reports import shown_reason

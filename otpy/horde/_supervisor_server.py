@@ -1,6 +1,6 @@
 """The dynamic supervisors of a horde on one node, and the server process of each of them.
 
-``machines/horde_supervisor.py`` decides which children run here. Each of them has a runner
+``horde/_machines/supervisor.py`` decides which children run here. Each of them has a runner
 (``_runner.py``), so the server itself never waits for a child, except when it stops.
 """
 
@@ -11,19 +11,18 @@ from functools import partial
 from typing import Any, Literal
 from weakref import WeakValueDictionary
 
-from otpy.behaviours import gen_server
+from otpy import gen_server, process
 from otpy.behaviours._children import Trees
 from otpy.behaviours._internal_server import InternalServer, as_request, reply
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import NoReply, Ok, Reply
+from otpy.crdt._machines.replicated_map import Key
+from otpy.crdt.replica import Replica
 from otpy.distribution.codec import DecodeError, decode, decode_exact, encode, encode_stored
 from otpy.horde import _events, _listing
-from otpy.horde._replica import Replica
+from otpy.horde._machines.supervisor import Children, Entry, Start, Stop, place
 from otpy.horde._runner import Report, Runner
 from otpy.horde._values import named_spec, released_entry
-from otpy.machines.horde_supervisor import Children, Entry, Start, Stop, place
-from otpy.machines.replicated_map import Key
-from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node

@@ -14,6 +14,7 @@ otpy 0.2 read fields by position, and may join at any time or pass entries on to
 from typing import Any
 
 from otpy.behaviours.child_spec import ChildSpec
+from otpy.crdt._machines.replicated_map import Key
 from otpy.distribution.codec import (
     DecodeError,
     as_released,
@@ -24,10 +25,9 @@ from otpy.distribution.codec import (
     encode_released,
     encode_stored,
 )
-from otpy.machines.horde_supervisor import read
-from otpy.machines.patterns import PLAIN
-from otpy.machines.replicated_map import Key
+from otpy.horde._machines.supervisor import read
 from otpy.terms.errors import BadArgument, NotSendable
+from otpy.terms.patterns import PLAIN
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
 from otpy.terms.values import is_hashable, is_tuple

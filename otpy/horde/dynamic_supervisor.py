@@ -21,12 +21,12 @@ one starts the child again, whatever its restart type is.
 
 from typing import Any, Literal
 
-from otpy.behaviours import gen_server
+from otpy import gen_server, process
 from otpy.behaviours._children import ChildCount, ChildInfo, start_error
 from otpy.behaviours.child_spec import ChildSpec, keywords
-from otpy.behaviours.dynamic_supervisor import check_child, check_pid
-from otpy.behaviours.supervisor import check_intensity
 from otpy.distribution.codec import DecodeError, decode
+from otpy.dynamic_supervisor import check_child, check_pid
+from otpy.horde._machines.supervisor import place
 from otpy.horde._registry_server import Registries
 from otpy.horde._runner import handed_over
 from otpy.horde._supervisor_server import (
@@ -39,11 +39,10 @@ from otpy.horde._supervisor_server import (
     find,
 )
 from otpy.horde._values import named_spec, stored_spec
-from otpy.machines.horde_supervisor import place
-from otpy.runtime import process
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.node import Node
+from otpy.supervisor import check_intensity
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS, NET_TICKTIME
 from otpy.terms.errors import BadArgument, CallTimeout, ChildError
 from otpy.terms.names import quorum_of

@@ -20,8 +20,7 @@ is there.
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Literal
 
-from otpy.behaviours import gen_server
-from otpy.behaviours._registry_server import options as checked_options
+from otpy import gen_server, process
 from otpy.behaviours.child_spec import ChildSpec, keywords
 from otpy.distribution.codec import DecodeError
 from otpy.horde._registry_server import (
@@ -33,13 +32,13 @@ from otpy.horde._registry_server import (
 )
 from otpy.horde._registry_server import Registry as _Table
 from otpy.horde._values import loaded, stored, stored_key
-from otpy.machines.patterns import ANY, Clause, Var, clauses, selected, value_test
-from otpy.runtime import process
+from otpy.registry._server import options as checked_options
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_function
 from otpy.runtime.node import Node
 from otpy.terms.errors import AlreadyRegistered, BadArgument, NotRegistered
 from otpy.terms.names import Via
+from otpy.terms.patterns import ANY, Clause, Var, clauses, selected, value_test
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 from otpy.terms.values import is_mapping, is_tuple

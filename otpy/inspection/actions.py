@@ -7,10 +7,9 @@ why nothing was done.
 import logging
 from typing import Any
 
-from otpy.behaviours import sys
+from otpy import process, sys
 from otpy.inspection.finding import find
 from otpy.inspection.rows import described
-from otpy.runtime import process
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.terms.errors import CallExit

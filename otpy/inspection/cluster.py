@@ -22,15 +22,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from otpy.distribution import erpc
-from otpy.distribution.discovery import Opens, Strategy
+from otpy import erpc, process
+from otpy.discovery import Opens, Strategy
 from otpy.distribution.memory import Network
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import MeshOptions, open_mesh
 from otpy.inspection import released
 from otpy.inspection.answers import answer
 from otpy.inspection.overview import SILENT
-from otpy.runtime import nodes, process
+from otpy.runtime import nodes
 from otpy.runtime.node import Node
 from otpy.terms.errors import BadArgument, NodeStopped, ProcessExit, RemoteError, RemoteTimeout
 from otpy.terms.plain import reason_text

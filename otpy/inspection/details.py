@@ -5,13 +5,12 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Any, TypeVar
 
-from otpy.behaviours import ets, sys
-from otpy.behaviours._ets_server import Owners
+from otpy import ets, process, sys
+from otpy.ets._server import Owners
+from otpy.gen_stage._details import stage
 from otpy.inspection.finding import find, number_of
 from otpy.inspection.rows import message_text, row, work
-from otpy.inspection.stages import stage
 from otpy.inspection.tree import supervises
-from otpy.runtime import process
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Call, Cast, Process, System
 from otpy.runtime.reports import initial_call

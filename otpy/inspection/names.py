@@ -21,8 +21,8 @@ from fnmatch import fnmatchcase
 from functools import partial
 from typing import Any
 
+from otpy import process
 from otpy.inspection.rows import READ_PAUSE, class_text
-from otpy.runtime import process
 from otpy.runtime.node import Listing, Node
 from otpy.terms.pid import Pid
 from otpy.terms.plain import name_text, pid_text, reason_text
@@ -60,7 +60,7 @@ def _tables(node: Node, own: bool) -> Iterator[dict[str, Any]]:
     """Yield the tables that processes of this node find by name."""
     if not node.tables:
         return
-    from otpy.behaviours import ets  # most programs have no tables, and start sooner without
+    from otpy import ets  # most programs have no tables, and start sooner without
 
     for table in list(node.tables.values()):
         about = ets.info(table)

@@ -8,10 +8,10 @@ import heapq
 from collections.abc import Callable
 from typing import Any
 
+from otpy import process
 from otpy.inspection.finding import is_of_class, number_of
 from otpy.inspection.merging import ASCENDING, busy_rank
 from otpy.inspection.rows import READ_PAUSE, in_parts, living, restarts, row
-from otpy.runtime import process
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import class_of, name_of

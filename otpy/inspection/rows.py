@@ -8,12 +8,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from types import FrameType
 from typing import Any, TypeVar
 
-from otpy.runtime import process
+from otpy import process
 from otpy.runtime._current import current
+from otpy.runtime.frames import frames
 from otpy.runtime.interrupt import callback_of, frames_of, is_own, package_of
 from otpy.runtime.marks import handles_message
 from otpy.runtime.node import Node
-from otpy.runtime.places import frames
 from otpy.runtime.process_state import ANY, Call, Cast, Process
 from otpy.runtime.reports import class_of, name_of, unhandled, user_function
 from otpy.runtime.sampling import IDLE, Interval

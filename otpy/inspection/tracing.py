@@ -11,10 +11,9 @@ asked for the trace. Nothing is left behind:
 from dataclasses import dataclass, field
 from typing import Any
 
-from otpy.behaviours import sys
+from otpy import process, sys
 from otpy.inspection.finding import find
 from otpy.inspection.rows import described, row
-from otpy.runtime import process
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.terms.errors import CallExit

@@ -7,9 +7,9 @@ from itertools import islice
 from typing import Any
 
 from otpy.behaviours._internal_server import InternalServer
+from otpy.behaviours._machines.supervision import Child, Restarts
 from otpy.inspection.finding import PROCESSES_AT_ONCE, find
 from otpy.inspection.rows import class_text, in_parts, is_idle, living, queued, work
-from otpy.machines.supervision import Child, Restarts
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import name_of

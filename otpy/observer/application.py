@@ -15,8 +15,8 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp
 
+from otpy.discovery import Opens, Strategy
 from otpy.distribution.cookie import cookie_of
-from otpy.distribution.discovery import Opens, Strategy
 from otpy.inspection.cluster import Cluster, inspecting
 from otpy.observer import actions, pages
 from otpy.observer.headers import SAFE

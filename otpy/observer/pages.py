@@ -11,9 +11,9 @@ from typing import Any
 
 from otpy.inspection.merging import merged_names, merged_processes
 from otpy.inspection.processes import SORTS
-from otpy.observer.amiss import amiss, heading
+from otpy.observer.event_texts import news, story
 from otpy.observer.poller import ClusterPoller
-from otpy.observer.stories import news, story
+from otpy.observer.problems import amiss, heading
 from otpy.observer.texts import short_node
 from otpy.observer.threads import begin
 from otpy.runtime.vitals import Record

@@ -7,9 +7,9 @@ from typing import Any
 
 import uvicorn
 
+from otpy.distribution._machines.dialing import MAX_PORT
 from otpy.distribution.cookie import stored_cookie
 from otpy.inspection.cluster import inspecting
-from otpy.machines.discovery import MAX_PORT
 from otpy.observer.application import Observer
 from otpy.observer.link import Door, is_loopback
 from otpy.observer.permissions import check_actions

@@ -3,11 +3,11 @@
 from collections.abc import Callable
 from typing import Any
 
+from otpy import process
 from otpy.inspection.cluster import receive_trace
 from otpy.observer.actions import named
 from otpy.observer.poller import ClusterPoller
 from otpy.observer.texts import node_of
-from otpy.runtime import process
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
 

@@ -22,13 +22,22 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, get_args
 
-from otpy.behaviours import gen_server
+from otpy import gen_server
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.distribution.codec import as_released, encode_stored
-from otpy.machines.raft_membership import Vote
-from otpy.machines.raft_messages import NEVER, pack
-from otpy.machines.raft_state import Timings
-from otpy.machines.replicated import (
+from otpy.ra._addresses import SERVER
+from otpy.ra._answers import Applied, Rejected
+from otpy.ra._applier_messages import AuxCommand, FailCommand
+from otpy.ra._changes import Changes
+from otpy.ra._effects import MachineEvent
+from otpy.ra._election import Elections, Raft
+from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError, RaftStoreError
+from otpy.ra._formats import for_earlier_release, is_current, write_origin
+from otpy.ra._founding import ClusterSpec, Joining, check_cluster, check_nodes, found_cluster
+from otpy.ra._machines.membership import Vote
+from otpy.ra._machines.messages import NEVER, pack
+from otpy.ra._machines.state import Timings
+from otpy.ra._machines.user_machine import (
     AppendCommand,
     Aux,
     AuxMeta,
@@ -47,15 +56,6 @@ from otpy.machines.replicated import (
     TimedOut,
     Timer,
 )
-from otpy.ra._addresses import SERVER
-from otpy.ra._answers import Applied, Rejected
-from otpy.ra._applier_messages import AuxCommand, FailCommand
-from otpy.ra._changes import Changes
-from otpy.ra._effects import MachineEvent
-from otpy.ra._election import Elections, Raft
-from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError, RaftStoreError
-from otpy.ra._formats import for_earlier_release, is_current, write_origin
-from otpy.ra._founding import ClusterSpec, Joining, check_cluster, check_nodes, found_cluster
 from otpy.ra._member import (
     Ask,
     GoOnAlone,

@@ -3,7 +3,7 @@
 from typing import Any
 
 from otpy.distribution.codec import DecodeError, decode
-from otpy.machines.raft_commands import read_command
+from otpy.ra._machines.commands import read_command
 from otpy.terms.texts import shown
 
 

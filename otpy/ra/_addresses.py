@@ -12,8 +12,8 @@ of the cluster, and a member takes only what is meant for it.
 from collections.abc import Iterable
 from typing import Any
 
-from otpy.machines.raft_state import Identity
-from otpy.runtime import process
+from otpy import process
+from otpy.ra._machines.state import Identity
 from otpy.runtime.node import Node
 from otpy.terms.names import At
 

@@ -4,8 +4,8 @@ They exchange one kind of message, the ``Status``, and only when there is a reas
 
 | subject                         | rules                                                          |
 |---------------------------------|----------------------------------------------------------------|
-| the results of commands         | ``machines/raft_verdicts.py``                                  |
-| the comparison of states        | ``machines/raft_comparison.py``, ``_state_checks.py``          |
+| the results of commands         | ``ra/_machines/verdicts.py``                                  |
+| the comparison of states        | ``ra/_machines/comparison.py``, ``_state_checks.py``          |
 | format 2, versions of a machine | the leader puts them in force when every member has them       |
 
 A member that cannot apply the next entry *stops*: it reports why, and refuses queries. It still
@@ -18,15 +18,14 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from otpy.behaviours import gen_server
-from otpy.machines.raft_commands import marked
-from otpy.machines.raft_comparison import Digest
-from otpy.machines.raft_messages import pack
-from otpy.machines.replicated import Raised
+from otpy import gen_server, process
 from otpy.ra._alarm import Alarm
 from otpy.ra._applier_messages import HandOver
 from otpy.ra._formats import is_current
-from otpy.runtime import process
+from otpy.ra._machines.commands import marked
+from otpy.ra._machines.comparison import Digest
+from otpy.ra._machines.messages import pack
+from otpy.ra._machines.user_machine import Raised
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem

@@ -2,7 +2,7 @@
 
 import math
 
-from otpy.runtime import process
+from otpy import process
 from otpy.runtime._current import current
 from otpy.terms.pid import Ref
 

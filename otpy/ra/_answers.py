@@ -6,13 +6,12 @@ from typing import Any
 
 import msgspec
 
-from otpy.behaviours import gen_server
+from otpy import gen_server, process
 from otpy.distribution.codec import PLAIN, DecodeError, decode, encode_released, encode_stored
-from otpy.machines.raft_messages import pack
-from otpy.machines.replicated import Failure, Outcome
 from otpy.ra._backlog import Backlog
 from otpy.ra._formats import for_earlier_release, is_current
-from otpy.runtime import process
+from otpy.ra._machines.messages import pack
+from otpy.ra._machines.user_machine import Failure, Outcome
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import From

@@ -28,8 +28,7 @@ from typing import Any
 
 import msgspec
 
-from otpy.behaviours import gen_server
-from otpy.behaviours.gen_server import GenServer
+from otpy import gen_server
 from otpy.behaviours.results import Ok
 from otpy.distribution.codec import (
     DecodeError,
@@ -38,23 +37,7 @@ from otpy.distribution.codec import (
     encode_released,
     encode_stored,
 )
-from otpy.machines.raft_commands import BOOKKEEPING, Command, read_verdict
-from otpy.machines.raft_log import Snapshot
-from otpy.machines.raft_messages import MEMBERS, pack, read_membership
-from otpy.machines.raft_state import Timings
-from otpy.machines.replicated import (
-    LATER,
-    Demonitor,
-    Failure,
-    MachineTooOld,
-    Monitor,
-    Outcome,
-    Raised,
-    Replicated,
-    Role,
-    Timer,
-    error_text,
-)
+from otpy.gen_server import GenServer
 from otpy.ra._activity import Activity, activity_text
 from otpy.ra._addresses import Addresses
 from otpy.ra._agreement import Agreement, stopped_problem
@@ -74,6 +57,23 @@ from otpy.ra._checkpoints import Checkpoints
 from otpy.ra._copies import Copies
 from otpy.ra._effects import Effects
 from otpy.ra._formats import Origin, is_current
+from otpy.ra._machines.commands import BOOKKEEPING, Command, read_verdict
+from otpy.ra._machines.log import Snapshot
+from otpy.ra._machines.messages import MEMBERS, pack, read_membership
+from otpy.ra._machines.state import Timings
+from otpy.ra._machines.user_machine import (
+    LATER,
+    Demonitor,
+    Failure,
+    MachineTooOld,
+    Monitor,
+    Outcome,
+    Raised,
+    Replicated,
+    Role,
+    Timer,
+    error_text,
+)
 from otpy.ra._state_checks import StateChecks
 from otpy.ra._unchanged import Analysis
 from otpy.ra._watches import TimerDue, Watches

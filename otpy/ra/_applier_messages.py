@@ -6,10 +6,10 @@ from typing import Any
 
 import msgspec
 
-from otpy.machines.raft_commands import Command
-from otpy.machines.raft_log import Log
-from otpy.machines.raft_messages import COMMAND, Entry
 from otpy.ra._answers import Caller, Piped
+from otpy.ra._machines.commands import Command
+from otpy.ra._machines.log import Log
+from otpy.ra._machines.messages import COMMAND, Entry
 from otpy.runtime.process_state import From
 
 

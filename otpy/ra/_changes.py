@@ -1,6 +1,6 @@
 """Changes of the members of a Raft cluster, as their caller carries them out.
 
-The leader decides on each change (``machines/raft_membership.py``). The caller sees to the data on
+The leader decides on each change (``ra/_machines/membership.py``). The caller sees to the data on
 the member's node, and keeps two rules: data is deleted, and an empty member is made, only after a
 committed entry at which the cluster has no member of that name.
 
@@ -11,14 +11,14 @@ one that it knows.
 from dataclasses import dataclass
 from typing import Any
 
-from otpy.machines.raft_membership import Vote
-from otpy.machines.raft_messages import Membership
+from otpy import process
 from otpy.ra._errors import MaybeDone, NotDone
+from otpy.ra._machines.membership import Vote
+from otpy.ra._machines.messages import Membership
 from otpy.ra._member import Change, ForcedChange, ListMembers, ReadIndex
 from otpy.ra._requests import ask
 from otpy.ra._store import Birth
 from otpy.ra._system import UNKNOWN, Create, call_system, manage
-from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.arguments import check_seconds
 from otpy.terms.names import At

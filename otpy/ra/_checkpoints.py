@@ -16,8 +16,8 @@ from pathlib import Path
 
 import msgspec
 
-from otpy.machines.raft_log import Snapshot
-from otpy.machines.raft_messages import pack, read_membership
+from otpy.ra._machines.log import Snapshot
+from otpy.ra._machines.messages import pack, read_membership
 from otpy.runtime.logger import logger
 
 LOG = logger("otpy.ra")

@@ -14,13 +14,13 @@ A command that has to be sent again goes by a call.
 
 from typing import Any
 
-from otpy.behaviours import gen_server
+from otpy import gen_server
 from otpy.behaviours._start import TIMED_OUT, await_reply
-from otpy.behaviours.gen_server import GenServer
 from otpy.behaviours.results import Ok
 from otpy.distribution.codec import MIN_SEPARATE_BYTES, decode
-from otpy.machines.raft_messages import pack
+from otpy.gen_server import GenServer
 from otpy.ra._answers import read_answers
+from otpy.ra._machines.messages import pack
 from otpy.ra._member import Carried, Parcel, Propose
 from otpy.runtime._current import current
 from otpy.runtime.delivery import answer

@@ -20,9 +20,9 @@ from typing import Any
 
 import msgspec
 
-from otpy.machines.raft_messages import Message
-from otpy.machines.raft_state import Write
 from otpy.ra._errors import DiskFull, RaftStoreError
+from otpy.ra._machines.messages import Message
+from otpy.ra._machines.state import Write
 from otpy.ra._store import Store
 from otpy.ra._worker import worker
 from otpy.runtime.delivery import Together

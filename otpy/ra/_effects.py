@@ -7,10 +7,12 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from otpy.behaviours import gen_server
+from otpy import gen_server, process
 from otpy.distribution.codec import decode_exact
-from otpy.machines.raft_commands import read_command
-from otpy.machines.replicated import (
+from otpy.ra._answers import Piped, cast_if_connected, send_if_connected
+from otpy.ra._applier_messages import AuxCommand, ReadEntries
+from otpy.ra._machines.commands import read_command
+from otpy.ra._machines.user_machine import (
     AppendCommand,
     Aux,
     AuxMeta,
@@ -29,9 +31,6 @@ from otpy.machines.replicated import (
     checked_result,
     error_text,
 )
-from otpy.ra._answers import Piped, cast_if_connected, send_if_connected
-from otpy.ra._applier_messages import AuxCommand, ReadEntries
-from otpy.runtime import process
 from otpy.runtime._current import current, ends_caller
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument

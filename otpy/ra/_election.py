@@ -7,6 +7,7 @@ the key. So nobody's clock is compared with another one's.
 from dataclasses import dataclass
 from typing import Any
 
+from otpy.election._machine import MAX_DRIFT
 from otpy.election.store import (
     TTL,
     Acquired,
@@ -19,8 +20,7 @@ from otpy.election.store import (
     Taken,
     check_ttl,
 )
-from otpy.machines.election import MAX_DRIFT
-from otpy.machines.replicated import Machine, Meta
+from otpy.ra._machines.user_machine import Machine, Meta
 from otpy.ra._member import Ask
 from otpy.ra._requests import ask, members_of, propose, query, store_errors
 from otpy.terms.errors import BadArgument

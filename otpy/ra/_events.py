@@ -1,6 +1,6 @@
 """The telemetry event of a Raft member: ``raft_role_changed``."""
 
-from otpy.machines.raft_state import Role
+from otpy.ra._machines.state import Role
 from otpy.runtime.node import Node
 
 

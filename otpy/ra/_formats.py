@@ -1,7 +1,7 @@
 """Values in the two formats of a cluster, and for nodes of earlier releases.
 
-``machines/replicated.py`` compares the formats. A client does not know the format of a cluster. It
-encodes a command as the member's node can read it, and the leader converts it.
+``ra/_machines/user_machine.py`` compares the formats. A client does not know the format of a
+cluster. It encodes a command as the member's node can read it, and the leader converts it.
 """
 
 import re
@@ -18,9 +18,9 @@ from otpy.distribution.codec import (
     encode_stored,
 )
 from otpy.distribution.handshake import NAMED_FIELDS
-from otpy.machines.raft_commands import marked, unmarked
-from otpy.machines.raft_messages import pack
-from otpy.machines.replicated import Machine
+from otpy.ra._machines.commands import marked, unmarked
+from otpy.ra._machines.messages import pack
+from otpy.ra._machines.user_machine import Machine
 from otpy.runtime._current import current
 from otpy.runtime.node import Node
 from otpy.terms.errors import NotSendable

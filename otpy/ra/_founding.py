@@ -20,18 +20,17 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from otpy.behaviours import gen_server
-from otpy.machines.raft_messages import Membership
-from otpy.machines.replicated import Machine
+from otpy import gen_server, process
 from otpy.ra._addresses import SERVER
 from otpy.ra._changes import Changes, View, why_not_created
 from otpy.ra._errors import NotDone, RaftError
 from otpy.ra._formats import origin_for
+from otpy.ra._machines.messages import Membership
+from otpy.ra._machines.user_machine import Machine
 from otpy.ra._member import ReadIndex, Stand
 from otpy.ra._requests import ask, call_member
 from otpy.ra._store import Birth
 from otpy.ra._system import UNKNOWN, Create, Members, call_system, manage
-from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem

@@ -3,9 +3,9 @@
 import logging
 from collections.abc import Sequence
 
-from otpy.behaviours import gen_server
-from otpy.machines.raft import Raft
+from otpy import gen_server
 from otpy.ra._addresses import SERVER, Addresses
+from otpy.ra._machines.raft import Raft
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem

@@ -23,32 +23,10 @@ from typing import Any, Literal
 
 import msgspec
 
-from otpy.behaviours import gen_server
-from otpy.behaviours.gen_server import GenServer
+from otpy import gen_server, process
 from otpy.behaviours.results import NoReply, Ok, Stop
 from otpy.distribution.codec import DecodeError, decode, encode_released
-from otpy.machines import replicated
-from otpy.machines.raft import Raft
-from otpy.machines.raft_commands import Command, write_command
-from otpy.machines.raft_log import Snapshot
-from otpy.machines.raft_membership import Vote
-from otpy.machines.raft_messages import Append, Entry, Message, pack, read
-from otpy.machines.raft_state import (
-    Apply,
-    Done,
-    Effect,
-    Forgot,
-    Identity,
-    Load,
-    Read,
-    ReadsLost,
-    RoleChanged,
-    Send,
-    SendSnapshot,
-    Stored,
-    Timings,
-    Write,
-)
+from otpy.gen_server import GenServer
 from otpy.ra import _events, _health
 from otpy.ra._activity import Activity
 from otpy.ra._addresses import Addresses
@@ -70,9 +48,30 @@ from otpy.ra._applier_messages import (
 from otpy.ra._code_digest import code_digest
 from otpy.ra._disk import Disk, StoreFailed, WriteRequest
 from otpy.ra._formats import Origin, Unfit, admitted, for_earlier_release, is_current
+from otpy.ra._machines import user_machine as replicated
+from otpy.ra._machines.commands import Command, write_command
+from otpy.ra._machines.log import Snapshot
+from otpy.ra._machines.membership import Vote
+from otpy.ra._machines.messages import Append, Entry, Message, pack, read
+from otpy.ra._machines.raft import Raft
+from otpy.ra._machines.state import (
+    Apply,
+    Done,
+    Effect,
+    Forgot,
+    Identity,
+    Load,
+    Read,
+    ReadsLost,
+    RoleChanged,
+    Send,
+    SendSnapshot,
+    Stored,
+    Timings,
+    Write,
+)
 from otpy.ra._store import Birth
 from otpy.ra._transfers import Transfers
-from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem

@@ -12,7 +12,7 @@ from pathlib import Path
 from struct import Struct
 from typing import NamedTuple
 
-from otpy.machines.raft_state import Stored, Write
+from otpy.ra._machines.state import Stored, Write
 
 HEADER = b"otpy raft progress 1\n"
 RECORD = Struct("<4Q?")

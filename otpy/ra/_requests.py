@@ -13,17 +13,15 @@ from typing import Any
 
 import msgspec
 
-from otpy.behaviours import gen_server
-from otpy.cluster import node
+from otpy import gen_server, node, process
 from otpy.distribution.codec import MIN_SEPARATE_BYTES, DecodeError, decode, encode_stored
-from otpy.machines.raft_messages import pack
 from otpy.ra._answers import read_reply
 from otpy.ra._courier import Couriers
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError
 from otpy.ra._formats import REFUSED, for_earlier_release, is_current
+from otpy.ra._machines.messages import pack
 from otpy.ra._member import Ask, Change, ListMembers, Propose, ReadIndex, Transfer, why_too_large
 from otpy.ra._system import Members
-from otpy.runtime import process
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_seconds
 from otpy.runtime.node import Node

@@ -39,11 +39,11 @@ from pathlib import Path
 import msgspec
 
 from otpy.distribution.file_lock import FileLock
-from otpy.machines.raft_log import Snapshot
-from otpy.machines.raft_messages import Entry, pack, read_membership, weight_of
-from otpy.machines.raft_state import Identity, Stored, Write
 from otpy.ra._checkpoints import CheckpointFiles
 from otpy.ra._errors import DamagedData, DiskFull, LostWrites, RaftStoreError
+from otpy.ra._machines.log import Snapshot
+from otpy.ra._machines.messages import Entry, pack, read_membership, weight_of
+from otpy.ra._machines.state import Identity, Stored, Write
 from otpy.ra._progress import Progress, Reached
 from otpy.ra._reserve import Reserve
 from otpy.ra._store import TRIM_ENTRIES, Birth, Found, Store

@@ -1,17 +1,16 @@
 """The comparison of a member's state with those of the others: when, and what follows from it.
 
-The leader begins a comparison by sending its digest. ``machines/raft_comparison.py`` has the rules
+The leader begins a comparison by sending its digest. ``ra/_machines/comparison.py`` has the rules
 by which each member judges its own state.
 """
 
 from typing import TYPE_CHECKING
 
-from otpy.behaviours import gen_server
+from otpy import gen_server, process
 from otpy.distribution.codec import DecodeError, common_fingerprint
-from otpy.machines.raft_comparison import Comparison, Digest, Finding
 from otpy.ra._agreement import PAUSE_FACTOR, QUIET_AFTER, STATUS_TIMEOUT
 from otpy.ra._applier_messages import Outvoted
-from otpy.runtime import process
+from otpy.ra._machines.comparison import Comparison, Digest, Finding
 from otpy.runtime.logger import logger
 from otpy.terms.errors import NotSendable
 from otpy.terms.names import At

@@ -9,11 +9,11 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from otpy.machines.raft_log import Snapshot
-from otpy.machines.raft_messages import Entry, Membership
-from otpy.machines.raft_state import Identity, Stored, Write
 from otpy.ra._checkpoints import Checkpoints, CheckpointsInMemory
 from otpy.ra._errors import DamagedData, DiskFull, RaftStoreError
+from otpy.ra._machines.log import Snapshot
+from otpy.ra._machines.messages import Entry, Membership
+from otpy.ra._machines.state import Identity, Stored, Write
 
 TRIM_ENTRIES = 200  # entries before a snapshot that are removed with one write
 

@@ -23,11 +23,10 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from otpy.behaviours import gen_server
-from otpy.behaviours.gen_server import GenServer
+from otpy import gen_server, process
 from otpy.behaviours.results import Ok, Reply, Stop
 from otpy.distribution.codec import DecodeError
-from otpy.machines.raft_state import Identity, Timings
+from otpy.gen_server import GenServer
 from otpy.ra import _listing
 from otpy.ra._addresses import SERVER
 from otpy.ra._agreement import stopped_problem
@@ -36,9 +35,9 @@ from otpy.ra._disk import Disk
 from otpy.ra._errors import RaftStoreError
 from otpy.ra._formats import read_origin
 from otpy.ra._health import silent_members
+from otpy.ra._machines.state import Identity, Timings
 from otpy.ra._member import Member, MemberState, Start
 from otpy.ra._store import Birth, Found, Store
-from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem

@@ -4,8 +4,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 from otpy.distribution.codec import common_fingerprint, decode, encode_stored
-from otpy.machines.raft_commands import Command
-from otpy.machines.replicated import (
+from otpy.ra._errors import CommandFailed
+from otpy.ra._machines.commands import Command
+from otpy.ra._machines.user_machine import (
     Failure,
     Machine,
     MachineEffect,
@@ -13,7 +14,6 @@ from otpy.machines.replicated import (
     Replicated,
     TimedOut,
 )
-from otpy.ra._errors import CommandFailed
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 

@@ -44,9 +44,9 @@ from typing import Any
 import msgspec
 
 from otpy.distribution.codec.layouts import LAYOUTS
-from otpy.machines.replicated import Machine
 from otpy.ra._code_digest import codes_in, is_library, parts_of
 from otpy.ra._hidden_changes import changing_readers
+from otpy.ra._machines.user_machine import Machine
 from otpy.terms.values import type_of
 
 MAX_CALL_DEPTH = 6  # of functions that are followed into

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from otpy.machines.replicated import Replicated
-from otpy.runtime import process
+from otpy import process
+from otpy.ra._machines.user_machine import Replicated
 from otpy.runtime._current import current
 from otpy.terms.errors import NotSendable
 from otpy.terms.pid import Pid, Ref

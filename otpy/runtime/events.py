@@ -4,7 +4,7 @@ Handlers are attached by name, and called in the order of the events. They run o
 event. If many processes or the mesh share that thread, a thread of the node runs them instead, so
 that a handler that blocks delays later events only.
 
-``otpy/runtime/telemetry.py`` lists the events.
+``otpy/telemetry.py`` lists the events.
 """
 
 import threading

@@ -12,6 +12,8 @@ from collections.abc import Callable
 from types import CodeType, FrameType
 from typing import Any, TypeVar
 
+from otpy.terms.released_names import stable_module
+
 F = TypeVar("F", bound=Callable[..., Any])
 
 
@@ -36,7 +38,7 @@ class Mark:
         """Return whether the frame runs a marked function."""
         if id(frame.f_code) in self.functions:
             return True
-        module = str(frame.f_globals.get("__name__") or "")
+        module = stable_module(str(frame.f_globals.get("__name__") or ""))
         return any(map(module.startswith, self.packages))
 
 

@@ -9,13 +9,13 @@ any kind of process. In a coroutine they raise ``WouldBlockLoop`` before they do
 from collections.abc import Callable
 from typing import Any, Literal
 
+from otpy.process import receive
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag, check_function, check_seconds
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.offload import Done, offload, wait_for_reply
 from otpy.runtime.ports import NodeType, Router
-from otpy.runtime.process import receive
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import function_name
 from otpy.runtime.spawning import kind_of, launch, spawn_request

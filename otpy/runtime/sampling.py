@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from otpy.runtime import process
+from otpy import process
 from otpy.runtime.orphans import cpu_seconds
 from otpy.runtime.process_state import Process
 from otpy.runtime.threads import ThreadProcess

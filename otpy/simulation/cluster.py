@@ -11,14 +11,13 @@ from pathlib import Path
 from random import Random
 from typing import Any, assert_never
 
-from otpy.cluster import global_
-from otpy.cluster.lease import LEASE_TIME
+from otpy import global_, process
+from otpy.distribution._machines.dialing import AutoConnect
 from otpy.distribution.memory import Network
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import start_mesh
-from otpy.machines.discovery import AutoConnect
+from otpy.global_._lease import LEASE_TIME
 from otpy.ra._worker import Folders
-from otpy.runtime import process
 from otpy.runtime._current import THREAD
 from otpy.runtime.node import Node
 from otpy.simulation.disk import Disk, DiskFolder, Holder

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, cast
 
-from otpy.machines.lease_granter import EPSILON
+from otpy.global_._machines.lease_granter import EPSILON
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import INFINITE as INF

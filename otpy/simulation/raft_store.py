@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from random import Random
 
-from otpy.machines.raft_state import Write
+from otpy import process
+from otpy.ra._machines.state import Write
 from otpy.ra._store import MemoryStore
-from otpy.runtime import process
 
 USUAL_SYNC = 0.002  # seconds that a write takes at most, unless it is a slow one
 SLOW_SYNC = 0.2  # seconds that a slow write takes at most

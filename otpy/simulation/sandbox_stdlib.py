@@ -15,7 +15,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from otpy.runtime.process import sleep_until
+from otpy.process import sleep_until
 from otpy.simulation.sandbox import Sandbox, here, refuse
 from otpy.simulation.sandbox_threads import (
     SimulatedLock,

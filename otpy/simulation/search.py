@@ -21,7 +21,7 @@ from shlex import quote
 from typing import Any, TypeVar, cast, get_args
 
 import otpy
-from otpy.cluster.lease import LEASE_TIME
+from otpy.global_._lease import LEASE_TIME
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.simulation.faults import KINDS, Fault, Schedule, check_fault, draw_schedule
 from otpy.simulation.timeline import timeline

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, assert_never
 
-from otpy.cluster.global_ import GlobalNames
+from otpy.global_ import GlobalNames
 from otpy.runtime.node import Node
 from otpy.simulation.faults import Break, Busy, ClockSkew, Crash, Fault, OneWay, Partition, Pause
 from otpy.simulation.scheduler import VirtualClock

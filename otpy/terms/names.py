@@ -13,6 +13,7 @@ from msgspec.structs import force_setattr
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument, NotAName
 from otpy.terms.pid import Pid
+from otpy.terms.released_names import stable_module
 from otpy.terms.texts import shown
 from otpy.terms.values import await_hint, is_tuple, is_whole
 
@@ -40,7 +41,7 @@ def class_text(cls: type) -> str:
 
     Raises ``NotAName`` for a class that another node could not name in the same way.
     """
-    module: str | None = cls.__module__
+    module: str | None = stable_module(cls.__module__)
     if "<locals>" in cls.__qualname__:
         raise NotAName(
             f"{cls.__qualname__} is defined inside a function, so another node cannot name it; "
@@ -72,7 +73,7 @@ def local_key(name: object) -> str:
             raise NotAName(f"{name[:40]!r} has {len(name)} characters; a name is {EXPECTED}")
         return name
     if isinstance(name, type):
-        module = name.__module__
+        module = stable_module(name.__module__)
         if module == "__main__":  # ``At`` has the name by which other nodes import the class
             module = module_of_program() or module
         return f"{module}:{name.__qualname__}"

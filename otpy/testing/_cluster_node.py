@@ -16,14 +16,12 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from otpy.behaviours import gen_server, supervisor
+from otpy import erpc, gen_server, process, supervisor
 from otpy.behaviours._requests import PendingResponse, RequestIds
-from otpy.cluster._global_server import SERVER
 from otpy.cluster.start import start_node
-from otpy.distribution import erpc
 from otpy.distribution.codec import DecodeError, decode, encode, function_of
 from otpy.distribution.mesh import Mesh
-from otpy.runtime import process
+from otpy.global_._server import SERVER
 from otpy.runtime._current import current
 from otpy.runtime.node import Node
 from otpy.terms.errors import CallExit, NotSendable

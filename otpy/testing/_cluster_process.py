@@ -14,7 +14,7 @@ from types import ModuleType
 from typing import Any
 
 from otpy.distribution.codec import decode, encode, function_text
-from otpy.distribution.erpc import LOST, TIMEOUT, Outcome
+from otpy.erpc import LOST, TIMEOUT, Outcome
 from otpy.runtime.arguments import check_function
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown

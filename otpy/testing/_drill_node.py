@@ -7,8 +7,8 @@ import os
 import threading
 from typing import Any, NoReturn
 
+from otpy import process
 from otpy.cluster.ready import join_cluster
-from otpy.runtime import process
 from otpy.runtime._current import current
 from otpy.runtime.logger import ASIDE
 from otpy.runtime.node import Node

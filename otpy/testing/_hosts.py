@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any
 
 from otpy.distribution.codec import encode
-from otpy.distribution.erpc import Outcome
+from otpy.erpc import Outcome
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.testing import _drill_node, records

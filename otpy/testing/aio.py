@@ -8,7 +8,7 @@ import inspect
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
-from otpy.bridges import aio
+from otpy import aio
 from otpy.runtime._current import current_or_none, running_loop
 from otpy.runtime.arguments import check_function, check_seconds
 from otpy.terms.errors import BadArgument, ReceiveTimeout

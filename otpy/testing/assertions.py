@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from typing import Any, Generic, Self, TypeVar
 
-from otpy.runtime import process
+from otpy import process
 from otpy.runtime._current import check_may_wait, current, current_or_none, may_wait
 from otpy.runtime.arguments import check_function, check_seconds
 from otpy.terms.errors import BadArgument, CallExit, ProcessExit, ReceiveTimeout

@@ -16,11 +16,9 @@ from functools import wraps
 from types import MethodType
 from typing import Any
 
-from otpy.behaviours import supervisor
+from otpy import global_, process, supervisor
+from otpy.aio import blocking
 from otpy.behaviours.child_spec import ChildSpec
-from otpy.bridges.aio import blocking
-from otpy.cluster import global_
-from otpy.runtime import process
 from otpy.runtime._current import (
     TASK_PROCESS,
     THREAD,

@@ -23,7 +23,7 @@ from typing import Any, Literal, TypeVar, overload
 
 from otpy.cluster.start import start_node
 from otpy.distribution.codec import encode
-from otpy.distribution.erpc import LOST, Outcome, value_of
+from otpy.erpc import LOST, Outcome, value_of
 from otpy.runtime.arguments import check_timeout
 from otpy.terms.defaults import NET_TICKTIME
 from otpy.terms.errors import BadArgument

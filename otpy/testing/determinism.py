@@ -17,7 +17,7 @@ from otpy.terms.texts import shown
 from otpy.terms.values import is_whole
 
 if TYPE_CHECKING:
-    from otpy.machines.replicated import Machine
+    from otpy.ra._machines.user_machine import Machine
 
 RUN_TIMEOUT = 120.0  # seconds for all commands in one OS process
 PROGRAM = (

@@ -4,11 +4,11 @@ import threading
 import time
 from typing import Any
 
-from otpy.behaviours._application_controller import NAME as APPLICATIONS
-from otpy.distribution.rpc import NAME as REX
+from otpy.application._controller import NAME as APPLICATIONS
+from otpy.rpc import NAME as REX
+from otpy.runtime.frames import frames
 from otpy.runtime.interrupt import is_own
 from otpy.runtime.node import Node
-from otpy.runtime.places import frames
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import initial_call
 from otpy.runtime.threads import ThreadProcess

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from otpy.distribution.codec import DecodeError
-from otpy.distribution.erpc import value_of
+from otpy.erpc import value_of
 from otpy.terms.reasons import Crash
 from otpy.testing._drill_node import LOGGED
 from otpy.testing._hosts import Host, Hosts, Named, Target

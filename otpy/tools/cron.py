@@ -13,10 +13,10 @@ from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from otpy.behaviours import supervisor
-from otpy.behaviours.application import Application
+from otpy import supervisor
+from otpy.application import Application
 from otpy.behaviours.child_spec import ChildSpec, child_spec
-from otpy.behaviours.supervisor import Flags, Supervisor
+from otpy.cron._machines.expressions import REBOOT, BadExpression, parse
 from otpy.cron.default_ledger import DefaultDatabase
 from otpy.cron.entry import Planned, doubts_about, read_crontab, read_schedule
 from otpy.cron.ledger import Database, Due, EntryRow, Ledger, SlotRow, slot_id
@@ -24,11 +24,11 @@ from otpy.cron.scheduler import Cron, CronOptions
 from otpy.cron.timetable import missed_slots, next_runs
 from otpy.cron.urls import ledger_of
 from otpy.cron.zones import read_zone
-from otpy.machines.crontab import REBOOT, BadExpression, parse
+from otpy.supervisor import Flags, Supervisor
 from otpy.terms.errors import BadArgument, StoreError
 from otpy.terms.secrets import redacted
 from otpy.terms.values import is_list, is_tuple
-from otpy.tools.look.mistakes import INTERRUPTED, MISUSED
+from otpy.tools.look.errors import INTERRUPTED, MISUSED
 from otpy.tools.look.text import clean, columns, pad
 from otpy.tools.run.target import NoTarget, find
 

@@ -12,8 +12,7 @@ import threading
 import time
 from typing import Any
 
-from otpy.behaviours import supervisor
-from otpy.cluster import global_
+from otpy import global_, supervisor
 from otpy.cluster.start import start_node
 from otpy.distribution.mesh import Mesh
 from otpy.runtime.node import Node

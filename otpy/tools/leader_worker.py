@@ -2,10 +2,9 @@
 
 from typing import Any
 
-from otpy.behaviours import gen_server
-from otpy.behaviours.gen_server import GenServer
+from otpy import gen_server, process
 from otpy.behaviours.results import NoReply, Ok
-from otpy.runtime import process
+from otpy.gen_server import GenServer
 from otpy.runtime.arguments import minutes
 from otpy.terms.names import Global
 from otpy.terms.pid import Pid

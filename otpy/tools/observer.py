@@ -11,8 +11,8 @@ from otpy.distribution.cookie import cookie_of
 from otpy.runtime.arguments import typed_path
 from otpy.terms.errors import BadArgument, OtpyError
 from otpy.terms.secrets import trimmed
-from otpy.tools.look.mistakes import MISUSED, REFUSED, UNREACHED, WRONG_COOKIE
-from otpy.tools.look.reaching import places_of
+from otpy.tools.look.connecting import places_of
+from otpy.tools.look.errors import MISUSED, REFUSED, UNREACHED, WRONG_COOKIE
 from otpy.tools.run.options import NODE_VARIABLE
 
 INSTALL = "otpy observer needs two more packages: pip install 'otpy-actors[observer]'"

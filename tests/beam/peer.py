@@ -3,9 +3,10 @@
 import socket
 
 from otpy.beam import Atom
-from otpy.machines import epmd as protocol
-from otpy.machines.beam_fragments import HEADER, PIECES, Assembly
-from otpy.machines.beam_handshake import (
+from otpy.beam._machines import epmd as protocol
+from otpy.beam._machines.etf import Codec, LocalNode
+from otpy.beam._machines.fragments import HEADER, PIECES, Assembly
+from otpy.beam._machines.handshake import (
     ALIAS,
     FLAGS,
     FRAGMENTS,
@@ -15,7 +16,6 @@ from otpy.machines.beam_handshake import (
     Dialing,
     Here,
 )
-from otpy.terms.etf import Codec, LocalNode
 from otpy.terms.pid import Creation, Pid
 from tests.beam.nodes import COOKIE, STEP_TIMEOUT
 

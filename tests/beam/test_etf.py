@@ -8,10 +8,19 @@ from struct import pack
 import pytest
 from msgspec.structs import replace
 
-from otpy.terms import etf
+from otpy.beam._machines import etf
+from otpy.beam._machines.etf import (
+    MAX_BITS,
+    TEXT_STEP,
+    BadTerm,
+    Codec,
+    LocalNode,
+    MapPairs,
+    decode,
+    encode,
+)
 from otpy.terms.atom import Atom, to_bytes
 from otpy.terms.errors import NotSendable
-from otpy.terms.etf import MAX_BITS, TEXT_STEP, BadTerm, Codec, LocalNode, MapPairs, decode, encode
 from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid, Ref
 from tests.beam.programs import elixir, needs_elixir

@@ -7,7 +7,7 @@ import pytest
 from otpy import At, GenServer, Ok, Reply, gen_server, process
 from otpy import node as nodes
 from otpy.beam import Atom
-from otpy.machines.beam_fragments import (
+from otpy.beam._machines.fragments import (
     FIRST,
     FRAGMENT_BYTES,
     HEADER,
@@ -17,8 +17,8 @@ from otpy.machines.beam_fragments import (
     Assembly,
     cut,
 )
-from otpy.machines.beam_frames import Frames
-from otpy.machines.beam_handshake import FLAGS
+from otpy.beam._machines.frames import Frames
+from otpy.beam._machines.handshake import FLAGS
 from otpy.terms.pid import Pid
 from otpy.terms.signals import Message
 from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, python, until

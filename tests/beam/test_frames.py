@@ -5,10 +5,10 @@ import random
 import pytest
 
 from otpy.beam import Atom
-from otpy.machines.beam_frames import LARGEST_FRAME, Frames
-from otpy.machines.beam_link import Answer
+from otpy.beam._machines.etf import BadTerm, Codec, ImproperList, LocalNode
+from otpy.beam._machines.frames import LARGEST_FRAME, Frames
+from otpy.beam._machines.link import Answer
 from otpy.terms.errors import NotSendable
-from otpy.terms.etf import BadTerm, Codec, ImproperList, LocalNode
 from otpy.terms.pid import Creation, Pid, Ref
 
 HERE = Creation(1 << 40, "py@h", 5)

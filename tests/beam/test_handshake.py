@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from otpy.machines.beam_handshake import (
+from otpy.beam._machines.handshake import (
     FLAGS,
     HELLO,
     Accepted,

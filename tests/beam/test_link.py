@@ -4,7 +4,8 @@ import pytest
 
 from otpy import At
 from otpy.beam import Atom
-from otpy.machines.beam_link import (
+from otpy.beam._machines.etf import ImproperList
+from otpy.beam._machines.link import (
     ALIAS_SEND,
     DEMONITOR,
     MONITOR,
@@ -15,8 +16,7 @@ from otpy.machines.beam_link import (
     Answer,
     BeamLink,
 )
-from otpy.machines.beam_release import NEWEST_RELEASE, Question
-from otpy.terms.etf import ImproperList
+from otpy.beam._machines.release import NEWEST_RELEASE, Question
 from otpy.terms.pid import Creation, Pid, Ref
 from otpy.terms.signals import (
     CallSignal,

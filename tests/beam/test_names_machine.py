@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from otpy.machines.beam_names import (
+from otpy.beam._machines.names import (
     MAX_FAILED_CHECKS,
     Answer,
     Apply,

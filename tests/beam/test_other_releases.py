@@ -30,7 +30,7 @@ from otpy import (
 )
 from otpy import node as nodes_
 from otpy.beam import Atom, charlist, global_, pg
-from otpy.terms.etf import MAX_BITS
+from otpy.beam._machines.etf import MAX_BITS
 from tests.beam.certificates import Authority, erlang_options
 from tests.beam.nodes import COOKIE, STEP_TIMEOUT, needs_elixir, python, until
 

@@ -8,10 +8,10 @@ import pytest
 from otpy import At, Exit, NotSendable, gen_server, process
 from otpy import node as nodes
 from otpy.beam import Atom
-from otpy.machines.beam_frames import Frames
-from otpy.machines.beam_handshake import UNLINK_ID
-from otpy.machines.beam_otp23 import check
-from otpy.terms.etf import Codec, ExternalFun, ImproperList, MapPairs, Port
+from otpy.beam._machines.etf import Codec, ExternalFun, ImproperList, MapPairs, Port
+from otpy.beam._machines.frames import Frames
+from otpy.beam._machines.handshake import UNLINK_ID
+from otpy.beam._machines.otp23 import check
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import CallSignal, Message
 from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, until

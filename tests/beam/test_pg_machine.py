@@ -5,9 +5,9 @@ from collections import Counter, deque
 
 import pytest
 
-from otpy.machines import beam_pg
-from otpy.machines.beam_pg import BeamGroups, GroupName, read, term_of
-from otpy.machines.pg import Send
+from otpy.beam._machines import pg as beam_pg
+from otpy.beam._machines.pg import BeamGroups, GroupName, read, term_of
+from otpy.pg._machine import Send
 from otpy.terms.atom import Atom
 from otpy.terms.pid import Pid
 

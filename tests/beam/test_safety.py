@@ -11,7 +11,7 @@ import pytest
 from otpy import At, GenServer, NodeError, NoReply, Ok, Reply, gen_server, process, start_node
 from otpy import node as nodes
 from otpy.beam import Atom, Beam, pg
-from otpy.distribution.epmd import Places, Unreachable, is_loopback
+from otpy.beam._epmd import Places, Unreachable, is_loopback
 from tests.beam.nodes import COOKIE, STEP_TIMEOUT, Elixir, needs_elixir, python, until
 from tests.beam.peer import Peer, port_of
 from tests.beam.test_calls import HERE, Counter

@@ -27,11 +27,11 @@ from otpy import (
 )
 from otpy.beam import Atom, charlist, struct, tagged, to_bytes
 from otpy.beam import elixir as module
+from otpy.beam._machines.classes import Misfit, fit
+from otpy.beam._machines.etf import decode, encode
+from otpy.beam._machines.reasons import reason_in, reason_out
 from otpy.distribution import codec
-from otpy.terms.beam_classes import Misfit, fit
-from otpy.terms.beam_reasons import reason_in, reason_out
 from otpy.terms.errors import BadArgument, NotSendable
-from otpy.terms.etf import decode, encode
 from tests.beam.classes import Colour, Count, Get, Line, Order, Put
 from tests.beam.nodes import needs_elixir, python
 from tests.beam.programs import code_of

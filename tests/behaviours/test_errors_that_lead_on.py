@@ -137,7 +137,7 @@ def test_a_crash_report_names_a_leader_by_its_name_in_the_cluster(plain):
         gen_server.cast(leader, "unknown")
         process.receive(Down, where=lambda down: down.ref == ref)
     assert "GenServer Global(name='boss') terminating" in log
-    assert repr(Via(registry, ("desks", 1))) == "Via(otpy.behaviours.registry, ('desks', 1))"
+    assert repr(Via(registry, ("desks", 1))) == "Via(otpy.registry, ('desks', 1))"
 
 
 class Broken(Closing):

@@ -26,10 +26,10 @@ from otpy import (
     sys,
     task_supervisor,
 )
-from otpy.behaviours._application_controller import controller
-from otpy.behaviours._application_spec import tables
-from otpy.cluster._global_server import SERVER as NAMES
-from otpy.cluster._lease_candidates import SERVER as LEASES
+from otpy.application._controller import controller
+from otpy.application._spec import tables
+from otpy.global_._lease_candidates import SERVER as LEASES
+from otpy.global_._server import SERVER as NAMES
 from otpy.terms.messages import Down, NodeDown, NodeUp
 from tests.cluster.conftest import Cluster, cluster
 from tests.conformance.applications import Told

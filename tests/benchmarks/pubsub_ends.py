@@ -3,7 +3,7 @@
 import time
 
 from otpy import Presence, presence, process
-from otpy.horde._presence_server import find
+from otpy.presence._server import find
 from otpy.runtime._current import current
 
 ROOM = "room"

@@ -7,8 +7,7 @@ from typing import Any
 
 import pytest
 
-from otpy import Node
-from otpy.cluster import global_
+from otpy import Node, global_
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import start_mesh
 from otpy.testing import eventually

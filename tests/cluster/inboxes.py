@@ -3,7 +3,7 @@
 from functools import partial
 
 from otpy import GenServer, Ok, Reply, gen_server, pg, process, pubsub, self_pid
-from otpy.cluster import _pubsub_server
+from otpy.pubsub import _server as _pubsub_server
 from otpy.runtime._current import current
 
 TOPIC = "news"

@@ -11,11 +11,11 @@ import pytest
 import zmq
 
 from otpy import BadArgument, NodeError, start_node
-from otpy.cluster import _lease_store
+from otpy.distribution import discovery_thread as _polling
 from otpy.distribution import file_lock
-from otpy.distribution.discovery import _polling
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.zeromq import Wire
+from otpy.global_ import _lease_store
 from otpy.testing import eventually
 
 A = "a@127.0.0.1"

@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 
 from otpy import CallExit, GenServer, Ok, Pid, Stop, gen_server, global_, process
-from otpy.cluster._dead_pids import MAX_UNHELD_PIDS, DeadPids
-from otpy.cluster.global_ import GlobalNames
-from otpy.machines.global_ import Gone, Sync, SyncedClaim
+from otpy.global_ import GlobalNames
+from otpy.global_._machines.names import Gone, Sync, SyncedClaim
+from otpy.runtime.dead_pids import MAX_UNHELD_PIDS, DeadPids
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.messages import Down, Exit
 from otpy.terms.names import Global

@@ -25,7 +25,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.cluster._lease_candidates import SERVER
+from otpy.global_._lease_candidates import SERVER
 from otpy.inspection.names import names
 from otpy.inspection.overview import overview
 from otpy.simulation.cluster import ClusterSimulation

@@ -21,7 +21,7 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.cluster._lease_candidates import SERVER
+from otpy.global_._lease_candidates import SERVER
 from otpy.runtime.ports import SystemClock
 from otpy.testing import assert_receive, capture_log, eventually
 from tests.cluster.conftest import Cluster

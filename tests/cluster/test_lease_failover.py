@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from otpy.machines.lease import LAST_WAIT, RENEW_SHARE
-from otpy.machines.lease_granter import EPSILON
+from otpy.global_._machines.lease import LAST_WAIT, RENEW_SHARE
+from otpy.global_._machines.lease_granter import EPSILON
 from otpy.testing import Cluster
 from tests.cluster import lease_witness
 from tests.cluster.lease_witness import NAMES, Term, Witness, first_term, now

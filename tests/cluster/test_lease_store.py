@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 
 from otpy import Node, NodeError, global_, self_pid
-from otpy.cluster._lease_store import FLOOR, LOCK, Directory, LeaseStore, StoredLeases
 from otpy.distribution.codec import encode
-from otpy.machines.lease_granter import FEW_NAMES, Record
-from otpy.machines.lease_messages import Quorum
+from otpy.global_._lease_store import FLOOR, LOCK, Directory, LeaseStore, StoredLeases
+from otpy.global_._machines.lease_granter import FEW_NAMES, Record
+from otpy.global_._machines.lease_messages import Quorum
 
 NAME = "a@127.0.0.1"
 ABC = Quorum.of(("a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"))
@@ -191,7 +191,7 @@ def test_what_is_still_being_written_at_the_end_gives_the_directory_back(tmp_pat
 
 FORKS = """
 import os, pathlib, signal, sys
-from otpy.cluster._lease_store import Directory
+from otpy.global_._lease_store import Directory
 
 folder = Directory(pathlib.Path(sys.argv[1]))
 assert folder.take()

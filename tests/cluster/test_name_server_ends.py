@@ -3,7 +3,7 @@
 import pytest
 
 from otpy import Down, NotDistributed, global_, process
-from otpy.cluster._global_server import SERVER
+from otpy.global_._server import SERVER
 from otpy.testing import eventually
 from tests.cluster.conftest import Cluster, cluster
 from tests.conformance.global_helpers import everywhere, spawn

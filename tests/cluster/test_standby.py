@@ -32,8 +32,8 @@ from otpy import (
     sys,
 )
 from otpy.behaviours._withdrawal import withdraw
-from otpy.behaviours.supervisor import ChildInfo
 from otpy.simulation.cluster import ClusterSimulation
+from otpy.supervisor import ChildInfo
 from otpy.testing import capture_log, eventually
 from tests.cluster.conftest import Cluster, cluster
 from tests.conformance.servers import Book

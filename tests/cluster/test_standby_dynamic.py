@@ -15,8 +15,8 @@ from otpy import (
     process,
 )
 from otpy.behaviours._withdrawal import withdraw
-from otpy.behaviours.supervisor import ChildInfo
 from otpy.simulation.cluster import ClusterSimulation
+from otpy.supervisor import ChildInfo
 
 A, B = "a@sim", "b@sim"
 SEEDS = pytest.mark.parametrize("seed", range(3))

@@ -19,8 +19,8 @@ from otpy import (
     gen_server,
     start_node,
 )
+from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.directory import Directory
-from otpy.machines.discovery import Entry
 from otpy.testing import eventually
 
 COOKIE = "the cookie of these tests"

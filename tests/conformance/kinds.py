@@ -11,8 +11,7 @@ from typing import Any, cast
 
 import pytest
 
-from otpy.bridges import aio
-from otpy.runtime import process
+from otpy import aio, process
 from otpy.runtime._current import THREAD
 from otpy.runtime.node import Node
 from otpy.simulation.scheduler import Simulation

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from otpy import GenStatem, Pid, gen_statem, process, self_pid, sys
-from otpy.behaviours.gen_statem import (
+from otpy.gen_statem import (
     Action,
     Call,
     Enter,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from otpy.runtime import process
+from otpy import process
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
 from tests.conformance.kinds import (

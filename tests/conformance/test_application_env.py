@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from otpy import Application, ApplicationSpec, BadArgument, Node, application, process, sys
-from otpy.behaviours import _application_spec
+from otpy.application import _spec as _application_spec
 from otpy.testing.plugin import Reports
 from tests.conformance.applications import Calls, Told, load, names, refused, top
 

@@ -25,8 +25,8 @@ from otpy import (
     self_pid,
     task,
 )
+from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.directory import Directory
-from otpy.machines.discovery import Entry
 from otpy.testing import eventually
 from tests.cluster.conftest import Cluster, cluster
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from otpy import Down, gen_statem, process, self_pid, sys
-from otpy.behaviours.gen_statem import (
+from otpy.gen_statem import (
     Action,
     Call,
     CancelEventTimeout,

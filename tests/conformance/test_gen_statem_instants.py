@@ -6,14 +6,8 @@ from typing import Any
 import pytest
 
 from otpy import Down, gen_statem, process
-from otpy.behaviours._statem_loop import StatemLoop
-from otpy.behaviours.gen_statem import (
-    Action,
-    CancelTimeout,
-    SetEventTimeout,
-    SetStateTimeout,
-    SetTimeout,
-)
+from otpy.gen_statem import Action, CancelTimeout, SetEventTimeout, SetStateTimeout, SetTimeout
+from otpy.gen_statem._loop import StatemLoop
 from tests.conformance.conftest import Runner
 from tests.conformance.machines import LATE, at_once, begin, contents, goes, keeps, kind
 

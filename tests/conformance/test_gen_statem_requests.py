@@ -19,7 +19,7 @@ from otpy import (
     self_pid,
     sys,
 )
-from otpy.behaviours.gen_statem import (
+from otpy.gen_statem import (
     Action,
     Call,
     Cast,

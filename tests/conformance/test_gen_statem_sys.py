@@ -20,7 +20,7 @@ from otpy import (
     supervisor,
     sys,
 )
-from otpy.behaviours.gen_statem import (
+from otpy.gen_statem import (
     Call,
     Cast,
     ChangeCallbackModule,

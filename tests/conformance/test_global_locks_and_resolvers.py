@@ -17,7 +17,7 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.cluster._global_server import RESOLVER_DEADLINE
+from otpy.global_._server import RESOLVER_DEADLINE
 from otpy.runtime.node import Node
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import CallTimeout

@@ -3,7 +3,7 @@
 from typing import Any
 
 from otpy import Down, Node, Pid, global_, process, sys
-from otpy.cluster._global_server import SERVER
+from otpy.global_._server import SERVER
 from otpy.terms.names import At
 from otpy.testing import eventually
 from tests.cluster.conftest import Cluster, cluster

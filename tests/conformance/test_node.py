@@ -24,8 +24,8 @@ from otpy import (
     process,
     self_pid,
 )
+from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.directory import Directory
-from otpy.machines.discovery import Entry
 from otpy.testing import eventually
 from otpy.testing.cluster import Cluster as Programs
 from tests.cluster.conftest import Cluster, cluster

@@ -28,7 +28,7 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.distribution.discovery import Gossip
+from otpy.discovery import Gossip
 from otpy.distribution.mesh import Mesh
 from otpy.terms.names import At
 from otpy.terms.signals import Message

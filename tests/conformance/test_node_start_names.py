@@ -29,8 +29,8 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy.cluster._lease_candidates import SERVER
 from otpy.distribution.start import start_mesh
+from otpy.global_._lease_candidates import SERVER
 from otpy.runtime.ports import SystemClock
 from otpy.testing import eventually
 from otpy.testing.plugin import Reports

@@ -24,7 +24,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.machines.partition import partition_of
+from otpy.terms.hashing import partition_of
 from otpy.testing.plugin import Reports
 from tests.conformance.children import down, specs, told
 from tests.conformance.conftest import Runner, until

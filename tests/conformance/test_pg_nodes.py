@@ -18,8 +18,8 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.cluster._dead_pids import MAX_UNHELD_PIDS, DeadPids
-from otpy.cluster._pg_server import Scopes
+from otpy.pg._server import Scopes
+from otpy.runtime.dead_pids import MAX_UNHELD_PIDS, DeadPids
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import eventually
 from tests.cluster.conftest import Cluster, cluster

@@ -2,8 +2,8 @@
 
 import pytest
 
-from otpy.runtime import process
-from otpy.runtime.process import self_pid
+from otpy import process
+from otpy.process import self_pid
 from otpy.terms.errors import (
     BadArgument,
     ProcessExit,

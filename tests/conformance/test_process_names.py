@@ -6,9 +6,9 @@ import threading
 
 import pytest
 
-from otpy.runtime import process
+from otpy import process
+from otpy.process import self_pid
 from otpy.runtime.node import Node
-from otpy.runtime.process import self_pid
 from otpy.terms.errors import (
     BadArgument,
     NameTaken,

@@ -24,7 +24,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.machines.registry import share
+from otpy.registry._machine import share
 from tests.conformance.conftest import Runner
 from tests.conformance.registries import cleaned, duplicate, holder, kill, unique
 from tests.conformance.servers import kind

@@ -13,7 +13,7 @@ from otpy import (
     supervisor,
     sys,
 )
-from otpy.behaviours.supervisor import ChildCount
+from otpy.supervisor import ChildCount
 from tests.conformance.children import Child, GreenChild, pids, short, told
 from tests.conformance.conftest import Runner
 

@@ -252,8 +252,8 @@ def test_tsup_09_a_stream_without_links_tells_of_failures(run: Runner) -> None:
 def test_tsup_01_a_task_whose_owner_is_gone_does_not_run(run: Runner) -> None:
     def body() -> None:
         boss = started(run)
-        from otpy.behaviours import _task
-        from otpy.behaviours.task_supervisor import spec
+        from otpy.task import _process as _task
+        from otpy.task_supervisor import spec
 
         me = self_pid()
         dead = process.spawn(lambda: None, green=run.green)

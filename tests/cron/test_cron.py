@@ -8,9 +8,9 @@ import pytest
 
 from otpy import GenServer, Ok, Reply, StartError, cron, gen_server, process
 from otpy.cron import Call, Cron, SlotLost
+from otpy.cron._machines.slots import Terms
 from otpy.cron.ledger import Claim, Due, End, Ledger, instant, micros
 from otpy.cron.urls import open_database
-from otpy.machines.cron import Terms
 from otpy.terms.errors import BadArgument
 from otpy.testing import assert_receive, eventually
 

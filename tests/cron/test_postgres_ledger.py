@@ -8,11 +8,11 @@ import pytest
 
 from otpy import StartError, cron, process
 from otpy.cron import Cron
+from otpy.cron._machines.slots import Terms
 from otpy.cron.database import TABLES
 from otpy.cron.ledger import Claim, Due, Ledger, instant
 from otpy.cron.slot import SlotTransaction
 from otpy.cron.urls import open_database
-from otpy.machines.cron import Terms
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import Proxy, eventually
 from tests.cron.test_cron import RARELY, ended, next_slot, notify, start  # noqa: F401 - a fixture

@@ -6,9 +6,9 @@ import pytest
 
 from otpy import cron, gen_server, process, ra
 from otpy.cron import Cron, RaftLedger
+from otpy.cron._machines.raft_ledger import KEPT_TRANSACTIONS
 from otpy.cron.scheduler import LAST_SECOND
 from otpy.cron.urls import open_database
-from otpy.machines.cron_ledger import KEPT_TRANSACTIONS
 from otpy.ra._requests import store_errors
 from otpy.terms.errors import StoreError
 from otpy.testing import eventually

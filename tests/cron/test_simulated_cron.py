@@ -344,7 +344,7 @@ def test_cron_23_nothing_older_than_max_lateness_runs():
 
 
 def test_cron_24_millions_of_missed_slots_stop_nothing(monkeypatch):
-    from otpy.machines.crontab import Expression
+    from otpy.cron._machines.expressions import Expression
 
     job, world = Ran(), World()
     world.start([("* * * * * *", job)])

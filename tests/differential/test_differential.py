@@ -13,10 +13,9 @@ from typing import Any
 
 import pytest
 
-from otpy.behaviours import dynamic_supervisor, supervisor
+from otpy import dynamic_supervisor, process, supervisor
 from otpy.behaviours._children import start, stop_children
-from otpy.machines.supervision import Child, Restarts
-from otpy.runtime import process
+from otpy.behaviours._machines.supervision import Child, Restarts
 from tests.differential.cases import Case, draw, make
 from tests.differential.compare import (
     OTPY,

@@ -9,10 +9,10 @@ import pytest
 
 from otpy import At, BadArgument, Node, NodeError, NotAName, NotSendable, gen_server, process
 from otpy.cluster.start import start_node
+from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.directory import Directory
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import start_mesh
-from otpy.machines.discovery import Entry
 from otpy.testing.assertions import eventually
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
+from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.cookie import check_strength, default_cookie, secret_key
 from otpy.distribution.directory import Directory, user_directories
-from otpy.distribution.discovery._strategy import OpenDirectory
-from otpy.machines.discovery import Entry
+from otpy.distribution.strategies import OpenDirectory
 from otpy.terms.errors import NodeError, NodeNameTaken, WeakCookie
 
 
@@ -194,7 +194,7 @@ def test_a_node_that_stops_unlocks_a_file_that_is_gone(tmp_path):
 HOLDER = """
 import os, sys
 from otpy.distribution.directory import Directory
-from otpy.machines.discovery import Entry
+from otpy.distribution._machines.dialing import Entry
 Directory(sys.argv[1]).add(Entry("a@127.0.0.1", "127.0.0.1", 1, os.getpid()))
 if len(sys.argv) > 2:
     begun, begins = os.pipe()

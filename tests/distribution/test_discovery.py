@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from otpy import BadArgument, NodeError, discovery
-from otpy.distribution.discovery import Entry, LocalDirectory, Static
+from otpy.discovery import Entry, LocalDirectory, Static
 from otpy.distribution.memory import Network
 from otpy.distribution.start import start_mesh
 from otpy.distribution.transport import Timings

@@ -11,8 +11,8 @@ from dns.exception import DNSException
 from dns.resolver import NoResolverConfiguration, Resolver
 
 from otpy import NodeError
-from otpy.distribution.discovery import Dns, Here, Opened, Static
-from otpy.machines.discovery import Entry
+from otpy.discovery import Dns, Here, Opened, Static
+from otpy.distribution._machines.dialing import Entry
 from otpy.runtime.ports import SystemClock
 from otpy.terms.pid import Creation
 from otpy.testing.assertions import eventually

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from otpy.distribution.discovery import Entry, Static
+from otpy.discovery import Entry, Static
 from otpy.distribution.transport import Timings
 from otpy.testing.assertions import eventually
 from tests.distribution.conftest import Join, meshed

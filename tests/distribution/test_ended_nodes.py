@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from otpy.distribution.discovery import Static
+from otpy.discovery import Static
 from otpy.testing import eventually
 from tests.distribution.conftest import Join, meshed
 from tests.distribution.fakes import FakeNode

@@ -6,7 +6,7 @@ import sys
 # The annotation of ``Inner`` lets a second thread convert while ``Outer`` is analysed.
 PROGRAM = """
 import threading, msgspec
-from otpy.machines.conversion import converter
+from otpy.terms.typed_decoding import converter
 
 def meanwhile():
     if others:

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from otpy.discovery import Entry, Gossip, Here, LocalDirectory
+from otpy.distribution._machines import gossip
 from otpy.distribution.cookie import gossip_key, secret_key
-from otpy.distribution.discovery import Entry, Gossip, Here, LocalDirectory
-from otpy.machines import gossip
 from otpy.simulation.scheduler import VirtualClock
 from otpy.terms.pid import Creation
 from otpy.testing.assertions import eventually

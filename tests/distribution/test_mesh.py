@@ -15,11 +15,11 @@ from typing import Any, ClassVar
 import msgspec
 import pytest
 
+from otpy.distribution._machines.dialing import Entry
+from otpy.distribution._machines.session import PROTOCOL
 from otpy.distribution.directory import Directory
 from otpy.distribution.start import MeshOptions, open_mesh
 from otpy.distribution.transport import Timings
-from otpy.machines.discovery import Entry
-from otpy.machines.session import PROTOCOL
 from otpy.terms.errors import AddressInUse, NodeNameTaken, NotSendable
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import DownSignal, ExitSignal, Signal, SpawnedSignal

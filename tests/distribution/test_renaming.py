@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from otpy.distribution._machines.gossip import Gossip
 from otpy.distribution.codec import Form, Unpacking, write
 from otpy.distribution.frames import (
     PAYLOAD,
@@ -18,7 +19,6 @@ from otpy.distribution.frames import (
     run_head,
 )
 from otpy.distribution.renaming import Renamer, latest_incarnation
-from otpy.machines.gossip import Gossip
 from otpy.runtime.node import Node
 from otpy.runtime.ports import SystemClock
 from otpy.terms.names import NO_NODE, At

@@ -11,9 +11,9 @@ import time
 import pytest
 
 from otpy import gen_server
+from otpy.election._machine import Candidate
 from otpy.election.kubernetes import TOKEN, KubernetesLease
 from otpy.election.store import Acquired, Lost, Taken
-from otpy.machines.election import Candidate
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import Proxy, eventually

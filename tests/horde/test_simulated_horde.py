@@ -12,11 +12,11 @@ from random import Random
 import pytest
 
 from otpy import CallTimeout, ChildError, StartError, process
+from otpy.crdt._machines.exchange import Exchange
 from otpy.horde import _registry_server, _supervisor_server, dynamic_supervisor, registry
+from otpy.horde._machines.registry import Names
+from otpy.horde._machines.supervisor import Children
 from otpy.horde._supervisor_server import find
-from otpy.machines.horde_registry import Names
-from otpy.machines.horde_supervisor import Children
-from otpy.machines.replication import Exchange
 from otpy.simulation.faults import Busy, Crash, OneWay, Partition, Pause
 from otpy.terms.errors import CallExit, NotRegistered
 from tests.horde.children import Worker, running, start

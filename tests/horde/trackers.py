@@ -1,7 +1,7 @@
 """What the tests of presence run on their nodes."""
 
 from otpy import Presence, node, presence, process
-from otpy.horde._presence_server import find
+from otpy.presence._server import find
 from otpy.runtime._current import current
 
 ROOM = "room"

@@ -6,7 +6,7 @@ import threading
 import time
 
 from otpy import Global, gen_server, node, start_node
-from otpy.distribution.discovery import Static
+from otpy.discovery import Static
 from otpy.inspection.cluster import Cluster, inspecting
 from otpy.inspection.merging import disputed, merged_names, unconnected_pairs, unled
 from otpy.runtime._current import current

@@ -8,9 +8,9 @@ import pytest
 
 from otpy import GenServer, Node, Ok, Reply, gen_server, process, start_mesh
 from otpy.distribution.memory import Network
-from otpy.inspection.figures import history, totals
 from otpy.inspection.overview import overview
 from otpy.inspection.processes import processes
+from otpy.inspection.statistics import history, totals
 from otpy.inspection.tree import tree
 from otpy.runtime import vitals
 from otpy.runtime.sampling import SAMPLING_TIME, Sampling

@@ -9,7 +9,7 @@ import heapq
 import itertools
 from random import Random
 
-from otpy.machines.election import Candidate, Elected, Ended
+from otpy.election._machine import Candidate, Elected, Ended
 
 TTL = 1.0
 SKEW = 0.009  # of a clock's rate, up or down: together below the machine's margin

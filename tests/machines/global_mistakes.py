@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from otpy import Pid
-from otpy.machines import global_ as g
-from otpy.machines.global_ import Registration, SyncedClaim
+from otpy.global_._machines import names as g
+from otpy.global_._machines.names import Registration, SyncedClaim
 
 
 class ForgetsNodeDown(g.Names):

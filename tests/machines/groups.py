@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from otpy.machines import pg
-from otpy.machines.pg import Key, read
+from otpy.pg import _machine as pg
+from otpy.pg._machine import Key, read
 from otpy.terms.pid import Pid, Ref
 
 NODES = ("a", "b", "c")

@@ -7,8 +7,8 @@ starts and stops nothing.
 
 from collections import Counter
 
-from otpy.machines.horde_supervisor import FINAL, REMEMBERED_TIME, Children, Start, Stop, place
-from otpy.machines.replica_messages import read
+from otpy.crdt._machines.messages import read
+from otpy.horde._machines.supervisor import FINAL, REMEMBERED_TIME, Children, Start, Stop, place
 from tests.machines.replicas import Network
 
 GRACE = 5.0

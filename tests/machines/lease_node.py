@@ -3,8 +3,8 @@
 from dataclasses import dataclass, field
 from typing import Any
 
-from otpy.machines.lease import Candidate
-from otpy.machines.lease_granter import Granter, Record
+from otpy.global_._machines.lease import Candidate
+from otpy.global_._machines.lease_granter import Granter, Record
 from otpy.terms.pid import Pid
 
 

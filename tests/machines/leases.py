@@ -13,10 +13,10 @@ import random
 from collections.abc import Callable
 from typing import Any
 
-from otpy.machines import lease, lease_granter
-from otpy.machines.lease import Candidate, Changed, Won
-from otpy.machines.lease_granter import EPSILON, Drop, Granter, Send, Write
-from otpy.machines.lease_messages import Accepted, Ask, Propose, Quorum, Release, read
+from otpy.global_._machines import lease, lease_granter
+from otpy.global_._machines.lease import Candidate, Changed, Won
+from otpy.global_._machines.lease_granter import EPSILON, Drop, Granter, Send, Write
+from otpy.global_._machines.lease_messages import Accepted, Ask, Propose, Quorum, Release, read
 from otpy.terms.pid import Pid
 from tests.machines.lease_node import Node
 

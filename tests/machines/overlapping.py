@@ -6,7 +6,11 @@ from collections.abc import Callable, Iterable
 from itertools import combinations
 from typing import Any
 
-from otpy.machines.overlapping_partitions import Disconnect, OverlappingPartitions, Reconnect
+from otpy.distribution._machines.overlapping_partitions import (
+    Disconnect,
+    OverlappingPartitions,
+    Reconnect,
+)
 from otpy.terms.pid import Creation
 
 SETTLE = 1.0

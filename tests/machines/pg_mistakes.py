@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from otpy.machines import pg
-from otpy.machines.pg import Entry, Key
+from otpy.pg import _machine as pg
+from otpy.pg._machine import Entry, Key
 from otpy.terms.pid import Pid
 
 

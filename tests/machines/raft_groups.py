@@ -3,10 +3,10 @@
 ``rafts.py`` plays clusters under random faults. Here a test decides what happens, step by step.
 """
 
-from otpy.machines.raft import Raft
-from otpy.machines.raft_log import Snapshot
-from otpy.machines.raft_messages import Install, Membership, pack
-from otpy.machines.raft_state import Done, Send, SendSnapshot, Stored, Write
+from otpy.ra._machines.log import Snapshot
+from otpy.ra._machines.messages import Install, Membership, pack
+from otpy.ra._machines.raft import Raft
+from otpy.ra._machines.state import Done, Send, SendSnapshot, Stored, Write
 
 STEP = 0.02  # seconds between two looks at the members' timers
 

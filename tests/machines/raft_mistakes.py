@@ -3,11 +3,11 @@
 Most of these mistakes have happened to somebody: in ra, in etcd, in Redis-Raft, or in the thesis.
 """
 
-from otpy.machines.raft import Raft
-from otpy.machines.raft_log import Log, Snapshot
-from otpy.machines.raft_messages import Appended, Vote
-from otpy.machines.raft_state import Done, Identity
-from otpy.machines.replicated import Replicated
+from otpy.ra._machines.log import Log, Snapshot
+from otpy.ra._machines.messages import Appended, Vote
+from otpy.ra._machines.raft import Raft
+from otpy.ra._machines.state import Done, Identity
+from otpy.ra._machines.user_machine import Replicated
 
 
 class VotesBeforeTheDiskHasIt(Raft):

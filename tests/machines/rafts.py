@@ -13,9 +13,9 @@ from types import SimpleNamespace
 
 import msgspec
 
-from otpy.machines.raft import Raft
-from otpy.machines.raft_log import Snapshot
-from otpy.machines.raft_messages import (
+from otpy.ra._addresses import Addresses
+from otpy.ra._machines.log import Snapshot
+from otpy.ra._machines.messages import (
     MEMBERS,
     Appended,
     AskPreVote,
@@ -26,8 +26,9 @@ from otpy.machines.raft_messages import (
     pack,
     read_membership,
 )
-from otpy.machines.raft_replication import BULK_BYTES
-from otpy.machines.raft_state import (
+from otpy.ra._machines.raft import Raft
+from otpy.ra._machines.replication import BULK_BYTES
+from otpy.ra._machines.state import (
     Apply,
     Done,
     Forgot,
@@ -42,8 +43,7 @@ from otpy.machines.raft_state import (
     Timings,
     Write,
 )
-from otpy.machines.replicated import Command, Machine, Replicated, read_command, write_command
-from otpy.ra._addresses import Addresses
+from otpy.ra._machines.user_machine import Command, Machine, Replicated, read_command, write_command
 
 from .linearizable import linearizable, observed, register
 

@@ -7,9 +7,9 @@ is notified after what has arrived. Replicas end and start again as new processe
 from collections import Counter, deque
 from random import Random
 
-from otpy.machines.global_ import Unwatch, Watch
-from otpy.machines.replica_messages import packed, read
-from otpy.machines.replication import Discover, Exchange, Send, SendChanges
+from otpy.crdt._machines.exchange import Discover, Exchange, Send, SendChanges
+from otpy.crdt._machines.messages import packed, read
+from otpy.global_._machines.names import Unwatch, Watch
 from otpy.terms.pid import Pid
 
 KEYS = [*range(8), (b"encoded",), ("meta", "x")]

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from otpy.machines.stages import (
+from otpy.gen_stage._machine import (
     BroadcastDispatcher,
     DemandDispatcher,
     Dispatcher,

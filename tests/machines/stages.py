@@ -1,4 +1,4 @@
-"""Random histories of one producer and its consumers, for the machines of ``machines/stages.py``.
+"""Random histories of one producer and its consumers, for ``gen_stage/_machine.py``.
 
 Messages between them are delayed, so a consumer may end with events on their way. A history has a
 random part, in which consumers subscribe, handle events, leave and crash. Then nothing fails any
@@ -9,7 +9,7 @@ import random
 from collections import deque
 from typing import Any
 
-from otpy.machines.stages import (
+from otpy.gen_stage._machine import (
     BroadcastDispatcher,
     DemandDispatcher,
     Dispatcher,

@@ -10,9 +10,16 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
-from otpy.machines import statem_types as t
-from otpy.machines.statem import Answer, CancelTimer, Invoke, StartTimer, Statem, Terminate
-from otpy.machines.statem_types import Event
+from otpy.gen_statem._machines import types as t
+from otpy.gen_statem._machines.engine import (
+    Answer,
+    CancelTimer,
+    Invoke,
+    StartTimer,
+    Statem,
+    Terminate,
+)
+from otpy.gen_statem._machines.types import Event
 from otpy.terms.values import UNSET
 
 Step = tuple[list[Any], float]  # contents of casts that come, and seconds that pass meanwhile

@@ -12,7 +12,14 @@ from dataclasses import dataclass, field
 from itertools import chain, repeat, takewhile
 from typing import Any
 
-from otpy.machines.supervision import Child, Restarts, Shutdown, StartChild, Step, StopChild
+from otpy.behaviours._machines.supervision import (
+    Child,
+    Restarts,
+    Shutdown,
+    StartChild,
+    Step,
+    StopChild,
+)
 from otpy.terms.pid import Pid
 
 CONFLICT = ("name_conflict", "leader", "winner")

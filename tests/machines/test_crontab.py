@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from otpy.machines.crontab import NICKNAMES, BadExpression, Expression, parse
+from otpy.cron._machines.expressions import NICKNAMES, BadExpression, Expression, parse
 
 GOLDEN = [
     # id, expression, zone, after, next runs; all local times

@@ -4,7 +4,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.machines.discovery import DIAL_AGAIN, MAX_NODES, Dialing, Entry, merged, tcp, wrong
+from otpy.distribution._machines.dialing import (
+    DIAL_AGAIN,
+    MAX_NODES,
+    Dialing,
+    Entry,
+    merged,
+    tcp,
+    wrong,
+)
 from otpy.terms.pid import Creation
 
 ME, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import Phase, find, given, settings
 from hypothesis import strategies as st
 
-from otpy.machines.supervision import Child, Dynamic, DynamicStep, Shutdown, StartChild
+from otpy.behaviours._machines.supervision import Child, Dynamic, DynamicStep, Shutdown, StartChild
 from otpy.terms.pid import Pid
 from tests.machines.dynamic_mistakes import MISTAKES
 from tests.machines.supervisors import CONFLICT, CRASHES, ORDERLY, TOO_MANY

@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from otpy.machines.election import Candidate
+from otpy.election._machine import Candidate
 from tests.machines.elections import play
 
 SEEDS = int(os.environ.get("OTPY_ELECTION_SEEDS", "400"))

@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.machines import global_ as g
-from otpy.machines.global_ import ClaimResult, Gone, Registration, Sync, SyncedClaim
+from otpy.global_._machines import names as g
+from otpy.global_._machines.names import ClaimResult, Gone, Registration, Sync, SyncedClaim
 from otpy.terms.pid import Pid, Ref
 from tests.machines.global_mistakes import (
     ForgetsNodeDown,

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from otpy.machines import global_ as g
-from otpy.machines.global_ import Ask, ClaimResult, Grant, Registration
+from otpy.global_._machines import names as g
+from otpy.global_._machines.names import Ask, ClaimResult, Grant, Registration
 from otpy.terms.pid import Pid, Ref
 from tests.machines.global_mistakes import KeepsWhatASyncLacks
 from tests.machines.test_global import NODES, Network, received

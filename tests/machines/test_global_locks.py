@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.machines import global_locks as g
+from otpy.global_._machines import locks as g
 from otpy.terms.pid import Pid
 
 NODES = ("a", "b", "c")

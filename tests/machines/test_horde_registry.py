@@ -2,8 +2,8 @@
 
 import pytest
 
-from otpy.machines.horde_registry import Names
-from otpy.machines.replicated_map import ReplicatedMap
+from otpy.crdt._machines.replicated_map import ReplicatedMap
+from otpy.horde._machines.registry import Names
 from otpy.terms.pid import Pid
 from tests.work import CountedPid, counted
 

@@ -5,8 +5,8 @@ from collections import Counter
 
 import pytest
 
-from otpy.machines import horde_supervisor
-from otpy.machines.horde_supervisor import Children, place, read
+from otpy.horde._machines import supervisor as horde_supervisor
+from otpy.horde._machines.supervisor import Children, place, read
 from otpy.terms.pid import Pid
 from tests.machines.hordes import Horde
 

@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.machines.lease import Candidate, Changed, Lost, Mistake, Refusals, Won
-from otpy.machines.lease_granter import (
+from otpy.global_._machines.lease import Candidate, Changed, Lost, Mistake, Refusals, Won
+from otpy.global_._machines.lease_granter import (
     EPSILON,
     FEW_NAMES,
     NAMES_AT_ONCE,
@@ -23,7 +23,7 @@ from otpy.machines.lease_granter import (
     Send,
     Write,
 )
-from otpy.machines.lease_messages import (
+from otpy.global_._machines.lease_messages import (
     Accepted,
     Ask,
     Free,

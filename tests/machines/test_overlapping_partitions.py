@@ -8,7 +8,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from otpy.machines.overlapping_partitions import Disconnect, OverlappingPartitions, Peer, Reconnect
+from otpy.distribution._machines.overlapping_partitions import (
+    Disconnect,
+    OverlappingPartitions,
+    Peer,
+    Reconnect,
+)
 from otpy.terms.pid import Creation
 from tests.machines.overlapping import SETTLE, Network, Pair
 

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.machines.partition import partition_of, stable_bytes
 from otpy.terms.errors import BadArgument
+from otpy.terms.hashing import partition_of, stable_bytes
 from otpy.terms.pid import Pid
 
 
@@ -84,7 +84,7 @@ def test_it_is_the_same_in_every_run() -> None:
     """Whatever PYTHONHASHSEED is."""
     keys = "['user', ('user', 7), None, b'x', 1.5, frozenset('abcdefgh')]"
     code = (
-        "from otpy.machines.partition import partition_of\n"
+        "from otpy.terms.hashing import partition_of\n"
         f"print([partition_of(key, 1000) for key in {keys}])"
     )
     runs = {

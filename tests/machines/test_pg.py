@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.machines import pg
-from otpy.machines.pg import Discovery, Entry, Join, Key, Leave, Sync, read
+from otpy.pg import _machine as pg
+from otpy.pg._machine import Discovery, Entry, Join, Key, Leave, Sync, read
 from otpy.terms.pid import Pid, Ref
 from tests.machines.groups import KEYS, play
 from tests.machines.pg_mistakes import MISTAKES, KeepsTheStale

@@ -5,8 +5,8 @@ from collections.abc import Callable
 
 import pytest
 
-from otpy.machines import pg
-from otpy.machines.pg import Discovery, Sync, read
+from otpy.pg import _machine as pg
+from otpy.pg._machine import Discovery, Sync, read
 from otpy.terms.pid import Pid
 from tests.work import CountedPid, counted
 

@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from otpy.machines.presence import ABSENCE_GRACE, ABSENCE_TIMEOUT, Presences
-from otpy.machines.replica_messages import in_steps
-from otpy.machines.replicated_map import ReplicatedMap
+from otpy.crdt._machines.messages import in_steps
+from otpy.crdt._machines.replicated_map import ReplicatedMap
+from otpy.presence._machine import ABSENCE_GRACE, ABSENCE_TIMEOUT, Presences
 from otpy.terms.pid import Pid
 
 TOPICS, KEYS = ("x", "y"), ("ann", "bob", 1)

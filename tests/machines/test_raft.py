@@ -3,9 +3,8 @@ clusters."""
 
 import pytest
 
-from otpy.machines.raft import Raft
-from otpy.machines.raft_log import Snapshot
-from otpy.machines.raft_messages import (
+from otpy.ra._machines.log import Snapshot
+from otpy.ra._machines.messages import (
     COMMAND,
     MEMBERS,
     Append,
@@ -23,8 +22,9 @@ from otpy.machines.raft_messages import (
     read,
     read_entries,
 )
-from otpy.machines.raft_replication import BULK_IN_FLIGHT, IN_FLIGHT
-from otpy.machines.raft_state import (
+from otpy.ra._machines.raft import Raft
+from otpy.ra._machines.replication import BULK_IN_FLIGHT, IN_FLIGHT
+from otpy.ra._machines.state import (
     Apply,
     Done,
     Identity,

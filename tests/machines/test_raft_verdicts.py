@@ -2,10 +2,10 @@
 
 import pytest
 
-from otpy.machines.raft_commands import Command, write_command
-from otpy.machines.raft_comparison import Comparison, Digest
-from otpy.machines.raft_messages import COMMAND, NOTHING, pack
-from otpy.machines.raft_verdicts import Verdicts
+from otpy.ra._machines.commands import Command, write_command
+from otpy.ra._machines.comparison import Comparison, Digest
+from otpy.ra._machines.messages import COMMAND, NOTHING, pack
+from otpy.ra._machines.verdicts import Verdicts
 
 
 def command(term, kind="", body=None, settled=0):

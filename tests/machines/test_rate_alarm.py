@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.machines.rate_alarm import RateAlarm, TooOften
+from otpy.global_._machines.rate_alarm import RateAlarm, TooOften
 
 
 def warned(often: RateAlarm, instants: list[float]) -> list[float]:

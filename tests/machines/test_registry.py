@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from otpy.machines.patterns import ANY, Var, exact, matcher, same
-from otpy.machines.patterns import given as given_back
-from otpy.machines.registry import DuplicateEntries, UniqueEntries, share
+from otpy.registry._machine import DuplicateEntries, UniqueEntries, share
 from otpy.terms.errors import BadArgument
+from otpy.terms.patterns import ANY, Var, exact, matcher, same
+from otpy.terms.patterns import given as given_back
 from otpy.terms.pid import Pid
 
 PIDS = [Pid(1, "a@x", 1, number) for number in range(4)]

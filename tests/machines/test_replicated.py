@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from otpy.distribution.codec import decode, encode, encode_released, encode_stored
-from otpy.machines.raft_commands import marked
-from otpy.machines.replicated import (
+from otpy.ra._machines.commands import marked
+from otpy.ra._machines.user_machine import (
     KEPT_BYTES,
     KEPT_CLIENTS,
     KEPT_REPLIES,

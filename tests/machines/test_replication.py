@@ -5,10 +5,10 @@ import os
 import msgspec
 import pytest
 
+from otpy.crdt._machines.exchange import Exchange
+from otpy.crdt._machines.messages import Rows, Update, packed, read
+from otpy.crdt._machines.replicated_map import ReplicatedMap, Version
 from otpy.distribution.codec import decode, encode
-from otpy.machines.replica_messages import Rows, Update, packed, read
-from otpy.machines.replicated_map import ReplicatedMap, Version
-from otpy.machines.replication import Exchange
 from otpy.terms.pid import Pid
 from tests.machines.replicas import Network, play
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import Phase, find, given, settings
 from hypothesis import strategies as st
 
-from otpy.machines.supervision import Restarts
+from otpy.behaviours._machines.supervision import Restarts
 from tests.machines.mistakes import MISTAKES
 from tests.machines.supervisors import (
     AUTO,

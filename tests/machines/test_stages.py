@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from otpy.machines.stages import Dispatcher
+from otpy.gen_stage._machine import Dispatcher
 from tests.machines.stage_mistakes import MISTAKES
 from tests.machines.stages import play
 

@@ -6,8 +6,8 @@ from itertools import islice
 
 import pytest
 
-from otpy.machines import stages
-from otpy.machines.stages import DemandDispatcher, Intake, PartitionDispatcher
+from otpy.gen_stage import _machine as stages
+from otpy.gen_stage._machine import DemandDispatcher, Intake, PartitionDispatcher
 
 
 def sent(dispatcher):

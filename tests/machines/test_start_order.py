@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.machines.start_order import Circular, Missing, Needs, start_order
+from otpy.application._machine import Circular, Missing, Needs, start_order
 
 
 def test_what_is_needed_comes_first_from_left_to_right() -> None:

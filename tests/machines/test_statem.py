@@ -6,9 +6,9 @@ from typing import Any, cast
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from otpy.machines import statem_types as t
-from otpy.machines.statem import Invoke, Statem
-from otpy.machines.statem_types import Event
+from otpy.gen_statem._machines import types as t
+from otpy.gen_statem._machines.engine import Invoke, Statem
+from otpy.gen_statem._machines.types import Event
 from otpy.terms.signals import From
 from tests.machines.statems import Plain, Step, traces
 

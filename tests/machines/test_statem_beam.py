@@ -13,7 +13,7 @@ from typing import Any, cast
 
 import pytest
 
-from otpy.machines import statem_types as t
+from otpy.gen_statem._machines import types as t
 from otpy.terms.signals import From
 from tests.machines.statems import Entering, Plain, Played, World, type_of
 

@@ -1,11 +1,11 @@
-"""The window of a stream: rules of ``machines/task_stream.py`` on any sequence of events."""
+"""The window of a stream: rules of ``task/_machine.py`` on any sequence of events."""
 
 from random import Random
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.machines.task_stream import StreamWindow
+from otpy.task._machine import StreamWindow
 
 
 @given(st.integers(1, 5), st.booleans(), st.integers(0, 20), st.randoms())

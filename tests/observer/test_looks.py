@@ -13,11 +13,11 @@ import pytest
 from otpy.inspection.cluster import inspecting
 from otpy.observer import pages
 from otpy.observer import poller as poller_module
-from otpy.observer.amiss import amiss
 from otpy.observer.application import STATIC
+from otpy.observer.event_texts import news
 from otpy.observer.headers import POLICY
 from otpy.observer.poller import ClusterPoller
-from otpy.observer.stories import news
+from otpy.observer.problems import amiss
 from otpy.runtime.vitals import Record
 from otpy.testing import eventually
 from tests.observer import shop

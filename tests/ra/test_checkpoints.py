@@ -8,9 +8,9 @@ import pytest
 
 from otpy import At, process, ra
 from otpy.distribution.codec import encode
-from otpy.machines.raft_log import Snapshot
-from otpy.machines.raft_messages import Membership
 from otpy.ra._checkpoints import CheckpointFiles, CheckpointsInMemory
+from otpy.ra._machines.log import Snapshot
+from otpy.ra._machines.messages import Membership
 from otpy.ra._system import Members
 from otpy.runtime._current import current
 from otpy.testing import eventually

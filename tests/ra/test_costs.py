@@ -3,7 +3,7 @@
 import pytest
 
 from otpy import process, ra
-from otpy.machines.replicated import Replicated
+from otpy.ra._machines.user_machine import Replicated
 from otpy.ra._watches import Watches
 from otpy.testing import eventually
 from tests.ra.machines import Reasons, value

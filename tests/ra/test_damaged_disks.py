@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from otpy.machines.raft_state import Identity
 from otpy.ra._errors import DamagedData, RaftStoreError
+from otpy.ra._machines.state import Identity
 from otpy.ra._sqlite import ACCEPT_LOSS, FILE, SqliteStore
 from otpy.ra._store import Birth
 from tests.ra.test_stores import ABC, BIRTH, entries, write

@@ -8,9 +8,9 @@ import pytest
 
 from otpy import At, BadArgument, Node, StartError, gen_server, ra, supervisor
 from otpy.distribution.start import start_mesh
-from otpy.machines.raft_messages import Membership
 from otpy.ra import _founding
 from otpy.ra._formats import write_origin
+from otpy.ra._machines.messages import Membership
 from otpy.ra._store import Birth
 from otpy.ra._system import Create, call_system
 from otpy.testing import eventually

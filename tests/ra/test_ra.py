@@ -21,9 +21,9 @@ from otpy import (
     sys,
 )
 from otpy.distribution.codec import encode
-from otpy.machines.raft_messages import NOTHING, Membership
-from otpy.machines.raft_state import Write
 from otpy.ra import _member
+from otpy.ra._machines.messages import NOTHING, Membership
+from otpy.ra._machines.state import Write
 from otpy.ra._store import Birth
 from otpy.ra._system import Create, Members
 from otpy.runtime._current import current

@@ -3,7 +3,7 @@
 import pytest
 
 from otpy import At, BadArgument, process, ra
-from otpy.machines.raft import Raft
+from otpy.ra._machines.raft import Raft
 from otpy.testing import eventually
 from tests.ra.conftest import with_timings
 from tests.ra.machines import Counted, Times, value

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from otpy.machines.raft_log import Snapshot
-from otpy.machines.raft_messages import COMMAND, Membership
-from otpy.machines.raft_state import Write
 from otpy.ra import _sqlite
 from otpy.ra._disk import Disk, WriteRequest
 from otpy.ra._errors import DamagedData, DiskFull, RaftStoreError
+from otpy.ra._machines.log import Snapshot
+from otpy.ra._machines.messages import COMMAND, Membership
+from otpy.ra._machines.state import Write
 from otpy.ra._sqlite import CHECKPOINT_BYTES, FILE, SqliteStore
 from otpy.ra._store import TRIM_ENTRIES, Birth, MemoryStore
 from otpy.ra._wal import read_wal

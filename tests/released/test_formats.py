@@ -16,9 +16,9 @@ import pytest
 
 from otpy import Node, global_, self_pid, start_node
 from otpy import node as nodes
+from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.directory import Directory
 from otpy.distribution.file_lock import FileLock
-from otpy.machines.discovery import Entry
 from otpy.testing import eventually
 from tests.election.conftest import servers
 from tests.released.conftest import Member, Start

@@ -2,7 +2,7 @@
 
 ``wire_names.txt`` is the record of the latest release, derived by ``wire_names.py``. Released
 nodes find a class by ``module:qualname`` and read its fields by position and number, and stored
-data has the same form. After a move, add the old place to ``otpy/distribution/released_names.py``.
+data has the same form. After a move, add the old place to ``otpy/terms/released_names.py``.
 If a recorded name cannot leave its node, add it to ``local_names.txt`` and renew the record.
 """
 

@@ -34,8 +34,8 @@ from otpy import (
     task_supervisor,
 )
 from otpy import sys as otpy_sys
-from otpy.behaviours._statem_loop import StatemLoop
-from otpy.distribution import beam_functions
+from otpy.beam import _functions as beam_functions
+from otpy.gen_statem._loop import StatemLoop
 from otpy.runtime import marks
 from otpy.runtime.interrupt import may_end, outwards
 from otpy.testing import Simulation

@@ -18,8 +18,8 @@ from otpy import (
     self_pid,
 )
 from otpy import sys as sys_
-from otpy.behaviours import _registry_server
-from otpy.machines.registry import DuplicateEntries, UniqueEntries
+from otpy.registry import _server as _registry_server
+from otpy.registry._machine import DuplicateEntries, UniqueEntries
 from otpy.testing import eventually
 from tests.conformance.registries import duplicate, keeper, unique
 from tests.conformance.servers import async_server

@@ -26,12 +26,12 @@ from otpy import (
     supervisor,
     telemetry,
 )
-from otpy.cluster import _pubsub_server
 from otpy.distribution.memory import Network
 from otpy.distribution.start import start_mesh
 from otpy.election import Leader, Memory, MemoryServer
 from otpy.gen_stage import Emit, Producer
 from otpy.horde import dynamic_supervisor as horde
+from otpy.pubsub import _server as _pubsub_server
 from otpy.runtime import vitals
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem

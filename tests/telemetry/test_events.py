@@ -78,7 +78,7 @@ def test_tel_02_one_text_for_each_pid_class_and_reason():
     with Node("a@127.0.0.1") as node, node.attached() as me:
         assert plain(me) == f"a@127.0.0.1.{me.number}"
     assert plain(Session) == f"{__name__}.Session"
-    assert class_name("otpy.cluster.pg") == "otpy.cluster.pg"  # as a child specification has it
+    assert class_name("otpy.pg") == "otpy.pg"  # as a child specification has it
     assert plain(eval("type('Odd', (), {'__module__': None})")) == "Odd"
     assert plain(Global("prices")) == "prices"
     crash = Crash("shop.OutOfStock", "none left")

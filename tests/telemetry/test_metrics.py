@@ -34,9 +34,9 @@ from otpy.cluster import start
 from otpy.cron import Cron, MemoryLedger
 from otpy.distribution.memory import Network
 from otpy.election import Leader, Memory, MemoryServer
-from otpy.exporters import collector
 from otpy.inspection.cluster import inspecting
 from otpy.inspection.overview import overview
+from otpy.metrics import _collector as collector
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.testing import eventually

@@ -7,7 +7,7 @@ none keeps a request, a grant or a claim that is over.
 import random
 
 from otpy import Exit, OtpyError, Pid, ProcessExit, erpc, global_, process
-from otpy.cluster.global_ import GlobalNames
+from otpy.global_ import GlobalNames
 from otpy.simulation.faults import Break, OneWay
 from otpy.testing import ClusterSimulation
 from tests.testing.searches import NAMES, Search

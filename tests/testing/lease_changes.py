@@ -7,8 +7,7 @@ one holds, every node knows it, and the members change when that is asked for.
 
 import random
 
-from otpy import CallTimeout, process
-from otpy.cluster import global_
+from otpy import CallTimeout, global_, process
 from otpy.runtime._current import current
 from otpy.simulation.faults import ClockSkew, Crash, OneWay, Partition, Pause
 from otpy.terms.errors import BadArgument, NotRegistered, QuorumError

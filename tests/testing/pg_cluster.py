@@ -24,7 +24,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.machines import pg as machine
+from otpy.pg import _machine as machine
 from otpy.runtime._current import current
 from otpy.terms.signals import ExitSignal
 from otpy.testing import ClusterSimulation

@@ -7,8 +7,8 @@ from weakref import ref as weakref
 
 import pytest
 
-from otpy import Global, Node, Pid, gen_server, node, process, supervisor
-from otpy.cluster import _dynamic, global_
+from otpy import Global, Node, Pid, gen_server, global_, node, process, supervisor
+from otpy.cluster import _dynamic
 from otpy.distribution.memory import Network
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import MeshOptions, start_mesh

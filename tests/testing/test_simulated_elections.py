@@ -14,7 +14,7 @@ import pytest
 
 from otpy import Ok, Pid, process, self_pid, supervisor
 from otpy.election import Leader, Memory, MemoryServer
-from otpy.machines import election as machine
+from otpy.election import _machine as machine
 from otpy.runtime._current import current
 from otpy.simulation.faults import ClockSkew, Crash, Pause
 from otpy.terms.errors import StoreError

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from otpy import Pid
-from otpy.cluster import global_ as driver
-from otpy.machines import global_ as g
-from otpy.machines.global_ import Registration
+from otpy import global_ as driver
+from otpy.global_._machines import names as g
+from otpy.global_._machines.names import Registration
 from otpy.simulation.faults import OneWay
 from otpy.testing import simulate
 from tests.machines.global_mistakes import (

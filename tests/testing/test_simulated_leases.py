@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from otpy.machines.lease import Candidate, Effects, Lost
-from otpy.machines.lease_granter import Effects as Granting
-from otpy.machines.lease_granter import Granter, Promise, Write
-from otpy.machines.lease_messages import Ask, Granted, Quorum
+from otpy.global_._machines.lease import Candidate, Effects, Lost
+from otpy.global_._machines.lease_granter import Effects as Granting
+from otpy.global_._machines.lease_granter import Granter, Promise, Write
+from otpy.global_._machines.lease_messages import Ask, Granted, Quorum
 from tests.machines import lease_mistakes as mistakes
 from tests.testing.lease_changes import SEARCH as CHANGING
 from tests.testing.lease_cluster import NOT_SKEWED, SEARCH, SKEWED

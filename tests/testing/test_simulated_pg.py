@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from otpy import Pid
-from otpy.cluster import _pg_server as driver
-from otpy.machines import pg
-from otpy.machines.pg import Key
+from otpy.pg import _machine as pg
+from otpy.pg import _server as driver
+from otpy.pg._machine import Key
 from tests.machines import pg_mistakes
 from tests.testing import pg_cluster
 from tests.testing.searches import breaks_within

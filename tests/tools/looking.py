@@ -23,8 +23,8 @@ from tests.tools.running import Running
 COOKIE = "the cookie of this test only"
 NOT_TOLD = ("OTPY_", "COLUMNS", "LINES", "NO_COLOR")  # variables of the one who runs the tests
 HOME = str(Path(otpy.__file__).parents[1])
-CAST = "otpy.behaviours.gen_server.cast"
-CALL = "otpy.behaviours.gen_server.call"
+CAST = "otpy.gen_server.cast"
+CALL = "otpy.gen_server.call"
 STORE = '''
 import threading
 from dataclasses import dataclass

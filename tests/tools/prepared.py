@@ -42,7 +42,7 @@ class Prepared:
 
 def serve():
     from otpy.distribution.cookie import secret_key
-    from otpy.tools.look import command, reaching  # noqa: F401 - loaded for the commands
+    from otpy.tools.look import command, connecting  # noqa: F401 - loaded for the commands
 
     secret_key(os.environ["OTPY_COOKIE"])  # derived once, not by each command
     for line in sys.stdin:

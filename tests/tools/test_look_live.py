@@ -31,7 +31,7 @@ def test_cli_08_a_process_that_ends_meanwhile_is_no_error(alone):
 
 
 def test_cli_12_top_shows_the_busiest_processes_once(shop):
-    shop.eval("c", "(store.GO.clear(), otpy.runtime.process.spawn(store.toil))")
+    shop.eval("c", "(store.GO.clear(), otpy.process.spawn(store.toil))")
     works = re.compile(r"^c\.\d+ +store.toil +[1-9]\d*%", re.MULTILINE)
     try:
         eventually(lambda: works.search(shop.look("top", "--once")), timeout=60)

@@ -10,8 +10,8 @@ from otpy import Node
 from otpy.inspection.cluster import Cluster
 from otpy.inspection.overview import MAX_WARNINGS, overview
 from otpy.observer import pages
-from otpy.observer.amiss import amiss
 from otpy.observer.poller import ClusterPoller
+from otpy.observer.problems import amiss
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from tests.released.released import unpack_for_tests

@@ -12,8 +12,8 @@ from operator import attrgetter
 from pathlib import Path
 
 import otpy
-from otpy.bridges.aio import _modules
-from otpy.bridges.aio._modules import MEMBERS, NAMES, WRITTEN_OUT, wrapper_of
+from otpy.aio import _modules
+from otpy.aio._modules import MEMBERS, NAMES, WRITTEN_OUT, wrapper_of
 
 STUB = Path(_modules.__file__).with_name("__init__.pyi")
 HEAD = """\
@@ -21,10 +21,10 @@ HEAD = """\
 # The functions are attributes of instances, because in a class body they would count as methods.
 
 import otpy
-from otpy.bridges.aio import _functions as _functions
-from otpy.bridges.aio import _run as _run
-from otpy.bridges.aio import _stream as _stream
-from otpy.bridges.aio import _types
+from otpy.aio import _functions as _functions
+from otpy.aio import _run as _run
+from otpy.aio import _stream as _stream
+from otpy.aio import _types
 """
 OVERLOADED = {"async_", "call", "call_statem"}  # of the functions that are written out
 

@@ -9,8 +9,8 @@ import types
 from typing import Any
 
 from otpy.distribution.codec.format import DecodeError, Unfit
-from otpy.distribution.released_names import current_name, released_name
 from otpy.terms.names import module_of_program
+from otpy.terms.released_names import PRESENT, current_name, released_name, stable_module
 from otpy.terms.texts import shown
 
 FORMER_NAMES = "__otpy_former_names__"  # the attribute that ``formerly`` sets
@@ -68,7 +68,7 @@ def module_name(module: str) -> str:
 
 def loaded_module(name: str) -> types.ModuleType | None:
     """The module that other programs know by this name, if it is loaded."""
-    return sys.modules.get(name) or (
+    return sys.modules.get(PRESENT.get(name, name)) or (
         sys.modules["__main__"] if name == module_of_program() else None
     )
 
@@ -144,7 +144,9 @@ class LateModule(types.ModuleType):
         return getattr(module, name)
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, types.ModuleType) and other.__name__ == self.__name__
+        return (
+            isinstance(other, types.ModuleType) and stable_module(other.__name__) == self.__name__
+        )
 
     def __hash__(self) -> int:
         return hash(loaded_module(self.__name__) or self.__name__)

@@ -45,6 +45,7 @@ from otpy.runtime.scheduler import let_others_run
 from otpy.terms.atom import Atom
 from otpy.terms.errors import OtpyError, ProcessExit
 from otpy.terms.pid import Pid, Ref
+from otpy.terms.released_names import stable_module
 from otpy.terms.texts import shown
 from otpy.terms.values import type_of
 
@@ -591,10 +592,10 @@ def _put_registry(out: Packing, value: Any) -> None:
     """Append the registry of a ``Via``. In an exit reason its text will do, if nothing else can."""
     is_module = isinstance(value, types.ModuleType)
     if out.reason and (out.form is _RELEASED or not is_module):
-        out.items.append(value.__name__ if is_module else shown(value, 200))
+        out.items.append(stable_module(value.__name__) if is_module else shown(value, 200))
     elif is_module:
         out.open_new(tags.MODULE, 1, value)
-        out.items.append(module_name(value.__name__))
+        out.items.append(stable_module(module_name(value.__name__)))
     else:
         raise _unsendable(type_of(value))
 

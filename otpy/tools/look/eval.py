@@ -6,8 +6,8 @@ import socket
 import sys
 from typing import TYPE_CHECKING
 
+from otpy.tools.look.errors import AMISS, WELL, Trouble, unanswered
 from otpy.tools.look.finding import the_node
-from otpy.tools.look.mistakes import AMISS, WELL, Trouble, unanswered
 from otpy.tools.look.output import Output
 from otpy.tools.look.text import clean
 

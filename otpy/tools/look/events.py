@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from otpy.terms.values import is_list
+from otpy.tools.look.errors import AMISS, WELL, Mistake, unanswered
 from otpy.tools.look.finding import Short
-from otpy.tools.look.mistakes import AMISS, WELL, Mistake, unanswered
 from otpy.tools.look.output import Output, complain
 from otpy.tools.look.text import clean, clock, columns, pad
 
@@ -138,7 +138,7 @@ class Following:
 
     def events(self) -> Iterator[Event]:
         """Yield the events, without an end."""
-        from otpy.tools.look.reaching import members
+        from otpy.tools.look.connecting import members
 
         polled_at = time.monotonic()
         while True:

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from otpy.tools.look.mistakes import Mistake, Trouble
+from otpy.tools.look.errors import Mistake, Trouble
 from otpy.tools.look.text import clean, joined
 
 if TYPE_CHECKING:  # the mesh takes long to import, and ``otpy --help`` needs none

@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from operator import add
 from typing import TYPE_CHECKING, Any
 
+from otpy.tools.look.errors import AMISS, WELL, Trouble
 from otpy.tools.look.events import described, places
 from otpy.tools.look.finding import Found, Short, the_process
-from otpy.tools.look.mistakes import AMISS, WELL, Trouble
 from otpy.tools.look.output import BOLD, Output
 from otpy.tools.look.text import (
     UNKNOWN,

@@ -4,8 +4,8 @@ import argparse
 from typing import TYPE_CHECKING, Any
 
 from otpy.inspection.merging import lost, unconnected_pairs, unled
+from otpy.tools.look.errors import AMISS, WELL, unanswered
 from otpy.tools.look.finding import Short
-from otpy.tools.look.mistakes import AMISS, WELL, unanswered
 from otpy.tools.look.output import RED, Output
 from otpy.tools.look.text import UNKNOWN, ago, clean, columns, count, share, size, table, uptime
 

@@ -5,8 +5,8 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from otpy.inspection.merging import disputed, is_amiss, is_led, merged_names, unconnected_pairs
+from otpy.tools.look.errors import AMISS, WELL
 from otpy.tools.look.finding import Short
-from otpy.tools.look.mistakes import AMISS, WELL
 from otpy.tools.look.output import RED, Output
 from otpy.tools.look.text import UNKNOWN, clean, joined, period, table
 

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from otpy.inspection.merging import merged_processes
+from otpy.tools.look.errors import AMISS, WELL, Mistake, unanswered
 from otpy.tools.look.finding import Found, Short, the_node
 from otpy.tools.look.inspect import LABEL_WIDTH, described_process, details
-from otpy.tools.look.mistakes import AMISS, WELL, Mistake, unanswered
 from otpy.tools.look.output import BOLD, DIM, RED, Output
 from otpy.tools.look.text import called, change, clean, count, pad, plural, rate, share, table
 from otpy.tools.look.tree import doing

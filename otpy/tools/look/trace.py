@@ -7,8 +7,8 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 from otpy.tools.look.arguments import whole
+from otpy.tools.look.errors import AMISS, ERRORS, WELL, Mistake
 from otpy.tools.look.finding import Short, the_process
-from otpy.tools.look.mistakes import AMISS, ERRORS, WELL, Mistake
 from otpy.tools.look.output import Output, complain
 from otpy.tools.look.text import clean, clock, duration, pad, plural
 

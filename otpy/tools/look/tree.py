@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from otpy.tools.look.arguments import whole
+from otpy.tools.look.errors import AMISS, WELL, unanswered
 from otpy.tools.look.finding import Short, node_of, the_process
-from otpy.tools.look.mistakes import AMISS, WELL, unanswered
 from otpy.tools.look.output import BOLD, RED, Output
 from otpy.tools.look.text import ago, called, clean, columns, duration, pad, period, plural, rate
 

@@ -2,8 +2,8 @@
 
 import os
 
-from otpy.tools.run.line import Line
 from otpy.tools.run.options import for_node, parse
+from otpy.tools.run.pipe import Line
 from otpy.tools.run.program import Program
 
 __all__ = ["run_command"]

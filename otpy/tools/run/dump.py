@@ -3,9 +3,9 @@
 import os
 from collections.abc import Iterator
 
+from otpy.runtime.frames import frames
 from otpy.runtime.interrupt import shown_stack
 from otpy.runtime.node import Node
-from otpy.runtime.places import frames
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import initial_call, unhandled
 from otpy.runtime.source_lines import OTPY

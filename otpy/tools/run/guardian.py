@@ -21,7 +21,7 @@ import sys
 import time
 from typing import Any
 
-from otpy.tools.run.line import ENDED, LATE, MISUSED, NOT_STARTED, STACKS, STOPS, Line, ignore
+from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, STACKS, STOPS, Line, ignore
 from otpy.tools.run.stacks import places
 from otpy.tools.run.systemd import Notifier
 

@@ -15,7 +15,7 @@ from otpy.inspection.overview import leads
 from otpy.runtime.node import Node
 from otpy.runtime.problems import duration_text
 from otpy.tools.look.text import clean
-from otpy.tools.run.line import Line
+from otpy.tools.run.pipe import Line
 from otpy.tools.run.probe_port import MAX_CONNECTIONS, TEXT, Answer, ProbeServer
 
 LIVENESS_TIMEOUT = 10.0  # seconds without a sign of life of the kernel scheduler until /livez fails
@@ -151,7 +151,7 @@ def serve(address: tuple[str, int], health: Health) -> ProbeServer:
 def _metrics(node: Node | None, accept: str = "") -> Answer:
     """Return the answer of ``/metrics``."""
     try:
-        from otpy.exporters.prometheus import page
+        from otpy.metrics import page
     except ImportError:
         return 501, b"install otpy-actors[prometheus] to serve metrics\n", TEXT
     return 200, *page(node, accept)

@@ -23,22 +23,22 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from otpy.behaviours.supervisor import STRATEGIES
+from otpy.discovery import Dns, Gossip, LocalDirectory, Static
+from otpy.distribution._machines.dialing import MAX_PORT
 from otpy.distribution.cookie import COOKIE_VARIABLES, cookie_of, stored_cookie
 from otpy.distribution.directory import NoDirectory, user_directories
-from otpy.distribution.discovery import Dns, Gossip, LocalDirectory, Static
 from otpy.distribution.start import MeshOptions
-from otpy.machines.discovery import MAX_PORT
 from otpy.runtime.arguments import typed_path
+from otpy.supervisor import STRATEGIES
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import is_node_name
 from otpy.terms.secrets import trimmed, without_any
 from otpy.tools.look.text import clean
 from otpy.tools.parser import BaseParser
-from otpy.tools.run.line import MISUSED
+from otpy.tools.run.pipe import MISUSED
 
 if TYPE_CHECKING:
-    from otpy.distribution.beam_options import Beam
+    from otpy.beam._options import Beam
 
 LOG = logging.getLogger("otpy.run")
 LOOPBACK = "127.0.0.1"

@@ -13,13 +13,12 @@ import threading
 import time
 from typing import Any
 
-from otpy.behaviours import application, supervisor
+from otpy import application, process, supervisor
 from otpy.behaviours._withdrawal import withdraw
 from otpy.cluster.ready import join_cluster
 from otpy.cluster.start import open_node
 from otpy.distribution.directory import NoDirectory
 from otpy.distribution.start import MeshOptions
-from otpy.runtime import process
 from otpy.runtime.logger import ASIDE
 from otpy.runtime.node import Node
 from otpy.runtime.reports import shown_reason
@@ -35,7 +34,8 @@ from otpy.terms.messages import Down, Exit
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL, SHUTDOWN, is_shutdown
 from otpy.terms.texts import text_of
-from otpy.tools.run.causes import (
+from otpy.tools.run.dump import write_dump
+from otpy.tools.run.exit_report import (
     SHOWN_PROCESSES,
     Causes,
     awaited,
@@ -45,11 +45,10 @@ from otpy.tools.run.causes import (
     shown_process,
     user_processes,
 )
-from otpy.tools.run.dump import write_dump
 from otpy.tools.run.health import Health, serve
-from otpy.tools.run.line import ENDED, LATE, MISUSED, NOT_STARTED, Line
 from otpy.tools.run.log_formats import JsonFormatter, TextFormatter, escaped
 from otpy.tools.run.options import Options, level_of, misspelt, node_arguments, unusual_paths
+from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, Line
 from otpy.tools.run.target import NoTarget, find, find_beam, start
 
 OTHERS_TIME = 2.0  # seconds that a child which hangs in its ``init`` leaves the others to stop

@@ -8,15 +8,15 @@ from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
-from otpy.behaviours import application, supervisor
-from otpy.behaviours.application import Application, ApplicationSpec
-from otpy.behaviours.supervisor import Supervisor
+from otpy import application, supervisor
+from otpy.application import Application, ApplicationSpec
+from otpy.supervisor import Supervisor
 from otpy.terms.errors import OtpyError
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
-    from otpy.distribution.beam_options import Beam
+    from otpy.beam._options import Beam
 
 EXPECTED = (
     "expected a list of children, a Supervisor or Application class, or a function without "
@@ -43,7 +43,7 @@ def find(target: str) -> Any:
 
 def find_beam(text: str) -> "Beam":
     """Return the options for BEAM nodes, as ``find`` does a tree. Raises ``NoTarget``."""
-    from otpy.distribution.beam_options import Beam
+    from otpy.beam._options import Beam
 
     module, name = _loaded(text)
     found = _part(module, name)

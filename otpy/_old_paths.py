@@ -1,0 +1,28 @@
+"""The import paths of modules that have moved, for programs and pickles that use them."""
+
+import sys
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+from typing import Any
+
+from otpy.terms.released_names import PRESENT
+
+GONE = ("otpy.bridges", "otpy.exporters", "otpy.machines")  # packages without a successor
+
+
+class OldPaths:
+    """The finder and loader of old paths. otpy itself imports none of them."""
+
+    def find_spec(self: Any, name: str, path: object, target: object = None) -> ModuleSpec | None:
+        return ModuleSpec(name, self, is_package=True) if name in PRESENT or name in GONE else None
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        if module.__name__ in PRESENT:
+            sys.modules[module.__name__] = import_module(PRESENT[module.__name__])
+
+
+sys.meta_path.insert(0, OldPaths())  # first, or the files of a moved package would load twice

@@ -1,0 +1,234 @@
+"""Agent: a process that keeps a state and runs functions on it.
+
+The names and guarantees are those of Elixir's ``Agent``. Where Elixir takes a function, or module,
+function and arguments, these functions take ``fn, *args``. The agent's process calls
+``fn(state, *args)``, at the start ``fn(*args)``, one function after the other. If ``fn`` raises,
+the agent ends and the caller gets ``CallExit``. Functions that wait raise ``WouldBlockLoop`` in a
+coroutine; use ``await aio.agent.get(...)`` there.
+"""
+
+import inspect
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from otpy import gen_server
+from otpy.behaviours._callback_module import FunctionClass
+from otpy.behaviours._internal_server import refuse
+from otpy.behaviours._published import PublishedFunctions
+from otpy.behaviours.child_spec import ChildSpec, of_class
+from otpy.behaviours.results import NoReply, Ok, Reply, Stop
+from otpy.gen_server import GenServer
+from otpy.process import Dest
+from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime.arguments import check_flag, check_function
+from otpy.runtime.logger import logger
+from otpy.runtime.reports import function_name
+from otpy.terms.atom import Atom
+from otpy.terms.errors import BadArgument
+from otpy.terms.names import Global, Via
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import NORMAL
+from otpy.terms.texts import shown
+from otpy.terms.values import is_tuple
+
+LOG = logger("otpy.gen_server")
+T = TypeVar("T")
+Name = str | type | Global | Via | None
+
+
+class Agent(FunctionClass):
+    """Elixir's ``use Agent``: a class whose ``start_link(arg)`` starts an agent as a child.
+
+    Class options as for GenServer: ``restart`` ("permanent" unless given), ``shutdown``, ``id``,
+    ``green``. ``first(arg)`` runs in the agent and returns its first state. ``(Agent, fn)`` is a
+    child whose first state is ``fn()``.
+    """
+
+    @classmethod
+    def first(cls, arg: Any, /) -> Any:
+        """Return the first state; it is ``arg`` unless overridden."""
+        return arg
+
+    @classmethod
+    def start_link(cls, arg: Any, /) -> Pid:
+        """Start the agent without a name; override to give it one."""
+        if cls is Agent:
+            return start_link(arg)
+        return start_link(cls.first, arg, green=cls.green)
+
+    @classmethod
+    def child_spec(cls, arg: Any, /) -> ChildSpec:
+        """Return the child specification for a supervisor."""
+        if cls is Agent:
+            check_function("Agent.child_spec", arg)
+        return of_class(cls, arg)
+
+
+class AgentServer(GenServer[Any]):
+    """The process behind an agent."""
+
+    began: str | None = None
+
+    def initial_call(self) -> str:
+        return self.began or super().initial_call()
+
+    def callback_class(self) -> type:
+        return Agent
+
+    def init(self, arg: tuple[Callable[..., Any], tuple[Any, ...]]) -> Any:
+        fn, args = arg
+        self.began = function_name(fn)
+        return Ok(fn(*args))
+
+    def handle_call(self, request: Any, from_: Any, state: Any) -> Any:
+        match request:
+            case (str("get"), fn, args):
+                return Reply(fn(state, *args))
+            case (str("update"), fn, args):
+                return Reply(None, fn(state, *args))
+            case (str("get_and_update"), fn, args):
+                result = fn(state, *args)
+                if is_tuple(result) and len(result) == 2:
+                    return Reply(*result)
+                return Stop(("bad_return_value", result))
+            case (str("get" | "update" | "get_and_update") as how, asked):
+                return self._of_elixir(how, asked, from_, state)
+            case _:
+                return super().handle_call(request, from_, state)
+
+    def _of_elixir(self, how: str, asked: Any, from_: Any, state: Any) -> Any:
+        """Run a function that Elixir names, or refuse it: the agent goes on."""
+        found = current().node.own(PublishedFunctions).find(asked)
+        if isinstance(found, str):
+            return refuse(from_, (Atom("badarg"), found))
+        fn, args = found
+        result = self.handle_call((how, fn, args), from_, state)
+        return Reply(Atom("ok"), result.state) if how == "update" else result
+
+    def handle_cast(self, request: Any, state: Any) -> Any:
+        match request:
+            case (str("cast"), fn, args):
+                return NoReply(fn(state, *args))
+            case (str("cast"), asked):
+                found = current().node.own(PublishedFunctions).find(asked)
+                if isinstance(found, str):
+                    LOG.error("%r dropped a cast: %s", current().pid, found)
+                    return NoReply()
+                return NoReply(found[0](state, *found[1]))
+            case _:
+                return super().handle_cast(request, state)
+
+
+class GreenAgentServer(AgentServer, green=True):
+    """The process behind a green agent, on the user scheduler."""
+
+
+def request(what: str, fn: Callable[..., Any], args: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Return the request to an agent. Raises ``BadArgument`` unless the agent can call ``fn``."""
+    check_function(f"agent.{what}", fn)
+    if inspect.iscoroutinefunction(fn):
+        raise BadArgument(
+            f"agent.{what}({shown(fn)}): an agent calls its functions and awaits none; expected "
+            "a plain function (an async one can run in an async GenServer)"
+        )
+    return (what, fn, args)
+
+
+def plan(
+    how: str, fn: Callable[..., Any], args: tuple[Any, ...], green: bool
+) -> tuple[type[GenServer[Any]], Any]:
+    """Return the server class behind an agent, and the argument to start it with."""
+    request(how, fn, args)
+    check_flag("green", green)
+    return GreenAgentServer if green else AgentServer, (fn, args)
+
+
+def start_link(
+    fn: Callable[..., Any],
+    *args: Any,
+    name: Name = None,
+    timeout: float | None = None,
+    green: bool = False,
+) -> Pid:
+    """Start an agent whose first state is ``fn(*args)``, linked to the caller.
+
+    With ``green=True`` it runs on the user scheduler, else on a thread of its own. ``name``
+    and ``timeout`` (seconds) as in ``gen_server.start_link``. Raises ``AlreadyStarted``, or
+    ``StartError`` with what ``fn`` raised. ``Agent.start_link``.
+    """
+    current_for_blocking("agent.start_link")
+    module, arg = plan("start_link", fn, args, green)
+    return gen_server.start_link(module, arg, name=name, timeout=timeout)
+
+
+def start(
+    fn: Callable[..., Any],
+    *args: Any,
+    name: Name = None,
+    timeout: float | None = None,
+    green: bool = False,
+) -> Pid:
+    """Start an agent as ``start_link`` does, without a link. ``Agent.start``."""
+    current_for_blocking("agent.start")
+    module, arg = plan("start", fn, args, green)
+    return gen_server.start(module, arg, name=name, timeout=timeout)
+
+
+def get(agent: Dest, fn: Callable[..., T], *args: Any, timeout: float | None = 5.0) -> T:
+    """Return ``fn(state, *args)``.
+
+    ``timeout`` is in seconds, None for ever. Raises ``CallTimeout`` (the agent goes on), or
+    ``CallExit`` with "noproc" or the agent's exit reason, such as an exception of ``fn``.
+    ``Agent.get``.
+    """
+    current_for_blocking("agent.get")
+    result: T = gen_server.call(agent, request("get", fn, args), timeout)
+    return result
+
+
+def update(agent: Dest, fn: Callable[..., Any], *args: Any, timeout: float | None = 5.0) -> None:
+    """Set the state to ``fn(state, *args)``. Raises as ``get``. ``Agent.update``."""
+    current_for_blocking("agent.update")
+    gen_server.call(agent, request("update", fn, args), timeout)
+
+
+def get_and_update(
+    agent: Dest, fn: Callable[..., tuple[T, Any]], *args: Any, timeout: float | None = 5.0
+) -> T:
+    """Call ``fn(state, *args)``, which returns ``(result, new state)``, and return the result.
+
+    Raises as ``get``; another value ends the agent with ("bad_return_value", value).
+    ``Agent.get_and_update``.
+    """
+    current_for_blocking("agent.get_and_update")
+    result: T = gen_server.call(agent, request("get_and_update", fn, args), timeout)
+    return result
+
+
+def cast(agent: Dest, fn: Callable[..., Any], *args: Any) -> None:
+    """Update the state without waiting; a missing agent is not an error. ``Agent.cast``."""
+    gen_server.cast(agent, request("cast", fn, args))
+
+
+def stop(agent: Dest, reason: Any = NORMAL, timeout: float | None = None) -> None:
+    """End an agent and wait for its end. Raises as ``gen_server.stop``. ``Agent.stop``."""
+    current_for_blocking("agent.stop")
+    gen_server.stop(agent, reason, timeout)
+
+
+def child_spec(arg: Callable[[], Any]) -> ChildSpec:
+    """Return the child specification that ``(Agent, fn)`` stands for. ``Agent.child_spec``."""
+    return Agent.child_spec(arg)
+
+
+__all__ = [
+    "Agent",
+    "cast",
+    "child_spec",
+    "get",
+    "get_and_update",
+    "start",
+    "start_link",
+    "stop",
+    "update",
+]

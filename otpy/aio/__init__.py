@@ -1,0 +1,28 @@
+"""The functions of otpy that wait, for coroutines: put ``await aio.`` in front.
+
+``await aio.gen_server.call(...)`` is ``gen_server.call(...)``, ``await aio.cluster_ready(...)`` is
+``cluster_ready(...)``. The functions of ``gen_server``, ``process`` and ``node`` also have short
+names: ``await aio.call(...)``. Functions that do not wait are used as they are.
+
+They work in async processes and in any other task. A task without a process gets one for the
+length of the call: on ``node=`` if given, else on the node of the surrounding process, task or
+event loop, else on the default node. A link, a monitor, a send or ``self_pid()`` makes the task a
+process until it ends. ``async with aio.attached()`` makes it one for a block.
+"""
+
+from typing import Any
+
+from otpy.aio._modules import MADE_LATER, NAMES, make
+
+__all__ = [*NAMES]  # pyright: ignore[reportUnsupportedDunderAll]  # type checkers read the stub
+
+for _name, _path in NAMES.items():
+    if _name not in MADE_LATER:
+        _module = _path.rpartition(".")[0]
+        globals()[_name] = getattr(globals()[_module], _name) if _module else make(_name)
+
+
+def __getattr__(name: str) -> Any:
+    if name not in MADE_LATER:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return globals().setdefault(name, make(name))

@@ -1,0 +1,199 @@
+"""The functions of ``aio`` that are more than a wrapper.
+
+``call`` and ``receive`` are called most. They avoid the greenlet of ``run_sync``, which would
+double the cost of a ``receive``. ``_types.pyi`` has the overloads.
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, NoReturn, TypeVar
+
+from otpy import gen_server, gen_statem, task
+from otpy.aio._run import own_process, persistent_process, process, receiver
+from otpy.behaviours._start import entered, entered_server
+from otpy.behaviours.results import UNSET
+from otpy.gen_server import GenServer, call_exit
+from otpy.gen_statem import Actions, GenStatem, Ok
+from otpy.gen_statem._loop import StatemLoop
+from otpy.process import Dest, no_message, scan
+from otpy.runtime._default import check_node
+from otpy.runtime.arguments import (
+    LONGEST_WAIT,
+    check_function,
+    check_number,
+    check_timeout,
+    check_wanted,
+)
+from otpy.runtime.node import Node
+from otpy.runtime.process_state import ANY, NO_REPLY, REPLY, Call, From
+from otpy.runtime.tasks import TaskProcess, await_step, run_sync
+from otpy.runtime.threads import LockedProcess, put_from
+from otpy.runtime.traces import TRACING
+from otpy.task import Task
+from otpy.terms.errors import BadArgument, CallExit, CallTimeout, WouldBlockLoop
+from otpy.terms.pid import Pid
+
+S = TypeVar("S")
+D = TypeVar("D")
+T = TypeVar("T")
+
+
+async def call(
+    server: Dest, request: Any, timeout: float | None = 5.0, *, node: Node | None = None
+) -> Any:
+    """Do as ``gen_server.call``. Raises ``CallTimeout`` or ``CallExit``."""
+    if timeout != 5.0:
+        check_timeout(timeout)
+    me = own_process()
+    if me is None or node is not None:
+        async with process(node):  # the task is a process now
+            return await call(server, request, timeout)
+    if TRACING.tracer is not None:
+        return await run_sync(gen_server.call, server, request, timeout)
+    try:
+        dest = server if type(server) is Pid else gen_server.resolve(me, server, request, timeout)
+    except WouldBlockLoop:  # the registry of a ``Via`` name waits for its answer
+        dest = await run_sync(gen_server.resolve, me, server, request, timeout)
+    here = me.node
+    target = here.procs.get(dest)  # type: ignore[arg-type]  # an At is simply not found
+    if target is me:
+        raise call_exit("calling_self", server, request, timeout)
+    if isinstance(target, LockedProcess):  # as ``ask``, in less time
+        tag = me.call_tag = next(here.numbers)
+        me.reply, me.call_to = NO_REPLY, (tag, dest)
+        if not put_from(me, target, Call(From(me.pid, tag, target.pid), request)):
+            me.call_tag = 0
+            raise call_exit("noproc", server, request, timeout)
+    else:
+        tag = me.ask(dest, "call", request)
+    deadline = None if timeout is None else here.clock.now() + timeout
+    try:
+        while me.reply is None:
+            await me.wait(REPLY, deadline)
+            if me.reply is None and deadline is not None and here.clock.now() >= deadline:
+                gen_server.give_up(me, dest, tag)
+                break
+    except asyncio.CancelledError:
+        gen_server.interrupted(me, dest, tag)
+        raise
+    reply, me.reply = me.reply, None
+    if reply is None:
+        raise gen_server.timed_out(me, dest, server, request, timeout)
+    ok, value = reply
+    if ok:
+        return value
+    raise call_exit(value, server, request, timeout)
+
+
+async def receive(
+    *types: type, where: Callable[[Any], bool] | None = None, timeout: float | None = None
+) -> Any:
+    """Do as ``process.receive``, for messages to ``self_pid()``. Raises ``ReceiveTimeout``.
+
+    Raises ``BadArgument`` for a bad ``types`` or ``where``, and in a task that is not a process
+    itself, even if it acts for the process that started it. ``async with aio.attached()`` makes
+    the task a process.
+    """
+    check_wanted(types, where)
+    check_timeout(timeout)
+    me = receiver()
+    now = me.node.clock.now
+    deadline = None if timeout is None else now() + timeout
+    seen = 0
+    waited = False
+    while True:
+        found, item, seen = scan(me, seen, types, where)
+        if found:
+            return item
+        if deadline is not None and now() >= deadline:
+            if not waited:
+                await run_sync(me.yield_now)
+            raise no_message(types, timeout)
+        await me.wait(ANY, deadline, seen)
+        waited = True
+
+
+async def call_statem(
+    server: Dest, request: Any, timeout: float | None = None, *, node: Node | None = None
+) -> Any:
+    """Do as ``gen_statem.call``. Raises ``CallTimeout`` or ``CallExit``."""
+    try:
+        return await call(server, request, timeout, node=node)
+    except CallTimeout:
+        what = gen_statem.called("call", server, request, timeout)
+        raise CallTimeout("timeout", what) from None
+    except CallExit as ended:
+        what = gen_statem.called("call", server, request, timeout)
+        raise CallExit(ended.reason, what) from None
+
+
+def async_(
+    fn: Callable[..., Any], *args: Any, green: bool = False, node: Node | None = None
+) -> Task[Any]:
+    """Start ``fn(*args)`` as a task of this coroutine's process. ``await_`` returns its result."""
+    check_function("task.async_", fn)
+    persistent_process(node)
+    return task.async_(fn, *args, green=green)
+
+
+def completed(result: T, *, node: Node | None = None) -> Task[T]:
+    """Return a task that has this result and no process."""
+    persistent_process(node)
+    return task.completed(result)
+
+
+async def wait_for_node(node: Node, /, timeout: float | None = None) -> Any:
+    """Do as ``node.wait(timeout)``. It takes no thread, because that could not be cancelled."""
+    check_node("Node.wait", node)
+    if timeout is not None:
+        check_number("wait", timeout)
+        timeout = min(timeout, LONGEST_WAIT)
+    loop, stopped = asyncio.get_running_loop(), asyncio.Event()
+
+    def wake() -> None:
+        with suppress(RuntimeError):  # the loop is closed, so no task waits any more
+            loop.call_soon_threadsafe(stopped.set)
+
+    with node.stopping.waking(wake), suppress(TimeoutError):
+        async with asyncio.timeout(timeout):
+            await stopped.wait()
+    return node.wait(0)
+
+
+async def enter_loop(
+    module: type[GenServer[Any]],
+    state: Any,
+    *,
+    name: Any = None,
+    timeout: float | None = None,
+    continue_: Any = UNSET,
+) -> NoReturn:
+    """Do as ``gen_server.enter_loop``, in a process whose body is a coroutine."""
+    me = _entering()
+    loop = entered_server(me, module, state, name, timeout)
+    if continue_ is not UNSET:
+        await await_step(loop.go_on, continue_)
+    await me.serve_async(loop)
+    me.raise_dead()
+
+
+async def enter_statem_loop(
+    module: type[GenStatem[S, D]], state: S, data: D, *, name: Any = None, actions: Actions = ()
+) -> NoReturn:
+    """Do as ``gen_statem.enter_loop``, in a process whose body is a coroutine."""
+    me = _entering()
+    gen_statem.check_module(module)
+    loop = entered(me, StatemLoop, module, name)
+    loop.is_async = True  # a later callback module may have coroutines
+    await await_step(loop.enter, Ok(state, data, actions))
+    await me.serve_async(loop)
+    me.raise_dead()
+
+
+def _entering() -> TaskProcess:
+    """Return the process that enters a loop. Raises ``BadArgument`` in a task that is not one."""
+    me = own_process()
+    if me is None:
+        raise BadArgument("enter_loop: this task is not a process; start one with process.spawn")
+    return me

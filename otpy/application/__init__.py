@@ -1,0 +1,444 @@
+"""Applications: parts of a system that start and stop as a whole. Elixir's ``Application``.
+
+An application has a specification (``ApplicationSpec``): what it needs, its environment, and the
+``Application`` class that starts its tree. The specification is given in code, with
+``load(spec)``, or found by name: in ``[tool.otpy.applications.NAME]`` of a ``pyproject.toml``
+or among the entry points of the group "otpy.applications".
+
+Each node has its own loaded applications, environments and running applications. Functions that
+read them send no message. Functions that start or stop an application call the process
+"application_controller"; in a coroutine they raise ``WouldBlockLoop``. A refused request raises
+``ApplicationError``, whose ``reason`` is OTP's. Before a node stops, it stops its applications in
+the reverse order of their start.
+"""
+
+import inspect
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from types import ModuleType
+from typing import Any, Literal, NamedTuple
+
+from otpy import gen_server
+from otpy.application._controller import LOG, TYPES, controller, shown_end
+from otpy.application._machine import Circular, Missing, Needs, start_order
+from otpy.application._spec import (
+    KEYS,
+    Application,
+    ApplicationSpec,
+    Tables,
+    check_env,
+    check_name,
+    checked,
+    find,
+    is_sequence,
+    place,
+    tables,
+)
+from otpy.runtime._current import current_for_blocking, ends_caller
+from otpy.runtime.arguments import check_flag, check_timeout
+from otpy.runtime.reports import reason_of
+from otpy.terms.errors import ApplicationError, BadArgument
+from otpy.terms.texts import shown
+from otpy.terms.values import is_mapping, is_tuple, same
+
+Type = Literal["temporary", "transient", "permanent"]
+
+
+class ApplicationInfo(NamedTuple):
+    """A row of ``loaded_applications`` and ``started_applications``."""
+
+    name: str
+    description: str
+    vsn: str
+
+
+# Loading.
+
+
+def load(app: str | ApplicationSpec, *, path: str | Path | None = None) -> None:
+    """Load an application and those it includes: set their environments, but start nothing.
+
+    ``path``: a TOML file, or a directory, which stands for the nearest ``pyproject.toml`` from
+    there upwards. This file is searched first, also by later loads on this node. Raises
+    ``ApplicationError``: ("already_loaded", name), ("no such application", name); and
+    ``BadArgument`` for an invalid specification. ``Application.load/1``.
+    """
+    ours = tables()
+    if path is not None:
+        file = place(path)
+        with ours.lock:
+            ours.places = [file, *(one for one in ours.places if one != file)]
+    if isinstance(app, ApplicationSpec):
+        spec = checked(app)
+    elif check_name(app) in ours.loaded:
+        raise ApplicationError(
+            ("already_loaded", app), f"application {shown(app)} is loaded already"
+        )
+    else:
+        spec = find(app, ours.places)
+    included = [
+        find(name, ours.places) for name in spec.included_applications if name not in ours.loaded
+    ]
+    ours.load(spec)
+    for one in included:
+        _loaded(one.name, one)
+
+
+def ensure_loaded(app: str) -> None:
+    """Load an application unless it is loaded. ``Application.ensure_loaded/1``."""
+    _loaded(check_name(app), app)
+
+
+def _loaded(name: str, app: str | ApplicationSpec) -> None:
+    if name in tables().loaded:
+        return
+    try:
+        load(app)
+    except ApplicationError as failed:
+        if failed.reason != ("already_loaded", name):  # by another process meanwhile
+            raise
+
+
+def unload(app: str) -> None:
+    """Unload an application, its environment and those it includes. ``Application.unload/1``.
+
+    Raises ``ApplicationError``: ("not_loaded", name), ("running", name).
+    """
+    tables().unload(check_name(app))
+
+
+# Starting and stopping.
+
+
+def start(app: str, type: Type = "temporary") -> None:
+    """Load and start an application; return when its ``start`` and start phases have finished.
+
+    ``type`` decides what happens when the application ends by itself or fails to start:
+    "temporary", only a report; "permanent", the node stops; "transient", the node stops unless the
+    reason is "normal". Raises ``ApplicationError``: ("not_started", dependency),
+    ("not_running", dependency), ("already_started", name), ("no such application", name),
+    ``(why, (cls, "start", (type, args)))`` or ("bad_return", ...). ``Application.start/2``.
+    """
+    _check_type(type)
+    current_for_blocking("application.start")
+    _loaded(check_name(app), app)
+    _ask(app, "did not start", "start", app, type)
+
+
+def ensure_started(app: str, type: Type = "temporary") -> None:
+    """Start an application unless it runs. ``Application.ensure_started/2``."""
+    _check_type(type)
+    current_for_blocking("application.ensure_started")
+    _ensure(check_name(app), type)
+
+
+def _ensure(app: str, type: Type) -> bool:
+    """Start an application unless it runs; return whether this call started it."""
+    try:
+        start(app, type)
+    except ApplicationError as failed:
+        if failed.reason != ("already_started", app):
+            raise
+        return False
+    return True
+
+
+def ensure_all_started(
+    app: str | list[str] | tuple[str, ...], type: Type = "temporary"
+) -> list[str]:
+    """Start applications, each after those it needs; return the names that this call started.
+
+    If an application does not start, those that this call started are stopped again and
+    ``ApplicationError((name, why))`` is raised. ``Application.ensure_all_started/2``.
+    """
+    _check_type(type)
+    current_for_blocking("application.ensure_all_started")
+    wanted = list(app) if isinstance(app, (list, tuple)) else [app]
+    order = _order([check_name(name) for name in wanted])
+    done: list[str] = []
+    for name in order:
+        try:
+            if _ensure(name, type):
+                done.append(name)
+        except ApplicationError as failed:
+            for started in reversed(done):
+                _stop_again(started)
+            raise ApplicationError((name, failed.reason), str(failed)) from failed
+    return done
+
+
+def _stop_again(app: str) -> None:
+    try:
+        stop(app)
+    except ApplicationError as gone:
+        LOG.info("application %s had ended before it was stopped again: %s", app, gone)
+
+
+def _order(wanted: list[str]) -> tuple[str, ...]:
+    """Load the applications and all that they need; return the order in which to start them."""
+    ours = tables()
+    known: dict[str, Needs] = {}
+    waiting = [(name, True) for name in wanted]
+    while waiting:
+        name, needed = waiting.pop()
+        if name in known:
+            continue
+        try:
+            _loaded(name, name)
+        except ApplicationError as failed:
+            if failed.reason != ("no such application", name):
+                raise
+            if needed:
+                raise ApplicationError((name, failed.reason), str(failed)) from failed
+            continue
+        spec = ours.loaded[name]
+        known[name] = Needs(spec.applications, spec.optional_applications)
+        waiting += [(one, one not in spec.optional_applications) for one in spec.applications]
+    match start_order(wanted, known):
+        case Circular(path):
+            shown = " needs ".join(path)
+            raise ApplicationError((path[0], ("circular_dependency", path)), f"circular: {shown}")
+        case Missing(name, _):
+            raise ApplicationError((name, ("no such application", name)))
+        case order:
+            return order
+
+
+def stop(app: str, timeout: float | None = None) -> None:
+    """Stop an application: ``prep_stop``, its tree, ``stop``; return when it has ended.
+
+    After ``timeout`` seconds, if given, its remaining processes are killed. Raises
+    ``ApplicationError(("not_started", name))``. ``Application.stop/1``.
+    """
+    check_name(app)
+    check_timeout(timeout)
+    current_for_blocking("application.stop")
+    _ask(app, "was not stopped", "stop", app, timeout)
+
+
+def _check_type(type: object) -> None:
+    if type not in TYPES:
+        raise BadArgument(f"type={shown(type)}; expected one of {', '.join(TYPES)}")
+
+
+def _ask(app: str, what: str, *request: Any) -> None:
+    ok, why = gen_server.call(controller(), request, timeout=None)
+    if not ok:
+        raise ApplicationError(why, f"application {shown(app)} {what}: {shown_end(why)}")
+
+
+# The environment.
+
+
+def get_env(app: str, key: str, default: Any = None) -> Any:
+    """Return a value of the environment, or ``default``. ``Application.get_env/3``."""
+    return tables().env.get(check_name(app), {}).get(_check_key(key), default)
+
+
+def fetch_env(app: str, key: str) -> tuple[Literal["ok"], Any] | Literal["error"]:
+    """Return ``("ok", value)``, or "error" if there is no value. ``Application.fetch_env/2``."""
+    values = tables().env.get(check_name(app), {})
+    return ("ok", values[key]) if _check_key(key) in values else "error"
+
+
+def fetch_env_(app: str, key: str) -> Any:
+    """Return a value of the environment. Raises ``BadArgument`` if there is none.
+
+    ``Application.fetch_env!/2``.
+    """
+    match fetch_env(app, key):
+        case ("ok", value):
+            return value
+        case _:
+            ours = tables()
+            prefix = (
+                f"could not fetch application environment {shown(key)} for application {shown(app)}"
+            )
+            if app in ours.loaded or ours.env.get(app):
+                raise BadArgument(f"{prefix} because configuration at {shown(key)} was not set")
+            raise BadArgument(f"{prefix} because the application was not loaded nor configured")
+
+
+def get_all_env(app: str) -> dict[str, Any]:
+    """Return a copy of the environment; empty if there is none. ``Application.get_all_env/1``."""
+    return dict(tables().env.get(check_name(app), {}))
+
+
+def put_env(app: str, key: str, value: Any, *, persistent: bool = False) -> None:
+    """Set a value. ``Application.put_env/4``.
+
+    When the application is loaded, its specification replaces values that were set before, except
+    ``persistent`` ones. Those also survive ``unload``.
+    """
+    check_flag("persistent", persistent)
+    tables().put({check_name(app): {_check_key(key): value}}, persistent)
+
+
+def put_all_env(
+    config: Mapping[str, Any] | Sequence[tuple[str, Any]], *, persistent: bool = False
+) -> None:
+    """Set many values: ``{app: {key: value}}``, or pairs. ``Application.put_all_env/2``.
+
+    If any part of ``config`` is invalid, it raises ``BadArgument`` and sets nothing.
+    """
+    check_flag("persistent", persistent)
+    tables().put(_config(config), persistent)
+
+
+def _config(config: object) -> dict[str, dict[str, Any]]:
+    if not (is_mapping(config) or is_sequence(config)):
+        raise BadArgument(f"configuration {shown(config)}; expected a dict of dicts, or pairs")
+    pairs = list(config.items()) if is_mapping(config) else config
+    made: dict[str, dict[str, Any]] = {}
+    for pair in pairs:
+        if not (is_tuple(pair) and len(pair) == 2):
+            raise BadArgument(f"configuration {shown(pair)}; expected (application, parameters)")
+        name, values = pair
+        if check_name(name) in made:
+            raise BadArgument(f"duplicate application config: {name}")
+        made[name] = check_env(name, values)
+    return made
+
+
+def delete_env(app: str, key: str, *, persistent: bool = False) -> None:
+    """Delete a value, with ``persistent`` also a persistent one. ``Application.delete_env/3``."""
+    check_flag("persistent", persistent)
+    tables().delete(check_name(app), _check_key(key), persistent)
+
+
+def _check_key(key: object) -> str:
+    if not isinstance(key, str):
+        raise BadArgument(f"key={shown(key)}; expected a str")
+    return key
+
+
+def prep_config_change() -> dict[str, dict[str, Any]]:
+    """Return the environments of the running applications, for a later ``config_change``.
+
+    ``application_controller:prep_config_change/0``.
+    """
+    ours = tables()
+    return {name: dict(ours.env.get(name, {})) for name in list(ours.running)}
+
+
+def config_change(before: dict[str, dict[str, Any]]) -> None:
+    """Notify running applications of changes in their environments since ``prep_config_change``.
+
+    For each application whose environment differs, this process calls its
+    ``config_change(changed, new, removed)``. If any of these raise, then after the last one
+    ``ApplicationError([("config_change", name, why), ...])`` is raised.
+    ``application_controller:config_change/1``.
+    """
+    ours = tables()
+    failed: list[tuple[str, str, Any]] = []
+    for name in list(ours.running):
+        spec = ours.loaded.get(name)
+        old, now = before.get(name, {}), get_all_env(name)
+        if spec is None or spec.mod is None or same(old, now):
+            continue
+        changed = {
+            key: value for key, value in now.items() if key in old and not same(old[key], value)
+        }
+        new = {key: value for key, value in now.items() if key not in old}
+        removed = [key for key in old if key not in now]
+        try:
+            spec.mod[0]().config_change(changed, new, removed)
+        except BaseException as error:  # the other applications must be notified, too
+            if ends_caller(error):
+                raise
+            LOG.exception("config_change of application %s raised", name)
+            failed.append(("config_change", name, reason_of(error)))
+    if failed:
+        raise ApplicationError(failed)
+
+
+# Information about applications.
+
+
+def spec(app: str, key: str | None = None) -> Any:
+    """Return an application's ``ApplicationSpec``, or one key of it; None if it is not loaded.
+
+    Raises ``BadArgument`` for a key that no specification has. ``Application.spec/1,2``.
+    """
+    if key is not None and key not in KEYS:
+        raise BadArgument(
+            f"a specification has no key {shown(key)}; expected one of {', '.join(KEYS)}"
+        )
+    found = tables().loaded.get(check_name(app))
+    return found if found is None or key is None else getattr(found, key)
+
+
+def get_key(app: str, key: str) -> Any:
+    """Return a key of an application's specification, as ``spec``: ``application:get_key/2``."""
+    return spec(app, key)
+
+
+def get_application(module: str | ModuleType | type | Callable[..., Any]) -> str | None:
+    """Return the loaded application that a module, class or function belongs to, or None.
+
+    An application consists of its ``modules`` and the module of its callback class.
+    ``Application.get_application/1``.
+    """
+    if isinstance(module, str):
+        name = module
+    elif inspect.ismodule(module):
+        name = module.__name__
+    elif isinstance(module, type) or callable(module):
+        name = module.__module__
+    else:
+        raise BadArgument(f"get_application({shown(module)}): expected a module, or its name")
+    for found in list(tables().loaded.values()):
+        if name in found.modules or (found.mod and found.mod[0].__module__ == name):
+            return found.name
+    return None
+
+
+def _rows(ours: Tables, names: list[str]) -> list[ApplicationInfo]:
+    specs = [ours.loaded[name] for name in reversed(names) if name in ours.loaded]
+    return [ApplicationInfo(one.name, one.description, one.vsn) for one in specs]
+
+
+def loaded_applications() -> list[ApplicationInfo]:
+    """Return a row for each loaded application, the latest first."""
+    ours = tables()
+    return _rows(ours, list(ours.loaded))
+
+
+def started_applications() -> list[ApplicationInfo]:
+    """Return a row for each running application, the latest first."""
+    ours = tables()
+    return _rows(ours, list(ours.running))
+
+
+def which_applications() -> list[ApplicationInfo]:
+    """Return ``started_applications()``; this is Erlang's name for it."""
+    return started_applications()
+
+
+__all__ = [
+    "Application",
+    "ApplicationInfo",
+    "ApplicationSpec",
+    "config_change",
+    "delete_env",
+    "ensure_all_started",
+    "ensure_loaded",
+    "ensure_started",
+    "fetch_env",
+    "fetch_env_",
+    "get_all_env",
+    "get_application",
+    "get_env",
+    "get_key",
+    "load",
+    "loaded_applications",
+    "prep_config_change",
+    "put_all_env",
+    "put_env",
+    "spec",
+    "start",
+    "started_applications",
+    "stop",
+    "unload",
+    "which_applications",
+]

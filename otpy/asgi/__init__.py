@@ -1,0 +1,530 @@
+"""A supervision tree that belongs to an ASGI application.
+
+The tree starts before the first request. It stops after the last one, the latest child first,
+within a time limit. Starlette and FastAPI take it as their lifespan::
+
+    app = FastAPI(lifespan=asgi.lifespan([(Counter, 0)], strategy="one_for_one"))
+
+    @app.get("/next")
+    async def next_number() -> int:
+        return await aio.call(Counter, "next")
+
+Any other ASGI application is wrapped: ``app = asgi.Lifespan(app, [...])``. Servers end the
+lifespan on SIGTERM and SIGINT.
+
+``node="web"`` makes each worker process of the server a node of one cluster. There a child with a
+``Global`` name runs once, and not once in every worker::
+
+    app = FastAPI(lifespan=asgi.lifespan([(Job, 0)], strategy="one_for_one", node="web"))
+
+The node's async processes run on the server's event loop. It is the default node during the
+lifespan, so handlers find its names. If the task is a process already, as in a test with the
+``node`` fixture, the tree runs on the node of that process.
+"""
+
+import asyncio
+import signal
+import sys
+import threading
+import time
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Generator,
+    MutableMapping,
+)
+from contextlib import (
+    AbstractAsyncContextManager,
+    asynccontextmanager,
+    closing,
+    contextmanager,
+    suppress,
+)
+from contextvars import ContextVar
+from functools import partial
+from pathlib import Path
+from typing import Any, Unpack
+
+from otpy import process
+from otpy import supervisor as plain
+from otpy.aio import _run, receive, supervisor
+from otpy.asgi._server_exit import ServerExit
+from otpy.asgi._successors import Successors
+from otpy.asgi._worker_node import Starter, worker_node
+from otpy.behaviours._withdrawal import withdraw
+from otpy.inspection.overview import why_gave_up
+from otpy.runtime._current import TASK_PROCESS, current_in_task
+from otpy.runtime._default import check_node, default_or_none, set_default_node
+from otpy.runtime.arguments import check_function, check_seconds
+from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
+from otpy.runtime.problems import FIRST_REPEAT, LONGEST_REPEAT
+from otpy.runtime.reports import shown_reason
+from otpy.terms.errors import (
+    BadArgument,
+    CallTimeout,
+    ProcessExit,
+)
+from otpy.terms.messages import Exit
+from otpy.terms.names import Global, Via
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import KILL, SHUTDOWN
+from otpy.terms.texts import shown, text_of
+
+LOG = logger("otpy.asgi")
+LEAST_STEP_TIME = 0.1  # seconds for each later step when earlier ones have used up the time
+TAKEOVER_PAUSE = 0.3  # seconds in which the signal that stops all workers reaches the last one
+SUCCESSOR_SHARE = 0.5  # of the time to stop, for the wait for a worker that is starting
+# For ``on_end``: why the tree gave up. Its exit reason is only "shutdown".
+_CAUSE: ContextVar[str | None] = ContextVar("otpy_asgi_cause", default=None)
+_EXIT: ContextVar[ServerExit | None] = ContextVar("otpy_asgi_exit", default=None)
+Message = MutableMapping[str, Any]
+Receive = Callable[[], Awaitable[Message]]
+Send = Callable[[Message], Awaitable[None]]
+App = Callable[[MutableMapping[str, Any], Receive, Send], Awaitable[None]]
+Children = list[Any] | tuple[Any, ...] | type[plain.Supervisor]
+
+
+def end_server(reason: Any) -> None:
+    """Stop the server gracefully, with exit code 1: the default ``on_end``.
+
+    A server that has several workers replaces this one, or stops.
+    """
+    cause = _CAUSE.get() or shown_reason(reason)
+    LOG.critical("the supervision tree ended: %s; the server stops", cause)
+    (_EXIT.get() or ServerExit()).begin()
+
+
+class Flags(plain.FlagOptions, total=False):
+    """The keywords of ``supervisor.start_link``."""
+
+    name: str | type | Global | Via | None
+    green: bool
+
+
+class Options(Flags, total=False):
+    """The options of ``running``, by keyword."""
+
+    node: Node | str | Starter | None
+    shutdown: float
+    on_end: Callable[[Any], None]
+
+
+def running(
+    children: Children,
+    arg: Any = None,
+    *,
+    node: Node | str | Starter | None = None,
+    shutdown: float = 10.0,
+    on_end: Callable[[Any], None] = end_server,
+    **flags: Unpack[Flags],
+) -> AbstractAsyncContextManager[Node]:
+    """Run a tree for the length of an ``async with`` block, which gets the tree's node.
+
+    ``children``, ``arg`` and ``flags`` are those of ``supervisor.start_link``.
+
+    ``node`` is one of these. The block runs as a process of that node; afterwards the task is what
+    it was before.
+
+    - A str, such as "web": a new node in the cluster of all worker processes that this user runs on
+      this machine. ``worker_node("web")`` is the same, and has options for several hosts.
+    - A function that starts a node. It runs on a thread, and the node stops after the tree.
+    - A node of yours, which runs on afterwards. It may be in a cluster.
+    - None: the node of the process that the task is, or acts for, or else a new node of its own.
+
+    ``shutdown`` is the time in seconds in which everything must stop: first the application that
+    ``Lifespan`` wraps, then the tree and the node. A child that takes longer is killed. If its code
+    runs on even so, that is logged.
+
+    ``on_end(reason)`` is called when the tree ends by itself. By default the server stops and
+    exits with a failure, as an OTP node does when a permanent application ends.
+
+    Raises ``BadArgument``; entering the block raises what ``supervisor.start_link`` raises.
+    """
+    tree = _Tree(children, arg, node=node, shutdown=shutdown, on_end=on_end, **flags)
+    return tree.running(_Budget(shutdown))
+
+
+class _Budget:
+    """The time in which everything together must stop."""
+
+    def __init__(self, seconds: float) -> None:
+        self.seconds = seconds
+        self._until: float | None = None
+
+    def left(self) -> float:
+        """Return the seconds that are left; the time starts to run with the first call."""
+        now = time.monotonic()
+        if self._until is None:
+            self._until = now + self.seconds
+        return max(0.0, self._until - now)
+
+
+class _Tree:
+    """The checked options of a tree, which ``running`` starts."""
+
+    def __init__(
+        self,
+        children: Children,
+        arg: Any = None,
+        *,
+        node: Node | str | Starter | None = None,
+        shutdown: float = 10.0,
+        on_end: Callable[[Any], None] = end_server,
+        **flags: Unpack[Flags],
+    ) -> None:
+        check_seconds("shutdown", shutdown)
+        check_function("on_end", on_end)
+        starter: Starter | None = None
+        if isinstance(node, str):
+            node = worker_node(node)
+        if callable(node):
+            starter, node = node, None
+        elif node is not None:
+            check_node("asgi", node)
+        unknown = sorted(set(flags) - Flags.__annotations__.keys())
+        if unknown:
+            *most, last = Options.__annotations__
+            raise BadArgument(
+                f"asgi: the option {shown(unknown[0])}; expected {', '.join(most)} or {last}"
+            )
+        self.node = node
+        self.starter = starter
+        self.shutdown = shutdown
+        self.on_end = on_end
+        self._start: Callable[[Node], Awaitable[Pid]] = lambda running: supervisor.start_link(
+            children, arg, node=running, **flags
+        )
+
+    @asynccontextmanager
+    async def running(self, budget: _Budget) -> AsyncGenerator[Node, None]:
+        """Run the tree while the block runs."""
+        near = self.node
+        if self.starter is not None:
+            node = await _started(self.starter)
+        else:
+            near = _node_here() if near is None else near
+            node = Node() if near is None else near
+        node.start()
+        outer, default = node.outer_loop, default_or_none()
+        node.outer_loop = outer or asyncio.get_running_loop()
+        set_default_node(node)
+        exit_ = ServerExit()
+        try:
+            async with _process_of(node):
+                begun: asyncio.Future[Pid] = asyncio.get_running_loop().create_future()
+                begin = partial(self._start, node)
+                keeper = asyncio.create_task(_keep(node, begin, begun, self.on_end, exit_))
+                try:
+                    top_supervisor = await begun
+                    try:
+                        async with _handing_over(node, top_supervisor, budget):
+                            yield node
+                    finally:
+                        keeper.cancel()
+                        await _stop(node, top_supervisor, budget)
+                finally:
+                    keeper.cancel()
+                    await asyncio.wait({keeper}, timeout=LEAST_STEP_TIME)
+        finally:
+            _restore_default(node, default)
+            if near is None:
+                await _stop_node(node, max(LEAST_STEP_TIME, budget.left()))
+            else:
+                node.outer_loop = outer  # the node may outlive this loop
+            exit_.tree_stopped()
+
+
+async def _started(starter: Starter) -> Node:
+    """Return the node that ``starter`` starts. Stop it if the task is cancelled meanwhile."""
+    starting = asyncio.ensure_future(asyncio.to_thread(starter))
+    try:
+        return await asyncio.shield(starting)
+    except asyncio.CancelledError:
+        with suppress(Exception):  # a start that fails leaves no node
+            await _stop_node(await starting, LEAST_STEP_TIME)
+        raise
+
+
+async def _stop_node(node: Node, seconds: float) -> None:
+    # On another thread, because async processes need this one to end.
+    orphans = await asyncio.get_running_loop().run_in_executor(None, node.stop, seconds)
+    if orphans:
+        LOG.warning("bodies that run on after the node's end: %s", orphans)
+
+
+def _node_here() -> Node | None:
+    """Return the node of the current process; None without one, or if otpy made it implicitly."""
+    me = current_in_task()
+    return None if me is None or getattr(me, "implicit", False) else me.node
+
+
+@asynccontextmanager
+async def _process_of(node: Node) -> AsyncGenerator[None, None]:
+    """Make the task a process of ``node`` while the block runs, even if it is one elsewhere."""
+    me = TASK_PROCESS.get()
+    if me is not None and me.node is node and me.alive:
+        async with _run.process(node):
+            yield
+        return
+    token = TASK_PROCESS.set(None)
+    try:
+        async with _run.process(node):
+            yield
+    finally:
+        TASK_PROCESS.reset(token)
+
+
+@asynccontextmanager
+async def _handing_over(
+    node: Node, top_supervisor: Pid, budget: _Budget
+) -> AsyncGenerator[None, None]:
+    """Hand the names of the cluster over to workers that stay or come, and take over none.
+
+    The signal that stops a server reaches all its workers. Each first finishes its requests, and
+    the worker that holds a name may end long before the others.
+    """
+    if node.router is None:
+        yield
+        return
+    stops = asyncio.Event()
+    successors = Successors(node)
+
+    async def leave() -> None:
+        await stops.wait()
+        successors.note()
+        async with _run.process(node):
+            await _run.blocking(withdraw, top_supervisor)
+
+    node.takeover_pause = TAKEOVER_PAUSE
+    leaving = asyncio.create_task(leave())
+    try:
+        with _at_stop_signals(partial(asyncio.get_running_loop().call_soon_threadsafe, stops.set)):
+            yield
+        if top_supervisor in node.procs:
+            await successors.joined(budget.left() - budget.seconds * (1 - SUCCESSOR_SHARE))
+    finally:
+        stops.set()
+        await asyncio.wait({leaving}, timeout=LEAST_STEP_TIME)
+        leaving.cancel()
+
+
+@contextmanager
+def _at_stop_signals(notify: Callable[[], object]) -> Generator[None, None, None]:
+    """Call ``notify`` on SIGTERM and SIGINT while the block runs, before the server's handlers."""
+    handlers: dict[int, tuple[Any, Any]] = {}
+    running = True
+
+    def chained(before: Callable[[int, Any], object]) -> Callable[[int, Any], object]:
+        def handle(number: int, frame: Any) -> object:
+            if running:  # a handler that was set later may still call this one
+                notify()
+            return before(number, frame)
+
+        return handle
+
+    if threading.current_thread() is threading.main_thread():  # signals are handled only there
+        for number in (signal.SIGTERM, signal.SIGINT):
+            before = signal.getsignal(number)
+            if callable(before):
+                handlers[number] = (chained(before), before)
+                signal.signal(number, handlers[number][0])
+    try:
+        yield
+    finally:
+        running = False
+        for handled, (own, before) in handlers.items():
+            if signal.getsignal(handled) is own:
+                signal.signal(handled, before)
+
+
+def _restore_default(node: Node, before: Node | None) -> None:
+    # Trees may end in any order, so a node that became the default later stays the default.
+    if default_or_none() is node:
+        stopped = before is None or before.state != "running"
+        set_default_node(None if stopped else before)
+
+
+async def _keep(
+    node: Node,
+    begin: Callable[[], Awaitable[Pid]],
+    begun: asyncio.Future[Pid],
+    on_end: Callable[[Any], None],
+    exit_: ServerExit,
+) -> None:
+    """Start the tree, and call ``on_end`` if it ends by itself.
+
+    This task is a process of its own that is linked to the tree from the start. So it notices
+    every end of the tree, and none interrupts the lifespan.
+    """
+    async with _run.process(node):
+        process.flag(trap_exit=True)
+        try:
+            top_supervisor = await begin()
+        except BaseException as error:  # noqa: BLE001 - whatever it is, ``running`` raises it
+            if not begun.done():
+                begun.set_exception(error)
+            return
+        if begun.done():
+            return  # ``running`` was cancelled, so the tree ends with this process
+        begun.set_result(top_supervisor)
+        try:
+            end: Exit = await receive(Exit, where=lambda one: one.pid == top_supervisor)
+        finally:
+            # The tree is stopped in order, not by the end of this process.
+            process.unlink(top_supervisor)
+        _CAUSE.set(why_gave_up(node, top_supervisor))
+        _EXIT.set(exit_)
+        on_end(end.reason)
+
+
+async def _stop(node: Node, top_supervisor: Pid, budget: _Budget) -> None:
+    # The inner application stops before the tree, and may have used up the time.
+    seconds = max(min(LEAST_STEP_TIME, budget.seconds), budget.left())
+    # The two halves of an async fixture need not run as the same process.
+    async with _process_of(node):
+        if not process.alive(top_supervisor):
+            return
+        try:
+            await supervisor.stop(top_supervisor, SHUTDOWN, seconds)
+        except CallTimeout:
+            text = "the supervision tree did not stop within %s s; what is left is killed"
+            LOG.error(text, budget.seconds)
+            process.exit(top_supervisor, KILL)
+
+
+def lifespan(
+    children: Children, arg: Any = None, **options: Unpack[Options]
+) -> Callable[[Any], AbstractAsyncContextManager[dict[str, Any]]]:
+    """Return the ``lifespan=`` for a Starlette or FastAPI application, which runs a tree.
+
+    The options are those of ``running``. Request handlers find the node in
+    ``request.state.otpy_node``. Raises ``BadArgument``.
+    """
+    tree = _Tree(children, arg, **options)
+
+    @asynccontextmanager
+    async def span(_app: Any) -> AsyncGenerator[dict[str, Any], None]:
+        async with tree.running(_Budget(tree.shutdown)) as node:
+            yield {"otpy_node": node}
+
+    return span
+
+
+class Lifespan:
+    """An ASGI application that wraps another one and runs a tree during its lifespan.
+
+    The inner application's own lifespan starts after the tree and stops before it, within the
+    same ``shutdown`` seconds. If it takes longer or raises, that is logged, the tree stops, and
+    then the server is notified of the failure. The options are those of ``running``. Raises
+    ``BadArgument``.
+    """
+
+    def __init__(
+        self, app: App, children: Children, arg: Any = None, **options: Unpack[Options]
+    ) -> None:
+        check_function("Lifespan", app)
+        self._app = app
+        self._tree = _Tree(children, arg, **options)
+        self._next_complaint = 0.0  # about a request without a lifespan; never, once there is one
+        self._interval = FIRST_REPEAT
+
+    def _complain(self) -> None:
+        """Log that requests arrive without a lifespan: at the first one, then ever more rarely."""
+        self._next_complaint = time.monotonic() + self._interval
+        self._interval = min(2 * self._interval, LONGEST_REPEAT)
+        program = Path(sys.argv[0] if sys.argv else "")
+        LOG.error(
+            "the supervision tree does not run, because the server (%s) has sent a request but no "
+            "lifespan event. Daphne has no lifespan, uvicorn has none with --lifespan off, and a "
+            "mounted application gets none: wrap the outermost application in asgi.Lifespan, and "
+            "serve it with uvicorn, hypercorn or granian",
+            program.parent.name if program.stem == "__main__" else program.name,
+        )
+
+    async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
+        if scope["type"] != "lifespan":
+            if time.monotonic() >= self._next_complaint:
+                self._complain()
+            await self._app(scope, receive, send)
+            return
+        self._next_complaint = float("inf")
+        await receive()
+        phase = "startup"
+        budget = _Budget(self._tree.shutdown)
+        try:
+            async with self._tree.running(budget) as node:
+                if "state" in scope:
+                    scope["state"]["otpy_node"] = node
+                with closing(_Inner(self._app, scope)) as inner:
+                    answer = await inner.ask("lifespan.startup")
+                    if answer["type"] == "lifespan.startup.complete":
+                        phase = "shutdown"
+                        await send(answer)
+                        await receive()
+                        answer = await inner.ask("lifespan.shutdown", budget)
+        except Exception as error:  # whatever it is, the server must be notified
+            LOG.exception("the application failed in its %s", phase)
+            answer = {"type": f"lifespan.{phase}.failed", "message": text_of(error)}
+        # Sent only after the tree has stopped, because the server may then end the program.
+        await send(answer)
+
+
+class _Inner:
+    """The lifespan of the inner application, if it has one."""
+
+    def __init__(self, app: App, scope: MutableMapping[str, Any]) -> None:
+        self._in: asyncio.Queue[Message] = asyncio.Queue()
+        self._out: asyncio.Queue[Message] = asyncio.Queue()
+        self._answered = False
+        self._task = asyncio.ensure_future(self._run(app, scope))
+
+    async def _run(self, app: App, scope: MutableMapping[str, Any]) -> BaseException | None:
+        """Run the inner application; return the error with which its lifespan failed, or None."""
+        try:
+            await app(scope, self._in.get, self._send)
+        except (Exception, ProcessExit) as error:  # whatever it is, the application has ended
+            if self._answered:
+                LOG.exception("the inner application failed in its lifespan")
+                return error
+            # By the ASGI specification this means that the application has no lifespan.
+            LOG.debug("the inner application has no lifespan: %r", error)
+        return None
+
+    async def _send(self, message: Message) -> None:
+        self._answered = True
+        await self._out.put(message)
+
+    async def ask(self, what: str, budget: _Budget | None = None) -> Message:
+        """Send a lifespan event to the application; return its answer, or one in its place."""
+        await self._in.put({"type": what})
+        answer = asyncio.create_task(self._out.get())
+        try:
+            await asyncio.wait(
+                {answer, self._task},
+                timeout=None if budget is None else budget.left(),
+                return_when=asyncio.FIRST_COMPLETED,
+            )
+            if answer.done():
+                return answer.result()
+        finally:
+            answer.cancel()
+        if self._task.done() and not self._task.cancelled():
+            error = self._task.result()
+            if error is None:
+                # An application without a lifespan may raise or return.
+                return {"type": f"{what}.complete"}
+            return {"type": f"{what}.failed", "message": text_of(error) or shown(error)}
+        text = "the inner application was cancelled"
+        if budget is not None and not self._task.done():
+            text = f"the inner application did not stop within {budget.seconds} s; it is cancelled"
+        LOG.error(text)
+        return {"type": f"{what}.failed", "message": text}
+
+    def close(self) -> None:
+        """Cancel the inner application's lifespan."""
+        self._task.cancel()
+
+
+__all__ = ["Lifespan", "end_server", "lifespan", "running", "worker_node"]

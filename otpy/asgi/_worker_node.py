@@ -1,0 +1,107 @@
+"""The nodes of a web server's worker processes, which find each other."""
+
+import os
+import time
+from collections.abc import Callable, Sequence
+from copy import copy
+from typing import Any
+
+from otpy.cluster.start import start_node
+from otpy.discovery import Dns, LocalDirectory
+from otpy.distribution.cookie import cookie_of
+from otpy.distribution.directory import user_directories
+from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
+from otpy.terms.errors import AddressInUse, BadArgument, NodeError, NodeNameTaken
+from otpy.terms.names import is_node_name
+from otpy.terms.texts import shown
+
+LOG = logger("otpy.asgi")
+PORT_TIME = 1.0  # seconds for another worker that has the port to enter it in the directory
+PORT_POLL = 0.1  # seconds between attempts to get the port in that time
+Starter = Callable[[], Node]
+
+
+def worker_node(
+    name: str,
+    *,
+    port: int = 0,
+    discovery: Sequence[Any] = (),
+    cookie: str | None = None,
+    **options: Any,
+) -> Starter:
+    """Return a function that starts the node of one worker process.
+
+    It is a value for ``node=`` of ``asgi.lifespan``.
+
+    ``name`` is "web", or "web@ADDRESS" if other hosts must reach it. All workers of all hosts may
+    use the same name and port. The first worker of a host gets them, and the others get names with
+    their process ids. The workers of one host always find each other. ``discovery`` says how to
+    find other hosts: ``[Static(["web@10.0.0.5:9100", "web@10.0.0.6:9100"])]``. If another program
+    has the port, a warning is logged, because other hosts may not find the workers then.
+
+    Without ``cookie`` the node has the one that ``otpy run`` would take: from ``OTPY_COOKIE``, the
+    file ``OTPY_COOKIE_FILE``, or the user's file. The other options are those of ``start_node``,
+    which also says what is raised.
+    """
+    short, _, host = name.partition("@")
+    host = host or "127.0.0.1"
+    if not is_node_name(f"{short}@{host}"):
+        raise BadArgument(f"node={shown(name)}; expected a name such as 'web' or 'web@10.0.0.5'")
+
+    first = f"{short}@{host}"
+    strategies = [LocalDirectory(), *(_seeking(short, one) for one in discovery)]
+
+    def start(name: str, port: int = 0) -> Node:
+        secret = cookie_of(os.environ) if cookie is None else cookie
+        return start_node(name, port=port, discovery=strategies, cookie=secret, **options)
+
+    def begin() -> Node:
+        own = f"{short}-{os.getpid()}@{host}"
+        if not port:
+            return start(own)
+        until = time.monotonic() + PORT_TIME
+        while True:
+            try:
+                return start(first, port)
+            except (AddressInUse, NodeNameTaken) as error:
+                if _port_of(first) == port:
+                    return start(own)  # another worker of this host has them
+                if time.monotonic() >= until:
+                    return _start_elsewhere(start, first, own, port, error)
+            time.sleep(PORT_POLL)
+
+    return begin
+
+
+def _seeking(basename: str, strategy: Any) -> Any:
+    """Return the strategy so that every worker looks for the first ones of the other hosts."""
+    if isinstance(strategy, Dns) and strategy.basename is None:
+        strategy = copy(strategy)
+        strategy.basename = basename
+    return strategy
+
+
+def _port_of(name: str) -> int | None:
+    """Return the port of a live node of this user on this machine; None if there is none."""
+    found = (table.get(name) for table in user_directories())
+    return next((entry.port for entry in found if entry is not None), None)
+
+
+def _start_elsewhere(
+    start: Callable[[str], Node], first: str, own: str, port: int, why: NodeError
+) -> Node:
+    """Start a worker's node on a free port, and warn once for all workers of this host."""
+    try:
+        node = start(first)
+    except NodeNameTaken:
+        node = start(own)
+        if isinstance(why, AddressInUse):
+            return node  # the worker that has the name has logged the warning
+    LOG.warning(
+        "%s: other hosts may not find these workers, because port %d is not theirs: %s",
+        node.name,
+        port,
+        why,
+    )
+    return node

@@ -1,0 +1,208 @@
+"""Names and locks shared with ``global`` on BEAM nodes: ``otpy.beam.global_``.
+
+``global_.register_name(Atom("shop"), pid)`` gives a process of this node a name that each BEAM node
+knows: ``GenServer.call({:global, :shop}, request)`` reaches it from there. The node must be
+connected with a BEAM node first, for example by ``node.connect``.
+
+When a connection with a BEAM node breaks, this node gives its names up for a moment and registers
+them again, because the BEAM node frees them. If another process has got the name by then, the old
+holder is killed, as ``global`` does after a conflict. So a name serves to find a process. One that
+must know at once whether it still leads takes part in an election.
+
+A name is any term. ``Atom("shop")`` and ``"shop"`` are two names. These names are not those of
+``Global(...)``, and ``Via(global_, name)`` is one for the functions of otpy.
+"""
+
+from typing import Any
+
+from otpy import gen_server, process
+from otpy.beam._global_server import (
+    HeldNames,
+    NotNow,
+    Register,
+    Release,
+    ask,
+    cluster,
+    connected,
+    is_free,
+    server_of,
+)
+from otpy.beam._machines.etf import decode, encode
+from otpy.beam._machines.names import Name, ToGlobal
+from otpy.beam._pg_server import beams_of
+from otpy.global_._locks import check_retries, take_lock
+from otpy.global_._machines.locks import GONE, REFUSED, TAKEN
+from otpy.runtime._current import check_may_wait, current
+from otpy.runtime.arguments import checked_pid
+from otpy.terms.atom import Atom
+from otpy.terms.errors import BadArgument, CallExit, NodeError, NotRegistered
+from otpy.terms.names import At, is_node_name
+from otpy.terms.pid import Pid
+from otpy.terms.texts import shown
+from otpy.terms.values import is_list, is_tuple
+
+LockId = tuple[Any, Any]
+SERVER = "global_name_server"
+CHECK_INTERVAL = 0.01  # seconds between two checks whether a name is free everywhere
+
+
+def register_name(name: Any, pid: Pid) -> bool:
+    """Give a process of this node a name on all BEAM nodes: ``global:register_name/2``.
+
+    Returns False if another process has the name. When it returns True, each BEAM node knows it.
+    The name is free when the process ends.
+
+    Raises ``NodeError`` if this node is connected with no BEAM node, or cannot reach one of the
+    cluster; ``BadArgument`` for a process of another node; ``NotSendable``; in a coroutine
+    ``WouldBlockLoop``.
+    """
+    check_may_wait("beam.global_.register_name")
+    node, key = current().node, key_of(name)
+    if not node.is_here(checked_pid(pid, "register_name")):
+        raise BadArgument(f"register_name({shown(name)}, {pid!r}): expected a process of this node")
+    request: Any = Register(key, pid)
+    result: Any = gen_server.call(server_of(node), request, timeout=None)
+    if isinstance(result, str):
+        raise NodeError(f"the name {shown(name)} cannot be registered: {result}")
+    return result is not False
+
+
+def unregister_name(name: Any) -> None:
+    """Free a name on all BEAM nodes, whoever has it: ``global:unregister_name/1``.
+
+    Raises as ``register_name``.
+    """
+    check_may_wait("beam.global_.unregister_name")
+    node, key = current().node, key_of(name)
+    request: Any = Release(key)
+    face: Any = gen_server.call(server_of(node), request, timeout=None)
+    peers = _connected()
+    try:
+        if face is None:
+            ask(peers[:1], ":global.unregister_name", key.value)
+        while face in ask(peers, ":global.whereis_name", key.value):
+            process.sleep(CHECK_INTERVAL)
+    except NotNow:
+        pass  # a node that is gone knows no name of this one
+
+
+def whereis_name(name: Any) -> Pid | None:
+    """Return the process that has a name in ``global``, or None: ``global:whereis_name/1``.
+
+    It asks a BEAM node, unless a process of this node has the name. Raises as ``register_name``.
+    """
+    check_may_wait("beam.global_.whereis_name")
+    node, key = current().node, key_of(name)
+    held = node.own(HeldNames)
+    claim = held.machine.claims.get(key)
+    if claim is not None and claim.held:
+        return claim.holder
+    try:
+        (found,) = ask(_connected()[:1], ":global.whereis_name", key.value)
+    except NotNow as error:
+        raise NodeError(f"whereis_name({shown(name)}): {error}") from None
+    return None if is_free(node, found) else held.holder(found)
+
+
+def send(name: Any, message: Any) -> Pid:
+    """Send a message to the process with this name and return its pid: ``global:send/2``.
+
+    Raises ``NotRegistered``, and as ``whereis_name``.
+    """
+    check_may_wait("beam.global_.send")
+    pid = whereis_name(name)
+    if pid is None:
+        raise NotRegistered(f"no process has the name {shown(name)} in global")
+    process.send(pid, message)
+    return pid
+
+
+def set_lock(lock: LockId, nodes: list[str] | None = None, retries: float = float("inf")) -> bool:
+    """Take the lock ``(resource, requester)`` on BEAM nodes: ``global:set_lock/3``.
+
+    ``nodes`` are by default all of the cluster. If another requester has the lock, this tries again
+    ``retries`` times, after random waits of up to 8 s, and then returns False.
+
+    The lock belongs to the current process. It is free when that has released it or ended, or when
+    its connection with the BEAM node breaks. Raises ``BadArgument``, also for the resource
+    ``Atom("global")``, with which ``global`` protects its names; ``NodeError``; ``NotSendable``; in
+    a coroutine ``WouldBlockLoop``.
+    """
+    check_may_wait("beam.global_.set_lock")
+    checked, places = _checked_lock(lock), _places(nodes)
+    check_retries(retries)
+    return take_lock(
+        retries,
+        lambda: places,
+        lambda place: _request(place, "set_lock", checked),
+        lambda place: _request(place, "del_lock", checked),
+    )
+
+
+def del_lock(lock: LockId, nodes: list[str] | None = None) -> None:
+    """Release a lock of the current process: ``global:del_lock/2``. Raises as ``set_lock``."""
+    check_may_wait("beam.global_.del_lock")
+    checked = _checked_lock(lock)
+    for place in sorted(_places(nodes), reverse=True):
+        _request(place, "del_lock", checked)
+
+
+def _request(place: str, what: str, lock: LockId) -> str:
+    request: Any = ToGlobal((Atom(what), lock))
+    try:
+        done: bool = gen_server.call(At(SERVER, place), request, timeout=None)
+    except CallExit:
+        return GONE  # a node that is gone holds no lock
+    return TAKEN if done else REFUSED
+
+
+def key_of(name: Any) -> Name:
+    """Return a name as it would come back from a BEAM node."""
+    beams_of(current().node).beams.codec.encode(name, "name")  # may be an atom too many
+    term = decode(encode(name, "name"))
+    try:
+        return Name(term)
+    except TypeError:
+        raise BadArgument(f"name {shown(name):.80}; expected a value that has a hash") from None
+
+
+def _connected() -> list[str]:
+    try:
+        return connected(current().node)
+    except NotNow as error:
+        raise NodeError(str(error)) from None
+
+
+def _places(nodes: Any) -> list[str]:
+    node = current().node
+    beams_of(node)
+    if nodes is None:
+        try:
+            return cluster(node)
+        except NotNow as error:
+            raise NodeError(str(error)) from None
+    if not is_list(nodes) or not all(map(is_node_name, nodes)):
+        raise BadArgument(f"nodes={shown(nodes)}; expected a list of node names")
+    return [*nodes]
+
+
+def _checked_lock(lock: Any) -> LockId:
+    if not is_tuple(lock) or len(lock) != 2:
+        raise BadArgument(f"lock {shown(lock)}; expected (resource, requester)")
+    resource = decode(encode(lock[0], "lock"))  # as a BEAM sees it: an enum may stand for an atom
+    if isinstance(resource, Atom) and resource == "global":
+        raise BadArgument(
+            'lock (Atom("global"), _): while a process of Python held it, no name could be '
+            "registered on any BEAM node; expected another resource"
+        )
+    return lock[0], lock[1]
+
+
+__all__ = [
+    "del_lock",
+    "register_name",
+    "send",
+    "set_lock",
+    "unregister_name",
+    "whereis_name",
+]

@@ -1,0 +1,260 @@
+"""The state machines behind supervisors: which children to stop and start when one ends.
+
+Rules. A machine owns the children and has no side effects: each method returns the steps that the
+supervisor must do, in order. The caller passes the time.
+
+``Restarts`` is for a supervisor with a list of children:
+
+| strategy     | stopped, in reverse order  | started, in order             |
+|--------------|----------------------------|-------------------------------|
+| one_for_one  | none                       | the child                     |
+| rest_for_one | the later children         | the child and the later ones  |
+| one_for_all  | all other children         | all children                  |
+
+``Dynamic`` is for a dynamic supervisor. It has the children by pid. During a restart a child keeps
+its old pid there, and counts towards ``max_children``.
+
+| event                                 | effect                                                  |
+|---------------------------------------|---------------------------------------------------------|
+| a child ended and must be restarted   | ``StartChild``, or ``Shutdown`` after too many restarts |
+| the restart failed                    | the child is restarting; ``retry`` counts as a restart  |
+| the start created no process          | forget the child                                        |
+| a child ended, and is not restarted   | forget the child                                        |
+| a child lost its cluster-wide name    | ``StartChild``, which does not count as a restart       |
+"""
+
+from collections import deque
+from itertools import dropwhile
+from typing import Any, Literal
+
+import msgspec
+
+from otpy.terms.defaults import AUTO_SHUTDOWN
+from otpy.terms.patterns import guarded
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import is_shutdown, is_word
+from otpy.terms.values import is_tuple
+
+Strategy = Literal["one_for_one", "one_for_all", "rest_for_one"]
+Restart = Literal["permanent", "transient", "temporary"]
+AutoShutdown = Literal["never", "any_significant", "all_significant"]
+
+
+class Child(msgspec.Struct, eq=False):
+    """A child: the part of its specification that the machine needs, and its status.
+
+    ``pid`` is None if the child does not run. ``restarting`` is True while a restart is pending.
+    """
+
+    id: Any
+    restart: Restart = "permanent"
+    significant: bool = False
+    pid: Pid | None = None
+    restarting: bool = False
+    spec: Any = None
+    key: Any = None  # its key in ``children``
+    # For inspection: how often it was started, when it was last, its latest ends, how many in
+    # a row were crashes, and whether it has so many siblings that its start is nothing special.
+    starts: int = 0
+    since: float = 0.0
+    ends: tuple[tuple[float, str], ...] = ()
+    crashes: int = 0
+    is_one_of_many: bool = False
+    start_failure: str | None = None  # why its latest failed restart has failed
+
+    def __post_init__(self) -> None:
+        self.key = guarded(self.id)
+
+
+class StopChild(msgspec.Struct):
+    """Stop a running child; ``exited`` is not called for it."""
+
+    child: Child
+
+
+class StartChild(msgspec.Struct):
+    """Start a child, then call ``started`` or ``failed``. A failure cancels the steps after it."""
+
+    child: Child
+
+
+class Shutdown(msgspec.Struct):
+    """End the supervisor with "shutdown"; ``why`` is for the report."""
+
+    why: Literal["reached_max_restart_intensity", "auto_shutdown"]
+
+
+Step = StopChild | StartChild | Shutdown
+
+
+class Restarts(msgspec.Struct):
+    """The children of one supervisor, in start order."""
+
+    strategy: Strategy
+    max_restarts: int
+    max_seconds: float
+    auto_shutdown: AutoShutdown = AUTO_SHUTDOWN
+    children: dict[Any, Child] = msgspec.field(default_factory=dict[Any, Child])
+    by_pid: dict[Pid, Child] = msgspec.field(default_factory=dict[Pid, Child])
+    recent: deque[float] = msgspec.field(default_factory=deque[float])
+
+    def add(self, child: Child) -> None:
+        """Add a child at the end."""
+        self.children[child.key] = child
+
+    def started(self, child: Child, pid: Pid | None) -> None:
+        """Record a successful start; ``pid`` is None if the child started no process."""
+        child.restarting = False
+        child.pid = pid
+        if pid is not None:
+            self.by_pid[pid] = child
+        elif child.restart == "temporary":
+            self.children.pop(child.key, None)
+
+    def stopped(self, child: Child) -> None:
+        """Record that a child was stopped, by a ``StopChild`` or at a user's request."""
+        self._gone(child)
+        child.restarting = False
+        if child.restart == "temporary":
+            self.children.pop(child.key, None)
+
+    def failed(self, child: Child, others: list[Child]) -> None:
+        """Record a failed restart; ``others`` were to start after it. Call ``retry`` next."""
+        for one in (child, *others):
+            one.restarting, one.pid = one is child, None
+
+    def exited(self, pid: Pid, reason: Any, now: float) -> list[Step]:
+        """Handle the end of a child that the supervisor did not stop."""
+        child = self.by_pid.get(pid)
+        if child is None:
+            return []
+        self._gone(child)
+        if is_demotion(reason):
+            # Losing a cluster-wide name is no failure: the child restarts as a standby, alone.
+            return [StartChild(child)] if child.restart != "temporary" else self._leaves(child)
+        if wants_restart(child.restart, reason):
+            return self.retry(child, now)
+        return self._leaves(child)
+
+    def _leaves(self, child: Child) -> list[Step]:
+        if child.restart == "temporary":
+            self.children.pop(child.key, None)
+        if not child.significant or self.auto_shutdown == "never":
+            return []
+        others = [
+            one
+            for one in self.children.values()
+            if one.significant and (one.pid is not None or one.restarting)
+        ]
+        if self.auto_shutdown == "any_significant" or not others:
+            return [Shutdown("auto_shutdown")]
+        return []
+
+    def retry(self, child: Child, now: float) -> list[Step]:
+        """Restart a child after its end or after a failed restart, and count the restart."""
+        child.restarting = True
+        if not self.admit(now):
+            return [Shutdown("reached_max_restart_intensity")]
+        affected = [child] if self.strategy == "one_for_one" else list(self.children.values())
+        if self.strategy == "rest_for_one":
+            affected = list(dropwhile(lambda one: one is not child, affected))
+        stops: list[Step] = [
+            StopChild(one) for one in reversed(affected) if one.pid is not None and one is not child
+        ]
+        # As in OTP, siblings that ended normally or were stopped by a user start again too.
+        starts: list[Step] = [
+            StartChild(one) for one in affected if one is child or one.restart != "temporary"
+        ]
+        return stops + starts
+
+    def admit(self, now: float) -> bool:
+        """Count a restart; return False if there were too many in the period."""
+        return admit(self.recent, self.max_restarts, self.max_seconds, now)
+
+    def _gone(self, child: Child) -> None:
+        if child.pid is not None:
+            self.by_pid.pop(child.pid, None)
+        child.pid = None
+
+    def running(self) -> list[Child]:
+        """Return the children that have a process, in start order."""
+        return [child for child in self.children.values() if child.pid is not None]
+
+
+def admit(recent: deque[float], max_restarts: int, max_seconds: float, now: float) -> bool:
+    """Add a restart to ``recent``; return False if there were too many in the period."""
+    while recent and recent[0] < now - max_seconds:
+        recent.popleft()
+    recent.append(now)
+    return len(recent) <= max_restarts
+
+
+def is_demotion(reason: Any) -> bool:
+    """Return whether a child ended because it lost its cluster-wide name or the lease of it."""
+    if not is_tuple(reason):
+        return False
+    return (len(reason) >= 3 and is_word(reason[0], "name_conflict")) or (
+        len(reason) == 2 and is_word(reason[0], "lease_lost")
+    )
+
+
+def wants_restart(restart: Restart, reason: Any) -> bool:
+    """Return whether a child that ended with ``reason`` is restarted."""
+    if restart == "permanent":
+        return True
+    if restart == "temporary":
+        return False
+    return not is_shutdown(reason)
+
+
+DynamicStep = StartChild | Shutdown
+
+
+class Dynamic(msgspec.Struct):
+    """The children of a dynamic supervisor; ``max_children`` is None for no limit."""
+
+    max_restarts: int
+    max_seconds: float
+    max_children: int | None = None
+    children: dict[Pid, Child] = msgspec.field(default_factory=dict[Pid, Child])
+    recent: deque[float] = msgspec.field(default_factory=deque[float])
+
+    def full(self) -> bool:
+        """Return whether the limit is reached; children that are being restarted count."""
+        return self.max_children is not None and len(self.children) >= self.max_children
+
+    def started(self, child: Child, pid: Pid | None) -> None:
+        """Record a successful start or restart; ``pid`` is None if it created no process."""
+        self.forget(child)
+        child.pid = pid
+        if pid is not None:
+            self.children[pid] = child
+
+    def failed(self, child: Child) -> None:
+        """Record a failed restart. Call ``retry`` next."""
+        child.restarting = True
+
+    def forget(self, child: Child) -> None:
+        """Remove a child that was terminated, or that ended and is not restarted."""
+        if child.pid is not None:
+            self.children.pop(child.pid, None)
+        child.restarting = False
+
+    def exited(self, pid: Pid, reason: Any, now: float) -> list[DynamicStep]:
+        """Handle the end of a child that the supervisor did not stop."""
+        child = self.children.get(pid)
+        if child is None or child.restarting:
+            return []
+        if is_demotion(reason) and child.restart != "temporary":
+            return [StartChild(child)]
+        if wants_restart(child.restart, reason):
+            return self.retry(child, now)
+        self.forget(child)
+        return []
+
+    def retry(self, child: Child, now: float) -> list[DynamicStep]:
+        """Restart a child after its end or after a failed restart, and count the restart."""
+        if not admit(self.recent, self.max_restarts, self.max_seconds, now):
+            self.forget(child)
+            return [Shutdown("reached_max_restart_intensity")]
+        return [StartChild(child)]

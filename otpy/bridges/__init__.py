@@ -1,1 +1,0 @@
-"""Bridges to asyncio, ASGI and Pykka."""

@@ -1,0 +1,218 @@
+"""ConsumerSupervisor: a consumer that starts a child for each event.
+
+At most ``max_demand`` children of a subscription run at once. A producer is asked for more events
+as children end, so the children need no queue. This is Elixir's ``ConsumerSupervisor``.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from msgspec.structs import replace
+
+from otpy import dynamic_supervisor, gen_server, process
+from otpy.behaviours._callback_module import SupervisorClass
+from otpy.behaviours._children import LOG, ChildCount, ChildInfo, become_supervisor
+from otpy.behaviours._internal_server import as_request
+from otpy.behaviours._machines.supervision import Dynamic
+from otpy.behaviours._requests import waits_as
+from otpy.behaviours.child_spec import ChildSpec, child_spec, of_class
+from otpy.behaviours.results import Ignore, NoReply
+from otpy.dynamic_supervisor import Driver
+from otpy.dynamic_supervisor import init as check_flags
+from otpy.gen_stage import GenStage, ask
+from otpy.gen_stage._loop import Consumer, Manual, StageLoop, subscriptions
+from otpy.gen_stage._messages import Options, Subscription
+from otpy.runtime._current import current_for_blocking
+from otpy.supervisor import flags_of
+from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
+from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
+from otpy.terms.messages import Exit
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.texts import shown
+
+count_children = waits_as("consumer_supervisor", dynamic_supervisor.count_children)
+stop = waits_as("consumer_supervisor", dynamic_supervisor.stop)
+which_children = waits_as("consumer_supervisor", dynamic_supervisor.which_children)
+
+
+@dataclass(frozen=True, slots=True)
+class Flags:
+    """The checked flags that ``consumer_supervisor.init`` returns."""
+
+    child: ChildSpec
+    subscribe_to: Sequence[tuple[Any, Options]]
+    max_restarts: int
+    max_seconds: float
+
+
+def init(
+    child: Any,
+    *,
+    subscribe_to: Sequence[Any],
+    strategy: Literal["one_for_one"] = "one_for_one",
+    max_restarts: int = MAX_RESTARTS,
+    max_seconds: float = MAX_SECONDS,
+) -> Flags:
+    """Check a child and flags, and return them as the result for ``ConsumerSupervisor.init``.
+
+    The event is the last argument of the child's start function, and the only one if ``child`` is a
+    class. ``subscribe_to`` is that of ``gen_stage.Consumer``. Raises ``BadChildSpec``, ``BadFlags``
+    and ``BadArgument``, for example for a "permanent" child, which could never end.
+    """
+    check_flags(strategy=strategy, max_restarts=max_restarts, max_seconds=max_seconds)
+    spec = child_spec(child)
+    if isinstance(child, type):
+        spec = replace(spec, start=(spec.start[0], ()))
+    if spec.restart == "permanent":
+        raise BadChildSpec(
+            ("invalid_restart", "permanent"),
+            f"child {shown(spec.id)} is permanent; expected restart='temporary' or 'transient'",
+        )
+    found = subscriptions(subscribe_to)
+    if any(options.max_deliveries is not None for _, options in found):
+        raise BadArgument("max_deliveries: a ConsumerSupervisor does not confirm events")
+    return Flags(spec, found, max_restarts, max_seconds)
+
+
+class ConsumerSupervisor(SupervisorClass, kernel=True):
+    """Base class of supervisors that start a child for each event."""
+
+    def init(self, arg: Any, /) -> Flags | Ignore:
+        """Return ``consumer_supervisor.init(...)`` or ``IGNORE``."""
+        raise NotImplementedError(f"{type(self).__name__} has no init")
+
+    @classmethod
+    def start_link(cls, arg: Any, /) -> Pid:
+        """Start the supervisor without a name; override this to give it one."""
+        return start_link(cls, arg)
+
+    @classmethod
+    def child_spec(cls, arg: Any, /) -> ChildSpec:
+        """Return the child specification; its id is the class."""
+        return of_class(cls, arg, type="supervisor")
+
+
+class _ConsumerLoop(StageLoop):
+    """The loop of a stage that does not end before its children."""
+
+    def is_empty(self) -> bool:
+        return super().is_empty() and not self.module.jobs
+
+    def _done(self, result: Any, item: Any) -> Any:
+        again = super()._done(result, item)
+        self.end_when_empty()
+        return again
+
+
+class _ConsumerDriver(Driver, GenStage[Dynamic]):
+    """The process behind a consumer supervisor: that of a dynamic supervisor, and a consumer."""
+
+    loop = _ConsumerLoop
+    title = "ConsumerSupervisor"
+    callback: type = ConsumerSupervisor
+
+    def init(self, arg: Any) -> Any:
+        become_supervisor()
+        self.callback, given = arg
+        flags = flags_of(self.callback, given, Flags)
+        if not isinstance(flags, Flags):
+            return flags
+        self.template = flags.child
+        self.jobs: dict[Pid, Ref] = {}  # the subscription whose event a child handles
+        self.sources: dict[Ref, tuple[Subscription, Options]] = {}
+        self.over: dict[Ref, int] = {}  # children that have ended since the last request
+        dynamic = Dynamic(flags.max_restarts, flags.max_seconds)
+        return Consumer(dynamic, subscribe_to=flags.subscribe_to)
+
+    def handle_subscribe(
+        self, kind: str, options: Options, from_: Subscription, state: Dynamic, /
+    ) -> Any:
+        self.sources[from_.ref] = (from_, options)
+        self.over[from_.ref] = 0
+        if from_.pid is not None:
+            ask(from_, options.max_demand)
+        return Manual()
+
+    def handle_cancel(self, why: Any, from_: Subscription, state: Dynamic, /) -> Any:
+        del self.sources[from_.ref], self.over[from_.ref]
+
+    def handle_events(self, events: list[Any], from_: Subscription, state: Dynamic, /) -> Any:
+        function, args = self.template.start
+        for event in events:
+            spec = replace(self.template, start=(function, (*args, event)))
+            ok, value = self.start_one(spec, state)
+            if ok and value[0] is not None:
+                self.jobs[value[0]] = from_.ref
+                continue
+            if not ok:
+                LOG.error("%r started no child for an event: %s", process.self_pid(), shown(value))
+            self._ended(from_.ref)
+        return NoReply()
+
+    def handle_call(self, request: Any, from_: Any, state: Dynamic) -> Any:
+        match as_request(request):
+            case ("terminate_child", Pid() as pid):
+                # Handled after the reply, because the end of the last child may end this process.
+                process.send(process.self_pid(), ("$terminated", pid))
+            case _:
+                pass
+        return super().handle_call(request, from_, state)
+
+    def handle_info(self, message: Any, state: Dynamic) -> Any:
+        match message:
+            case Exit(Pid() as pid, _) | (str("$retry" | "$terminated"), Pid() as pid):
+                child = state.children.get(pid)
+                result = None if child is None else super().handle_info(message, state)
+                ref = self.jobs.pop(pid, None)
+                if ref is not None and child is not None and child.pid in state.children:
+                    self.jobs[child.pid] = ref  # it was restarted
+                elif ref is not None:
+                    self._ended(ref)
+                return result
+            case _:
+                return super().handle_info(message, state)
+
+    def _ended(self, ref: Ref) -> None:
+        """Ask for more events when enough children have ended."""
+        if ref not in self.sources:
+            return
+        from_, options = self.sources[ref]
+        self.over[ref] += 1
+        if self.over[ref] >= options.max_demand - options.min_demand:
+            ask(from_, self.over[ref])
+            self.over[ref] = 0
+
+
+class _GreenConsumerDriver(_ConsumerDriver, green=True):
+    """A driver on the thread of its green children."""
+
+
+def start_link(module: type[ConsumerSupervisor], arg: Any, *, name: Any = None) -> Pid:
+    """Start a supervisor, linked to the caller; its children are those of its events.
+
+    ``class Printers(ConsumerSupervisor, green=True)`` runs on the user scheduler, which suits green
+    children. Raises ``BadFlags``, ``AlreadyStarted`` or ``StartError``.
+    """
+    current_for_blocking("consumer_supervisor.start_link")
+    given: object = module
+    if not (isinstance(given, type) and issubclass(given, ConsumerSupervisor)):
+        raise BadFlags(
+            ("not_a_consumer_supervisor", module), f"{shown(module)} is no ConsumerSupervisor class"
+        )
+    driver = _GreenConsumerDriver if module.kind == "green" else _ConsumerDriver
+    return gen_server.start_link(driver, (module, arg), name=name)
+
+
+__all__ = [
+    "ChildCount",
+    "ChildInfo",
+    "ChildSpec",
+    "ConsumerSupervisor",
+    "Flags",
+    "count_children",
+    "init",
+    "start_link",
+    "stop",
+    "which_children",
+]

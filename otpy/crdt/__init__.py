@@ -1,0 +1,1 @@
+"""A map that several nodes write at once."""

@@ -1,0 +1,288 @@
+"""The exchange of a replicated map between the processes that keep its replicas.
+
+Theory of operation. A replica sends its own events to every peer at once, and never the events of
+others. Because a session of two nodes loses nothing while it lasts, that is enough in quiet times.
+The rest is repaired by vectors: when two replicas meet, and at intervals while there was a change,
+each sends the other its vector, and the one that has seen more answers with the difference. Only
+one such answer is on its way to a peer at a time.
+
+| event                            | effect                                             |
+|----------------------------------|----------------------------------------------------|
+| node up                          | ``Discover``: send the vector to the replica there |
+| a vector of an unknown replica   | watch it, send it our vector and what it lacks     |
+| a vector that lacks old events   | send them                                          |
+| an answer to our vector          | apply it, and send our new vector                  |
+| events that ask for an answer    | the same, and again if they had to wait for others |
+| own events                       | send them to all peers                             |
+| peer lost                        | remember what it has seen: deletes are kept for it |
+| peer ended, or a newer one there | drop its number when no member needs it            |
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from otpy.crdt._machines.messages import Message, Received, Seen, packed
+from otpy.crdt._machines.replicated_map import Changes, Key, ReplicatedMap, Vector
+from otpy.global_._machines.names import Unwatch, Watch
+from otpy.terms.pid import Pid
+
+ANSWER_TIMEOUT = 5.0  # seconds after which an answer counts as lost
+MANY_KEYS = 1000  # keys: from here on only one replica sends them to a new one
+REQUEST_INTERVAL = 1.0  # seconds between two requests for the same changes
+VECTOR_INTERVAL = 10.0  # seconds between vectors to a peer while nothing changes
+ABSENCE_TIMEOUT = 600.0  # seconds for which deletes are kept for a member that is out of reach
+LAST_CHANGES_TIMEOUT = 10.0  # seconds after the end of a replica for its last changes to arrive
+
+
+@dataclass(slots=True)
+class Discover:
+    """Send ``Exchange.greeting`` to the replica on a node, if there is one."""
+
+    node: str
+
+
+@dataclass(slots=True)
+class Send:
+    """Send a message to a replica on another node."""
+
+    pid: Pid
+    message: Message
+
+
+@dataclass(slots=True)
+class SendChanges:
+    """Send ``packing(me, changes, True)`` to a replica. It may take many steps to make."""
+
+    pid: Pid
+    changes: Changes
+
+
+Effect = Discover | Send | SendChanges | Watch | Unwatch
+Effects = list[Effect]
+
+
+@dataclass(slots=True)
+class Peer:
+    """A replica on another node.
+
+    ``seen`` is all that it has ever said that it has seen, ``latest`` its latest vector.
+    """
+
+    pid: Pid
+    seen: Vector = field(default_factory=dict[Pid, int])
+    latest: Vector = field(default_factory=dict[Pid, int])
+    sent_vector: Vector | None = None  # the latest vector that it was sent
+    sent_at: float = 0.0
+    new: bool = True  # until its first vector has been handled
+    answer: Vector = field(default_factory=dict[Pid, int])  # the vector of the latest answer
+    answer_due: float = 0.0  # until then the answer may be on its way
+
+
+class Exchange:
+    """The machine of one replica."""
+
+    def __init__(self, me: Pid) -> None:
+        self.me = me
+        self.map = ReplicatedMap(me)
+        self.peers: dict[str, Peer] = {}
+        self.away: dict[Pid, tuple[Vector, float]] = {}  # what lost peers had seen, and since when
+        self.ended: dict[Pid, float] = {}
+        self.unmet: dict[Pid, float] = {}  # replicas that only others have met, and since when
+        self.asked: dict[Pid, int] = {}  # peers that wait for an answer about their event
+        self.sent = 0  # the latest own event that the peers were sent
+        self.recent: Vector = {}  # the vector at the last tick
+        self.settled: Vector = {}  # and at the tick before: peers that lack this need an answer
+        self.early_at = 0.0  # when no changes waited last
+
+    def node_up(self, node: str) -> Effects:
+        """Handle a node that came up, or that was up when the replica started."""
+        return [Discover(node)]
+
+    def greeting(self) -> Seen:
+        """Return the message that makes this replica known to another one."""
+        return Seen(self.me, list(self.map.vector), list(self.map.vector.values()))
+
+    def lost(self, pid: Pid, ended: bool, now: float) -> None:
+        """Handle the end of a peer, or the loss of its node."""
+        peer = self.peers.get(pid.node)
+        if peer is None or peer.pid != pid:
+            return
+        del self.peers[pid.node]
+        if ended:
+            self.ended[pid] = now
+        else:
+            self.away[pid] = (peer.seen, now)
+
+    def flush(self, ask: bool = False) -> Effects:
+        """Send the own events that the peers were not sent yet.
+
+        With ``ask`` the peers answer at once with what they have seen then.
+        """
+        changes = self.map.own_changes(self.sent)
+        if changes is None:
+            return []
+        self.sent = self.map.vector[self.me]
+        message = packed(self.me, changes, ask)
+        return [Send(peer.pid, message) for peer in self.peers.values()]
+
+    def message(
+        self, heard: Received, now: float, connected: bool = True
+    ) -> tuple[list[Key], Effects]:
+        """Handle a message, as returned by ``read``; also return the keys that may have changed.
+
+        ``connected`` is False if the session in which the message arrived is over. Its changes are
+        as good as any, and may be the last that their author could send.
+        """
+        effects = self._meet(heard.pid, now) if connected else []
+        peer = self.peers.get(heard.pid.node)
+        if peer is None or peer.pid != heard.pid:
+            late = None if heard.changes is None else self.map.receive(heard.changes)
+            return late or [], effects
+        for one, (seen, _) in self.away.items():
+            if heard.vector.get(one, 0) > self.map.seen(one):
+                self.away[one] = (seen, now)  # it has written since, so it was only out of reach
+        peer.latest = heard.vector
+        for replica, number in peer.latest.items():
+            peer.seen[replica] = max(number, peer.seen.get(replica, 0))
+        if heard.changes is None:
+            return [], effects + self._answer(peer, now)
+        changed = self.map.receive(heard.changes) or []
+        if heard.answer:
+            effects += self._send_vector(peer, now)
+            if self.map.seen(peer.pid) < heard.vector.get(peer.pid, 0):
+                self.asked[peer.pid] = heard.vector[peer.pid]  # its changes wait for others
+        for pid, number in list(self.asked.items()):
+            if self.map.seen(pid) >= number:
+                del self.asked[pid]
+                there = self.peers.get(pid.node)
+                if there is not None and there.pid == pid:
+                    effects += self._send_vector(there, now)
+        return changed, effects
+
+    def _meet(self, pid: Pid, now: float) -> Effects:
+        known = self.peers.get(pid.node)
+        if known is not None:
+            if pid <= known.pid:
+                return []
+            self.ended[known.pid] = now
+        seen = self.away.pop(pid, ({}, 0.0))[0]
+        for one in [one for one in self.away if one.node == pid.node]:
+            del self.away[one]  # an earlier incarnation
+            self.ended[one] = now
+        peer = self.peers[pid.node] = Peer(pid, seen)
+        before: Effects = [] if known is None else [Unwatch(known.pid)]
+        return [*before, Watch(pid), *self._send_vector(peer, now)]
+
+    def _send_vector(self, peer: Peer, now: float) -> Effects:
+        peer.sent_vector, peer.sent_at = dict(self.map.vector), now
+        return [Send(peer.pid, self.greeting())]
+
+    def _answer(self, peer: Peer, now: float) -> Effects:
+        """Send a peer what it lacks, unless that is on its way; ask it for what is lacking here."""
+        vector = self.map.vector
+        effects: Effects = []
+        lacking = any(number > self.map.seen(one) for one, number in peer.seen.items())
+        if lacking and (peer.sent_vector != vector or now - peer.sent_at > REQUEST_INTERVAL):
+            effects += self._send_vector(peer, now)
+        on_its_way = now < peer.answer_due and not _covers(peer.seen, peer.answer)
+        old = vector if peer.new else self.settled  # newer events have only just been sent
+        if on_its_way or _covers(peer.seen, old):
+            peer.new = False
+            return effects
+        changes = self.map.changes_since(peer.seen)
+        if changes is None:
+            return effects
+        first = min((one.pid for one in self.peers.values() if one is not peer), default=self.me)
+        others_turn = peer.new and first < self.me and len(changes.entries) > MANY_KEYS
+        peer.new, peer.answer, peer.answer_due = False, changes.vector, now + ANSWER_TIMEOUT
+        if others_turn:
+            return effects  # later vectors show whether anything is left to send
+        return [*effects, SendChanges(peer.pid, changes)]
+
+    def is_first(self) -> bool:
+        """Return whether this replica started before all others within reach: one works for all."""
+        return all(self.me < peer.pid for peer in self.peers.values())
+
+    def seen_by_one(self, number: int) -> bool:
+        """Return whether a peer has seen an own event, or there is no peer."""
+        if not self.peers:
+            return True
+        return any(peer.seen.get(self.me, 0) >= number for peer in self.peers.values())
+
+    def seen_by_all(self, now: float, kept: float) -> int:
+        """Return the latest own event that all members have seen.
+
+        Members count that are away for less than ``kept`` seconds, and those that this replica
+        knows only from others.
+        """
+        seen = [peer.seen.get(self.me, 0) for peer in self.peers.values()]
+        seen += [one.get(self.me, 0) for one, since in self.away.values() if now - since < kept]
+        for replica in self.map.vector:
+            if replica == self.me or replica in self.away or replica in self.ended:
+                continue
+            there = self._present(replica.node)
+            if there is None and now - self.unmet.setdefault(replica, now) < kept:
+                return 0
+        return min(seen, default=self.map.vector.get(self.me, 0))
+
+    def _present(self, node: str) -> Pid | None:
+        """Return the replica that runs on a node within reach."""
+        if node == self.me.node:
+            return self.me
+        peer = self.peers.get(node)
+        return None if peer is None else peer.pid
+
+    def tick(self, now: float) -> Effects:
+        """Exchange vectors and forget what nobody needs. Called about once per second."""
+        vector = self.map.vector
+        effects: Effects = []
+        for peer in self.peers.values():
+            if (
+                peer.sent_vector != vector and self.recent == vector
+            ) or now - peer.sent_at > VECTOR_INTERVAL:
+                effects += self._send_vector(peer, now)
+        self.settled, self.recent = self.recent, dict(vector)
+        self._forget(now)
+        if not self.map.early:
+            self.early_at = now
+            self.asked.clear()
+        elif now - self.early_at > LAST_CHANGES_TIMEOUT:
+            self.map.early.clear()  # an ended replica has sent them, and nobody has what they need
+        return [*effects, *self.flush()]
+
+    def _forget(self, now: float) -> None:
+        if any(self.map.deletes.values()):
+            members = [self.map.vector, *(peer.seen for peer in self.peers.values())]
+            members += [seen for seen, since in self.away.values() if now - since < ABSENCE_TIMEOUT]
+            self.map.forget(_least(self.map.vector, members))
+        peers = self.peers.values()
+        everyone = [peer.latest for peer in peers]
+        # An answer on its way brings a peer versions that it does not have yet.
+        everyone += [
+            peer.answer
+            for peer in peers
+            if now < peer.answer_due + LAST_CHANGES_TIMEOUT and not _covers(peer.seen, peer.answer)
+        ]
+        everyone += [seen for seen, _ in self.away.values()]
+        for replica in list(self.map.vector):
+            if self._has_ended(replica, now):
+                self.map.adopt_deletes(replica)
+                self.map.drop(replica, everyone)
+        for replica in [one for one in self.ended if one not in self.map.vector]:
+            if now - self.ended[replica] > ABSENCE_TIMEOUT:
+                del self.ended[replica]
+
+    def _has_ended(self, replica: Pid, now: float) -> bool:
+        there = self._present(replica.node)
+        if replica not in self.ended and there is not None and replica < there:
+            self.ended[replica] = now
+        return now - self.ended.get(replica, now) > LAST_CHANGES_TIMEOUT
+
+
+def _covers(seen: Vector, wanted: Vector) -> bool:
+    return all(seen.get(one, 0) >= number for one, number in wanted.items())
+
+
+def _least(vector: Vector, members: Iterable[Vector]) -> Vector:
+    members = list(members)
+    return {one: min(seen.get(one, 0) for seen in members) for one in vector}

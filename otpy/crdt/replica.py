@@ -1,0 +1,132 @@
+"""A replica's part of a server: it carries out the effects of ``crdt/_machines/exchange.py``."""
+
+import threading
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+from otpy import process
+from otpy.crdt._machines.exchange import Discover, Effects, Exchange, Send, SendChanges
+from otpy.crdt._machines.messages import Message, Update, in_steps, packing, reading
+from otpy.crdt._machines.replicated_map import Key
+from otpy.distribution.handshake import NAMED_FIELDS
+from otpy.global_._machines.names import Unwatch, Watch
+from otpy.runtime.process_state import Process
+from otpy.terms.messages import Down, NodeDown, NodeUp
+from otpy.terms.names import At
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.reasons import NOCONNECTION, is_word
+
+TAG = "horde"  # the first part of each message between replicas
+EXCHANGE_INTERVAL = 1.0  # seconds between two exchanges of vectors
+
+
+class Replica:
+    """The replicated map of a server, and its peers on other nodes.
+
+    The peers have the same local name. The map is changed only under the lock, because other
+    processes of the node write it, too. ``as_released`` converts a value for a peer of otpy 0.2.
+    """
+
+    def __init__(
+        self, me: Process, name: str, as_released: Callable[[Any], Any] | None = None
+    ) -> None:
+        self.as_released = as_released
+        self.me = me
+        self.name = name
+        self.exchange = Exchange(me.pid)
+        self.map = self.exchange.map
+        self.lock = threading.RLock()
+        self.watched: dict[Ref, Pid] = {}
+
+    def start(self) -> None:
+        """Look for the peers, and begin to exchange vectors at intervals."""
+        for up in self.me.node.connections.watch(self.me):
+            self.do(self.exchange.node_up(up.node))
+        process.send_after(self.me.pid, TICK_MESSAGE, EXCHANGE_INTERVAL)
+
+    def handle(self, message: Any) -> list[Key] | None:
+        """Handle a message to the server; return the keys that may have changed.
+
+        Returns None for a message that is not about replicas.
+        """
+        now = self.me.node.clock.now()
+        match message:
+            case (str("horde"), body):
+                return self._receive(body, now)
+            case (str("$tick"),):
+                with self.lock:
+                    effects = self.exchange.tick(now)
+                self.do(effects)
+                process.send_after(self.me.pid, TICK_MESSAGE, EXCHANGE_INTERVAL)
+            case Down(ref, _, reason) if ref in self.watched:
+                pid = self.watched.pop(ref)
+                with self.lock:
+                    self.exchange.lost(pid, not is_word(reason, NOCONNECTION), now)
+            case NodeUp(node):
+                self.do(self.exchange.node_up(node))
+            case NodeDown():
+                pass  # the peer's ``Down`` reports it
+            case _:
+                return None
+        return []
+
+    def _receive(self, body: Any, now: float) -> list[Key]:
+        message = in_steps(reading(body), let_others_run)
+        connections = self.me.node.connections
+        if message is None or message.pid.node in connections.hidden:
+            return []
+        connected = connections.peers.get(message.pid.node) == message.pid.creation
+        with self.lock:
+            changed, effects = self.exchange.message(message, now, connected)
+        self.do(effects)
+        return changed
+
+    def flush(self, ask: bool = False) -> None:
+        """Send the changes of this node to the others; ``ask`` them to say what they have seen."""
+        with self.lock:
+            effects = self.exchange.flush(ask)
+        self.do(effects)
+
+    def do(self, effects: Effects) -> None:
+        """Carry out effects."""
+        for effect in effects:
+            match effect:
+                case Send(pid, message):
+                    self._send(pid, message)
+                case SendChanges(pid, changes):
+                    steps = packing(self.me.pid, changes, True)
+                    self._send(pid, in_steps(steps, let_others_run))
+                case Discover(node):
+                    with self.lock:
+                        greeting = self.exchange.greeting()
+                    self._send(At(self.name, node), greeting)
+                case Watch(pid):
+                    self.watched[process.monitor(pid)] = pid
+                case Unwatch(pid):
+                    for ref in [ref for ref, one in self.watched.items() if one == pid]:
+                        del self.watched[ref]
+                        process.demonitor(ref, flush=True)
+
+    def _send(self, to: Pid | At, message: Message) -> None:
+        convert, router = self.as_released, self.me.node.router
+        if (
+            convert
+            and router
+            and isinstance(message, Update)
+            and not router.understands(to.node, NAMED_FIELDS)
+        ):
+            entries = [
+                (key, events, [*map(convert, values)]) for key, events, values in message.entries
+            ]
+            message = msgspec.structs.replace(message, entries=entries)
+        process.send(to, (TAG, message.to_tuple()))
+
+
+TICK_MESSAGE = ("$tick",)
+
+
+def let_others_run() -> None:
+    """Let the other processes of the scheduler run before the next step of long work."""
+    process.sleep(0)

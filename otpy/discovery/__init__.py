@@ -1,0 +1,33 @@
+"""Strategies by which nodes find each other, for ``start_node(..., discovery=[...])``.
+
+``LocalDirectory`` (nodes of this machine and user, the default), ``Static`` (names with hosts
+and ports), ``Dns`` (a headless service), ``Gossip`` (datagrams on the local network). They can be
+combined. If several find the same node, the address from the first one is used. A custom strategy
+needs a single method::
+
+    class Consul:
+        def found(self) -> list[Entry]:
+            return [Entry("a@10.0.0.2", "10.0.0.2", 9100)]
+
+A thread of the node calls ``found`` of each strategy, one after the other, every 0.25 s. The node
+then connects to the found nodes that are not connected. ``found`` may block, which delays the other
+strategies. If it raises, the error is logged once and its last result stays valid. A node that is
+no longer found is not dialed any more, but an existing connection stays.
+"""
+
+from otpy.discovery._dns import Dns
+from otpy.discovery._gossip import Gossip
+from otpy.distribution._machines.dialing import Entry
+from otpy.distribution.strategies import Here, LocalDirectory, Opened, Opens, Static, Strategy
+
+__all__ = [
+    "Dns",
+    "Entry",
+    "Gossip",
+    "Here",
+    "LocalDirectory",
+    "Opened",
+    "Opens",
+    "Static",
+    "Strategy",
+]

@@ -1,0 +1,248 @@
+"""The internals of ``ets``: a table, the tables of a node, and the process that only owns one."""
+
+import threading
+from functools import partial
+from typing import Any
+
+from otpy import gen_server
+from otpy.behaviours._internal_server import InternalServer
+from otpy.behaviours.child_spec import ChildSpec, check_may_start, keywords
+from otpy.behaviours.results import Ok
+from otpy.ets._machine import TYPES, NoRows, Rows
+from otpy.runtime._current import current
+from otpy.runtime.arguments import check_flag
+from otpy.runtime.node import Node
+from otpy.runtime.process_state import Process
+from otpy.terms.errors import BadArgument, NameTaken, NoTable
+from otpy.terms.names import local_key
+from otpy.terms.pid import Pid
+from otpy.terms.signals import Signal
+from otpy.terms.texts import shown
+from otpy.terms.values import is_whole
+
+Name = str | type
+ACCESS = ("public", "protected", "private")
+
+
+class Nobody:
+    """The owner of a table after ``ets.delete``."""
+
+    alive = False
+    pid = None
+
+
+NOBODY = Nobody()
+
+
+class Table:
+    """A table, as ``ets.new`` returns it; all functions of ``ets`` take it or its name.
+
+    ``(Table, {"name": "prices"})`` is a child that owns a public table, so the rows outlive the
+    servers that use it. Its other keywords are ``type`` and ``keypos``, as in ``ets.new``.
+    """
+
+    __slots__ = ("at", "data", "hidden", "lock", "name", "named", "owner", "shared")
+
+    def __init__(
+        self, name: Name, type: str, access: str, keypos: int, named: bool, owner: Process
+    ) -> None:
+        self.name = name
+        self.shared = access == "public"
+        self.hidden = access == "private"
+        self.at = keypos - 1  # the index of the key in a row
+        self.named = named
+        self.owner: Process | Nobody = owner
+        self.data: Rows = TYPES[type](self.at)
+        self.lock = threading.RLock()  # reentrant, because a destructor may use the table
+
+    def __repr__(self) -> str:
+        return f"Table({shown(self.name)})"
+
+    @classmethod
+    def start_link(cls, arg: Any, /) -> Pid:
+        """Start a process that owns a public table, linked to the caller; return its pid."""
+        check_may_start(cls, Table, "ets.Table")
+        return gen_server.start_link(TableServer, _child_options(arg))
+
+    @classmethod
+    def child_spec(cls, arg: Any, /) -> ChildSpec:
+        """Return the child specification of a table; its id is the table's name."""
+        return ChildSpec(_child_options(arg)["name"], (cls.start_link, (arg,)))
+
+
+def _child_options(arg: Any) -> dict[str, Any]:
+    given = keywords("Table", "a table", arg)
+    for key in given:
+        if key not in ("name", "type", "keypos"):
+            raise BadArgument(f"Table: unknown keyword {shown(key)}; expected name, type, keypos")
+    if "name" not in given:
+        raise BadArgument(f"Table: {shown(given)} has no name")
+    return options(**given, access="public", named_table=True)
+
+
+def options(
+    *,
+    name: Any,
+    type: Any = "set",
+    access: Any = "protected",
+    keypos: Any = 1,
+    named_table: Any = False,
+) -> dict[str, Any]:
+    """Check and return the options of a table. Raises ``BadArgument`` and ``NotAName``."""
+    local_key(name)
+    if type not in tuple(TYPES):  # also if it has no hash
+        raise BadArgument(f"type={shown(type)}; expected one of {', '.join(TYPES)}")
+    if access not in ACCESS:
+        raise BadArgument(f"access={shown(access)}; expected one of {', '.join(ACCESS)}")
+    if not is_whole(keypos, 1):
+        raise BadArgument(f"keypos={shown(keypos)}; expected a position, 1 or more")
+    check_flag("named_table", named_table)
+    return {
+        "name": name,
+        "type": type,
+        "access": access,
+        "keypos": keypos,
+        "named_table": named_table,
+    }
+
+
+class TableServer(InternalServer[Table], kernel=True):
+    """A process that owns a table and does nothing else."""
+
+    title = "Table"
+
+    def callback_class(self) -> type:
+        return Table
+
+    def init(self, arg: dict[str, Any]) -> Any:
+        loop: Any = current().server
+        loop.name = arg["name"]  # only for inspection: the process has no name
+        return Ok(create(arg))
+
+
+class Owners:
+    """The tables of each process of a node. ``Node.tables`` has them by name."""
+
+    def __init__(self) -> None:
+        self.tables: dict[Pid, dict[Table, None]] = {}
+        self.lock = threading.RLock()  # for changes of this dict and of ``Node.tables``
+
+
+def create(checked: dict[str, Any]) -> Table:
+    """Create a table that belongs to the current process. Raises ``NameTaken``."""
+    me = current()
+    node = me.node
+    owners = node.own(Owners)
+    node.end_listeners.setdefault("ets", partial(ended, node, owners))
+    table = Table(
+        checked["name"],
+        checked["type"],
+        checked["access"],
+        checked["keypos"],
+        checked["named_table"],
+        me,
+    )
+    with owners.lock:
+        if table.named:
+            take_name(node, table, table.name)
+        owners.tables.setdefault(me.pid, {})[table] = None
+    if not me.alive:  # it may have ended before the table was listed
+        ended(node, owners, me.pid)
+        me.raise_dead()
+    return table
+
+
+def take_name(node: Node, table: Table, name: Name) -> None:
+    """Give a table a name. The caller has the lock of ``Owners``. Raises ``NameTaken``."""
+    key = local_key(name)
+    holder: Table | None = node.tables.get(key)
+    if holder is not None and holder is not table and holder.owner.alive:
+        raise NameTaken(f"{holder.owner.pid!r} has a table with the name {shown(name)}")
+    node.tables[key] = table
+
+
+def release_name(node: Node, table: Table) -> None:
+    """Free the name of a table. The caller has the lock of ``Owners``."""
+    key = local_key(table.name)
+    if node.tables.get(key) is table:
+        del node.tables[key]
+
+
+def forget(node: Node, table: Table, pid: Pid) -> None:
+    """Remove a table of a live process."""
+    owners = node.own(Owners)
+    with owners.lock:
+        release_name(node, table)
+        held = owners.tables.get(pid, {})
+        held.pop(table, None)
+        if not held:
+            owners.tables.pop(pid, None)
+
+
+def ended(node: Node, owners: Owners, pid: Pid) -> list[Signal]:
+    """Free the tables of a process that has ended."""
+    if pid in owners.tables:
+        with owners.lock:
+            tables = owners.tables.pop(pid, {})
+            for table in tables:
+                release_name(node, table)
+        for table in tables:
+            old, table.data = table.data, NoRows(end_of(table))
+            node.disposal.free(old)
+            del old
+    return []
+
+
+def find(table: Any, what: str) -> Table:
+    """Return a table, or the one with a name, for the function ``what``. Raises ``NoTable``."""
+    if type(table) is Table:
+        return table
+    node = current().node
+    found: Table | None = node.tables.get(table if type(table) is str else local_key(table))
+    if found is None:
+        local_key(table)  # raises if it cannot be a name
+        raise NoTable(f"ets.{what}: there is no table {shown(table)} on {node.name}")
+    return found
+
+
+def readable(table: Any, what: str) -> Table:
+    """Return a table that the current process may read. Raises ``NoTable``, ``BadArgument``."""
+    found = find(table, what)
+    if not found.owner.alive:
+        raise gone(found, what)
+    if found.hidden and current() is not found.owner:
+        raise refused(found, what)
+    return found
+
+
+def writable(table: Any, what: str) -> Table:
+    """Return a table that the current process may change. Raises ``NoTable``, ``BadArgument``."""
+    me = current()  # raises if the process has ended, so that its code changes nothing
+    named: Table | None = me.node.tables.get(table) if type(table) is str else None
+    found = named or find(table, what)
+    if not found.owner.alive:
+        raise gone(found, what)
+    if not found.shared and me is not found.owner:
+        raise refused(found, what)
+    return found
+
+
+def gone(table: Table, what: str) -> NoTable:
+    """Return the error for a table that does not exist any more."""
+    return NoTable(f"ets.{what}: {end_of(table)}")
+
+
+def end_of(table: Table) -> str:
+    """Return why a table does not exist any more."""
+    pid = table.owner.pid
+    why = "has been deleted" if pid is None else f"has ended with its owner, {pid!r}"
+    return f"the table {shown(table.name)} {why}"
+
+
+def refused(table: Table, what: str) -> BadArgument:
+    """Return the error for a process that may not do something with a table."""
+    access = "private" if table.hidden else "protected"
+    return BadArgument(
+        f"ets.{what}: the table {shown(table.name)} is {access}; expected a call by its owner, "
+        f"{table.owner.pid!r}"
+    )

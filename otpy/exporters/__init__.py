@@ -1,1 +1,0 @@
-"""Exports to monitoring systems: metrics for Prometheus, spans for OpenTelemetry."""

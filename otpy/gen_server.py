@@ -1,0 +1,589 @@
+"""GenServer: a process that handles calls and casts one after the other.
+
+Names, argument orders and guarantees are those of Elixir's ``GenServer``. A call that gets no
+reply raises ``CallExit`` where Elixir exits.
+"""
+
+from collections.abc import Awaitable, Iterable
+from contextlib import AbstractContextManager
+from typing import Any, ClassVar, Generic, TypeVar, overload
+
+from otpy.behaviours._callback_module import CallbackModule, CodeChangeRefused, successor
+from otpy.behaviours._requests import (
+    KINDS,
+    PendingResponse,
+    Request,
+    RequestId,
+    RequestIds,
+    Untyped,
+    await_answer,
+    check_response,
+    deadline_of,
+    forget,
+    receive_response,
+    reqids_add,
+    reqids_new,
+    reqids_size,
+    reqids_to_list,
+    send_request,
+    wait_response,
+)
+from otpy.behaviours._server_loop import Loop
+from otpy.behaviours._start import TIMED_OUT, await_reply, enter_loop, forget_call, start_and_wait
+from otpy.behaviours.results import CallResult, InitResult, Next, Ok, Stop
+from otpy.process import Dest
+from otpy.runtime._current import THREAD, current, current_for_blocking
+from otpy.runtime.arguments import check_timeout, listed
+from otpy.runtime.delivery import answer
+from otpy.runtime.logger import ASIDE, logger
+from otpy.runtime.names import where
+from otpy.runtime.process_state import (
+    ANY,
+    NO_REPLY,
+    REPLY,
+    RUNNING,
+    Call,
+    Cast,
+    From,
+    Interrupted,
+    Process,
+)
+from otpy.runtime.reports import called, class_of
+from otpy.runtime.scheduler import GreenProcess
+from otpy.runtime.threads import LockedProcess, put_from
+from otpy.runtime.traces import TRACING, Sending
+from otpy.terms.errors import (
+    BadArgument,
+    CallExit,
+    CallTimeout,
+    NotRegistered,
+)
+from otpy.terms.names import At
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.plain import class_name, name_text, pid_text, plain
+from otpy.terms.reasons import NOPROC, NORMAL, is_word, same_reason
+from otpy.terms.signals import CallSignal, CancelCallSignal, CastSignal
+from otpy.terms.texts import shown
+
+S = TypeVar("S")
+R = TypeVar("R")
+LOG = logger("otpy.gen_server")
+CALLBACKS = ("init", "handle_call", "handle_cast", "handle_info", "handle_continue")
+
+
+class GenServer(CallbackModule, Generic[S]):
+    """Base class of servers with a state type: ``class Counter(GenServer[int], green=True)``.
+
+    Class options: ``restart``, ``shutdown``, ``significant`` and ``id`` for its child spec;
+    ``green`` to run on the node's user scheduler instead of a thread of its own;
+    ``interrupt="never"`` for a thread that must not be interrupted, even if it is still busy after
+    the process has ended. A class with any ``async def`` callback runs as a task on the node's
+    event loop.
+    """
+
+    loop: ClassVar[type[Loop]] = Loop  # a behaviour built on this one may handle more messages
+
+    @classmethod
+    def callbacks(cls) -> Iterable[str]:
+        return CALLBACKS
+
+    def init(self, arg: Any, /) -> InitResult[S]:
+        """Return the initial state as ``Ok(state)``; or ``IGNORE`` or ``Stop(reason)``."""
+        raise NotImplementedError(f"{type(self).__name__} has no init")
+
+    def handle_call(self, request: Any, from_: From, state: S, /) -> CallResult[S]:
+        """Handle a call: return ``Reply``, ``NoReply`` (and call ``reply`` later) or ``Stop``."""
+        raise RuntimeError(
+            f"attempted to call GenServer {_me()} but no handle_call clause was provided"
+        )
+
+    def handle_cast(self, request: Any, state: S, /) -> Next[S]:
+        """Handle a cast: return ``NoReply``, ``Stop``, or None to keep the state."""
+        raise RuntimeError(
+            f"attempted to cast GenServer {_me()} but no handle_cast clause was provided"
+        )
+
+    def handle_info(self, message: Any, state: S, /) -> Next[S]:
+        """Handle any other message: return ``NoReply``, ``Stop``, or None to keep the state."""
+        name = type(self).__qualname__
+        LOG.error("%s %s received unexpected message in handle_info: %r", name, _me(), message)
+        ASIDE.wait()
+        return None
+
+    def handle_continue(self, arg: Any, state: S, /) -> Next[S]:
+        """Continue after a result with ``continue_=arg``, before any other message is handled."""
+        raise RuntimeError(f"GenServer {_me()} was asked to continue but has no handle_continue")
+
+    def terminate(self, reason: Any, state: S, /) -> Awaitable[None] | None:
+        """Clean up before the process ends.
+
+        Called after ``Stop``, an exception or ``gen_server.stop``; if the process traps exits, also
+        after an exit signal of its parent. It may be an ``async def`` if another callback is one.
+        """
+
+    def code_change(self, old_vsn: Any, state: S, extra: Any, /) -> Any:
+        """Convert the state of the previous class, and return it as ``Ok(state)``.
+
+        ``sys.change_code`` calls this. Any other result, or an exception, refuses the change.
+        """
+        return Ok(state)
+
+    def format_status(self, why: str, status: dict[str, Any], /) -> dict[str, Any]:
+        """Return ``status`` as ``sys.get_status`` and crash reports are to show it.
+
+        ``why`` is "normal" for ``sys.get_status`` and "terminate" for a crash report. ``status``
+        has the keys state and log; for a crash also message and reason. A key that is missing from
+        the result keeps its value.
+        """
+        return status
+
+    def succeeded_by(self, module: type[Any]) -> "GenServer[Any]":
+        """Return an object of the class that takes over. Raises ``CodeChangeRefused``."""
+        new: GenServer[Any] = successor(self, module, GenServer)
+        return new
+
+    def changed_to(
+        self, module: type[Any], old_vsn: Any, state: S, extra: Any
+    ) -> "tuple[GenServer[Any], Any]":
+        """Return the new callbacks and state for ``sys.change_code``.
+
+        Behaviours whose server class is internal override this.
+        """
+        new = self.succeeded_by(module)
+        result: Any = new.code_change(old_vsn, state, extra)
+        accepted: Any = result
+        if isinstance(result, Ok):
+            return new, accepted.state
+        if isinstance(result, Stop):
+            raise CodeChangeRefused(result.reason)
+        raise CodeChangeRefused(("bad_return_value", result))
+
+    @classmethod
+    def start_link(cls, arg: Any, /) -> Pid:
+        """Start the server without a name; override this to give it one."""
+        return start_link(cls, arg)
+
+
+def _me() -> str:
+    return called(current())
+
+
+# Starting.
+
+
+def start_link(
+    module: type[GenServer[Any]], arg: Any, *, name: Any = None, timeout: float | None = None
+) -> Pid:
+    """Start a server linked to the caller; return its pid after ``init``.
+
+    ``name``: None, a str or class (local), ``Global(name)`` or ``Via(module, key)``.
+    Raises ``AlreadyStarted``, ``Ignored`` or ``StartError(reason)``. If ``init`` takes longer than
+    ``timeout`` seconds, the process is killed and ``StartError("timeout")`` raised. In a coroutine
+    it raises ``WouldBlockLoop``.
+    """
+    return _start("start_link", module, arg, name, timeout)[0]
+
+
+def start(
+    module: type[GenServer[Any]], arg: Any, *, name: Any = None, timeout: float | None = None
+) -> Pid:
+    """Start a server as ``start_link`` does, without a link."""
+    return _start("start", module, arg, name, timeout)[0]
+
+
+def start_monitor(
+    module: type[GenServer[Any]], arg: Any, *, name: Any = None, timeout: float | None = None
+) -> tuple[Pid, Ref]:
+    """Start and monitor a server; return its pid and the monitor's reference."""
+    pid, ref = _start("start_monitor", module, arg, name, timeout)
+    assert ref is not None
+    return pid, ref
+
+
+def _start(
+    how: str, module: type[GenServer[Any]], arg: Any, name: Any, timeout: float | None
+) -> tuple[Pid, Ref | None]:
+    me = current_for_blocking(f"gen_server.{how}")
+    check_module(module)
+    return start_and_wait(me, how, module.loop, module, arg, name, timeout)
+
+
+def check_module(module: object) -> None:
+    """Raise ``BadArgument`` unless ``module`` is a ``GenServer`` class."""
+    if not (isinstance(module, type) and issubclass(module, GenServer)):
+        raise BadArgument(f"{shown(module)} is not a GenServer class")
+
+
+# Calls.
+
+
+@overload
+def call(server: Dest, request: Request[R], timeout: float | None = 5.0) -> R: ...
+@overload
+def call(server: Dest, request: Untyped, timeout: float | None = 5.0) -> Any: ...
+def call(server: Dest, request: Any, timeout: float | None = 5.0) -> Any:
+    """Send a request, wait for the reply and return it.
+
+    ``timeout`` is in seconds, or None to wait for ever; any other value raises ``BadArgument``.
+    Raises ``CallTimeout``, or ``CallExit`` with the reason: "noproc" if there is no such process,
+    "calling_self", ("nodedown", node), ("standby", holder), or the server's exit reason. In a
+    coroutine it raises ``WouldBlockLoop``.
+    """
+    # The usual cases are written out below, because each further function call would slow down
+    # every request. ``_traced_call`` is the same in short.
+    me = THREAD.proc
+    if me is None or (sched := me.sched) is None:
+        me = current_for_blocking("gen_server.call")
+        sched = me.sched
+    elif not me.alive:
+        me.raise_dead()
+    if me.call_tag or me.reply is not None:
+        with Interrupted(me):
+            return call(server, request, timeout)
+    if timeout != 5.0:
+        check_timeout(timeout)
+    node = me.node
+    if TRACING.tracer is not None:
+        span = TRACING.tracer.call(me, server, request)
+        if span is not None:
+            return _traced_call(me, server, request, timeout, span)
+    pid = server if type(server) is Pid else resolve(me, server, request, timeout)
+    target = node.procs.get(pid)  # type: ignore[arg-type]  # an At is simply not found
+    if target is me:
+        raise call_exit("calling_self", server, request, timeout)
+    tag = next(node.numbers)
+    me.reply = NO_REPLY
+    me.call_tag = tag
+    if sched is not None and target is not None and target.sched is sched:
+        target.mailbox.append(Call(From(me.pid, tag, pid), request))  # type: ignore[arg-type]
+        if target.waiting == ANY:
+            target.waiting = RUNNING
+            sched.ready.append(target)  # type: ignore[arg-type]  # it is green: it has a sched
+    elif isinstance(target, LockedProcess) and isinstance(me, LockedProcess):
+        if not put_from(me, target, Call(From(me.pid, tag, target.pid), request)):
+            me.call_tag = 0
+            raise call_exit("noproc", server, request, timeout)
+    else:
+        me.call_to = (tag, pid)
+        try:
+            node.delivery.send_signal(
+                me, CallSignal(me.pid, pid, me.pid.request(tag), "call", request)
+            )
+        except BaseException:
+            me.call_tag = 0  # no answer will come, because the request was not sent
+            raise
+    deadline = None if timeout is None else node.clock.now() + timeout
+    while me.reply is None:
+        try:
+            me.park(REPLY, deadline)
+        except BaseException:  # such as KeyboardInterrupt
+            interrupted(me, pid, tag)
+            raise
+        if me.reply is None and deadline is not None and node.clock.now() >= deadline:
+            give_up(me, pid, tag)
+            if me.reply is None:
+                raise timed_out(me, pid, server, request, timeout)
+    ok, value = me.reply
+    me.reply = None
+    if ok:
+        return value
+    raise call_exit(value, server, request, timeout)
+
+
+def _traced_call(
+    me: Process,
+    server: Any,
+    request: Any,
+    timeout: float | None,
+    span: AbstractContextManager[Sending],
+) -> Any:
+    """Do as ``call``, inside of a span whose context goes with the request."""
+    with span as sending:
+        pid = resolve(me, server, request, timeout) if type(server) is not Pid else server
+        if pid == me.pid:
+            raise call_exit("calling_self", server, request, timeout)
+        tag = me.ask(pid, "call", request, sending.to(pid))
+        ok, value = await_reply(me, timeout, lambda: give_up(me, pid, tag))
+        if ok:
+            return value
+        if value is TIMED_OUT:
+            raise timed_out(me, pid, server, request, timeout)
+        raise call_exit(value, server, request, timeout)
+
+
+def timed_out(
+    me: Process, dest: Pid | At, server: Any, request: Any, timeout: float | None
+) -> CallTimeout:
+    """Emit ``call_timed_out``; return the error for the caller."""
+    node = me.node
+    target = node.procs.get(dest) if isinstance(dest, Pid) else None
+    kind = None if target is None else class_of(target)
+    node.counts.call_timeouts += 1
+    node.events.emit(
+        "call_timed_out",
+        pid=pid_text(me.pid),
+        server=pid_text(server) if type(server) is Pid else name_text(server),
+        request=plain(request) if type(request) is str else class_name(type(request)),
+        seconds=timeout,
+        queued=None if target is None else len(target.mailbox),
+        **{"class": None if kind is None else class_name(kind)},
+    )
+    return CallTimeout("timeout", ("gen_server", "call", (server, request, timeout)))
+
+
+def interrupted(me: Process, dest: Pid | At, tag: int) -> None:
+    """Cancel a call after an exception has ended the wait for its answer.
+
+    This is not part of ``call``, because the closure would make every call slower.
+    """
+    forget_call(me, lambda: give_up(me, dest, tag))
+
+
+def give_up(me: Process, dest: Pid | At, tag: int) -> None:
+    """Stop waiting for the answer, and let the server forget the call."""
+    with me.owned:
+        me.call_tag = 0
+    me.node.delivery.send_signal(me, CancelCallSignal(me.pid, dest, me.pid.request(tag)))
+
+
+def call_exit(reason: Any, server: Any, request: Any, timeout: float | None) -> CallExit:
+    """Return the error for a call that failed with ``reason``."""
+    return CallExit(reason, ("gen_server", "call", (server, request, timeout)))
+
+
+def resolve(me: Process, server: Any, request: Any, timeout: float | None) -> Pid | At:
+    """Return the destination of a call. Raises ``CallExit("noproc", ...)`` if the name is free."""
+    if isinstance(server, At):
+        if not me.node.is_here(server):
+            return server
+        found = me.node.names.whereis(server.name)
+    else:
+        found = where(me, server)
+    if found is None:
+        raise call_exit("noproc", server, request, timeout)
+    return found
+
+
+def system(
+    server: Dest, kind: str, request: Any, timeout: float | None, called: tuple[str, str, Any]
+) -> Any:
+    """Send a request of the ``sys`` protocol, otherwise like ``call``. Errors show ``called``."""
+    ok, value = _ask_system(server, kind, request, timeout, called)
+    if ok:
+        return value
+    raise CallExit(value, called)
+
+
+def _ask_system(
+    server: Dest, kind: str, request: Any, timeout: float | None, called: tuple[str, str, Any]
+) -> tuple[bool, Any]:
+    """Do what ``system`` does; return True and the answer, or False and why there is none."""
+    me = current_for_blocking(f"{called[0]}.{called[1]}")
+    check_timeout(timeout)
+    try:
+        pid = resolve(me, server, request, timeout) if type(server) is not Pid else server
+    except CallExit as nobody:
+        raise CallExit(nobody.reason, called) from None
+    if pid == me.pid:
+        raise CallExit("calling_self", called)
+    if me.call_tag or me.reply is not None:
+        with Interrupted(me):
+            return _ask_system(server, kind, request, timeout, called)
+    tag = me.ask(pid, kind, request)
+    ok, value = await_reply(me, timeout, lambda: give_up(me, pid, tag))
+    if value is TIMED_OUT:
+        raise CallTimeout("timeout", called)
+    return ok, value
+
+
+def cast(server: Dest, request: Any) -> None:
+    """Send a request without an answer; a missing server is not an error."""
+    # As in ``call``, the usual cases are written out. ``_traced_cast`` is the same in short.
+    me = THREAD.proc
+    if me is None or (sched := me.sched) is None:
+        me = current()
+        sched = me.sched
+    node = me.node
+    if TRACING.tracer is not None:
+        span = TRACING.tracer.cast(me, server, request)
+        if span is not None:
+            _traced_cast(me, server, request, span)
+            return
+    if type(server) is Pid:
+        target = node.procs.get(server)
+        if target is not None:
+            if sched is not None and target.sched is sched:
+                target.mailbox.append(Cast(request))
+                if target.waiting == ANY:
+                    target.waiting = RUNNING
+                    sched.ready.append(target)  # type: ignore[arg-type]  # it is green
+                return
+            if isinstance(me, LockedProcess) and isinstance(target, LockedProcess):
+                put_from(me, target, Cast(request))
+            else:
+                node.delivery.put(me, target, Cast(request))
+        elif server.node != node.name and server.node != node.original_identity.node:
+            router = node.router
+            if sched is not None and router is not None and not node.connections.busy:
+                router.stream(me.pid, server, True, request)
+            else:
+                node.delivery.stream(me, server, True, request)
+        return
+    if isinstance(server, At):
+        if not node.is_here(server):
+            node.delivery.stream(me, server, True, request)
+        else:
+            node.delivery.send_signal(me, CastSignal(me.pid, server, request))
+        return
+    try:
+        pid = where(me, server)
+    except NotRegistered:
+        return
+    if pid is not None:
+        cast(pid, request)
+
+
+def _traced_cast(
+    me: Process, server: Any, request: Any, span: AbstractContextManager[Sending]
+) -> None:
+    """Do as ``cast``, inside of a span whose context goes with the request."""
+    with span as sending:
+        try:
+            dest = server if isinstance(server, (Pid, At)) else where(me, server)
+        except NotRegistered:
+            return
+        if dest is not None:
+            signal = CastSignal(me.pid, dest, request, sending.to(dest))
+            me.node.delivery.send_signal(me, signal)
+
+
+def reply(from_: From, value: Any) -> None:
+    """Answer a call whose ``handle_call`` returned ``NoReply``; any process may do it, once."""
+    if not isinstance(from_, From):
+        raise BadArgument(f"reply({shown(from_)}): expected the from_ of a handle_call")
+    me = current()
+    if me.pid == from_.server:
+        answer(me, from_, True, value)  # first: if it raises, our end still answers the caller
+        if me.handling == from_:
+            me.handling = None
+        if me.deferred is not None:
+            me.deferred.pop(from_.ref, None)
+        return
+    answer(me, from_, True, value)
+    server = me.node.procs.get(from_.server)
+    cancel = CancelCallSignal(from_.pid, from_.server, from_.ref)
+    if isinstance(server, GreenProcess):
+        server.submit_later(cancel)  # it frees memory, which does not hurry
+    else:
+        me.node.delivery.send_signal(me, cancel)
+
+
+def stop(server: Dest, reason: Any = NORMAL, timeout: float | None = None) -> None:
+    """Stop a server with ``reason``, through its ``terminate``; return when it has ended.
+
+    Raises ``CallTimeout``, or ``CallExit``: "noproc", "calling_self", or the server's exit reason
+    if that is not ``reason``. In a coroutine it raises ``WouldBlockLoop``.
+    """
+    end(server, reason, timeout, ("gen_server", "stop", (server, reason, timeout)))
+
+
+def end(server: Dest, reason: Any, timeout: float | None, called: tuple[str, str, Any]) -> None:
+    """Stop a process of any behaviour. Errors show ``called``."""
+    ok, why = _ask_system(server, "terminate", reason, timeout, called)
+    if not ok and (not same_reason(why, reason) or is_word(reason, NOPROC)):
+        raise CallExit(why, called)
+
+
+def whereis(server: Dest) -> Pid | At | None:
+    """Return the pid that holds a name, or None; an ``At`` of another node is returned as it is."""
+    me = current()
+    if isinstance(server, At):
+        return me.node.names.whereis(server.name) if me.node.is_here(server) else server
+    return where(me, server)
+
+
+def abcast(name: str | type, request: Any, nodes: list[str] | None = None) -> None:
+    """Cast to the server registered as ``name`` on each node; by default on all, also this one."""
+    for node in _all_nodes() if nodes is None else listed("abcast", nodes):
+        cast(At(name, node), request)
+
+
+def _all_nodes() -> list[str]:
+    node = current().node
+    return [node.name, *(node.router.nodes() if node.router is not None else ())]
+
+
+@overload
+def multi_call(
+    name: str | type,
+    request: Request[R],
+    nodes: list[str] | None = None,
+    timeout: float | None = 5.0,
+) -> tuple[list[tuple[str, R]], list[str]]: ...
+@overload
+def multi_call(
+    name: str | type, request: Untyped, nodes: list[str] | None = None, timeout: float | None = 5.0
+) -> tuple[list[tuple[str, Any]], list[str]]: ...
+def multi_call(
+    name: str | type, request: Any, nodes: list[str] | None = None, timeout: float | None = 5.0
+) -> tuple[list[tuple[str, Any]], list[str]]:
+    """Call the server registered as ``name`` on each node, all at the same time.
+
+    Returns ``([(node, reply), ...], [node without a reply, ...])``, each in the nodes' order.
+    Raises ``NotAName``, ``BadArgument`` for a bad ``timeout`` and ``NotSendable``.
+    """
+    me = current_for_blocking("gen_server.multi_call")
+    check_timeout(timeout)
+    places = _all_nodes() if nodes is None else listed("multi_call", nodes)
+    deadline = deadline_of(me, timeout)
+    servers = [At(name, place) for place in places]
+    requests = RequestIds()
+    asked = PendingResponse("multi_call", requests, KINDS, delete=True)
+    asked.seen = len(me.mailbox)  # answers can only come after the present messages
+    replies: dict[int, Any] = {}
+    try:
+        for number, server in enumerate(servers):
+            requests.add(send_request(server, request), number)
+        while not asked.empty:
+            response = await_answer(me, asked.find, deadline)
+            if response is None:
+                break
+            _, number = asked.of(response)
+            if response.ok:
+                replies[number] = response.value
+    finally:
+        if me.alive and not asked.empty:
+            asked.give_up(me, forget)
+    good = [(place, replies[number]) for number, place in enumerate(places) if number in replies]
+    return good, [place for number, place in enumerate(places) if number not in replies]
+
+
+__all__ = [
+    "CallResult",
+    "From",
+    "GenServer",
+    "InitResult",
+    "Next",
+    "Request",
+    "RequestId",
+    "RequestIds",
+    "abcast",
+    "call",
+    "cast",
+    "check_response",
+    "enter_loop",
+    "multi_call",
+    "receive_response",
+    "reply",
+    "reqids_add",
+    "reqids_new",
+    "reqids_size",
+    "reqids_to_list",
+    "send_request",
+    "start",
+    "start_link",
+    "start_monitor",
+    "stop",
+    "wait_response",
+    "whereis",
+]

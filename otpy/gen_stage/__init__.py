@@ -1,0 +1,606 @@
+"""GenStage: producers and consumers of events, where consumers say how many they can take.
+
+Names and guarantees are those of Elixir's ``GenStage``. Only the results of ``init`` and the
+events that callbacks emit are classes here: ``Producer``, ``Consumer``, ``ProducerConsumer`` and
+``Emit``.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from operator import length_hint
+from typing import Any, Generic, NamedTuple, NoReturn, Self, TypedDict, TypeVar, Unpack
+
+from otpy import gen_server, process
+from otpy.behaviours._closing import ClosingIterator
+from otpy.behaviours._requests import waits_as
+from otpy.behaviours.results import Next, NoReply
+from otpy.gen_server import GenServer, cast, reply
+from otpy.gen_stage._loop import (
+    LOG,
+    Again,
+    Consumer,
+    DemandMode,
+    Emit,
+    Inform,
+    Manual,
+    Producer,
+    ProducerConsumer,
+    SetDemand,
+    StageLoop,
+    SubscribeTo,
+    Upstream,
+    check_demand,
+    checked_options,
+    located,
+    subscriptions,
+)
+from otpy.gen_stage._machine import (
+    NO_LIMIT,
+    BroadcastDispatcher,
+    DemandDispatcher,
+    Dispatcher,
+    PartitionDispatcher,
+)
+from otpy.gen_stage._messages import (
+    Ask,
+    Cancel,
+    CancelPolicy,
+    Closed,
+    Events,
+    Leave,
+    Options,
+    Subscribe,
+    Subscription,
+)
+from otpy.gen_stage._unreadable import Keeps, read_message
+from otpy.process import Dest
+from otpy.runtime._current import (
+    TASK_PROCESS,
+    current,
+    current_for_blocking,
+    current_or_none,
+    running_loop,
+)
+from otpy.runtime._default import surrounding_node
+from otpy.runtime.arguments import check_flag
+from otpy.runtime.logger import ASIDE
+from otpy.runtime.process_state import Process
+from otpy.runtime.tasks import become_process, run_sync
+from otpy.runtime.unreadable import UnreadMessage, accept_unread
+from otpy.terms.errors import BadArgument, CallExit, ReceiveTimeout, WouldBlockLoop
+from otpy.terms.messages import Down
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.plain import pid_text
+from otpy.terms.reasons import NORMAL, is_shutdown
+from otpy.terms.texts import shown, text_of
+from otpy.terms.values import is_whole
+
+S = TypeVar("S")
+T = TypeVar("T")
+QUICK_READ = 0.001  # seconds of a read after which ``from_enumerable`` reads twice as many events
+MAX_READ_EVENTS = 1000  # events that it reads before it emits them
+
+call = waits_as("gen_stage", gen_server.call)
+stop = waits_as("gen_stage", gen_server.stop)
+
+
+class SubscriptionOptions(TypedDict, total=False):
+    """The options of a subscription; ``sync_subscribe`` explains them."""
+
+    max_demand: int
+    min_demand: int | None
+    cancel: CancelPolicy
+    max_deliveries: float | None
+    batch: tuple[int, float] | None
+    rate: tuple[int, float] | None
+    partition: Any
+    selector: Any
+
+
+class GenStage(GenServer[S], Generic[S]):
+    """Base class of stages; its class options are those of ``GenServer``.
+
+    ``init`` returns ``Producer(state)``, ``Consumer(state)`` or ``ProducerConsumer(state)``, or
+    ``IGNORE`` or ``Stop(reason)``. The other callbacks return what those of a ``GenServer`` do, or
+    ``Emit(events, state)`` if the stage produces events.
+    """
+
+    loop = StageLoop
+
+    @classmethod
+    def callbacks(cls) -> Iterable[str]:
+        return (
+            *super().callbacks(),
+            "handle_demand",
+            "handle_events",
+            "handle_subscribe",
+            "handle_cancel",
+            "handle_failed",
+        )
+
+    def handle_demand(self, demand: int, state: S, /) -> Next[S]:
+        """Emit up to ``demand`` events; remember the rest, and emit them later from any callback.
+
+        Producers implement this. It is called once for each request.
+        """
+        raise RuntimeError(f"{type(self).__name__} is a producer without handle_demand")
+
+    def handle_events(self, events: list[Any], from_: Subscription, state: S, /) -> Next[S]:
+        """Handle events of a producer, in order. Consumers and producer-consumers implement this.
+
+        The consumer asks for more events after this has returned.
+        """
+        raise RuntimeError(f"{type(self).__name__} is a consumer without handle_events")
+
+    def handle_subscribe(
+        self, kind: str, options: Options, from_: Subscription, state: S, /
+    ) -> Next[S]:
+        """Note a new subscription. ``kind`` is the role of the other stage in it.
+
+        Called in the consumer with "producer", and in the producer with "consumer". A consumer that
+        returns ``Manual(state)`` gets only the events that it requests with ``ask``.
+        """
+        return None
+
+    def handle_cancel(self, why: tuple[str, Any], from_: Subscription, state: S, /) -> Next[S]:
+        """Note the end of a subscription: ``("cancel", reason)``, or ``("down", reason)``.
+
+        A consumer may end afterwards, depending on the subscription's option ``cancel``.
+        """
+        return None
+
+    def handle_failed(self, events: list[Any], reason: Any, state: S, /) -> Next[S]:
+        """Save events that no consumer will get; by default their number is logged.
+
+        ``reason`` is "buffer_full", "no_partition", or "max_deliveries" for an event that has ended
+        so many consumers.
+        """
+        LOG.error(
+            "%s %s gives up %d events: %s",
+            type(self).__qualname__,
+            pid_text(process.self_pid()),
+            len(events),
+            reason,
+        )
+        ASIDE.wait()
+        return None
+
+
+def start_link(
+    module: type[GenStage[Any]], arg: Any, *, name: Any = None, timeout: float | None = None
+) -> Pid:
+    """Start a stage linked to the caller, as ``gen_server.start_link`` starts a server."""
+    current_for_blocking("gen_stage.start_link")
+    return gen_server.start_link(_checked_module(module), arg, name=name, timeout=timeout)
+
+
+def start(
+    module: type[GenStage[Any]], arg: Any, *, name: Any = None, timeout: float | None = None
+) -> Pid:
+    """Start a stage as ``start_link`` does, without a link."""
+    current_for_blocking("gen_stage.start")
+    return gen_server.start(_checked_module(module), arg, name=name, timeout=timeout)
+
+
+def _checked_module(module: type[GenStage[Any]]) -> type[GenStage[Any]]:
+    given: object = module
+    if not (isinstance(given, type) and issubclass(given, GenStage)):
+        raise BadArgument(f"{shown(module)} is not a GenStage class")
+    return module
+
+
+# Subscriptions.
+
+
+def sync_subscribe(
+    stage: Dest, to: Dest, timeout: float | None = 5.0, **options: Unpack[SubscriptionOptions]
+) -> Subscription:
+    """Subscribe the consumer ``stage`` to the producer ``to``; return the subscription.
+
+    ``max_demand`` (1000) limits the events in flight. The consumer asks for more when its open
+    demand has fallen to ``min_demand`` (half of that).
+
+    ``cancel`` decides what happens to the consumer when the subscription ends: "permanent" ends it
+    with the same reason, "transient" only if the reason is abnormal, "temporary" never. With
+    "resubscribe" the consumer waits for a producer with a name, and subscribes to its successor.
+
+    With ``max_deliveries`` the producer keeps events until the consumer has handled them. If the
+    consumer dies, the next one gets them. An event that ends so many consumers goes to the
+    producer's ``handle_failed``.
+
+    ``batch=(100, 1.0)`` lets the consumer handle lists of 100 events, or what has come in when a
+    second has passed. ``rate=(100, 1.0)`` gives it at most 100 events in any second.
+
+    ``partition`` is for a ``PartitionDispatcher``; ``selector``, a function of an event, is for a
+    ``BroadcastDispatcher``. Raises ``BadArgument`` and ``CallExit``.
+    """
+    current_for_blocking("gen_stage.sync_subscribe")
+    subscription: Subscription = _ask(stage, SubscribeTo(to, checked_options(options)), timeout)
+    return subscription
+
+
+def async_subscribe(stage: Dest, to: Dest, **options: Unpack[SubscriptionOptions]) -> None:
+    """Do as ``sync_subscribe``, without waiting. Raises ``BadArgument`` for invalid options."""
+    cast(stage, SubscribeTo(to, checked_options(options)))
+
+
+def _ask(stage: Dest, request: Any, timeout: float | None = 5.0) -> Any:
+    ok, value = call(stage, request, timeout)
+    if not ok:
+        raise BadArgument(f"{shown(stage)}: {value}")
+    return value
+
+
+def ask(subscription: Subscription, demand: int) -> None:
+    """Request events of a subscription whose ``handle_subscribe`` returned ``Manual``."""
+    if not is_whole(demand, 0):
+        raise BadArgument(f"ask: demand={shown(demand)}; expected an int of at least 0")
+    _check_subscription(subscription)
+    if demand:
+        process.send(subscription.pid, Ask(subscription.ref, demand))
+
+
+def cancel(subscription: Subscription, reason: Any) -> None:
+    """End a subscription; the consumer first handles the events that it has received.
+
+    ``handle_cancel`` is called in both stages with ``("cancel", reason)``.
+    """
+    _check_subscription(subscription)
+    process.send(subscription.pid, Cancel(subscription.ref, reason))
+
+
+def _check_subscription(subscription: object) -> None:
+    if not isinstance(subscription, Subscription):
+        raise BadArgument(f"{shown(subscription)}; expected a Subscription, such as from_")
+
+
+def demand(stage: Dest, mode: DemandMode) -> None:
+    """Hold back the demand for events of a producer ("accumulate"), or pass it on ("forward")."""
+    check_demand(mode)
+    cast(stage, SetDemand(mode))
+
+
+def async_info(stage: Dest, message: Any) -> None:
+    """Send a message to the ``handle_info`` of a stage, behind all events that it has buffered."""
+    cast(stage, Inform(message))
+
+
+# Iterables as producers.
+
+
+class _Reading(Generic[T]):
+    """The state of a producer made of an iterable."""
+
+    def __init__(self, source: Iterator[T]) -> None:
+        self.source = source
+        self.owed = 0  # events that consumers wait for
+        self.most = 1  # events to read before they are emitted
+        self.reads = False  # True while a message to itself lets it read on
+        self.error: BaseException | None = None
+
+
+class _Start(NamedTuple):
+    """The argument of a producer made of an iterable."""
+
+    events: Iterable[Any]
+    options: dict[str, Any]
+
+
+class _FromEnumerable(GenStage[_Reading[Any]]):
+    """A producer that emits the items of an iterable, and ends with the last one."""
+
+    def init(self, arg: _Start, /) -> Any:
+        return Producer(_Reading(iter(arg.events)), **arg.options)
+
+    def handle_demand(self, demand: int, state: _Reading[Any], /) -> Any:
+        state.owed += demand
+        return NoReply() if state.reads else self._read(state)
+
+    def handle_info(self, message: Any, state: _Reading[Any], /) -> Any:
+        if message is not state:
+            return super().handle_info(message, state)
+        state.reads = False
+        return self._read(state)
+
+    def _read(self, state: _Reading[Any]) -> Any:
+        """Emit the next items; a slow iterable gives one at a time, so that none has to wait."""
+        if state.error is not None:
+            raise state.error
+        now = current().node.clock.now
+        began = now()
+        events: list[Any] = []
+        most = min(state.owed, state.most)
+        last = False
+        try:
+            for event in islice(state.source, most):
+                events.append(event)
+            last = len(events) < most
+        except Exception as error:  # noqa: BLE001 - raised again when the events are sent
+            state.error = error
+        state.most = min(2 * state.most, MAX_READ_EVENTS) if now() - began < QUICK_READ else 1
+        state.owed -= len(events)
+        if not last and (state.owed or state.error is not None):
+            state.reads = True
+            process.send(process.self_pid(), state)
+        return Emit(events, last=last)
+
+
+class _GreenFromEnumerable(_FromEnumerable, green=True):
+    """The same on the user scheduler, for iterables that never block."""
+
+
+def from_enumerable(
+    events: Iterable[Any],
+    *,
+    name: Any = None,
+    green: bool = False,
+    dispatcher: Dispatcher | None = None,
+    demand: DemandMode = "forward",
+) -> Pid:
+    """Start a producer, linked to the caller, that emits the items of an iterable.
+
+    It reads an item when a consumer has asked for it, and ends with "normal" when its consumers
+    have the last one. It has a thread of its own, because the iterable may block; ``green=True`` is
+    for one that never does.
+    """
+    current_for_blocking("gen_stage.from_enumerable")
+    check_flag("green", green)
+    try:
+        iter(events)
+    except TypeError as error:
+        raise BadArgument(f"from_enumerable: {text_of(error)}; expected an iterable") from None
+    module = _GreenFromEnumerable if green else _FromEnumerable
+    options = {"dispatcher": dispatcher, "demand": demand}
+    return gen_server.start_link(module, _Start(events, options), name=name)
+
+
+# Streams: a thread, a process or a coroutine as the consumer.
+
+
+STREAMED = (Events, Closed, Keeps, UnreadMessage)  # the messages of a stream's producer
+
+
+def _ref(message: Any) -> Ref:
+    """Return the subscription of a message to a stream."""
+    ref: Ref = message.dest if type(message) is UnreadMessage else message.ref
+    return ref
+
+
+class Stream(ClosingIterator, Generic[T]):
+    """The events of producers, for ``for`` or, in a coroutine, ``async for``.
+
+    Leaving the loop ends the subscriptions and gives back the events that were not taken.
+    """
+
+    def __init__(self, producers: list[tuple[Any, Options]]) -> None:
+        self._producers = [SubscribeTo(given, options) for given, options in producers]
+        self._absent: list[tuple[float, Again]] = []  # producers, and when to look for them again
+        self._upstreams: dict[Any, Upstream] = {}
+        self._me: Process | None = None
+        self._from: Upstream | None = None  # of the present events
+        self._size = 0
+        self._events: Iterator[T] = iter(())
+
+    def __next__(self) -> T:
+        """Return the next event; wait for it if need be."""
+        for event in self._events:
+            return event
+        try:
+            more = self._receive()
+        except WouldBlockLoop:
+            if running_loop() is None:
+                raise
+            raise WouldBlockLoop(
+                "gen_stage.stream would block the event loop of this thread; use async for"
+            ) from None
+        if not more:
+            raise StopIteration
+        return next(self._events)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> T:
+        """Return the next event; await it if need be."""
+        for event in self._events:
+            return event
+        me = TASK_PROCESS.get()
+        if me is None or me.task is not asyncio.current_task():
+            become_process(surrounding_node())
+        if not await run_sync(self._receive):
+            raise StopAsyncIteration
+        return next(self._events)
+
+    def close(self) -> None:
+        """End the subscriptions, and give back the events that were not taken."""
+        me, upstreams = self._me, self._upstreams
+        left = length_hint(self._events)
+        self._events, self._upstreams, self._producers, self._absent = iter(()), {}, [], []
+        if me is None or not me.alive:
+            return  # a dead process has no subscriptions
+        mine = current_or_none() is me
+        for ref, upstream in upstreams.items():
+            taken = upstream.intake.confirm(self._size - left if upstream is self._from else 0)
+            upstream.unreadable.forget()
+            producer, leave = upstream.subscription.pid, Leave(ref, NORMAL, taken)
+            if mine:
+                process.demonitor(ref, flush=True)
+                process.send(producer, leave)
+            else:  # the garbage collector may run on any thread
+                me.node.delivery.put_message(producer, leave)
+        if mine:
+            with contextlib.suppress(ReceiveTimeout):
+                while True:
+                    process.receive_nowait(*STREAMED, where=lambda one: _ref(one) in upstreams)
+
+    def __del__(self) -> None:
+        if self._upstreams:
+            with contextlib.suppress(Exception):
+                self.close()
+
+    def _receive(self) -> bool:
+        """Wait for events; return False if no more will come."""
+        me = current_for_blocking("gen_stage.stream")
+        if self._me is None:
+            self._me = me
+            producers, self._producers = self._producers, []
+            for request in producers:
+                self._subscribe(me, Again(request))
+        if me is not self._me:
+            raise BadArgument("a stream belongs to the process that took its first event")
+        self._ask()
+        while self._upstreams or self._absent:
+            due = self._retry_absent(me)
+            for upstream in self._upstreams.values():
+                unreadable = upstream.unreadable
+                if unreadable.retry_at is not None and unreadable.retry_at <= me.node.clock.now():
+                    unreadable.read_again()
+                if unreadable.retry_at is not None:
+                    due.append(unreadable.retry_at)
+                events = upstream.intake.take(me.node.clock.now())
+                if events:
+                    self._events, self._size, self._from = iter(events), len(events), upstream
+                    return True
+                if upstream.intake.due is not None:
+                    due.append(upstream.intake.due)
+            for ref, upstream in list(self._upstreams.items()):
+                if upstream.end is not None and not upstream.intake.size:
+                    del self._upstreams[ref]
+                    upstream.unreadable.forget()
+                    self._ended(upstream)
+            if self._upstreams or due:
+                self._wait(max(0.0, min(due) - me.node.clock.now()) if due else None)
+        return False
+
+    def _subscribe(self, me: Process, again: Again) -> None:
+        """Subscribe to a producer; if it is absent and may come, look for it later."""
+        request, now = again.request, me.node.clock.now()
+        given, options = request.producer, request.options
+        producer = located(me, given)
+        if producer is None and options.cancel == "resubscribe":
+            self._absent.append((now + again.pause, again.later()))
+            return
+        ref = process.monitor(given if producer is None else producer, alias="demonitor")
+        self._upstreams[ref] = Upstream(Subscription(producer, ref), request, now)
+        accept_unread(me.node, ref, self._upstreams[ref])
+        if producer is not None:
+            process.send(producer, Subscribe(ref, me.pid, options, alias=True))
+            process.send(producer, Ask(ref, options.max_demand))
+
+    def _retry_absent(self, me: Process) -> list[float]:
+        """Subscribe to producers that have come; return when to look for the others again."""
+        absent, self._absent = self._absent, []
+        for when, again in absent:
+            if when <= me.node.clock.now():
+                self._subscribe(me, again)
+            else:
+                self._absent.append((when, again))
+        return [when for when, _ in self._absent]
+
+    def _ask(self) -> None:
+        """Confirm the events that were taken, and ask for more."""
+        upstream, count = self._from, self._size
+        self._from, self._size = None, 0
+        if upstream is None:
+            return
+        demand = upstream.intake.handled(count)
+        if demand and upstream.end is None:
+            ref = upstream.subscription.ref
+            process.send(
+                upstream.subscription.pid, Ask(ref, demand, upstream.intake.confirm(demand))
+            )
+
+    def _wait(self, timeout: float | None) -> None:
+        mine = self._upstreams
+        try:
+            message: Any = process.receive(
+                *STREAMED, Down, where=lambda one: _ref(one) in mine, timeout=timeout
+            )
+        except ReceiveTimeout:
+            return
+        upstream = mine[_ref(message)]
+        if type(message) is UnreadMessage:
+            unread, message = message, read_message(message)
+            if type(message) is Events:
+                upstream.unreadable.put_with_gaps(message, "gen_stage.stream")
+                return
+            if type(message) is not Closed:
+                unread.drop(current().node)
+                return
+        if type(message) is Keeps:
+            upstream.unreadable.gives_back = True
+        elif type(message) is Events:
+            upstream.intake.put(message.events, message.alone, current().node.clock.now())
+        else:
+            kind = "down" if type(message) is Down else "cancel"
+            upstream.end = (kind, message.reason)
+            upstream.intake.ended = True
+
+    def _ended(self, upstream: Upstream) -> None:
+        """Raise the reason why a producer has ended, unless the loop may simply end."""
+        assert upstream.end is not None
+        kind, reason = upstream.end
+        subscription = upstream.subscription
+        now = current().node.clock.now()
+        again = upstream.again(now)
+        if again is not None:
+            self._absent.append((now + again.pause, again))
+            return
+        if kind == "cancel":
+            process.demonitor(subscription.ref, flush=True)
+            process.send(subscription.pid, Leave(subscription.ref, reason))
+        if not is_shutdown(reason) and upstream.options.cancel != "temporary":
+            self._fail(upstream, reason)
+
+    def _fail(self, upstream: Upstream, reason: Any) -> NoReturn:
+        self.close()
+        raise CallExit(reason, ("gen_stage", "stream", (upstream.subscription.pid,)))
+
+
+def stream(producers: Dest | list[Any], **options: Unpack[SubscriptionOptions]) -> Stream[Any]:
+    """Return the events of a producer, or of a list of them, as a lazy sequence.
+
+    Use it with ``for``, and in a coroutine with ``async for``. The options are those of
+    ``sync_subscribe``; in a list, ``(producer, options)`` gives a producer its own. By default
+    events in flight are kept until they are taken, so leaving the loop loses none. If a producer
+    ends abnormally, the loop raises ``CallExit(reason)``, with ``cancel="temporary"`` it ends.
+    """
+    given = checked_options({"max_deliveries": NO_LIMIT, **options})
+    if not isinstance(producers, list):
+        return Stream([(producers, given)])
+    found = [
+        (one, given) if own == Options() else (one, own) for one, own in subscriptions(producers)
+    ]
+    return Stream(found)
+
+
+__all__ = [
+    "BroadcastDispatcher",
+    "Consumer",
+    "DemandDispatcher",
+    "Emit",
+    "GenStage",
+    "Manual",
+    "Next",
+    "PartitionDispatcher",
+    "Producer",
+    "ProducerConsumer",
+    "Stream",
+    "Subscription",
+    "ask",
+    "async_info",
+    "async_subscribe",
+    "call",
+    "cancel",
+    "cast",
+    "demand",
+    "from_enumerable",
+    "reply",
+    "start",
+    "start_link",
+    "stop",
+    "stream",
+    "sync_subscribe",
+]

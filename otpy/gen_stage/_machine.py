@@ -1,0 +1,871 @@
+"""The two ends of a subscription between stages: the producer's dispatcher, the consumer's intake.
+
+Rules of a dispatcher:
+
+- After each change the producer's process calls ``step``, which returns everything that can be
+  sent now, and then ``request``, which returns how many events to ask the producer for.
+- Both are computed from the present credits and queues. Nothing remembers what earlier changes
+  asked for, except ``owed``: the events that the producer was asked for and has not emitted yet.
+  So no order of subscribing, asking, cancelling and dying can make a dispatcher forget demand.
+- The *credit* of a subscriber is the number of events that it has asked for and not been sent.
+- With ``max_deliveries`` the events in flight are kept until the consumer confirms them. A consumer
+  handles its events in order, in lists of at most ``most``, and reports each list. So only the
+  first ``most`` events that it has not reported can have ended it. Each of these is then delivered
+  alone, and an event that ends ``max_deliveries`` consumers is given up.
+- A consumer *gives back* the events in flight that its node cannot read, and keeps their credit.
+  They are set aside until a subscriber that has not given them back has credit. Such an event is
+  neither confirmed nor given up, and is offered to the same consumer again only when that asks.
+- Each emitted list has a number. ``oldest`` is that of the oldest event that is still queued or in
+  flight; a stage in the middle confirms its own events when everything made of them is gone.
+"""
+
+from collections import deque
+from collections.abc import Callable, Hashable, Iterable
+from typing import Any, Literal
+
+from otpy.terms.errors import BadArgument
+from otpy.terms.hashing import partition_of
+from otpy.terms.texts import shown
+from otpy.terms.values import is_whole
+
+BUFFER_SIZE = 10_000  # events that a producer, or each partition, buffers by default
+MAX_UNREAD = 10_000  # unreadable events for which their consumer gets others in their place
+NO_LIMIT = float("inf")
+Send = tuple[Any, list[Any], bool]  # the subscriber's key, its events, True if each comes alone
+Keep = Literal["first", "last"]
+WhenFull = Literal["fail", "wait"]
+NOBODY = frozenset[Any]()
+
+
+class Parcel:
+    """Events that are queued or sent together.
+
+    ``deliveries`` is 0, or for a single event the number of consumers that it may have ended.
+    ``unable`` are the subscribers that have given back a single event.
+    """
+
+    __slots__ = ("deliveries", "events", "number", "unable")
+
+    def __init__(self, events: list[Any], number: int, deliveries: int = 0) -> None:
+        self.events = events
+        self.number = number
+        self.deliveries = deliveries
+        self.unable: frozenset[Any] = NOBODY
+
+
+class Notice:
+    """A message to the producer itself, which waits for all events queued before it."""
+
+    __slots__ = ("message", "queues")
+
+    def __init__(self, message: Any, queues: int) -> None:
+        self.message = message
+        self.queues = queues  # that it has still to pass
+
+
+class Queue:
+    """The events that wait for a consumer. Taking them costs no copy if whole lists fit."""
+
+    __slots__ = ("_begin", "notices", "parcels", "size")
+
+    def __init__(self, notices: list[Any]) -> None:
+        self.parcels: deque[Parcel | Notice] = deque()
+        self.size = 0  # events
+        self.notices = notices  # receives the messages that have passed
+        self._begin = 0  # of the first parcel: the events before this index are taken
+
+    def put(self, events: list[Any], number: int) -> None:
+        """Append events."""
+        self.parcels.append(Parcel(events, number))
+        self.size += len(events)
+
+    def put_notice(self, notice: Notice) -> None:
+        """Append a message that is delivered when the events before it have been taken."""
+        self.parcels.append(notice)
+        self._pass()
+
+    def put_back(self, parcels: list[Parcel]) -> None:
+        """Put parcels in front, because their consumer has ended."""
+        if self._begin:
+            first = self._cut(NO_LIMIT)
+            self.parcels.appendleft(first)
+            self.size += len(first.events)
+        self.parcels.extendleft(reversed(parcels))
+        self.size += sum(len(parcel.events) for parcel in parcels)
+
+    def take(self, most: float) -> Parcel:
+        """Take up to ``most`` events, of which there must be one. A suspect comes alone."""
+        first = self._cut(most)
+        if first.deliveries == 0:
+            left = most - len(first.events)
+            if left and self._goes_on():
+                events = [*first.events]
+                while left and self._goes_on():
+                    more = self._cut(left).events
+                    events += more
+                    left -= len(more)
+                first = Parcel(events, first.number)
+        self._pass()
+        return first
+
+    def drop(self, count: int, keep: Keep) -> list[Any]:
+        """Remove ``count`` events and return them: the newest ones if the first are to be kept."""
+        dropped: list[Any] = []
+        while len(dropped) < count:
+            if keep == "last":
+                dropped += self._cut(count - len(dropped)).events
+                self._pass()
+            else:
+                dropped[:0] = self._cut_newest(count - len(dropped))
+        return dropped
+
+    def oldest(self) -> float:
+        """Return the lowest number of a queued event."""
+        return min((one.number for one in self.parcels if type(one) is Parcel), default=NO_LIMIT)
+
+    def _goes_on(self) -> bool:
+        """Return whether the next events may be sent together with those before them."""
+        if not self.parcels:
+            return False
+        first = self.parcels[0]
+        return type(first) is Parcel and first.deliveries == 0
+
+    def _cut(self, most: float) -> Parcel:
+        first = self.parcels[0]
+        assert type(first) is Parcel  # ``_pass`` leaves no notice in front
+        begin, events = self._begin, first.events
+        left = len(events) - begin
+        if left > most:
+            end = begin + int(most)
+            self._begin = end
+            self.size -= end - begin
+            return Parcel(events[begin:end], first.number)
+        self.parcels.popleft()
+        self.size -= left
+        if begin == 0:
+            return first
+        self._begin = 0
+        return Parcel(events[begin:], first.number)
+
+    def _cut_newest(self, most: int) -> list[Any]:
+        index = len(self.parcels) - 1
+        while type(last := self.parcels[index]) is not Parcel:
+            index -= 1
+        begin = self._begin if index == 0 else 0
+        cut = max(begin, len(last.events) - most)
+        dropped = last.events[cut:]
+        self.size -= len(dropped)
+        if cut > begin:
+            self.parcels[index] = Parcel(last.events[:cut], last.number, last.deliveries)
+        else:
+            del self.parcels[index]
+            self._begin = 0 if index == 0 else self._begin
+            self._pass()
+        return dropped
+
+    def _pass(self) -> None:
+        while self.parcels and type(notice := self.parcels[0]) is Notice:
+            self.parcels.popleft()
+            notice.queues -= 1
+            if not notice.queues:
+                self.notices.append(notice.message)
+
+
+class Subscriber:
+    """The producer's record of one subscription."""
+
+    __slots__ = (
+        "closed",
+        "credit",
+        "flight",
+        "held",
+        "key",
+        "max_deliveries",
+        "most",
+        "passed",
+        "place",
+        "withheld",
+    )
+
+    def __init__(self, key: Any, most: float, max_deliveries: float | None, place: Any) -> None:
+        self.key = key
+        self.closed = False  # True if it gets no more events
+        self.credit = 0
+        self.held = 0  # events in flight that the consumer has handled and does not confirm yet
+        self.passed = 0  # how often others got the events since it got some
+        self.most = most  # events that the consumer handles at once
+        self.max_deliveries = max_deliveries
+        self.flight: deque[Parcel] | None = None if max_deliveries is None else deque()
+        self.place = place  # its partition or selector
+        self.withheld = 0  # credit that it gets back when fewer events are set aside
+
+    def confirm(self, handled: int) -> None:
+        """Forget the first ``handled`` events in flight."""
+        flight = self.flight
+        self.held = max(0, self.held - handled)
+        while handled > 0 and flight:
+            first = flight[0]
+            size = len(first.events)
+            if size <= handled:
+                flight.popleft()
+            else:
+                first.events = first.events[handled:]
+            handled -= size
+
+    def remove(self, positions: list[int]) -> list[Parcel]:
+        """Remove the events at these positions from those in flight, and return each alone."""
+        wanted, begin = set(positions), 0
+        kept: deque[Parcel] = deque()
+        removed: list[Parcel] = []
+        for parcel in self.flight or ():
+            events, begin = list(enumerate(parcel.events, begin)), begin + len(parcel.events)
+            for at, event in events:
+                if at in wanted:
+                    removed.append(Parcel([event], parcel.number, parcel.deliveries))
+                    removed[-1].unable = parcel.unable
+            parcel.events = [event for at, event in events if at not in wanted]
+            if parcel.events:
+                kept.append(parcel)
+        if self.flight is not None:
+            self.flight = kept
+        return removed
+
+    def in_flight(self) -> int | None:
+        """Return how many events are not confirmed; None if nobody counts them."""
+        return None if self.flight is None else sum(len(parcel.events) for parcel in self.flight)
+
+
+class Dispatcher:
+    """Base of the dispatchers: a dispatcher belongs to one producer."""
+
+    def __init__(self) -> None:
+        self.subscribers: dict[Any, Subscriber] = {}
+        self.limit: float = BUFFER_SIZE
+        self.keep: Keep = "last"
+        self.owed = 0
+        self.failed: list[tuple[list[Any], Any]] = []  # events that were given up, and why
+        self.notices: list[Any] = []  # messages to the producer that have passed the queue
+        self.broken: list[tuple[Any, Any]] = []  # keys of subscriptions to cancel, and why
+        self.filled: list[Any] = []  # the partitions whose queue is full now and was not before
+        self._full: set[Any] = set()
+        # The events that were given back, by partition and by the subscribers that did so.
+        self.aside: dict[tuple[Any, frozenset[Any]], deque[Parcel]] = {}
+        self.used = False  # True once it belongs to a stage
+
+    # Changes.
+
+    def subscribe(self, key: Any, most: float, max_deliveries: float | None, place: Any) -> Any:
+        """Add a subscriber without credit; return None, or the reason of a refusal."""
+        self.subscribers[key] = Subscriber(key, most, max_deliveries, place)
+        return None
+
+    def cancel(self, key: Any, crashed: bool) -> None:
+        """Remove a subscriber; the events that it has not confirmed go to the next one."""
+        gone = self.subscribers.pop(key)
+        if gone.flight:
+            self.put_back(gone, self._returned(gone, crashed))
+        self.offer_again(key)
+
+    def give_back(self, key: Any, positions: list[int]) -> None:
+        """Set aside the events in flight that a subscriber cannot read."""
+        subscriber = self.subscribers[key]
+        for parcel in subscriber.remove(positions):
+            group = (self.partition(subscriber), parcel.unable | {key})
+            self.aside.setdefault(group, deque()).append(parcel)
+            subscriber.withheld += 1
+
+    def offer_again(self, key: Any) -> None:
+        """Forget that a subscriber has given back events."""
+        for partition, unable in [group for group in self.aside if key in group[1]]:
+            parcels = self.aside.pop((partition, unable))
+            self.aside.setdefault((partition, unable - {key}), deque()).extend(parcels)
+
+    def close(self, key: Any) -> None:
+        """Send a subscriber no more events; it leaves when it has handled those it has."""
+        subscriber = self.subscribers.get(key)
+        if subscriber is not None:
+            subscriber.closed = True
+            subscriber.credit = 0
+
+    def ask(self, key: Any, demand: int, handled: int, held: int = 0) -> None:
+        """Add demand, and confirm the events that the consumer has handled.
+
+        ``held`` is the number of events that it has handled, but must not lose yet.
+        """
+        subscriber = self.subscribers[key]
+        if not subscriber.closed:
+            subscriber.credit += demand
+        subscriber.held += held
+        if handled and subscriber.flight:
+            subscriber.confirm(handled)
+
+    def emit(self, events: list[Any], number: int = 0) -> None:
+        """Take events from the producer."""
+        owed = self.owed - len(events)
+        self.owed = owed if owed > 0 else 0
+        self.accept(events, number)
+
+    def inform(self, message: Any) -> None:
+        """Put a message behind all queued events."""
+        queues = list(self.queues())
+        notice = Notice(message, len(queues))
+        for queue in queues:
+            queue.put_notice(notice)
+
+    # Shorter ways for a single consumer that has taken all events. They change and return what
+    # ``ask`` and ``request``, or ``emit`` and ``step``, would.
+
+    def ask_alone(self, key: Any, demand: int, handled: int) -> int:
+        """Add demand and return what to request; -1 if this dispatcher needs the long way."""
+        return -1
+
+    def emit_alone(self, events: list[Any]) -> Any:
+        """Send events to the only consumer; return its key, or None if that is impossible."""
+        return None
+
+    # What follows from the present state.
+
+    def step(self) -> list[Send]:
+        """Return what can be sent, and record it as sent; then give up what no queue can hold."""
+        raise NotImplementedError
+
+    def step_aside(self) -> list[Send]:
+        """Do as ``step`` for the events that are set aside; it must be called first."""
+        sends: list[Send] = []
+        for subscriber in self.subscribers.values():
+            mine = [
+                group
+                for group in self.aside
+                if group[0] == self.partition(subscriber) and subscriber.key not in group[1]
+            ]
+            if mine or self.set_aside() <= MAX_UNREAD:
+                subscriber.credit += 0 if subscriber.closed else subscriber.withheld
+                subscriber.withheld = 0
+            for group in mine:
+                parcels = self.aside[group]
+                while parcels and subscriber.credit > 0:
+                    parcels[0].unable = group[1]
+                    self._deliver(subscriber, parcels.popleft(), sends)
+                if not parcels:
+                    del self.aside[group]
+        if self.set_aside() <= MAX_UNREAD and any(
+            one.withheld for one in self.subscribers.values()
+        ):
+            return sends + self.step_aside()  # a later subscriber has made room
+        return sends
+
+    def set_aside(self) -> int:
+        """Return how many events wait for a consumer that can read them."""
+        return sum(map(len, self.aside.values()))
+
+    def wanted(self) -> int:
+        """Return how many more events the consumers could be sent at once."""
+        raise NotImplementedError
+
+    def missing(self) -> int:
+        """Return how many events the producer has yet to be asked for."""
+        return max(0, self.wanted() - self.owed)
+
+    def request(self) -> int:
+        """Return ``missing()``, and record that the producer owes these events too."""
+        missing = self.wanted() - self.owed
+        if missing <= 0:
+            return 0
+        self.owed += missing
+        return missing
+
+    def oldest(self) -> float:
+        """Return the lowest number of an event that is queued or in flight; infinity for none."""
+        flights = [one.flight for one in self.subscribers.values() if one.flight]
+        flights += self.aside.values()
+        queued = [queue.oldest() for queue in self.queues()]
+        return min(
+            [*queued, *(parcel.number for flight in flights for parcel in flight)],
+            default=NO_LIMIT,
+        )
+
+    def buffered(self) -> int:
+        """Return how many events are queued."""
+        return sum(queue.size for queue in self.queues()) + self.set_aside()
+
+    def buffered_for(self, key: Any) -> int:
+        """Return how many events are queued that a subscriber may get."""
+        return self.buffered()
+
+    def place_text(self, subscriber: Subscriber) -> str | None:
+        """Return the partition of a subscriber, for the inspection of the stage."""
+        return None
+
+    # The parts that differ.
+
+    def partition(self, subscriber: Subscriber) -> Any:
+        """Return the partition whose events a subscriber gets; None if there are none."""
+        return None
+
+    def queues(self) -> Iterable[Queue]:
+        """Return all queues."""
+        raise NotImplementedError
+
+    def accept(self, events: list[Any], number: int) -> None:
+        """Queue emitted events."""
+        raise NotImplementedError
+
+    def put_back(self, gone: Subscriber, parcels: list[Parcel]) -> None:
+        """Queue again what a subscriber has not confirmed."""
+        raise NotImplementedError
+
+    # Helpers.
+
+    def _returned(self, gone: Subscriber, crashed: bool) -> list[Parcel]:
+        """Return the events in flight, with those alone that may have ended their consumer."""
+        flight = gone.flight or deque[Parcel]()
+        back: list[Parcel] = []
+        held = gone.held
+        while held > 0 and flight:
+            first = flight.popleft()
+            if len(first.events) > held:
+                flight.appendleft(Parcel(first.events[held:], first.number, first.deliveries))
+                first.events = first.events[:held]
+            held -= len(first.events)
+            back.append(first)
+        alone = bool(flight) and flight[0].deliveries > 0
+        suspects = (1 if alone else gone.most) if crashed else 0
+        while suspects > 0 and flight and (flight[0].deliveries > 0) is alone:
+            parcel = flight.popleft()
+            deliveries = parcel.deliveries + 1
+            count = int(min(suspects, len(parcel.events)))
+            suspects -= count
+            if deliveries >= (gone.max_deliveries or NO_LIMIT):
+                self.failed.append((parcel.events[:count], "max_deliveries"))
+            else:
+                back += [Parcel([one], parcel.number, deliveries) for one in parcel.events[:count]]
+            if count < len(parcel.events):
+                back.append(Parcel(parcel.events[count:], parcel.number))
+        return [*back, *flight]
+
+    def _deliver(self, subscriber: Subscriber, parcel: Parcel, sends: list[Send]) -> None:
+        events = parcel.events
+        subscriber.credit -= len(events)
+        if subscriber.flight is not None:
+            subscriber.flight.append(parcel)
+            events = [*events]  # the consumer may change its list
+        sends.append((subscriber.key, events, parcel.deliveries > 0))
+
+    def _trim(self, queue: Queue, place: Any) -> None:
+        """Give up the events that exceed the limit."""
+        if queue.size >= self.limit:
+            if place not in self._full:
+                self._full.add(place)
+                self.filled.append(place)
+            excess = queue.size - self.limit
+            if excess > 0:
+                self.failed.append((queue.drop(int(excess), self.keep), "buffer_full"))
+        elif self._full:
+            self._full.discard(place)
+
+
+class DemandDispatcher(Dispatcher):
+    """Give each event to one consumer: the one with the highest demand.
+
+    Each time that a consumer is passed over counts as one more event of demand. So a consumer that
+    asks for few events gets some, too.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.queue = Queue(self.notices)
+
+    def queues(self) -> Iterable[Queue]:
+        return (self.queue,)
+
+    def accept(self, events: list[Any], number: int) -> None:
+        self.queue.put(events, number)
+
+    def put_back(self, gone: Subscriber, parcels: list[Parcel]) -> None:
+        self.queue.put_back(parcels)
+
+    def ask_alone(self, key: Any, demand: int, handled: int) -> int:
+        subscriber = self.subscribers.get(key)
+        if subscriber is None or subscriber.closed or len(self.subscribers) > 1:
+            return -1
+        if self.queue.parcels or self._full or self.aside:
+            return -1
+        if handled and subscriber.flight:
+            subscriber.confirm(handled)
+        subscriber.credit = credit = subscriber.credit + demand
+        missing = credit - self.owed
+        if missing <= 0:
+            return 0
+        self.owed = credit
+        return missing
+
+    def emit_alone(self, events: list[Any]) -> Any:
+        if self.queue.parcels or len(self.subscribers) != 1:
+            return None
+        (subscriber,) = self.subscribers.values()
+        left = subscriber.credit - len(events)
+        if left < 0 or subscriber.closed:
+            return None
+        if subscriber.flight is not None:
+            subscriber.flight.append(Parcel([*events], 0))  # the consumer may change its list
+        subscriber.credit = left
+        owed = self.owed - len(events)
+        self.owed = owed if owed > 0 else 0
+        return subscriber.key
+
+    def step(self) -> list[Send]:
+        queue = self.queue
+        sends: list[Send] = []
+        if not queue.size:
+            return sends
+        ready = [one for one in self.subscribers.values() if one.credit > 0]
+        if len(ready) > 1:
+            ready.sort(key=_claim, reverse=True)
+        for subscriber in ready:
+            subscriber.passed = 0 if queue.size else subscriber.passed + 1
+            while queue.size and subscriber.credit > 0:
+                self._deliver(subscriber, queue.take(subscriber.credit), sends)
+        if queue.size or self._full:
+            self._trim(queue, None)
+        return sends
+
+    def wanted(self) -> int:
+        wanted = -self.queue.size
+        for subscriber in self.subscribers.values():
+            wanted += subscriber.credit
+        return wanted
+
+
+def _claim(subscriber: Subscriber) -> int:
+    return subscriber.credit + subscriber.passed
+
+
+class BroadcastDispatcher(Dispatcher):
+    """Give each event to all consumers, or to those whose ``selector`` accepts it.
+
+    The consumer with the lowest demand sets the pace. Events are not kept for consumers that end.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.queue = Queue(self.notices)
+
+    def subscribe(self, key: Any, most: float, max_deliveries: float | None, place: Any) -> Any:
+        return super().subscribe(key, most, None, place)
+
+    def queues(self) -> Iterable[Queue]:
+        return (self.queue,)
+
+    def accept(self, events: list[Any], number: int) -> None:
+        self.queue.put(events, number)
+
+    def step(self) -> list[Send]:
+        queue = self.queue
+        sends: list[Send] = []
+        while queue.size and (most := self._lowest()) > 0:
+            events = queue.take(most).events
+            for subscriber in list(self.subscribers.values()):
+                if subscriber.closed:
+                    continue
+                chosen = self._chosen(subscriber, events)
+                if chosen:
+                    subscriber.credit -= len(chosen)
+                    sends.append((subscriber.key, chosen, False))
+        if queue.size or self._full:
+            self._trim(queue, None)
+        return sends
+
+    def _chosen(self, subscriber: Subscriber, events: list[Any]) -> list[Any]:
+        selector = subscriber.place
+        if selector is None:
+            return [*events]  # each consumer has a list of its own
+        try:
+            return [event for event in events if selector(event)]
+        except Exception as error:  # noqa: BLE001 - it is the consumer's function, not ours
+            self.broken.append((subscriber.key, error))
+            del self.subscribers[subscriber.key]
+            return []
+
+    def _lowest(self) -> int:
+        return min((one.credit for one in self.subscribers.values() if not one.closed), default=0)
+
+    def wanted(self) -> int:
+        return self._lowest() - self.queue.size
+
+
+class PartitionDispatcher(Dispatcher):
+    """Give each event to the one consumer of its partition.
+
+    ``partitions`` is a number, for the partitions 0 to n - 1, or a list of them. ``hash`` returns
+    the partition of an event; by default it is a stable hash of the event. Each partition has a
+    buffer of its own. If one is full, its events fail and the others go on; with
+    ``when_full="wait"`` the producer is asked for no more until there is room.
+    """
+
+    def __init__(
+        self,
+        partitions: int | Iterable[Hashable],
+        hash: Callable[[Any], Any] | None = None,
+        *,
+        when_full: WhenFull = "fail",
+    ) -> None:
+        super().__init__()
+        if is_whole(partitions, 1):
+            names: list[Hashable] = list(range(partitions))
+        elif isinstance(partitions, (list, tuple, set, frozenset, range)) and partitions:
+            names = list(partitions)
+        else:
+            raise BadArgument(
+                f"partitions={shown(partitions)}; expected a number of at least 1, or a list"
+            )
+        if not (hash is None or callable(hash)):
+            raise BadArgument(f"hash={shown(hash)}; expected a function of the event, or None")
+        if when_full not in ("fail", "wait"):
+            raise BadArgument(f"when_full={shown(when_full)}; expected 'fail' or 'wait'")
+        self.by_partition = {name: Queue(self.notices) for name in names}
+        self.waits = when_full == "wait"
+        self.names = names
+        self.hash: Callable[[Any], Any] = hash or self._by_hash
+
+    def _by_hash(self, event: Any) -> Hashable:
+        return self.names[partition_of(event, len(self.names))]
+
+    def subscribe(self, key: Any, most: float, max_deliveries: float | None, place: Any) -> Any:
+        if not self._exists(place):
+            return ("unknown_partition", place)
+        if any(one.place == place for one in self.subscribers.values()):
+            return ("partition_taken", place)
+        return super().subscribe(key, most, max_deliveries, place)
+
+    def queues(self) -> Iterable[Queue]:
+        return self.by_partition.values()
+
+    def accept(self, events: list[Any], number: int) -> None:
+        parts: dict[Any, list[Any]] = {}
+        lost: list[Any] = []
+        for event in events:
+            try:
+                partition = self.hash(event)
+                known = partition in self.by_partition
+            except Exception:  # noqa: BLE001 - the event has no partition
+                known, partition = False, None
+            if known:
+                parts.setdefault(partition, []).append(event)
+            else:
+                lost.append(event)
+        for partition, own in parts.items():
+            self.by_partition[partition].put(own, number)
+        if lost:
+            self.failed.append((lost, "no_partition"))
+
+    def put_back(self, gone: Subscriber, parcels: list[Parcel]) -> None:
+        self.by_partition[gone.place].put_back(parcels)
+
+    def step(self) -> list[Send]:
+        sends: list[Send] = []
+        for subscriber in self.subscribers.values():
+            queue = self.by_partition[subscriber.place]
+            while queue.size and subscriber.credit > 0:
+                self._deliver(subscriber, queue.take(subscriber.credit), sends)
+        for partition, queue in self.by_partition.items():
+            if queue.size or self._full:
+                self._trim(queue, partition)
+        return sends
+
+    def _trim(self, queue: Queue, place: Any) -> None:
+        if not self.waits:
+            super()._trim(queue, place)
+
+    def wanted(self) -> int:
+        queues = self.by_partition
+        if self.waits and any(queue.size >= self.limit for queue in queues.values()):
+            return 0
+        return max(
+            (one.credit - queues[one.place].size for one in self.subscribers.values()), default=0
+        )
+
+    def buffered_for(self, key: Any) -> int:
+        subscriber = self.subscribers.get(key)
+        return 0 if subscriber is None else self.by_partition[subscriber.place].size
+
+    def partition(self, subscriber: Subscriber) -> Any:
+        return subscriber.place
+
+    def place_text(self, subscriber: Subscriber) -> str | None:
+        return shown(subscriber.place)
+
+    def _exists(self, place: Any) -> bool:
+        try:
+            return place in self.by_partition
+        except TypeError:
+            return False
+
+
+# The consumer's end.
+
+
+class Intake:
+    """The events of one subscription that the consumer has received and not handled yet.
+
+    ``batch`` and ``rate`` are ``(events, seconds)``. Times are those of the node's clock.
+    """
+
+    __slots__ = (
+        "_arrived",
+        "_lists",
+        "_recent",
+        "batch",
+        "confirms",
+        "done",
+        "due",
+        "ended",
+        "manual",
+        "most",
+        "open",
+        "plain",
+        "rate",
+        "size",
+        "step",
+        "unread",
+        "unsettled",
+        "withheld",
+    )
+
+    def __init__(
+        self,
+        max_demand: int,
+        min_demand: int,
+        *,
+        confirms: bool = False,
+        batch: tuple[int, float] | None = None,
+        rate: tuple[int, float] | None = None,
+    ) -> None:
+        self.step = max_demand - min_demand  # events handled before the consumer asks for more
+        self.most = self.step if batch is None else batch[0]  # events in one list
+        self.confirms = confirms
+        self.batch = batch
+        self.rate = rate
+        self.plain = batch is None and rate is None
+        self.manual = False
+        self.open = 0  # events that were asked for and have not arrived
+        self.done = 0  # events handled since the last request
+        self.size = 0
+        self.due: float | None = None  # when ``take`` may return events, if it returned none
+        self.ended = False  # no more events will come
+        self.unread = 0  # events that the consumer keeps until it can read them
+        self.withheld = 0  # handled events that are not confirmed, because they follow unread ones
+        self.unsettled = 0  # events to handle before those that were read late are handled
+        self._lists: deque[tuple[list[Any], bool]] = deque()
+        self._arrived: deque[tuple[float, int]] = deque()  # for batches: when, and how many
+        self._recent: deque[tuple[float, int]] = deque()  # for rates: handled when, and how many
+
+    def put(self, events: list[Any], alone: bool, now: float) -> None:
+        """Add events that have arrived."""
+        self._lists.append((events, alone))
+        self.size += len(events)
+        if self.batch is not None:
+            self._arrived.append((now, len(events)))
+
+    def take(self, now: float) -> list[Any]:
+        """Return the events to handle next; ``[]`` if they must wait until ``due``."""
+        self.due = None
+        if not self.size:
+            return []
+        room = self._room(now)
+        if self._lists[0][1]:  # it may have ended a consumer, so it is handled alone
+            return self._out(1, now) if room else []
+        if self.batch is not None:
+            size, seconds = self.batch
+            ready = self._together(size)
+            complete = ready >= size or ready < self.size or self.ended
+            if not complete and now < self._arrived[0][0] + seconds:
+                self.due = self._arrived[0][0] + seconds
+                return []
+            return self._out(min(size, ready), now) if room >= min(size, ready) else []
+        return self._out(int(min(room, self.most)), now) if room else []
+
+    def _room(self, now: float) -> float:
+        """Return how many events the rate allows now, and set ``due`` if it may be too few."""
+        if self.rate is None:
+            return NO_LIMIT
+        limit, seconds = self.rate
+        recent = self._recent
+        while recent and recent[0][0] + seconds <= now:
+            recent.popleft()
+        if recent:
+            self.due = recent[0][0] + seconds
+        return limit - sum(count for _, count in recent)
+
+    def _together(self, most: int) -> int:
+        """Return how many events, up to ``most``, may be handled in one list."""
+        count = 0
+        for events, alone in self._lists:
+            if alone or count >= most:
+                break
+            count += len(events)
+        return count
+
+    def _out(self, count: int, now: float) -> list[Any]:
+        lists = self._lists
+        events, alone = lists.popleft()
+        if len(events) > count:
+            lists.appendleft((events[count:], alone))
+            events = events[:count]
+        elif len(events) < count and self.batch is not None:
+            events = [*events]
+            while len(events) < count:
+                more, _ = lists.popleft()
+                left = count - len(events)
+                if len(more) > left:
+                    lists.appendleft((more[left:], False))
+                events += more[:left]
+        self.size -= len(events)
+        self.due = None
+        if self.rate is not None:
+            self._recent.append((now, len(events)))
+        if self.batch is not None:
+            self._left(len(events))
+        return events
+
+    def _left(self, count: int) -> None:
+        arrived = self._arrived
+        while count:
+            when, size = arrived.popleft()
+            if size > count:
+                arrived.appendleft((when, size - count))
+            count -= min(size, count)
+
+    def keep_unread(self, count: int, unconfirmed: int = 0) -> int:
+        """Note that ``count`` events are kept unread now; return the change of demand.
+
+        Other events are asked for in their place, and that demand is taken back when they have been
+        read and put. ``unconfirmed`` events are handled by then, and not yet passed to ``confirm``.
+        """
+        demand = min(count, MAX_UNREAD) - min(self.unread, MAX_UNREAD)
+        self.unread, self.unsettled = count, self.size + unconfirmed
+        self.open += demand
+        return demand
+
+    def confirm(self, count: int) -> int:
+        """Return how many events to confirm now that ``count`` more are done.
+
+        A confirmation is a number of events from the front, so none may pass an unread event.
+        """
+        if not (self.unread or self.unsettled):
+            return count
+        self.withheld += count
+        self.unsettled = max(0, self.unsettled - count)
+        if self.unread or self.unsettled:
+            return 0
+        count, self.withheld = self.withheld, 0
+        return count
+
+    def handled(self, count: int) -> int:
+        """Note that ``count`` events were handled; return how many to ask for."""
+        if self.manual:
+            return 0
+        self.done += count
+        if self.done < self.step and self.batch is None and not self.confirms:
+            return 0
+        done, self.done = self.done, 0
+        return done

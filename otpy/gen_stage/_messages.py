@@ -1,0 +1,105 @@
+"""The messages between stages, and the subscriptions that they belong to.
+
+| message     | from        | to          | meaning                                                |
+|-------------|-------------|-------------|--------------------------------------------------------|
+| ``Subscribe`` | consumer  | producer    | a new subscription, still without demand               |
+| ``Ask``     | consumer    | producer    | send ``demand`` more events; ``handled`` ones are done |
+| ``Events``  | producer    | consumer    | events that were asked for                             |
+| ``Cancel``  | any process | producer    | end the subscription                                   |
+| ``Closed``  | producer    | consumer    | no more events come                                    |
+| ``Leave``   | consumer    | producer    | the consumer takes no more                             |
+"""
+
+from typing import Any, Literal
+
+import msgspec
+
+from otpy.gen_stage._machine import Intake
+from otpy.terms.pid import Pid, Ref
+
+CancelPolicy = Literal["permanent", "transient", "temporary", "resubscribe"]
+
+
+class Subscription(msgspec.Struct, frozen=True):
+    """A subscription, as callbacks get it: ``pid`` is the stage at its other end."""
+
+    pid: Any  # a Pid; an At for a producer that was given as one; None if the name is free
+    ref: Ref
+
+
+class Options(msgspec.Struct, frozen=True):
+    """The checked options of a subscription; ``gen_stage.sync_subscribe`` explains them."""
+
+    max_demand: int = 1000
+    min_demand: int = 500
+    cancel: CancelPolicy = "permanent"
+    max_deliveries: float | None = None
+    batch: tuple[int, float] | None = None
+    rate: tuple[int, float] | None = None
+    partition: Any = None
+    selector: Any = None
+
+    def intake(self) -> Intake:
+        """Return the consumer's end of a subscription with these options."""
+        return Intake(
+            self.max_demand,
+            self.min_demand,
+            confirms=self.max_deliveries is not None,
+            batch=self.batch,
+            rate=self.rate,
+        )
+
+
+class Subscribe(msgspec.Struct, frozen=True):
+    """A new subscription of the process ``consumer``.
+
+    With ``alias`` the reference is an alias of the consumer, to which events are sent. So none can
+    arrive after the subscription has ended.
+    """
+
+    ref: Ref
+    consumer: Pid
+    options: Options
+    alias: bool = False
+
+
+class Ask(msgspec.Struct, frozen=True, gc=False):
+    """Demand for more events, which also confirms those that were handled.
+
+    ``held`` ones were handled, too, but are confirmed when all that was made of them is.
+    """
+
+    ref: Ref
+    demand: int
+    handled: int = 0
+    held: int = 0
+
+
+class Events(msgspec.Struct, frozen=True, gc=False):
+    """Events of a subscription. With ``alone`` each is to be handled in a list of its own."""
+
+    ref: Ref
+    events: list[Any]
+    alone: bool = False
+
+
+class Cancel(msgspec.Struct, frozen=True):
+    """A request to end a subscription."""
+
+    ref: Ref
+    reason: Any
+
+
+class Closed(msgspec.Struct, frozen=True):
+    """The producer has ended a subscription, or refused it."""
+
+    ref: Ref
+    reason: Any
+
+
+class Leave(msgspec.Struct, frozen=True):
+    """The consumer has ended a subscription, after it has handled so many more events."""
+
+    ref: Ref
+    reason: Any
+    handled: int = 0

@@ -1,0 +1,489 @@
+"""Names and locks of the whole cluster: OTP's ``global``.
+
+``start(node)`` starts the name server of a node; from then on ``name=Global(...)`` works there.
+The server process is in ``_global_server.py``, its protocol in ``global_/_machines/names.py`` and
+``global_/_machines/locks.py``. Names with a quorum are in ``lease.py``.
+"""
+
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
+from functools import partial
+from pathlib import Path
+from typing import Any, Literal
+
+from otpy import gen_server, process
+from otpy.distribution.codec import encode, function_text
+from otpy.global_ import _listing
+from otpy.global_._lease import (
+    LEASE_TIME,
+    NO_TOKEN,
+    Lease,
+    LeasedNames,
+    Leases,
+    NoToken,
+    add_member,
+    check_lease_time,
+    lease,
+    members,
+    remove_member,
+)
+from otpy.global_._lease_candidates import SERVER as LEASE_SERVER
+from otpy.global_._lease_store import Folder, checked_folder
+from otpy.global_._locks import LockId, del_lock, set_lock, trans
+from otpy.global_._machines.names import (
+    BUILT_IN,
+    DEFAULT,
+    NOTIFY_ALL,
+    RANDOM_EXIT,
+    RANDOM_NOTIFY,
+    Names,
+    Registration,
+)
+from otpy.global_._machines.rate_alarm import RateAlarm
+from otpy.global_._server import SERVER, NameServer, server_of
+from otpy.runtime import nodes
+from otpy.runtime._current import check_may_wait, current, current_or_none
+from otpy.runtime._default import check_node
+from otpy.runtime.dead_pids import DeadPids
+from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
+from otpy.terms.errors import (
+    BadArgument,
+    NotDistributed,
+    NotRegistered,
+    NotSendable,
+    ReceiveTimeout,
+)
+from otpy.terms.messages import Down
+from otpy.terms.names import At, Global, Quorum, quorum_of
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.texts import shown
+from otpy.terms.values import is_whole
+
+# A node that stops first ends its processes that hold cluster-wide names, so that another process
+# gets such a name only after the holder's code has stopped.
+#
+# The supervision trees have been stopped in order by then. The remaining holders were started
+# without a supervisor, or were killed and have not returned from their code.
+
+LOG = logger("otpy.global")
+random_exit_name = RANDOM_EXIT
+random_notify_name = RANDOM_NOTIFY
+notify_all_name = NOTIFY_ALL
+NAMES_PER_MINUTE = 600  # registrations of global names before a warning
+Resolver = str | Callable[[Any, Pid, Pid], Pid | None]
+
+
+def end_holders(holders: list[Pid], seconds: float) -> None:
+    """End these processes while the node is still connected, and wait until their code has stopped.
+
+    For the first half of ``seconds`` they may shut down, as a supervisor's children do. Then they
+    are killed, and their code has the other half to return.
+    """
+    node = current().node
+    waiting = {process.monitor(pid): pid for pid in holders}
+    for pid in holders:
+        process.shut_down(pid)
+    _wait(waiting, seconds / 2)
+    for pid in waiting.values():
+        process.exit(pid, "kill")
+    _wait(waiting, seconds / 2)
+    for pid in waiting.values():
+        LOG.warning(
+            "%s stops while the code of %r still runs; others may take its names %r now",
+            node.name,
+            pid,
+            node.cluster_names(pid),
+        )
+    node.orphans.report_named()
+
+
+def _wait(waiting: dict[Ref, Pid], seconds: float) -> None:
+    now = current().node.clock.now
+    until = now() + seconds
+    while waiting:
+        try:
+            down = process.receive(
+                Down, where=lambda one: one.ref in waiting, timeout=max(0.0, until - now())
+            )
+        except ReceiveTimeout:
+            return
+        del waiting[down.ref]
+
+
+class GlobalNames:
+    """The name service behind ``Global(...)`` on one node."""
+
+    scope: Literal["node", "cluster"] = "cluster"
+
+    def __init__(
+        self,
+        node: Node,
+        many_names: bool = False,
+        lease_time: float = LEASE_TIME,
+        state_dir: Folder | None = None,
+        rate_alarm: RateAlarm | None = None,
+    ) -> None:
+        self.node = node
+        self.rate_alarm = rate_alarm
+        self.leases = Leases(node, self, lease_time, state_dir)
+        self.names = Names(node.name, many_names=many_names, is_dead=self.dead)
+        self.since: dict[Pid, float] = {}  # when processes of this node got their names
+        self._alone = False  # whether the warning about a missing mesh has been logged
+        self.deaths = DeadPids(lambda pid: pid in self.names.named)
+
+    def leased(self, quorum: tuple[str, ...] | int) -> LeasedNames:
+        """Return the service for names with this quorum."""
+        return LeasedNames(self, self.leases, quorum)
+
+    def dead(self, pid: Pid) -> bool:
+        """Return whether this node knows that a process has ended."""
+        return self.deaths.include(self.node, pid)
+
+    def register_name(
+        self, name: Any, pid: Pid, resolver: str = DEFAULT, force: bool = False
+    ) -> bool:
+        """Register the name on every connected node; return False if another process holds it.
+
+        A holder that this node knows to be dead does not count. A leased name is refused.
+        """
+        encode(name, "name")
+        self._check_mesh(name)
+        if self.leases.whereis(name) is not None:
+            return False
+        dead = self._dead_holders(name)
+        while True:
+            request = ("register", Registration(name, pid, resolver, force, dead))
+            done, others = gen_server.call(server_of(self.node), request, timeout=None)
+            if done or not others or not all(self.dead(other) for other in others):
+                return bool(done)
+            dead += others  # other nodes do not know yet that these have ended
+
+    def _dead_holders(self, name: Any) -> tuple[Pid, ...]:
+        return tuple(held for held in self.names.table.get(name, ()) if self.dead(held))
+
+    def names_of(self, pid: Pid) -> list[Any]:
+        """Return the names that a process holds, including leased ones."""
+        leased = [name for name, pids in list(self.leases.holders.table.items()) if pid in pids]
+        return [*self.names.named.get(pid, ()), *leased]
+
+    def end_holders(self, _reason: object, seconds: float) -> None:
+        """End the processes of this node that still hold names, before the node disconnects."""
+        leased = (pid for pids in list(self.leases.holders.table.values()) for pid in pids)
+        holders = {*self.names.named, *leased}
+        end_holders([pid for pid in holders if self.node.is_here(pid)], seconds)
+
+    def register_or_monitor(self, name: Any, pid: Pid, ref: Ref) -> bool:
+        """Register the name or, if another process holds it, monitor it, atomically."""
+        self._check_mesh(name)
+        if self.leases.whereis(name) is not None:
+            self.monitor_name(name, pid, ref)
+            return False
+        registration = Registration(name, pid, DEFAULT, dead=self._dead_holders(name))
+        request = ("register_or_monitor", registration, ref)
+        done, _ = gen_server.call(server_of(self.node), request, timeout=None)
+        return bool(done)
+
+    def _check_mesh(self, name: Any) -> None:
+        """Warn once if this node has no mesh, because no other program can see its names then."""
+        if self.node.router is None and not self._alone:
+            self._alone = True
+            LOG.warning(
+                "%s is connected to no other program, so each program may have a %r of its own: "
+                'start the node with start_node("NAME@HOST")',
+                self.node.name,
+                name,
+            )
+
+    def unregister_name(self, name: Any) -> None:
+        """Release the name on all nodes."""
+        holder = self.leases.whereis(name)
+        if holder is not None:
+            self.leases.ask(holder.node, ("unregister", name))
+            return
+        gen_server.call(server_of(self.node), ("unregister", name), timeout=None)
+
+    def whereis_name(self, name: Any) -> Pid | None:
+        """Return the holder, or None.
+
+        It is never a process that this node knows to be dead, and never one of this node whose
+        registration may still be refused.
+        """
+        if self.leases.holders.table and (holder := self.leases.whereis(name)) is not None:
+            return holder
+        return self.whereis_plain(name)
+
+    def whereis_plain(self, name: Any) -> Pid | None:
+        """Do the same as ``whereis_name``, but only for names without a quorum."""
+        claims = self.names.table.get(name)
+        if claims is None:
+            return None
+        node, pending = self.node, self.names.pending
+        is_here, peers = node.is_here, node.connections.peers
+        live = [
+            pid
+            for pid in claims
+            if not self.dead(pid)
+            and ((name, pid) not in pending if is_here(pid) else pid.node in peers)
+        ]
+        return min(live, default=None)
+
+    def send(self, name: Any, message: Any) -> Pid:
+        """Send a message to the holder and return its pid. Raises ``NotRegistered``."""
+        pid = self.whereis_name(name)
+        if pid is None:
+            raise NotRegistered(f"no process is registered globally as {shown(name)}")
+        process.send(pid, message)
+        return pid
+
+    def monitor_name(self, name: Any, pid: Pid, ref: Ref) -> None:
+        """Send ``NameFree(ref, name, reason)`` to ``pid`` as soon as the name is free."""
+        if name in self.leases.holders.table:
+            gen_server.cast(At(LEASE_SERVER, self.node.name), ("monitor", name, pid, ref))
+        else:
+            self.monitor_plain(name, pid, ref)
+
+    def monitor_plain(self, name: Any, pid: Pid, ref: Ref) -> None:
+        """Do the same as ``monitor_name``, but only for names without a quorum."""
+        gen_server.cast(server_of(self.node), ("monitor", name, pid, ref))
+
+
+def start(
+    node: Node,
+    multi_name_action: Literal["deny", "allow"] = "deny",
+    *,
+    lease_time: float = LEASE_TIME,
+    state_dir: str | Path | Folder | None = None,
+    names_per_minute: int | None = NAMES_PER_MINUTE,
+) -> None:
+    """Start the global name server of a node.
+
+    If the server runs already, nothing happens. If it was killed, it starts again without names
+    and with its first options.
+
+    ``multi_name_action="allow"`` lets one process have several names, as OTP's
+    ``global_multi_name_action`` does. ``lease_time`` is the length in seconds of the leases of
+    names with a quorum, and must be the same on all nodes. ``state_dir`` is the directory where
+    this node stores the leases that it has granted; no other node may use it.
+
+    If this node registers more than ``names_per_minute`` names within 60 seconds, leases not
+    counted, it logs a warning on ``otpy.global`` and emits the telemetry event
+    ``names_registered_often`` with the last ``name``, ``count``, ``seconds`` and ``rate`` (per
+    second), at most once a minute. None turns this off.
+
+    Raises ``BadArgument``, and ``NodeError`` or ``OSError`` for a ``state_dir`` that it cannot use.
+    """
+    check_node("global_.start", node)
+    rate_alarm = check_names_options(lease_time, names_per_minute)
+    if multi_name_action not in ("deny", "allow"):
+        raise BadArgument(
+            f"multi_name_action={shown(multi_name_action)}; expected 'deny' or 'allow'"
+        )
+    service = node.name_services.get("global")
+    if isinstance(service, GlobalNames):
+        _start_again(service)
+        return
+    check_may_wait("global_.start")
+    folder = checked_folder(state_dir)
+    service = GlobalNames(node, multi_name_action == "allow", float(lease_time), folder, rate_alarm)
+    with _process_of(node):
+        service.leases.start()
+        gen_server.start(NameServer, service, name=SERVER)
+    node.delivery.death_listeners["global"] = service.deaths.mark_dead
+    node.names_of.append(service.names_of)
+    node.before_stop(service.end_holders)
+    node.name_services["global"] = service
+    node.listings["global"] = partial(_listing.global_names, service)
+    node.listings["lease"] = partial(_listing.leases, service)
+
+
+def _process_of(node: Node) -> AbstractContextManager[object]:
+    """Return a context in which the current thread is a process of the node."""
+    here = current_or_none()
+    return nullcontext() if here is not None and here.node is node else node.attached()
+
+
+def _start_again(service: GlobalNames) -> None:
+    """Start the name server again, without names, if it was killed."""
+    if service.node.names.whereis(SERVER) is None:
+        check_may_wait("global_.start")
+        many_names = service.names.many_names
+        service.names = Names(service.node.name, many_names=many_names, is_dead=service.dead)
+        with _process_of(service.node):
+            gen_server.start(NameServer, service, name=SERVER)
+
+
+def check_names_options(lease_time: Any, names_per_minute: Any) -> RateAlarm | None:
+    """Check options of ``start``; return the alarm for many names. Raises ``BadArgument``."""
+    check_lease_time(lease_time)
+    if names_per_minute is None:
+        return None
+    if not is_whole(names_per_minute, 0):
+        raise BadArgument(
+            f"names_per_minute={shown(names_per_minute)}; expected an int of at least 0, or None"
+        )
+    return RateAlarm(names_per_minute, 60.0)
+
+
+def _service() -> GlobalNames:
+    node = current().node
+    service = node.name_services.get("global")
+    if not isinstance(service, GlobalNames):
+        raise NotDistributed(f"{node.name} has no global names; call global_.start(node) first")
+    return service
+
+
+def _key(name: Any) -> Any:
+    return Global(name).name
+
+
+def _resolver_text(resolve: Resolver) -> str:
+    if isinstance(resolve, str):
+        if resolve in BUILT_IN:
+            return resolve
+    elif callable(resolve):
+        try:
+            return function_text(resolve)
+        except (NotSendable, AttributeError):  # a lambda, or an object without a name
+            pass
+    raise BadArgument(
+        f"resolve={shown(resolve)}; expected random_exit_name, random_notify_name, notify_all_name "
+        "or a module-level function (name, pid1, pid2) -> pid or None"
+    )
+
+
+def _register(what: str, name: Any, pid: Any, resolve: Resolver, force: bool) -> bool:
+    check_may_wait(f"global_.{what}")
+    key = _key(name)
+    if not isinstance(pid, Pid):
+        raise BadArgument(f"{what}({shown(name)}, {shown(pid)}): expected a Pid")
+    return _service().register_name(key, pid, _resolver_text(resolve), force)
+
+
+def register_name(
+    name: Any, pid: Pid, resolve: Resolver = DEFAULT, *, quorum: Quorum | None = None
+) -> bool:
+    """Register ``pid`` under ``name`` in the whole cluster: ``global:register_name/3``.
+
+    When it returns True, every connected node sees the name. It returns False if the name is
+    taken, if the process has a global name already (see ``multi_name_action``), or if the
+    process's node is not connected. ``resolve`` decides conflicts after a netsplit; a function
+    must be defined at the top level of a module. Raises ``NotAName``, ``BadArgument``,
+    ``NotDistributed``.
+
+    With ``quorum`` (node names or their number), the process holds the name as a lease, see
+    ``lease``, and must run on this node. If it loses the lease, it gets the exit reason
+    ``("lease_lost", name)``. The result is False if another process holds the name, or if no
+    majority grants the lease within twice ``lease_time``.
+    """
+    if quorum is not None:
+        return _register_leased(name, pid, resolve, quorum)
+    return _register("register_name", name, pid, resolve, False)
+
+
+def _register_leased(name: Any, pid: Any, resolve: Resolver, quorum: Quorum) -> bool:
+    check_may_wait("global_.register_name")
+    if resolve != DEFAULT:
+        raise BadArgument(f"resolve={shown(resolve)} with a quorum; a lease has no conflicts")
+    key, members_ = _key(name), quorum_of(quorum)
+    if not isinstance(pid, Pid):
+        raise BadArgument(f"register_name({shown(name)}, {shown(pid)}): expected a Pid")
+    return _service().leased(members_).register_name(key, pid)
+
+
+def re_register_name(name: Any, pid: Pid, resolve: Resolver = DEFAULT) -> bool:
+    """Register ``pid`` in place of the present holder: ``global:re_register_name/3``.
+
+    Otherwise as ``register_name``.
+    """
+    return _register("re_register_name", name, pid, resolve, True)
+
+
+def unregister_name(name: Any) -> None:
+    """Release a name; an unknown name is ignored."""
+    check_may_wait("global_.unregister_name")
+    _service().unregister_name(_key(name))
+
+
+def whereis_name(name: Any) -> Pid | None:
+    """Return the holder of the name, or None."""
+    return _service().whereis_name(_key(name))
+
+
+def registered_names() -> list[Any]:
+    """Return the names that ``whereis_name`` finds: ``global:registered_names/0``."""
+    service = _service()
+    known = dict.fromkeys([*service.names.table, *service.leases.names()])
+    return [name for name in known if service.whereis_name(name) is not None]
+
+
+def send(name: Any, message: Any) -> Pid:
+    """Send a message to the holder and return the holder's pid. Raises ``NotRegistered``."""
+    return _service().send(_key(name), message)
+
+
+def monitor_name(name: Any) -> Ref:
+    """Have ``NameFree(ref, name, reason)`` sent to the caller when the name has no holder.
+
+    If it has none now, the message comes at once. Returns ``ref``.
+    """
+    me = current()
+    ref = me.node.new_ref(me.pid.number)
+    _service().monitor_name(_key(name), me.pid, ref)
+    return ref
+
+
+def sync() -> None:
+    """Return when this node and every connected one know each other's names: ``global:sync/0``.
+
+    If a node does not answer, the wait for it ends with its session, within ``net_ticktime``.
+    """
+    check_may_wait("global_.sync")
+    here = _service().node
+    asked = gen_server.reqids_new()
+    for peer in here.connections.visible():  # all at once, so that silent nodes do not add up
+        gen_server.send_request(SERVER, ("sync", peer), peer, asked)
+    while gen_server.receive_response(asked) != "no_request":
+        pass  # a lost node counts as an answer, because its names are gone
+
+
+def disconnect() -> list[str]:
+    """End the sessions with all visible nodes; return these nodes: ``global:disconnect/0``.
+
+    Hidden connections stay. When it returns, the names and locks of those nodes are gone here.
+    This node soon reconnects to those that discovery finds, as after ``node.disconnect``. The
+    other nodes stay connected to each other. Raises ``NotDistributed``.
+    """
+    check_may_wait("global_.disconnect")
+    here = _service().node
+    gone = [name for name in here.connections.visible() if nodes.disconnect(name)]
+    return sorted(gone)
+
+
+__all__ = [
+    "NO_TOKEN",
+    "Lease",
+    "LockId",
+    "NoToken",
+    "Resolver",
+    "add_member",
+    "del_lock",
+    "disconnect",
+    "lease",
+    "members",
+    "monitor_name",
+    "notify_all_name",
+    "random_exit_name",
+    "random_notify_name",
+    "re_register_name",
+    "register_name",
+    "registered_names",
+    "remove_member",
+    "send",
+    "set_lock",
+    "start",
+    "sync",
+    "trans",
+    "unregister_name",
+    "whereis_name",
+]

@@ -1,0 +1,339 @@
+"""Names held as leases: ``Global`` names with ``quorum=``.
+
+The protocol is in ``global_/_machines/lease.py`` and ``global_/_machines/lease_granter.py``, the
+server process in ``_lease_server.py``. Users call the functions as ``global_.lease``,
+``global_.members`` and so on.
+"""
+
+from enum import Enum
+from typing import Any, Final, Literal, Protocol
+
+from otpy import gen_server
+from otpy.distribution.codec import encode
+from otpy.global_._lease_candidates import SERVER, Candidacy
+from otpy.global_._lease_server import LeaseRestarter
+from otpy.global_._lease_store import Folder, LeaseStore, StoredLeases, UnusableStateDir
+from otpy.global_._machines.lease import HOLDING
+from otpy.global_._machines.lease_holders import Holders
+from otpy.runtime._current import check_may_wait, current
+from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
+from otpy.terms.errors import BadArgument, CallExit, NotDistributed, NotRegistered, QuorumError
+from otpy.terms.names import NODE_EXPECTED, At, Global, is_node_name
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.texts import shown, text_of
+from otpy.terms.values import is_seconds
+
+LOG = logger("otpy.global")
+LEASE_TIME = 5.0  # seconds
+LAST_WORDS = 1.0  # seconds that a stopping node waits for its granters; one may be frozen
+WHY = {
+    "not_holder": "its holder has lost it meanwhile",
+    "no_members": "it was given a number of nodes, not their names",
+    "no_token": "fewer than a majority of its members have a state_dir",
+    "busy": "another change of its members is under way",
+}
+
+
+class NoToken(Enum):
+    """The type of ``NO_TOKEN``, which stands for the fencing token of a lease that has none.
+
+    A token needs a quorum of node names, and a ``state_dir`` on a majority of them. This is an
+    enum, so that ``is`` also works after the value was sent to another node.
+    """
+
+    NO_TOKEN = "no_token"
+
+    def __repr__(self) -> str:
+        return "NO_TOKEN"
+
+
+NO_TOKEN: Final = NoToken.NO_TOKEN
+
+
+class Lease:
+    """The lease under which a process of this node holds a name. Reading it never waits."""
+
+    __slots__ = ("_candidacy", "_node")
+
+    def __init__(self, node: Node, contest: Candidacy) -> None:
+        self._node = node
+        self._candidacy = contest
+
+    def __repr__(self) -> str:
+        candidate = self._candidacy.candidate
+        state = "valid" if self.valid() else "over"
+        return f"<Lease of {candidate.name!r} by {candidate.pid!r}, {state}>"
+
+    @property
+    def name(self) -> Any:
+        """The name."""
+        return self._candidacy.candidate.name
+
+    @property
+    def pid(self) -> Pid:
+        """The holder."""
+        return self._candidacy.candidate.pid
+
+    @property
+    def until(self) -> float:
+        """The end of the lease in seconds of CLOCK_BOOTTIME, which also runs during a suspend.
+
+        Renewals move it. After the lease was lost or released it is ``-inf`` for good.
+        """
+        return self._candidacy.candidate.until
+
+    def valid(self) -> bool:
+        """Return whether the lease is valid now, so that no other process can hold the name.
+
+        The lease may expire, at ``until``, while work is under way. If that work must not be done
+        twice, send the ``token`` with it.
+        """
+        candidate = self._candidacy.candidate
+        while True:
+            # The clock is read last, so that a pause between the two lines is counted.
+            until = candidate.until
+            if self._node.clock.boottime() < until:
+                return True
+            if candidate.until == until:
+                return False
+
+    @property
+    def token(self) -> int | NoToken:
+        """The fencing token: greater than every earlier holder's, and constant during the lease.
+
+        A store that refuses a token lower than the greatest it has seen is safe from a holder that
+        does not know yet that its lease has expired. ``NO_TOKEN`` if the lease has no token.
+        """
+        token = self._candidacy.token
+        return NO_TOKEN if token is None else token
+
+
+def check_lease_time(seconds: Any) -> None:
+    """Raise ``BadArgument`` if ``seconds`` is not a valid length of a lease."""
+    if not is_seconds(seconds) or not 0 < seconds < float("inf"):
+        raise BadArgument(f"lease_time={shown(seconds)}; expected a number of seconds above 0")
+
+
+class PlainNames(Protocol):
+    """The part of the service for names without a quorum that leases use."""
+
+    def dead(self, pid: Pid) -> bool: ...
+    def whereis_plain(self, name: Any) -> Pid | None: ...
+    def monitor_plain(self, name: Any, pid: Pid, ref: Ref) -> None: ...
+
+
+class Leases:
+    """The leases of one node, as the name service knows them."""
+
+    def __init__(
+        self,
+        node: Node,
+        plain: PlainNames,
+        lease_time: float,
+        state_dir: Folder | None,
+    ) -> None:
+        self.node = node
+        self.plain = plain.whereis_plain
+        self.monitor_plain = plain.monitor_plain
+        self.dead = plain.dead
+        self.lease_time = lease_time
+        self.store = None if state_dir is None else LeaseStore(state_dir, node.name)
+        self.kept: StoredLeases | None = None
+        self.holders = Holders()
+        self.candidacies: dict[tuple[Any, Pid], Candidacy] = {}
+        self.asked = 0  # the greatest token that a former candidate of this node asked for
+        self.electors: dict[Pid, Pid] = {}  # notified of a lost lease in place of its holder
+
+    def start(self) -> None:
+        """Start the lease server. Raises ``NodeError`` or ``OSError`` for a bad ``state_dir``."""
+        store = self.store
+        if store is not None:
+            self.node.after_stop(lambda _: store.close())
+            try:
+                self.kept = store.load()
+            except BaseException as error:
+                store.close()
+                if isinstance(error, OSError) and error.errno is not None:
+                    text = (
+                        f"state_dir of {self.node.name}: {store.folder} cannot be used "
+                        f"({error.strerror}); expected a directory that this user can write to, "
+                        "such as a volume of the container"
+                    )
+                    kind = UnusableStateDir if type(error) is OSError else OSError
+                    raise kind(error.errno, text, error.filename) from None
+                raise
+        gen_server.start(LeaseRestarter, self)
+        self.node.before_stop(self._give_back)
+
+    def _give_back(self, _: Any, seconds: float) -> None:
+        """End the leases of a node that stops, so that no other node must wait for their expiry."""
+        if not self.candidacies:
+            return
+        try:
+            self.ask(self.node.name, ("stop",), min(seconds, LAST_WORDS))
+        except CallExit as failed:
+            LOG.warning("%s: who granted its leases may not know it: %s", self.node.name, failed)
+
+    def whereis(self, name: Any) -> Pid | None:
+        """Return the holder, or None if this node cannot see it.
+
+        A process of this node is the holder only while its lease is valid.
+        """
+        for pid in self.holders.first(name):
+            if self.dead(pid):
+                continue
+            if pid.node in self.node.connections.peers:
+                return pid
+            candidacy = self.candidacies.get((name, pid))
+            if candidacy is not None and Lease(self.node, candidacy).valid():
+                return pid
+        return None
+
+    def names(self) -> list[Any]:
+        """Return the names that have a holder."""
+        return [name for name in list(self.holders.table) if self.whereis(name) is not None]
+
+    def ask(self, node: str, request: tuple[Any, ...], timeout: float | None = None) -> Any:
+        """Call the lease server of a node."""
+        return gen_server.call(At(SERVER, node), request, timeout)
+
+
+class LeasedNames:
+    """The name service of ``Global(name, quorum=...)``. Only registration needs a lease."""
+
+    scope: Literal["node", "cluster"] = "cluster"
+    when_nobody = "no_quorum"  # the reason of a failed start without a holder: no majority either
+
+    def __init__(self, names: Any, leases: Leases, quorum: tuple[str, ...] | int) -> None:
+        self.names = names
+        self.leases = leases
+        self.quorum = quorum
+
+    def _register(self, name: Any, pid: Pid, ref: Ref | None) -> bool:
+        here = self.leases.node.name
+        if not self.leases.node.is_here(pid):
+            raise BadArgument(f"{pid!r} cannot hold a lease of {here}; expected a process of it")
+        encode(name, "name")
+        request = ("register", name, pid, self.quorum, ref)
+        return bool(self.leases.ask(here, request))
+
+    def register_name(self, name: Any, pid: Pid) -> bool:
+        """Return True when the process holds the lease.
+
+        False if another process holds it, or if no majority grants it within twice ``lease_time``.
+        """
+        return self.names.whereis_name(name) is None and self._register(name, pid, None)
+
+    def register_or_monitor(self, name: Any, pid: Pid, ref: Ref) -> bool:
+        """Register the name, or send ``NameFree(ref)`` when the process can take the lease."""
+        return self._register(name, pid, ref)
+
+    def unregister_name(self, name: Any) -> None:
+        """Release the lease."""
+        self.names.unregister_name(name)
+
+    def whereis_name(self, name: Any) -> Pid | None:
+        """Return the holder, or None."""
+        found: Pid | None = self.names.whereis_name(name)
+        return found
+
+    def send(self, name: Any, message: Any) -> Pid:
+        """Send a message to the holder and return its pid. Raises ``NotRegistered``."""
+        found: Pid = self.names.send(name, message)
+        return found
+
+    def monitor_name(self, name: Any, pid: Pid, ref: Ref) -> None:
+        """Send ``NameFree(ref, name, reason)`` to ``pid`` as soon as the name is free."""
+        self.names.monitor_name(name, pid, ref)
+
+    def leased(self, quorum: tuple[str, ...] | int) -> "LeasedNames":
+        """Return the service for another quorum."""
+        return LeasedNames(self.names, self.leases, quorum)
+
+
+def _leases() -> Leases:
+    node = current().node
+    found = getattr(node.name_services.get("global"), "leases", None)
+    if not isinstance(found, Leases):
+        raise NotDistributed(f"{node.name} has no global names; call global_.start(node) first")
+    return found
+
+
+def lease(name: Any) -> Lease:
+    """Return the lease under which a process of this node holds the name.
+
+    The holder can call this from its ``init`` on. Keep the result, because its ``valid`` follows
+    the lease. Raises ``NotRegistered`` if no process of this node holds the name as a lease,
+    ``NotAName``, ``NotDistributed``.
+    """
+    key, leases = Global(name).name, _leases()
+    for (held, _), candidacy in list(leases.candidacies.items()):
+        if held == key and candidacy.candidate.state == HOLDING:
+            return Lease(leases.node, candidacy)
+    raise NotRegistered(f"no process of {leases.node.name} holds a lease of {shown(key)}")
+
+
+def members(name: Any) -> list[str]:
+    """Return the nodes that grant a leased name now; [] if its quorum is a number.
+
+    The holder is asked. Raises ``NotRegistered`` if there is none within reach.
+    """
+    check_may_wait("global_.members")
+    key = Global(name).name
+    found = _ask_holder(key, ("members", key), None)
+    if found is None:
+        raise NotRegistered(f"nobody holds a lease of {shown(key)}")
+    return [*found]
+
+
+def add_member(name: Any, node: str) -> None:
+    """Add a node to the members that grant a leased name; the majority then includes it.
+
+    A majority of the present members must agree, and each of these needs a ``state_dir``. Only
+    one change can be under way at a time. The members store the new list, which replaces the
+    ``quorum=`` of later registrations.
+
+    Raises ``QuorumError``, ``NotRegistered``, ``BadArgument`` if the node is a member already, and
+    ``CallTimeout`` if no majority answers; the change may still happen then.
+    """
+    check_may_wait("global_.add_member")
+    _change(name, "add", node)
+
+
+def remove_member(name: Any, node: str) -> None:
+    """Remove a node from the members that grant a leased name.
+
+    Raises as ``add_member``, but ``BadArgument`` if the node is no member or the only one.
+    """
+    check_may_wait("global_.remove_member")
+    _change(name, "remove", node)
+
+
+def _change(name: Any, action: str, node: str) -> None:
+    if not is_node_name(node):
+        raise BadArgument(f"{action}_member(..., {shown(node)}); expected {NODE_EXPECTED}")
+    key = Global(name).name
+    answer = _ask_holder(key, ("change", key, action, node), 2 * _leases().lease_time)
+    if answer == "not_one":
+        raise BadArgument(
+            f"{action}_member({shown(key)}, {shown(node)}): expected a node that is "
+            + ("no member yet" if action == "add" else "a member, and not the only one")
+        )
+    if answer != "changed":
+        raise QuorumError(answer, f"the members of {shown(key)} cannot change: {WHY[answer]}")
+
+
+def _ask_holder(key: Any, request: tuple[Any, ...], timeout: float | None) -> Any:
+    leases = _leases()
+    holder = leases.whereis(key)
+    if holder is None:
+        raise NotRegistered(f"nobody holds a lease of {shown(key)}")
+    try:
+        return leases.ask(holder.node, request, timeout)
+    except CallExit as error:
+        if isinstance(error, TimeoutError):
+            raise
+        raise NotRegistered(
+            f"the holder of {shown(key)} has gone: {text_of(error.reason)}"
+        ) from error

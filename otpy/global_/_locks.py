@@ -1,0 +1,186 @@
+"""Locks of the whole cluster, by OTP's ``global``; the protocol is in ``_machines/locks.py``.
+
+Users call the functions as ``global_.set_lock``, ``global_.del_lock`` and ``global_.trans``.
+"""
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from otpy import gen_server, process
+from otpy.distribution.codec import SIMPLE, encode, encode_key
+from otpy.global_._machines.locks import (
+    GONE,
+    Ask,
+    Begin,
+    ClientEvent,
+    Done,
+    Due,
+    LockAnswer,
+    LockClient,
+    Return,
+    Returned,
+    Wait,
+)
+from otpy.global_._server import SERVER, server_of
+from otpy.runtime._current import check_may_wait, current
+from otpy.terms.awaitables import is_coroutine
+from otpy.terms.errors import BadArgument, CallExit
+from otpy.terms.names import At
+from otpy.terms.texts import shown
+from otpy.terms.values import is_hashable, is_seconds, is_tuple
+
+LockId = tuple[Any, Any]
+T = TypeVar("T")
+
+
+def set_lock(lock: LockId, nodes: list[str] | None = None, retries: float = float("inf")) -> bool:
+    """Take the lock ``(resource, requester)`` on the nodes: ``global:set_lock/3``.
+
+    ``nodes`` are by default all that this node knows. A node that is out of reach is skipped, and
+    so is one that cannot read the resource, because nobody can lock it there. If another requester
+    has the lock, this tries again ``retries`` times, after random waits of up to 8 s,
+    and then returns False.
+
+    Processes with the same requester share the lock. It is free when each of them has released it
+    or ended, or its node is out of reach. Raises ``BadArgument``, ``NotSendable``,
+    ``NotDistributed``, and ``CallExit`` if none of the nodes can read the resource.
+    """
+    check_may_wait("global_.set_lock")
+    checked = _checked_lock(lock, nodes)
+    check_retries(retries)
+    answers: dict[str, Any] = {}
+
+    def ask(place: str) -> str:
+        answer = _call(place, "lock", checked)
+        if is_tuple(answer) and type(checked[1]) not in SIMPLE:
+            answer = _call(place, "lock", _with_encoded_requester(checked))
+        answers[place] = answer
+        return answer if isinstance(answer, str) else GONE
+
+    taken = take_lock(retries, lambda: _places(nodes), ask, lambda place: _unlock(place, checked))
+    unreadable = [answer for answer in answers.values() if is_tuple(answer)]
+    if taken and unreadable and all(is_tuple(one) or one == GONE for one in answers.values()):
+        raise CallExit(unreadable[0], ("global_", "set_lock", (lock,)))
+    return taken
+
+
+def take_lock(
+    retries: float,
+    places: Callable[[], list[str]],
+    lock: Callable[[str], str],
+    unlock: Callable[[str], object],
+) -> bool:
+    """Take a lock on all nodes, as ``set_lock`` describes it.
+
+    ``places`` returns the nodes at each attempt. ``lock`` asks one of them, and returns an answer
+    of ``_machines/locks.py``. ``unlock`` releases the lock there.
+    """
+    node = current().node
+    asker = LockClient(retries)
+    event: ClientEvent = Begin(places())
+    while True:
+        match asker.handle(event, node.clock.now(), node.entropy.random()):
+            case Ask(place):
+                event = LockAnswer(place, lock(place))
+            case Return(place):
+                unlock(place)
+                event = Returned(place)
+            case Wait(until):
+                process.sleep(max(0.0, until - node.clock.now()))
+                event = Due(places())
+            case Done(ok):
+                return ok
+
+
+def del_lock(lock: LockId, nodes: list[str] | None = None) -> None:
+    """Release a lock, even if this process has set it several times: ``global:del_lock/2``.
+
+    A lock that this process does not hold is left alone. Raises as ``set_lock``.
+    """
+    check_may_wait("global_.del_lock")
+    checked = _checked_lock(lock, nodes)
+    for place in sorted(_places(nodes), reverse=True):
+        _unlock(place, checked)
+
+
+def trans(
+    lock: LockId,
+    fun: Callable[[], T],
+    nodes: list[str] | None = None,
+    retries: float = float("inf"),
+) -> Any:
+    """Call ``fun()`` under the lock; return its result, or "aborted": ``global:trans/4``.
+
+    The result is "aborted" if ``set_lock`` fails. The lock is released even if ``fun`` raises. In
+    ``await aio.global_.trans(...)`` ``fun`` may be async. Raises as ``set_lock``.
+    """
+    check_may_wait("global_.trans")
+    if not callable(fun):
+        raise BadArgument(
+            f"trans({shown(lock)}, {shown(fun)}): expected a function without arguments"
+        )
+    nodes = _places(nodes) if nodes is not None else None
+    if not set_lock(lock, nodes, retries):
+        return "aborted"
+    try:
+        result = fun()
+        if is_coroutine(result):
+            from otpy.runtime.tasks import awaited_result
+
+            result = awaited_result(result)
+        return result
+    finally:
+        del_lock(lock, nodes)
+
+
+def all_nodes() -> list[str]:
+    """Return this node and those with a visible connection to it."""
+    node = current().node
+    return [node.name, *node.connections.visible()]
+
+
+def _places(nodes: list[str] | None) -> list[str]:
+    return list(nodes) if nodes is not None else all_nodes()
+
+
+def _call(place: str, what: str, lock: LockId) -> Any:
+    """Return the answer of a node, or ``("unreadable", why)``."""
+    try:
+        return gen_server.call(At(SERVER, place), (what, lock), None)
+    except CallExit as error:
+        unreadable = is_tuple(error.reason) and error.reason[:1] == ("unreadable",)
+        return error.reason if unreadable else GONE  # a node that is gone holds no lock
+
+
+def _unlock(place: str, lock: LockId) -> None:
+    _call(place, "unlock", lock)
+    if type(lock[1]) not in SIMPLE and place != current().node.name:
+        _call(place, "unlock", _with_encoded_requester(lock))
+
+
+def _with_encoded_requester(lock: LockId) -> LockId:
+    """Return a lock for a node that cannot read its requester, which it only has to compare."""
+    return lock[0], ("$encoded", encode_key(lock[1], "lock"))
+
+
+def check_retries(retries: Any) -> None:
+    """Raise ``BadArgument`` unless ``retries`` is a number that is not negative."""
+    if not is_seconds(retries):  # the same numbers as for a time
+        raise BadArgument(f"retries={shown(retries)}; expected a number that is not negative")
+
+
+def _checked_lock(lock: Any, nodes: Any) -> LockId:
+    match lock:
+        case (resource, requester) if isinstance(lock, tuple):
+            checked: LockId = (resource, requester)
+        case _:
+            raise BadArgument(f"lock {shown(lock)}; expected (resource, requester)")
+    if not is_hashable(checked[0]):
+        raise BadArgument(f"resource {shown(checked[0])}; expected a hashable value")
+    if nodes is not None:
+        names: list[Any] = [*nodes] if isinstance(nodes, (list, tuple)) else [None]
+        if not all(isinstance(name, str) for name in names):
+            raise BadArgument(f"nodes={shown(nodes)}; expected a list of node names")
+    encode(checked, "lock")
+    server_of(current().node)
+    return checked

@@ -1,0 +1,88 @@
+"""The holders of leases, as reported to one node.
+
+| event                    | effect                                                           |
+|--------------------------|------------------------------------------------------------------|
+| held                     | add the holder, with the token it asked for                      |
+| gone                     | remove the holder; notify the watchers if there is no other      |
+| node down                | the same for every lease held on that node                       |
+| monitor                  | add the watcher, or notify it at once if the name has no holder  |
+
+For the last ``MAX_REASONS`` free names, the table remembers why the last holder is gone.
+
+Only the holder knows whether its lease is valid. If two processes are reported to hold a name, the
+lease of the one with the lesser token has expired, but its end has not been reported yet.
+"""
+
+from typing import Any
+
+from otpy.global_._machines.names import Freed, Watcher
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.reasons import NOCONNECTION, NOPROC
+
+MAX_REASONS = 1024  # free names
+
+
+class Holders:
+    """The table of holders on one node."""
+
+    def __init__(self) -> None:
+        self.table: dict[Any, dict[Pid, int]] = {}
+        self.last: dict[Any, Any] = {}  # why the last holder of a free name is gone
+        self.watchers: dict[Any, list[Watcher]] = {}
+
+    def held(self, name: Any, pid: Pid, token: int) -> None:
+        """Add a holder of the name."""
+        self.last.pop(name, None)
+        self.table.setdefault(name, {})[pid] = token
+
+    def gone(self, name: Any, pid: Pid, reason: Any) -> list[Freed]:
+        """Remove a holder of the name."""
+        pids = self.table.get(name)
+        if pids is None or pids.pop(pid, None) is None or pids:
+            return []
+        del self.table[name]
+        self.last[name] = reason
+        if len(self.last) > MAX_REASONS:
+            del self.last[next(iter(self.last))]
+        watchers = self.watchers.pop(name, [])
+        return [Freed(name, reason, watchers)] if watchers else []
+
+    def node_down(self, peer: str) -> list[Freed]:
+        """Remove all holders on a node that cannot be reached."""
+        lost = self.of(peer)
+        return [freed for name, pid in lost for freed in self.gone(name, pid, NOCONNECTION)]
+
+    def monitor(self, name: Any, pid: Pid, ref: Ref) -> list[Freed]:
+        """Notify ``pid`` when the name has no holder; at once if it has none now."""
+        if name not in self.table:
+            return [Freed(name, self.why(name), [(pid, ref)])]
+        self.watchers.setdefault(name, []).append((pid, ref))
+        return []
+
+    def pid_down(self, pid: Pid) -> None:
+        """Remove a watcher that has ended."""
+        for name, watchers in list(self.watchers.items()):
+            watchers[:] = [watcher for watcher in watchers if watcher[0] != pid]
+            if not watchers:
+                del self.watchers[name]
+
+    def watching(self) -> list[Pid]:
+        """Return the processes that watch any name, each once."""
+        found = [pid for watchers in self.watchers.values() for pid, _ in watchers]
+        return list(dict.fromkeys(found))
+
+    def of(self, node: str) -> list[tuple[Any, Pid]]:
+        """Return the names reported as held by processes of a node, with their holders."""
+        return [
+            (name, pid) for name, pids in self.table.items() for pid in pids if pid.node == node
+        ]
+
+    def why(self, name: Any) -> Any:
+        """Return why the last holder of a free name is gone."""
+        return self.last.get(name, NOPROC)
+
+    def first(self, name: Any) -> list[Pid]:
+        """Return the reported holders of the name, the present one first."""
+        # Copy the table atomically, because other threads call this.
+        held = [(token, pid) for pid, token in list(self.table.get(name, {}).items())]
+        return [pid for _, pid in sorted(held, reverse=True)]

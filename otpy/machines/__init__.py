@@ -1,1 +1,0 @@
-"""Pure state machines: no clock, randomness, threads or sockets."""

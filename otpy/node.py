@@ -1,0 +1,124 @@
+"""``otpy.node``, Elixir's ``Node``: starting and stopping the distribution of a running node.
+
+The other functions are in ``runtime/nodes.py``. The mesh is imported on first use.
+"""
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from otpy.distribution._machines.dialing import AutoConnect
+from otpy.runtime._current import current_for_blocking
+from otpy.runtime.arguments import check_seconds, checked_node
+from otpy.runtime.nodes import (
+    View,
+    Which,
+    alive,
+    connect,
+    disconnect,
+    list_,
+    monitor,
+    monitor_nodes,
+    ping,
+    self_,
+    spawn,
+    spawn_link,
+    spawn_monitor,
+    spawn_request,
+    view,
+)
+from otpy.terms.defaults import (
+    AUTO_CONNECT,
+    NET_TICKTIME,
+    PREVENT_OVERLAPPING_PARTITIONS,
+    SYNC_NODES_TIMEOUT,
+)
+
+if TYPE_CHECKING:
+    from otpy.discovery import Opens, Strategy
+
+
+def start(
+    name: str,
+    *,
+    cookie: str | None = None,
+    directory: str | Path | None = None,
+    discovery: "Sequence[Strategy | Opens] | None" = None,
+    host: str | None = None,
+    port: int = 0,
+    net_ticktime: float = NET_TICKTIME,
+    auto_connect: AutoConnect = AUTO_CONNECT,
+    sync_nodes_timeout: float = SYNC_NODES_TIMEOUT,
+    hidden: bool = False,
+    prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
+) -> None:
+    """Start the distribution of this running node under ``name``: ``Node.start/3``.
+
+    Its processes run on and keep their pids. The ``node`` of these pids stays "nonode@nohost" on
+    this node; other nodes see ``name`` there. The global name server is started, too, if it does
+    not run.
+
+    The options are those of ``start_node``, without a ``state_dir`` for leases. Like ``start_node``
+    it waits for the nodes that it finds.
+
+    Raises ``NodeError`` if this node has a mesh already (OTP: ``already_started``), has another
+    name of its own, or has a ``state_dir`` under its old name; ``BadArgument`` for a bad name; and
+    what ``start_mesh`` raises, which leaves the node unchanged. In a coroutine ``WouldBlockLoop``.
+    """
+    me = current_for_blocking("node.start")
+    checked_node(name)
+    check_seconds("sync_nodes_timeout", sync_nodes_timeout)
+    from otpy.cluster import _dynamic
+    from otpy.distribution.start import MeshOptions
+
+    options = MeshOptions(
+        cookie=cookie,
+        directory=directory,
+        discovery=discovery,
+        host=host,
+        port=port,
+        net_ticktime=net_ticktime,
+        auto_connect=auto_connect,
+        hidden=hidden,
+        prevent_overlapping_partitions=prevent_overlapping_partitions,
+    )
+    _dynamic.start(me, name, sync_nodes_timeout, options)
+
+
+def stop() -> None:
+    """Stop the distribution of this node, which runs on: ``Node.stop/0``.
+
+    The node says goodbye to the others, and has the name again that it had before ``start``. Links,
+    monitors and calls to processes of other nodes end with "noconnection", and ``NodeDown``
+    arrives. The processes of this node run on. The other nodes see their global names again after
+    the next ``start``. Leases are lost.
+
+    Raises ``NotDistributed`` if the distribution does not run (OTP: ``not_found``), and
+    ``NodeError`` if ``start_node`` or ``start_mesh`` started it (OTP: ``not_allowed``): stop the
+    node then. In a coroutine ``WouldBlockLoop``.
+    """
+    me = current_for_blocking("node.stop")
+    from otpy.cluster import _dynamic
+
+    _dynamic.stop(me)
+
+
+__all__ = [
+    "View",
+    "Which",
+    "alive",
+    "connect",
+    "disconnect",
+    "list_",
+    "monitor",
+    "monitor_nodes",
+    "ping",
+    "self_",
+    "spawn",
+    "spawn_link",
+    "spawn_monitor",
+    "spawn_request",
+    "start",
+    "stop",
+    "view",
+]

@@ -1,0 +1,262 @@
+"""Groups of processes by name, on all nodes that run the scope: Erlang's ``pg``.
+
+``pg.start_link()`` starts a scope on a node, best as ``pg.child_spec()`` under a supervisor. Each
+node sends the changes of its own members to the others and waits for no answer. So the views of
+two nodes may differ for as long as a message travels. In a netsplit each side sees its own members.
+
+``min(pg.get_members(group))`` is the member on the node that started first. It is a *soft* leader:
+all nodes with the same view name the same process, but while views differ there may be two.
+
+Erlang's functions with and without a scope are one function here: ``scope=``, by default "pg".
+"""
+
+from functools import partial
+from typing import Any
+
+from otpy import gen_server, process
+from otpy.behaviours.child_spec import ChildSpec
+from otpy.pg._server import (
+    Join,
+    Leave,
+    Scope,
+    Scopes,
+    ScopeServer,
+    UpdateMonitor,
+    begin_monitor,
+    begin_scope_monitor,
+    checked_key,
+    key_of,
+    local_groups,
+    readable,
+    starting,
+)
+from otpy.process import scan
+from otpy.runtime._current import check_may_wait, current, ends_caller
+from otpy.runtime.arguments import checked_ref
+from otpy.runtime.node import Node
+from otpy.terms.errors import BadArgument, CallExit, NotRegistered
+from otpy.terms.messages import GroupJoin, GroupLeave
+from otpy.terms.names import class_text, local_key
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.reasons import NOPROC
+from otpy.terms.texts import shown
+
+ScopeName = str | type
+DEFAULT = "pg"
+
+
+# Scopes.
+
+
+def start_link(scope: ScopeName = DEFAULT) -> Pid:
+    """Start a scope on this node, linked to the caller: ``pg:start_link/0,1``.
+
+    The scope's server is registered locally under the scope's name; a class stands for its text
+    ``module:qualname``. Raises ``AlreadyStarted`` if a process has the name, ``NotAName``; in a
+    coroutine ``WouldBlockLoop``.
+    """
+    check_may_wait("pg.start_link")
+    name = _name(scope)
+    return gen_server.start_link(ScopeServer, name, name=name)
+
+
+def start(scope: ScopeName = DEFAULT) -> Pid:
+    """Start a scope as ``start_link`` does, but without a link: ``pg:start/1``."""
+    check_may_wait("pg.start")
+    name = _name(scope)
+    return gen_server.start(ScopeServer, name, name=name)
+
+
+def child_spec(scope: ScopeName = DEFAULT) -> ChildSpec:
+    """Return the child specification of a scope, with the id ``("pg", name)``.
+
+    Raises ``NotAName``.
+    """
+    name = _name(scope)
+    return ChildSpec(id=("pg", name), start=(start_link, (name,)))
+
+
+# Members.
+
+
+def join(
+    group: Any, pids: Pid | list[Pid] | tuple[Pid, ...], *, scope: ScopeName = DEFAULT
+) -> None:
+    """Let processes of this node join a group: ``pg:join/2,3``.
+
+    ``group`` is any hashable value that can be sent, of at most 64 KiB. Two groups are the same if
+    they are equal and have the same types (1 is neither 1.0 nor True). A process can join a group
+    several times, also by one list, and must leave it as often. When this returns, this node sees
+    the members, and the messages to the other nodes are on their way.
+
+    Raises ``BadArgument`` for a pid of another node (OTP: ``nolocal``), a value that is not a
+    pid or a bad group; ``NotSendable``; ``CallExit("noproc")`` if the scope does not run here; in a
+    coroutine ``WouldBlockLoop``.
+    """
+    check_may_wait("pg.join")
+    name = _name(scope)
+    request: Any = Join(checked_key(group), checked_members("join", pids))
+    gen_server.call(name, request, timeout=None)
+
+
+def leave(
+    group: Any, pids: Pid | list[Pid] | tuple[Pid, ...], *, scope: ScopeName = DEFAULT
+) -> bool:
+    """Let processes of this node leave a group: ``pg:leave/2,3``.
+
+    A process leaves once for each time that the list contains it. Returns False if none of them
+    was a member (OTP: ``not_joined``). Raises as ``join``.
+    """
+    check_may_wait("pg.leave")
+    name = _name(scope)
+    request: Any = Leave(checked_key(group), checked_members("leave", pids))
+    left: bool = gen_server.call(name, request, timeout=None)
+    return left
+
+
+def get_members(group: Any, *, scope: ScopeName = DEFAULT) -> list[Pid]:
+    """Return the members on all nodes, each as often as it joined: ``pg:get_members/1,2``.
+
+    The list is sorted, so the first member is the ``min``, and nodes with the same view have the
+    same list. It leaves out processes that this node knows to have ended, and those of nodes that
+    are out of reach. It is empty if the group has no members or the scope does not run here.
+
+    This only reads a table of this node, so it never waits and can be called in any kind of
+    process. Raises ``BadArgument`` and ``NotSendable`` for a value that cannot be a group.
+    """
+    node, key = current().node, key_of(group)
+    return node.own(Scopes).members(node, _name(scope), key)
+
+
+def get_local_members(group: Any, *, scope: ScopeName = DEFAULT) -> list[Pid]:
+    """Return the members on this node, as ``get_members`` does: ``pg:get_local_members/1,2``."""
+    node = current().node
+    return [pid for pid in get_members(group, scope=scope) if node.is_here(pid)]
+
+
+def which_groups(*, scope: ScopeName = DEFAULT) -> list[Any]:
+    """Return the groups that have members on any node: ``pg:which_groups/0,1``.
+
+    A value whose class is not loaded on this node is left out. Raises ``NotRegistered`` if the
+    scope does not run here (OTP: ``badarg``).
+    """
+    node, found = _reading(scope)
+    return [group for _, group in readable(node.own(Scopes).groups(node, found))]
+
+
+def which_local_groups(*, scope: ScopeName = DEFAULT) -> list[Any]:
+    """Return the groups that have members on this node: ``pg:which_local_groups/0,1``.
+
+    Raises as ``which_groups``.
+    """
+    node, found = _reading(scope)
+    return [group for _, group in readable(local_groups(node, found))]
+
+
+# Monitors.
+
+
+def monitor(group: Any, *, scope: ScopeName = DEFAULT) -> tuple[Ref, list[Pid]]:
+    """Return a ref and the members of a group, and report every later change: ``pg:monitor/1,2``.
+
+    Until ``demonitor`` the current process receives ``GroupJoin(ref, group, pids)`` and
+    ``GroupLeave(ref, group, pids)``: one message for each call, each process that ends and each
+    node that is lost, in the order of these events. The list may contain a process that has just
+    ended; its ``GroupLeave`` follows. The end of the scope itself is not reported.
+
+    This never waits, so it can be called in any kind of process. Raises as ``join``.
+    """
+    key, found = key_of(group), _running("monitor", scope)
+    return begin_monitor(found, partial(found.groups.monitor, key))
+
+
+def monitor_scope(*, scope: ScopeName = DEFAULT) -> tuple[Ref, dict[Any, list[Pid]]]:
+    """Do as ``monitor``, for all groups of the scope: ``pg:monitor_scope/0,1``.
+
+    Returns a ref and a dict with the members of each group. Groups whose class is not loaded on
+    this node are left out and not reported. The dict has one entry for groups that Python regards
+    as equal (1 and 1.0), and none for a group whose hash or comparison fails; ``get_members``
+    works for each of them.
+    """
+    found = _running("monitor_scope", scope)
+    ref, table = begin_scope_monitor(found)
+    groups: dict[Any, list[Pid]] = {}
+    for group, members in table:
+        try:
+            groups[group] = members
+        except BaseException as error:  # hash and comparison may be code of users
+            if ends_caller(error):
+                raise
+    return ref, groups
+
+
+def demonitor(ref: Ref, *, scope: ScopeName = DEFAULT) -> bool:
+    """Remove a monitor, and return whether it existed: ``pg:demonitor/1,2``.
+
+    Its messages are removed from the mailbox, and no more arrive. This never waits. Raises
+    ``BadArgument``, ``CallExit("noproc")`` if the scope does not run here.
+    """
+    checked_ref(ref, "demonitor")
+    me, found = current(), _running("demonitor", scope)
+    with found.lock:
+        pid = found.groups.demonitor(ref)
+    if pid is None:
+        return False
+    process.unalias(ref)
+    while scan(me, 0, (GroupJoin, GroupLeave), lambda event: event.ref == ref)[0]:
+        pass
+    me.node.delivery.put_message(found.pid, UpdateMonitor(pid))
+    return True
+
+
+def _name(scope: ScopeName) -> str:
+    return class_text(scope) if isinstance(scope, type) else local_key(scope)
+
+
+def checked_members(what: str, pids: Any) -> list[Pid]:
+    """Return the processes of this node that join or leave. Raises ``BadArgument``."""
+    node = current().node
+    listed: list[Any] = [*pids] if isinstance(pids, (list, tuple)) else [pids]
+    for pid in listed:
+        if not isinstance(pid, Pid) or pid.creation != node.original_identity:
+            raise BadArgument(
+                f"{what}: {shown(pid):.80}; expected the pid of a process of {node.name}, or a "
+                "list of them"
+            )
+    return listed
+
+
+def _running(what: str, scope: ScopeName) -> Scope:
+    node, name = current().node, _name(scope)
+    found = node.own(Scopes).find(node, name)
+    if found is None:
+        raise CallExit(NOPROC, ("pg", what, (name,)))
+    return found
+
+
+def _reading(scope: ScopeName) -> tuple[Node, Scope]:
+    node, name = current().node, _name(scope)
+    found = node.own(Scopes).find(node, name) or starting(node, name)
+    if found is None:
+        raise NotRegistered(
+            f"the scope {shown(name)} does not run on {node.name}: pg.start_link first"
+        )
+    return node, found
+
+
+__all__ = [
+    "GroupJoin",
+    "GroupLeave",
+    "child_spec",
+    "demonitor",
+    "get_local_members",
+    "get_members",
+    "join",
+    "leave",
+    "monitor",
+    "monitor_scope",
+    "start",
+    "start_link",
+    "which_groups",
+    "which_local_groups",
+]

@@ -1,0 +1,357 @@
+"""Presence: which processes of the cluster are in a topic, such as the users of a chat room.
+
+Elixir's ``Phoenix.Tracker`` and ``Phoenix.Presence``. Start it under the same name on every node:
+
+    children = [(Presence, {"name": "users"})]
+
+Each node keeps all entries, so reading never waits. An entry belongs to a process, and ends with
+it. The process is only monitored: a crash of the tracker, or of ``handle_diff``, does not end it,
+and the tracker restarts with all its entries.
+
+Topics are texts; keys are texts or integers. Metadata is sent to other nodes, so it must be a value
+that can be sent. Each read returns a new copy of metadata that is a container. An entry whose
+metadata this node cannot read is left out until it can, and then it joins.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass
+from operator import itemgetter
+from typing import Any, Generic, TypeVar, overload
+
+from otpy import gen_server, process, supervisor
+from otpy.behaviours._loop import NOW
+from otpy.behaviours._server_loop import Loop
+from otpy.behaviours.child_spec import ChildSpec, check_may_start, keywords, of_class
+from otpy.behaviours.results import InitResult, Next, Ok
+from otpy.distribution.codec import DecodeError
+from otpy.gen_server import GenServer
+from otpy.horde._values import cause_of, checked_scalar, loaded, loaded_or_cause, stored
+from otpy.presence._server import LOG, Changed, PresenceServer, Tracker, Trackers, find
+from otpy.runtime._current import current
+from otpy.runtime.marks import handles_message
+from otpy.runtime.problems import Problem
+from otpy.runtime.unreadable import RETRY_INTERVAL, Unread
+from otpy.terms.errors import AlreadyRegistered, BadArgument, NotRegistered
+from otpy.terms.names import local_key
+from otpy.terms.pid import Pid
+from otpy.terms.texts import shown
+from otpy.terms.values import type_of
+
+S = TypeVar("S")
+Name = str | type
+Key = str | int
+Metas = list[tuple[Key, Any]]
+Join = tuple[str, Key, Any]  # topic, key and stored metadata
+Diff = dict[str, tuple[Metas, Metas]]  # joins and leaves, by topic
+ATTACH = object()  # the message that ends the pause after a crash
+READ_AGAIN = object()  # the message of a timer: try the joins that could not be read
+ALL: Any = object()  # stands for every topic and key
+INT_LIMIT = 2**63  # keys that are greater numbers cannot be sent
+
+
+@dataclass(frozen=True, slots=True)
+class Attached:
+    """The argument of the process that runs ``handle_diff``: its tracker, and that of ``init``."""
+
+    name: Name
+    arg: Any
+
+
+class PresenceLoop(Loop):
+    """The loop of a ``Presence``, which also handles the changes that its tracker reports."""
+
+    __slots__ = ("tracker", "unread", "withheld")
+
+    def __init__(self, module: Any, arg: Any, *rest: Any) -> None:
+        if not isinstance(arg, Attached):
+            raise BadArgument(f"start {type(module).__name__} as a child, or with its start_link")
+        super().__init__(module, arg.arg, *rest)
+        self.tracker = arg.name
+        self.unread: Unread[Join] | None = None  # None while no timer runs
+        self.withheld = Counter[Join]()  # the joins that ``handle_diff`` has not got yet
+
+    def answer_starter(self, ok: bool, value: Any) -> None:
+        """Answer the starter; after ``init`` let the tracker report changes."""
+        if ok:
+            self._attach()
+        super().answer_starter(ok, value)
+
+    def _attach(self) -> None:
+        wait = find(self.proc.node, self.tracker)[1].attach(self.proc.pid)
+        if wait:
+            process.send_after(self.proc.pid, ATTACH, wait)
+
+    @handles_message
+    def handle(self, item: Any) -> Any:
+        """Handle one item of the mailbox."""
+        if item is ATTACH:
+            self._attach()
+            return None
+        if item is not READ_AGAIN and type_of(item) is not Changed:
+            return super().handle(item)
+        if self.special and (later := self.aside(item, type_of(item))) is not NOW:
+            return later
+        diff = self._read_again() if item is READ_AGAIN else self._readable(item.diff)
+        return self._run(self.module.handle_diff, diff, item) if diff else None
+
+    def _readable(self, stored_diff: Diff) -> Diff:
+        """Return changes as users know them, without the entries that cannot be read here."""
+        diff: Diff = {}
+        for topic, (joins, leaves) in stored_diff.items():
+            left = [one for key, meta in leaves for one in self._leave((topic, key, meta))]
+            joined = [one for key, meta in joins for one in self._join((topic, key, meta))]
+            if joined or left:
+                diff[topic] = (joined, left)
+        return diff
+
+    def _join(self, join: Join) -> Metas:
+        try:
+            return [(join[1], loaded(join[2]))]
+        except DecodeError as error:
+            if self.unread is None:
+                title = f"{type(self.module).__qualname__}.handle_diff"
+                problem = Problem(self.proc.node, LOG, "unreadable_values", title)
+                self.unread = Unread(problem, f"{title} misses entries that cannot be read")
+                process.send_after(self.proc.pid, READ_AGAIN, RETRY_INTERVAL)
+            self.unread.add(join, str(error))
+            self.withheld[join] += 1
+            return []
+
+    def _leave(self, join: Join) -> Metas:
+        if self.unread is None or join not in self.withheld:
+            return [(join[1], loaded_or_cause(join[2]))]
+        self.withheld[join] -= 1
+        if not self.withheld[join]:
+            del self.withheld[join]
+            self.unread.discard(join)
+        return []
+
+    def _read_again(self) -> Diff:
+        """Return the joins that can be read by now."""
+        assert self.unread is not None
+        diff: Diff = {}
+        for join in self.unread.retry(lambda join: cause_of(join[2])):
+            joins, _ = diff.setdefault(join[0], ([], []))
+            joins += [(join[1], join[2])] * self.withheld.pop(join)
+        if self.unread:
+            process.send_after(self.proc.pid, READ_AGAIN, RETRY_INTERVAL)
+        else:
+            self.unread = None
+        return self._readable(diff)
+
+
+class Presence(GenServer[S], Generic[S]):
+    """A tracker. As a child: ``(Presence, {"name": "users"})``, the same on every node.
+
+    A subclass can handle changes, and its name defaults to the class:
+
+        class Users(Presence):
+            def handle_diff(self, diff, state):
+                for topic, (joins, leaves) in diff.items(): ...
+
+        children = [Users]
+
+    It is a ``GenServer`` with the same class options and callbacks. ``"arg"`` is the argument of
+    its ``init``.
+    """
+
+    loop = PresenceLoop
+
+    @classmethod
+    def callbacks(cls) -> Iterable[str]:
+        return (*super().callbacks(), "handle_diff")
+
+    def init(self, arg: Any, /) -> InitResult[S]:
+        """Return the initial state as ``Ok(state)``; by default the state is ``arg``."""
+        return Ok(arg)
+
+    def handle_diff(self, diff: Diff, state: S, /) -> Next[S]:
+        """Handle changes: ``{topic: (joins, leaves)}``, each a list of ``(key, meta)``.
+
+        This runs on every node, for the changes of all nodes. An update is a leave with the old
+        metadata and a join with the new. The first call after a start has all present entries as
+        joins. The result is that of ``handle_info``.
+        """
+        return None
+
+    @classmethod
+    def fetch(cls, topic: str, presences: dict[Key, Any], /) -> dict[Key, Any]:
+        """Return what ``list_`` returns, for example with names from a database.
+
+        This runs in the process that calls ``list_``.
+        """
+        return presences
+
+    @classmethod
+    def start_link(cls, arg: Any = None, /) -> Pid:
+        """Start this node's part of the tracker, linked to the caller; return a supervisor's pid.
+
+        Raises ``StartError``, ``BadArgument`` and ``NotAName``; in a coroutine ``WouldBlockLoop``.
+        """
+        check_may_start(cls, Presence, "Presence")
+        name, given = _options(cls, arg)
+        children = [ChildSpec("tracker", (_start_tracker, (name, cls)), modules=(PresenceServer,))]
+        base: Any = Presence
+        if cls.handle_diff is not base.handle_diff:
+            handler = (gen_server.start_link, (cls, Attached(name, given)))
+            children.append(ChildSpec("handler", handler, modules=(cls,)))
+        return supervisor.start_link(children, strategy="one_for_one")
+
+    @classmethod
+    def child_spec(cls, arg: Any, /) -> ChildSpec:
+        """Return the child specification; the id is the tracker's name."""
+        return of_class(cls, arg, id=_options(cls, arg)[0], type="supervisor")
+
+
+def _start_tracker(name: Name, module: type[Presence[Any]]) -> Pid:
+    return gen_server.start_link(PresenceServer, (name, module.fetch), name=name)
+
+
+def _options(cls: type[Presence[Any]], arg: Any) -> tuple[Name, Any]:
+    """Return the name of a tracker and the argument of its ``init``."""
+    given = {} if arg is None else keywords(cls.__name__, "Presence", arg)
+    for option in given.keys() - {"name", "arg"}:
+        raise BadArgument(f"{cls.__name__} got the option {shown(option)}; expected name or arg")
+    if cls is Presence and "name" not in given:
+        raise BadArgument('Presence needs a name: (Presence, {"name": "users"})')
+    name = given.get("name", cls)
+    local_key(name)
+    return name, given.get("arg")
+
+
+# Tracking. These functions change a table of this node. They never wait.
+
+
+def track(presence: Name, pid: Pid, topic: str, key: Key, meta: Any) -> None:
+    """List a process of this node in a topic under a key, until it ends or ``untrack``.
+
+    Several processes can have the same key. This node sees the entry when the function returns, and
+    the message to the other nodes is on its way. Raises ``AlreadyRegistered`` if the process is
+    listed in the topic under the key already; ``NotSendable`` for bad metadata, or a text that is
+    not valid Unicode; ``BadArgument``; ``NotRegistered`` if the tracker does not run here.
+    ``Phoenix.Tracker.track/5``.
+    """
+    tracker = _tracker("track", presence, pid, topic, key)
+    kept = stored(meta)
+    with tracker.lock:
+        new = tracker.presences.track(pid, topic, key, kept)
+        if new and pid not in tracker.node.procs:
+            tracker.presences.pid_down(pid)  # it had ended before it was tracked
+    if not new:
+        raise AlreadyRegistered(key, pid)
+    tracker.changed()
+
+
+def update(presence: Name, pid: Pid, topic: str, key: Key, meta: Any) -> None:
+    """Replace the metadata of an entry by ``meta``, or by ``meta(old)`` if it is a function.
+
+    If another process changes the metadata meanwhile, the function is called again.
+
+    Raises ``NotRegistered`` if there is no such entry, otherwise as ``track``.
+    ``Phoenix.Tracker.update/5``.
+    """
+    tracker = _tracker("update", presence, pid, topic, key)
+    presences = tracker.presences
+    while (old := presences.row(pid, topic, key)) is not None:
+        new = stored(meta(loaded(old[1])) if callable(meta) else meta)
+        with tracker.lock:
+            if presences.update(old, topic, key, new):
+                break
+    else:
+        raise NotRegistered(f"{pid!r} is not present in {shown(topic)} as {shown(key)}")
+    tracker.changed()
+
+
+@overload
+def untrack(presence: Name, pid: Pid) -> None: ...
+@overload
+def untrack(presence: Name, pid: Pid, topic: str, key: Key) -> None: ...
+def untrack(presence: Name, pid: Pid, topic: Any = ALL, key: Any = ALL) -> None:
+    """Remove an entry, if it exists; without topic and key, all entries of the process.
+
+    ``Phoenix.Tracker.untrack/2,4``.
+    """
+    whole = topic is ALL and key is ALL
+    tracker = _tracker("untrack", presence, pid, "" if whole else topic, "" if whole else key)
+    with tracker.lock:
+        if whole:
+            tracker.presences.pid_down(pid)
+        else:
+            tracker.presences.untrack(pid, topic, key)
+    tracker.changed()
+
+
+def _tracker(what: str, presence: Name, pid: Any, topic: Any, key: Any) -> Tracker:
+    node = current().node
+    tracker = find(node, presence)[1]
+    if not isinstance(pid, Pid) or not node.is_here(pid):
+        raise BadArgument(f"presence.{what}: {shown(pid)}; expected a process of {node.name}")
+    _check_topic(what, topic)
+    _check_key(what, key)
+    checked_scalar(topic, "topic")
+    checked_scalar(key, "key")
+    return tracker
+
+
+def _check_topic(what: str, topic: Any) -> None:
+    if type(topic) is not str:
+        raise BadArgument(f"presence.{what}: the topic {shown(topic):.80}; expected a str")
+
+
+def _check_key(what: str, key: Any) -> None:
+    if type(key) is not str and not (type(key) is int and -INT_LIMIT <= key < INT_LIMIT):
+        raise BadArgument(f"presence.{what}: the key {shown(key):.80}; expected a str or an int")
+
+
+# Reading. These functions read a table of this node. They never wait.
+
+
+def list_(presence: Name, topic: str) -> dict[Key, Any]:
+    """Return who is present in a topic: ``{key: {"metas": [meta, ...]}}``.
+
+    A key has the metadata of each of its processes, in the same order on all nodes. The result
+    passes ``fetch`` if the tracker's class has it. Raises ``NotRegistered`` and ``BadArgument``.
+    ``Phoenix.Presence.list/2``.
+    """
+    _check_topic("list_", topic)
+    trackers, tracker = find(current().node, presence)
+    found: dict[Key, Any] = {}
+    for key, metas in tracker.presences.topics.get(topic, {}).copy().items():
+        living = _living(trackers, tracker, topic, key, metas)
+        if living:
+            found[key] = {"metas": [meta for _, meta in living]}
+    return tracker.fetch(topic, found)
+
+
+def get_by_key(presence: Name, topic: str, key: Key) -> list[tuple[Pid, Any]]:
+    """Return the processes that are present under a key, as ``[(pid, meta)]``.
+
+    Raises as ``list_``. ``Phoenix.Tracker.get_by_key/3``.
+    """
+    _check_topic("get_by_key", topic)
+    _check_key("get_by_key", key)
+    trackers, tracker = find(current().node, presence)
+    metas = tracker.presences.topics.get(topic, {}).get(key, {})
+    return _living(trackers, tracker, topic, key, metas)
+
+
+def _living(
+    trackers: Trackers, tracker: Tracker, topic: str, key: Key, metas: dict[Pid, Any]
+) -> list[tuple[Pid, Any]]:
+    """Return the processes that are not known to have ended, with their metadata, sorted."""
+    node = tracker.node
+    procs, dead_pids = node.procs, trackers.deaths.pids
+    living: list[tuple[Pid, Any]] = []
+    for pid, meta in list(metas.items()):
+        if pid in procs or not (pid in dead_pids or node.is_here(pid)):
+            try:
+                living.append((pid, loaded(meta)))
+            except DecodeError as error:
+                tracker.unread.add((topic, key, pid), str(error))
+    if len(living) > 1:
+        living.sort(key=itemgetter(0))
+    return living
+
+
+__all__ = ["Presence", "get_by_key", "list_", "track", "untrack", "update"]

@@ -1,0 +1,175 @@
+"""Messages to all processes of the cluster that have subscribed to a topic: ``Phoenix.PubSub``.
+
+Start it under the same name on every node:
+
+    children = [(PubSub, {"name": "news"})]
+
+A broadcast never waits, and is not stored. A node that is out of reach misses it, and so does a
+node that is too slow: the event ``broadcast_missed`` reports that.
+
+Topics are texts. None of the functions waits, so they can be called in any kind of process.
+"""
+
+from typing import Any
+
+from otpy import gen_server, pg, supervisor
+from otpy.behaviours._callback_module import ChildClass
+from otpy.behaviours.child_spec import ChildSpec, check_may_start, of_class
+from otpy.pubsub._machine import Broadcast
+from otpy.pubsub._server import GROUP, Name, PubSubServer, PubSubTable, find, scope_of
+from otpy.runtime._current import current
+from otpy.runtime.process_state import Process
+from otpy.terms.errors import BadArgument
+from otpy.terms.names import At, is_node_name, local_key
+from otpy.terms.pid import Pid
+from otpy.terms.texts import shown
+from otpy.terms.values import is_mapping
+
+
+class PubSub(ChildClass):
+    """A pubsub. As a child: ``(PubSub, {"name": "news"})``, the same on every node."""
+
+    @classmethod
+    def start_link(cls, arg: Any, /) -> Pid:
+        """Start this node's part of a pubsub, linked to the caller; return a supervisor's pid.
+
+        Raises ``StartError``, ``BadArgument`` and ``NotAName``; in a coroutine ``WouldBlockLoop``.
+        ``Phoenix.PubSub.Supervisor.start_link/1``.
+        """
+        check_may_start(cls, PubSub, "PubSub")
+        name = _name(arg)
+        server = ChildSpec("server", (_start_server, (name,)), modules=(PubSubServer,))
+        children = [pg.child_spec(scope_of(name)), server]
+        return supervisor.start_link(children, strategy="one_for_one")
+
+    @classmethod
+    def child_spec(cls, arg: Any, /) -> ChildSpec:
+        """Return the child specification; the id is the pubsub's name."""
+        return of_class(cls, arg, id=_name(arg), type="supervisor")
+
+
+def _start_server(name: str) -> Pid:
+    return gen_server.start_link(PubSubServer, name, name=name)
+
+
+def _name(arg: Any) -> str:
+    """Return the name in the argument of a child."""
+    if not is_mapping(arg) or list(arg) != ["name"]:
+        raise BadArgument(f'PubSub got {shown(arg)}; expected a name: (PubSub, {{"name": "news"}})')
+    name = local_key(arg["name"])
+    local_key(scope_of(name))  # raises if the name is too long for the scope
+    return name
+
+
+# Subscribing.
+
+
+def subscribe(pubsub: Name, topic: str) -> None:
+    """Let the current process receive all messages that are broadcast on a topic, as they are.
+
+    It does so until it unsubscribes or ends. A second subscription has no effect. Raises
+    ``BadArgument``, and ``NotRegistered`` for an unknown pubsub. ``Phoenix.PubSub.subscribe/2``.
+    """
+    me, table = _of("subscribe", pubsub, topic)
+    table.subscribe(me, topic)
+
+
+def unsubscribe(pubsub: Name, topic: str) -> None:
+    """Remove a subscription of the current process, if it exists. Raises as ``subscribe``.
+
+    Messages that have arrived stay in the mailbox. ``Phoenix.PubSub.unsubscribe/2``.
+    """
+    me, table = _of("unsubscribe", pubsub, topic)
+    with table.lock:
+        table.subscriptions.unsubscribe(me.pid, topic)
+
+
+# Broadcasting.
+
+
+def broadcast(pubsub: Name, topic: str, message: Any) -> None:
+    """Send a message to the subscribers of a topic on all nodes.
+
+    Raises ``NotSendable`` if there are other nodes and the message cannot go to them; otherwise as
+    ``subscribe``. ``Phoenix.PubSub.broadcast/3``.
+    """
+    me, table = _of("broadcast", pubsub, topic)
+    _broadcast(me, table, None, topic, message)
+
+
+def broadcast_from(pubsub: Name, from_: Pid, topic: str, message: Any) -> None:
+    """Do as ``broadcast``, but skip the process ``from_``: ``Phoenix.PubSub.broadcast_from/4``."""
+    me, table = _of("broadcast_from", pubsub, topic)
+    _broadcast(me, table, _pid("broadcast_from", from_), topic, message)
+
+
+def _broadcast(
+    me: Process, table: PubSubTable, skipped: Pid | None, topic: str, message: Any
+) -> None:
+    servers = pg.get_members(GROUP, scope=table.scope)
+    others = [server for server in servers if not me.node.is_here(server)]
+    if others:
+        made = Broadcast(topic, message, skipped)
+        for server in others:
+            table.send(me, server, made)
+    table.dispatch(me, topic, message, skipped)
+
+
+def local_broadcast(pubsub: Name, topic: str, message: Any) -> None:
+    """Send a message to the subscribers on this node: ``Phoenix.PubSub.local_broadcast/3``."""
+    me, table = _of("local_broadcast", pubsub, topic)
+    table.dispatch(me, topic, message, None)
+
+
+def local_broadcast_from(pubsub: Name, from_: Pid, topic: str, message: Any) -> None:
+    """Do as ``local_broadcast``, but skip the process ``from_``.
+
+    ``Phoenix.PubSub.local_broadcast_from/4``.
+    """
+    me, table = _of("local_broadcast_from", pubsub, topic)
+    table.dispatch(me, topic, message, _pid("local_broadcast_from", from_))
+
+
+def direct_broadcast(node: str, pubsub: Name, topic: str, message: Any) -> None:
+    """Send a message to the subscribers on one node: ``Phoenix.PubSub.direct_broadcast/4``."""
+    me, table = _of("direct_broadcast", pubsub, topic)
+    if not is_node_name(node):
+        raise BadArgument(f"pubsub.direct_broadcast: {shown(node):.80}; expected a node's name")
+    server = At(table.name, node)
+    if me.node.is_here(server):
+        table.dispatch(me, topic, message, None)
+    else:
+        table.send(me, server, Broadcast(topic, message, None))
+
+
+def node_name(pubsub: Name) -> str:
+    """Return the name of this node: ``Phoenix.PubSub.node_name/1``."""
+    node = current().node
+    find(node, pubsub)
+    return node.name
+
+
+def _of(what: str, pubsub: Name, topic: Any) -> tuple[Process, PubSubTable]:
+    if type(topic) is not str:
+        raise BadArgument(f"pubsub.{what}: the topic {shown(topic):.80}; expected a str")
+    me = current()
+    return me, find(me.node, pubsub)
+
+
+def _pid(what: str, value: Any) -> Pid:
+    if not isinstance(value, Pid):
+        raise BadArgument(f"pubsub.{what}: {shown(value):.80}; expected a Pid")
+    return value
+
+
+__all__ = [
+    "PubSub",
+    "broadcast",
+    "broadcast_from",
+    "direct_broadcast",
+    "local_broadcast",
+    "local_broadcast_from",
+    "node_name",
+    "subscribe",
+    "unsubscribe",
+]

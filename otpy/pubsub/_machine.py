@@ -1,0 +1,63 @@
+"""The subscriptions of one pubsub on one node, and the message that carries a broadcast to others.
+
+Other threads may copy the subscribers of a topic at any time.
+"""
+
+from typing import Any
+
+from otpy.terms.node_messages import NodeMessage, by_tag, from_tuple
+from otpy.terms.pid import Pid
+
+
+class Broadcast(NodeMessage, frozen=True, tag="broadcast"):
+    """Send a message to the subscribers of a topic on the receiving node, except ``skipped``."""
+
+    topic: str
+    message: Any
+    skipped: Pid | None
+
+
+KINDS = by_tag((Broadcast,))
+
+
+def read(message: Any) -> Broadcast | None:
+    """Return the message that travelled as this tuple, or None if the tuple is not valid."""
+    return from_tuple(message, KINDS)
+
+
+class Subscriptions:
+    """The subscribers of each topic, and the topics of each subscriber."""
+
+    def __init__(self) -> None:
+        self.topics: dict[str, dict[Pid, None]] = {}
+        self.held: dict[Pid, dict[str, None]] = {}
+
+    def subscribe(self, pid: Pid, topic: str) -> None:
+        """Add a subscription, unless there is one."""
+        self.topics.setdefault(topic, {})[pid] = None
+        self.held.setdefault(pid, {})[topic] = None
+
+    def unsubscribe(self, pid: Pid, topic: str) -> None:
+        """Remove a subscription, if there is one."""
+        held = self.held.get(pid, {})
+        if topic in held:
+            del held[topic]
+            self._remove(pid, topic)
+            if not held:
+                del self.held[pid]
+
+    def forget(self, pid: Pid) -> None:
+        """Remove all subscriptions of a process."""
+        for topic in self.held.pop(pid, {}):
+            self._remove(pid, topic)
+
+    def _remove(self, pid: Pid, topic: str) -> None:
+        subscribers = self.topics[topic]
+        del subscribers[pid]
+        if not subscribers:
+            del self.topics[topic]
+
+    def of(self, topic: str) -> list[Pid]:
+        """Return the subscribers of a topic, in the order in which they subscribed."""
+        found = self.topics.get(topic)
+        return [] if found is None else list(found)

@@ -1,0 +1,272 @@
+"""The pubsubs of a node, and the server process of each pubsub.
+
+Processes of the node change the subscriptions themselves, under a lock, and read them without one.
+The server passes on what other nodes broadcast. So a broadcast crosses the network once for each
+node, and each subscriber gets the messages of one sender in order.
+
+The subscriptions belong to the node, not to the server, so they survive a crash of the server.
+
+A process that broadcasts sends to the servers of the other nodes itself. If it would have to wait
+for a node, the message joins that node's *backlog*, which this node's server sends as soon as it
+can. The process's next messages join it, too, so that they keep their order.
+"""
+
+import threading
+from collections import deque
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from otpy import pg, process
+from otpy.behaviours._ended import Ended
+from otpy.behaviours._internal_server import InternalServer
+from otpy.behaviours.results import Ok
+from otpy.distribution.codec import encode
+from otpy.global_ import _listing
+from otpy.pg._server import Scopes
+from otpy.pubsub._machine import Broadcast, Subscriptions, read
+from otpy.runtime._current import current
+from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
+from otpy.runtime.process_state import Process
+from otpy.runtime.scheduler import put_to_all
+from otpy.terms.errors import CallExit, NotRegistered, NotSendable
+from otpy.terms.messages import Down
+from otpy.terms.names import At, local_key
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import is_shutdown
+from otpy.terms.signals import Signal
+from otpy.terms.texts import shown
+
+LOG = logger("otpy.pubsub")
+Name = str | type
+TAG = "pubsub"  # the first part of each message between servers
+GROUP = "servers"  # the group of ``pg`` that the servers join, in a scope of their pubsub
+SUBSCRIBERS_AT_ONCE = 1000  # that get a message, or are removed, before other processes run
+MAX_BACKLOG = 64 * 1024 * 1024  # bytes of messages that may wait for one node
+MESSAGE_OVERHEAD = 500  # bytes of memory that a waiting message takes besides its content
+MISSED_INTERVAL = 1.0  # seconds between two events about messages that were not sent
+REJOIN_DELAY = 0.01  # seconds until the scope of ``pg`` may have been restarted
+JOIN = ("$join",)  # a message to the server: join the scope
+ENDED = ("$ended",)  # a message to the server: subscribers have ended
+MISSED = ("$missed",)  # a message to the server: messages were not sent
+
+
+@dataclass(slots=True)
+class Backlog:
+    """The messages that wait for one node: each with its sender and its size."""
+
+    waiting: deque[tuple[Pid, Pid | At, Any, int]] = field(
+        default_factory=deque[tuple[Pid, Pid | At, Any, int]]
+    )
+    size: int = 0
+
+
+class PubSubTable:
+    """The subscriptions of one pubsub, its server, and the messages that were not sent."""
+
+    def __init__(self, name: str, server: Pid) -> None:
+        self.name = name
+        self.scope = scope_of(name)
+        self.server = server
+        self.running = False  # True from the first start to an orderly stop, also during a restart
+        self.lock = threading.RLock()  # held while the subscriptions or ``missed`` are changed
+        self.subscriptions = Subscriptions()
+        self.ended = Ended(server, ENDED)
+        self.backlogs: dict[str, Backlog] = {}  # by node, if something waits for it
+        self.backlog_limit = MAX_BACKLOG  # bytes of each of them
+        self.missed: dict[str, int] = {}  # how many messages were not sent, by node
+        self.reporting = False  # True while ``MISSED`` is in the server's mailbox, or due
+
+    def __repr__(self) -> str:
+        held = self.subscriptions
+        backlogs = list(self.backlogs.items())
+        waiting = [f", waiting for {peer}: {len(one.waiting)}" for peer, one in backlogs]
+        return f"topics: {len(held.topics)}, subscribers: {len(held.held)}{''.join(waiting)}"
+
+    def serve(self, me: Process) -> None:
+        """Let a new server take over."""
+        with self.lock:
+            self.server = me.pid
+            self.ended = Ended(me.pid, ENDED)  # who ends from now on is noted
+            self.running = True
+            for pid in list(self.subscriptions.held):
+                if pid not in me.node.procs:
+                    self.subscriptions.forget(pid)
+            self.reporting = bool(self.missed)
+            notices: list[Any] = [MISSED] if self.reporting else []
+        for notice in [*notices, *(("$flush", peer) for peer in list(self.backlogs))]:
+            process.send(me.pid, notice)
+
+    def subscribe(self, me: Process, topic: str) -> None:
+        """Add a subscription of the current process, unless there is one."""
+        with self.lock:
+            self.subscriptions.subscribe(me.pid, topic)
+            if me.pid not in me.node.procs:
+                self.subscriptions.forget(me.pid)  # it was killed before it had a subscription
+
+    def dispatch(self, me: Process, topic: str, message: Any, skipped: Pid | None) -> None:
+        """Send a message to the subscribers of this node, except one."""
+        me.node.delivery.put_to_all(me, self.living(me.node, topic, skipped), message)
+
+    def living(self, node: Node, topic: str, skipped: Pid | None) -> list[Process]:
+        """Return the subscribers of a topic that are alive, except one."""
+        get = node.procs.get
+        found = [proc for pid in self.subscriptions.of(topic) if (proc := get(pid)) is not None]
+        return found if skipped is None else [proc for proc in found if proc.pid != skipped]
+
+    def send(self, me: Process, server: Pid | At, broadcast: Broadcast) -> None:
+        """Send a broadcast to the server of another node, now or later, without waiting."""
+        peer, connections = server.node, me.node.connections
+        if peer not in connections.peers:
+            return
+        body = (TAG, broadcast.to_tuple())
+        # The backlog is deleted after its last message was sent, so this one cannot overtake that.
+        direct = peer not in self.backlogs and (peer, self.server) not in connections.busy
+        if direct and process.send(server, body, nosuspend=True) == "ok":
+            return
+        size = MESSAGE_OVERHEAD + len(encode(body))
+        with self.lock:
+            backlog = self.backlogs.get(peer)
+            if backlog is not None and backlog.size + size > self.backlog_limit:
+                self.missed[peer] = self.missed.get(peer, 0) + 1
+                first, self.reporting = not self.reporting, True
+                notice: Any = MISSED
+            else:
+                first, notice = backlog is None, ("$flush", peer)
+                if backlog is None:
+                    backlog = self.backlogs[peer] = Backlog()
+                backlog.waiting.append((me.pid, server, body, size))
+                backlog.size += size
+        if first:
+            me.node.delivery.put_message(self.server, notice)
+
+    def flush(self, node: Node, peer: str) -> None:
+        """Send the backlog of a node, as the server, until something has to be waited for."""
+        busy, router = node.connections.busy, node.router
+        while (backlog := self.backlogs.get(peer)) is not None:
+            if router is None or peer not in node.connections.peers:
+                with self.lock:
+                    del self.backlogs[peer]  # the node is out of reach, and misses it all
+                return
+            sender, server, body, size = backlog.waiting[0]
+            for held in (peer, (peer, sender), (peer, self.server)):
+                if held in busy:
+                    router.when_free(
+                        held, lambda: node.delivery.put_message(self.server, ("$flush", peer))
+                    )
+                    return
+            try:
+                process.send(server, body)
+            except NotSendable as error:  # the node is of a release that lacks the kind of value
+                LOG.error("the pubsub %s drops a message for %s: %s", self.name, peer, error)
+            with self.lock:
+                backlog.waiting.popleft()
+                backlog.size -= size
+                if not backlog.waiting:
+                    del self.backlogs[peer]
+
+
+class PubSubs:
+    """The pubsubs of one node."""
+
+    def __init__(self) -> None:
+        self.table: dict[str, PubSubTable] = {}
+
+    def ended(self, pid: Pid) -> list[Signal]:
+        """Note that a process of this node has ended."""
+        found = [one for one in list(self.table.values()) if pid in one.subscriptions.held]
+        return [signal for table in found for signal in table.ended.note(pid)]
+
+
+def scope_of(name: str) -> str:
+    """Return the name of the scope of ``pg`` in which the servers of a pubsub find each other."""
+    return f"{name}.Servers"
+
+
+def find(node: Node, name: Name) -> PubSubTable:
+    """Return the pubsub with this name. Raises ``NotRegistered``."""
+    found = node.own(PubSubs).table.get(name if type(name) is str else local_key(name))
+    if found is None or not found.running:
+        raise NotRegistered(f"unknown pubsub: {shown(name)}")
+    return found
+
+
+class PubSubServer(InternalServer[PubSubTable]):
+    """The server of a pubsub on one node."""
+
+    title = "PubSub"
+
+    def init(self, arg: str) -> Any:
+        process.flag(trap_exit=True)
+        me = current()
+        pubsubs = me.node.own(PubSubs)
+        table = pubsubs.table.get(arg)
+        if table is None:
+            table = pubsubs.table[arg] = PubSubTable(arg, me.pid)
+        me.node.end_listeners["pubsub"] = pubsubs.ended
+        me.node.own(Scopes).inner.add(table.scope)
+        me.node.listings["pubsub"] = partial(_listing.pubsubs, me.node, pubsubs)
+        table.serve(me)
+        self._join(table)
+        return Ok(table)
+
+    def _join(self, table: PubSubTable) -> None:
+        """Join the servers of the other nodes, again if the scope has been restarted."""
+        me = process.self_pid()
+        process.monitor(table.scope)
+        try:
+            pg.join(GROUP, me, scope=table.scope)
+        except CallExit:
+            pass  # it has just ended, which the monitor reports
+
+    def handle_info(self, message: Any, state: PubSubTable) -> Any:
+        match message:
+            case (str("pubsub"), body) if (broadcast := read(body)) is not None:
+                self._pass_on(state, broadcast)
+            case Down():
+                process.send_after(state.server, JOIN, REJOIN_DELAY)
+            case (str("$join"),):
+                self._join(state)
+            case (str("$ended"),):
+                state.ended.woken()
+                self._forget(state)
+            case (str("$flush"), str() as peer):
+                state.flush(current().node, peer)
+            case (str("$missed"),):
+                self._report(state)
+            case _:
+                return super().handle_info(message, state)
+        return None
+
+    def _forget(self, table: PubSubTable) -> None:
+        """Remove the subscriptions of processes that have ended."""
+        while table.ended.pids:
+            with table.lock:
+                for pid in table.ended.take(SUBSCRIBERS_AT_ONCE):
+                    table.subscriptions.forget(pid)
+            process.sleep(0)
+
+    def _pass_on(self, table: PubSubTable, broadcast: Broadcast) -> None:
+        """Send a message of another node to the subscribers."""
+        procs = table.living(current().node, broadcast.topic, broadcast.skipped)
+        for first in range(0, len(procs), SUBSCRIBERS_AT_ONCE):
+            if first:
+                process.sleep(0)
+            put_to_all(procs[first : first + SUBSCRIBERS_AT_ONCE], broadcast.message)
+
+    def _report(self, table: PubSubTable) -> None:
+        """Emit an event for each node that has missed messages, and check again after a pause."""
+        with table.lock:
+            missed, table.missed = table.missed, {}
+            table.reporting = bool(missed)
+        for peer, count in missed.items():
+            current().node.events.emit(
+                "broadcast_missed", pubsub=table.name, peer=peer, count=count
+            )
+        if missed:
+            process.send_after(process.self_pid(), MISSED, MISSED_INTERVAL)
+
+    def terminate(self, reason: Any, state: PubSubTable) -> None:
+        if is_shutdown(reason):
+            state.running = False

@@ -1,0 +1,242 @@
+"""A member of a Raft cluster, as a pure machine: events in, effects out.
+
+| file                  | section of the paper (P) or the thesis (T)                               |
+|-----------------------|--------------------------------------------------------------------------|
+| `raft_elections.py`   | P 5.2 and 5.4.1, T 6.2 and 9.6: votes, pre-vote, check-quorum            |
+| `raft_replication.py` | P 5.3 and 5.4.2: the log and what is committed                           |
+| `raft_reads.py`       | T 6.4: reads that write nothing                                          |
+| `raft_membership.py`  | T 4: adding and removing members                                         |
+| `raft_snapshots.py`   | P 7: snapshots                                                           |
+| `raft_hand_over.py`   | T 3.10: handing leadership over                                          |
+| `raft_state.py`       | the record that they share, the effects, and the rule for promises       |
+| `raft_log.py`         | the log in memory                                                        |
+| `raft_messages.py`    | what travels between members                                             |
+
+Every event has the time in seconds, by a clock that only goes forward, and a random number from 0
+to 1, which is used if the event starts an election time-out. ``tick`` must be called about every
+20 ms, or at ``wake_at``.
+"""
+
+from collections.abc import Sequence
+from typing import Any, assert_never
+
+from otpy.ra._machines.elections import Elections
+from otpy.ra._machines.hand_over import HandOver
+from otpy.ra._machines.log import Snapshot
+from otpy.ra._machines.membership import Members, Vote
+from otpy.ra._machines.messages import (
+    COMMAND,
+    Append,
+    Appended,
+    AskPreVote,
+    AskVote,
+    Install,
+    Membership,
+    Message,
+    PreVote,
+    Refused,
+    Removed,
+    TakeOver,
+)
+from otpy.ra._machines.messages import Vote as VoteMessage
+from otpy.ra._machines.reads import Reads
+from otpy.ra._machines.snapshots import Snapshots
+from otpy.ra._machines.state import Effect, Send, Stored
+
+
+class Raft(Elections, Reads, Members, Snapshots, HandOver):
+    """A member. Each method with ``now`` and ``draw`` is an event and returns its effects."""
+
+    __slots__ = ()
+
+    def start(self, now: float, draw: float) -> list[Effect]:
+        """Begin. A member of a new cluster waits for ``stand_now`` or for a candidate."""
+        self.event(now, draw)
+        if self.has_left():
+            self.role = "removed"
+        elif self.term > 0:
+            self.wait_for_leader()
+        return self.settle()
+
+    def receive(self, message: Message, now: float, draw: float) -> list[Effect]:
+        """Handle a message of another member."""
+        self.event(now, draw)
+        self._receive(message)
+        return self.settle()
+
+    def _receive(self, message: Message) -> None:
+        match message:
+            case Append():
+                self.on_append(message)
+            case Appended():
+                self.on_appended(message)
+            case Refused():
+                self.on_refused(message)
+            case AskPreVote():
+                self.on_ask_pre_vote(message)
+            case PreVote():
+                self.on_pre_vote(message)
+            case AskVote():
+                self.on_ask_vote(message)
+            case VoteMessage():
+                self.on_vote(message)
+            case Install():
+                self.on_install(message)
+            case TakeOver():
+                self.on_take_over(message)
+            case Removed():
+                self.on_removed(message)
+            case _:
+                assert_never(message)
+
+    def tick(self, now: float, draw: float) -> list[Effect]:
+        """Do what is due."""
+        self.event(now, draw)
+        self.check_quorum()
+        self.check_election()
+        self.heartbeat()
+        self.keep_commit()
+        return self.settle()
+
+    def written(self, number: int, now: float, draw: float) -> list[Effect]:
+        """Note that the disk has all writes up to this one, and keep the promises they back."""
+        self.note_written(number, now, draw)
+        return self.settle()
+
+    def note_written(self, number: int, now: float, draw: float) -> None:
+        """Do what ``written`` does just before another event, which returns the effects of both.
+
+        Unless ``awaits_disk`` is true, a write may be noted as late as that.
+        """
+        self.event(now, draw)
+        for to, message in self.release(number):
+            if to == self.me:
+                self._receive(message)
+            else:
+                self.effects.append(Send(to, message))
+
+    def propose(self, commands: Sequence[bytes], now: float, draw: float) -> list[Effect]:
+        """Put commands into the log. Only a member that ``takes_commands`` may be asked."""
+        self.event(now, draw)
+        assert self.takes_commands
+        self.append([(self.term, COMMAND, command) for command in commands])
+        return self.settle()
+
+    def read(self, keys: list[Any], now: float, draw: float) -> list[Effect]:
+        """Confirm reads, which share a round."""
+        self.event(now, draw)
+        self.ask_to_read(keys)
+        return self.settle()
+
+    def spread(self, now: float, draw: float) -> list[Effect]:
+        """Notify the others at once of what is committed, because one of them must act on it."""
+        self.event(now, draw)
+        if self.role == "leader":
+            self.beat()
+        return self.settle()
+
+    def add(self, key: Any, name: str, vote: Vote, now: float, draw: float) -> list[Effect]:
+        """Add a member."""
+        self.event(now, draw)
+        self.add_member(key, name, vote)
+        return self.settle()
+
+    def remove(self, key: Any, name: str, now: float, draw: float) -> list[Effect]:
+        """Remove a member, even if the others are no majority then."""
+        self.event(now, draw)
+        self.remove_member(key, name)
+        return self.settle()
+
+    def retire(self, key: Any, name: str, now: float, draw: float) -> list[Effect]:
+        """Remove a member if a majority remains. ``Done`` comes when that is committed."""
+        self.event(now, draw)
+        self.retire_member(key, name)
+        return self.settle()
+
+    def transfer(self, key: Any, to: str, now: float, draw: float) -> list[Effect]:
+        """Hand leadership over."""
+        self.event(now, draw)
+        self.hand_over(key, to)
+        return self.settle()
+
+    def snapshot_taken(self, index: int, data: bytes, now: float, draw: float) -> list[Effect]:
+        """Store the state after the entry at ``index`` in place of the log up to there."""
+        self.event(now, draw)
+        self.take_snapshot(index, data)
+        return self.settle()
+
+    def stand_now(self, now: float, draw: float) -> list[Effect]:
+        """Stand for election without waiting for the time-out."""
+        self.event(now, draw)
+        if self.role != "leader":
+            self.ask_before()
+        return self.settle()
+
+    def alone(self, now: float, draw: float) -> list[Effect]:
+        """Go on as a cluster of one member. Only an operator can know that this is right."""
+        self.event(now, draw)
+        self.continue_alone()
+        self.ask_before()
+        return self.settle()
+
+    def peer_down(self, name: str, now: float, draw: float) -> list[Effect]:
+        """Note that a member is gone. A dead leader is replaced without a time-out."""
+        self.event(now, draw)
+        if name == self.leader and self.role == "follower":
+            self.leader, self.heard = None, float("-inf")
+            self.elect_at = now + (0.1 + self.turn()) * self.timings.heartbeat
+        return self.settle()
+
+    def peer_up(self, name: str, now: float, draw: float) -> list[Effect]:
+        """Note that a member is back: a snapshot that it needs is sent at once."""
+        self.event(now, draw)
+        peer = self.peers.get(name)
+        if peer is not None:
+            peer.retry = peer.pause = 0.0
+        return self.settle()
+
+    @property
+    def wake_at(self) -> float:
+        """The latest time at which ``tick`` is needed."""
+        return self.beat_at if self.role == "leader" else self.elect_at
+
+    @property
+    def awaits_disk(self) -> bool:
+        """True if something can only go on when the disk has what it is writing."""
+        for write in self.writes:
+            if write.promises:
+                return True
+        if self.role != "leader" or not self.writes:
+            return False
+        for peer in self.peers.values():
+            if peer.match > self.commit:
+                return True
+        return self.members.majority == 1
+
+    def settle(self) -> list[Effect]:
+        """Compare what is wanted with what is there, and return the difference as effects.
+
+        A write comes before what is to be applied, because other members wait for it. Most events
+        concern few parts, so those that have nothing to do are not called.
+        """
+        leads, members = self.role == "leader", self.log.members
+        if leads:
+            if members is not self.matched:
+                self.match_peers()
+            self.advance()
+        if self.changes or self.removal or (leads and members is not self.settled):
+            self.settle_members()
+        if self.handing is not None or (leads and self.writes):
+            self.settle_hand_over()
+        if self.reads:
+            self.settle_reads()
+        if self.role == "leader":
+            self.replicate()
+        if self.changed or self.promises:
+            self.flush()
+        self.report()
+        effects, self.effects = self.effects, []
+        return effects
+
+
+__all__ = ["Membership", "Raft", "Snapshot", "Stored"]

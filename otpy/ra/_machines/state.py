@@ -1,0 +1,451 @@
+"""The state of one member of a Raft cluster, its effects, and the rule by which it promises.
+
+The rule: a message that promises something, such as a vote or an acknowledgement, is an effect of
+the *write* that backs it. ``promise`` puts the message into the next ``Write``, whose driver sends
+it when the disk has all that the member knew when it promised. If nothing is left to write, the
+message waits for the latest write, and is an effect of ``written``. So no caller can send it too
+early, and a crash between the two leaves no promise that nobody keeps.
+
+The member is changed by events, one at a time. Each handler changes the state; ``settle`` then
+compares what is wanted with what is there, and returns the difference as effects.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Literal
+
+import msgspec
+
+from otpy.ra._machines.log import Log, Snapshot
+from otpy.ra._machines.messages import Entry, Membership, Message
+from otpy.terms.errors import BadArgument
+from otpy.terms.texts import shown
+from otpy.terms.values import is_whole
+
+Role = Literal["follower", "pre_candidate", "candidate", "leader", "removed"]
+
+
+class Timings(msgspec.Struct, frozen=True):
+    """The times in seconds, and the sizes, with which the Raft members of a node work.
+
+    Give all nodes the same ``snapshot_entries`` while one runs otpy 0.2, because such members
+    compare their states at the multiples of it.
+
+    Raises ``BadArgument`` for a size that is no whole number, or too small.
+    """
+
+    heartbeat: float = 0.1
+    election: float = 0.6  # the shortest election time-out; the longest is half as long again
+    disk: float = 5.0  # for a write; then a leader hands leadership over
+    snapshot: float = 5.0  # until a snapshot is sent again; each pause is twice as long
+    hold_timeouts: int = 4  # election time-outs without a leader until requests are refused
+    snapshot_entries: int = 20_000  # entries between two snapshots
+    snapshot_bytes: int = 32 << 20  # bytes of commands between two snapshots
+    kept_entries: int = 1000  # entries before a snapshot that stay in memory for members that lag
+    message_entries: int = 256  # entries in one message
+    piece_bytes: int = 1 << 20  # bytes of a snapshot in one message
+
+    def __post_init__(self) -> None:
+        for name, least in (
+            ("hold_timeouts", 0),
+            ("snapshot_entries", 1),
+            ("snapshot_bytes", 1),
+            ("kept_entries", 0),
+            ("message_entries", 1),
+            ("piece_bytes", 1),
+        ):
+            value = getattr(self, name)
+            if not is_whole(value, least):
+                raise BadArgument(f"{name}={shown(value)}; expected an int of at least {least}")
+
+
+class Identity(msgspec.Struct, frozen=True, array_like=True):
+    """The identity of a member, which lasts as long as its data.
+
+    ``name`` stands for the member in the log and in messages, wherever it runs. ``term`` and
+    ``index`` are those of a committed entry at which no member had this name, or 0 for a founder.
+    So a member is never taken for an earlier one of its name: see ``raft_membership.py``.
+    """
+
+    name: str
+    term: int = 0
+    index: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Stored:
+    """The content of a member's disk when the member starts."""
+
+    snapshot: Snapshot
+    entries: Sequence[Entry] = ()
+    term: int = 0
+    vote: str | None = None
+    commit: int = 0
+
+
+# Effects. Those of one event are carried out in their order.
+
+
+class Send(msgspec.Struct):
+    """Send a message to another member."""
+
+    to: str
+    message: Message
+
+
+class Write(msgspec.Struct):
+    """Write all this atomically, after all earlier writes.
+
+    Then send the ``promises``, and report ``written(number)``, in any order. ``entries`` replace
+    everything from the index ``first`` on. A ``snapshot`` replaces the entries up to its index; if
+    it was ``received``, it replaces the later ones, too.
+    """
+
+    number: int
+    term: int
+    vote: str | None
+    commit: int
+    first: int
+    entries: Sequence[Entry]
+    snapshot: Snapshot | None = None
+    received: bool = False
+    promises: Sequence[Send] = ()
+
+
+class Apply(msgspec.Struct):
+    """Apply these entries, the first of which has the index ``first``."""
+
+    first: int
+    entries: list[Entry]
+
+
+@dataclass(slots=True)
+class Load:
+    """Replace the state by that of a snapshot."""
+
+    snapshot: Snapshot
+
+
+@dataclass(slots=True)
+class SendSnapshot:
+    """Send the latest snapshot on the disk to a member, as ``Install`` in this term."""
+
+    to: str
+    term: int
+
+
+@dataclass(slots=True)
+class Read:
+    """Answer these reads as soon as the entry at ``index`` is applied."""
+
+    keys: list[Any]
+    index: int
+
+
+@dataclass(slots=True)
+class ReadsLost:
+    """The member does not lead any more; another one must be asked for these reads."""
+
+    keys: list[Any]
+
+
+@dataclass(slots=True)
+class Done:
+    """A change of members, or a hand-over, ended with this result."""
+
+    key: Any
+    result: Any
+
+
+@dataclass(slots=True)
+class RoleChanged:
+    """The member's role, its term or the leader that it knows has changed."""
+
+    role: Role
+    term: int
+    leader: str | None
+
+
+@dataclass(slots=True)
+class Forgot:
+    """A member has lost entries that it had acknowledged, up to ``index``."""
+
+    name: str
+    index: int
+
+
+Effect = Send | Write | Apply | Load | SendSnapshot | Read | ReadsLost | Done | RoleChanged | Forgot
+
+
+@dataclass(slots=True)
+class Progress:
+    """The progress of another member, as the leader knows it.
+
+    | mode      | entries                                                                     |
+    |-----------|-----------------------------------------------------------------------------|
+    | probe     | one message at a time, until the logs agree somewhere                       |
+    | replicate | sent without waiting for answers                                            |
+    | snapshot  | none, because the member first needs a snapshot                             |
+    """
+
+    next: int
+    heard: float
+    match: int = 0
+    round: int = 0
+    mode: Literal["probe", "replicate", "snapshot"] = "probe"
+    asked: bool = False  # a probe is under way
+    retry: float = 0.0  # when the snapshot is sent again
+    pause: float = 0.0
+    # The long messages that it has not acknowledged: the last index and the bytes of each.
+    bulk: tuple[tuple[int, int], ...] = ()
+    # If it seems to lack what it has acknowledged: the round that will tell, and ``match`` then.
+    doubt: tuple[int, int] | None = None
+
+
+class PendingWrite(msgspec.Struct):
+    """A write that the disk has not confirmed. ``last`` is the last entry that it leaves there.
+
+    ``promises`` are those that the member made to itself, or later.
+    """
+
+    number: int
+    last: int
+    since: float
+    drop: int = 0  # the log up to here is not needed any more once the disk has the write
+    promises: list[tuple[str, Message]] = []
+
+
+class State:
+    """The record that all parts of the algorithm share.
+
+    It has slots because a dictionary of so many fields takes 1.3 kB, and a node may have thousands
+    of idle members. A class with several bases can have slots in only one of them, so those of the
+    parts are here as well.
+    """
+
+    __slots__ = (
+        "beat_at",
+        "born",
+        "changed",
+        "changed_from",
+        "changes",
+        "commit",
+        "commit_written",
+        "draw",
+        "effects",
+        "elect_at",
+        "first",
+        "greeting",
+        "handed",
+        "handing",
+        "heard",
+        "leader",
+        "leaving",
+        "log",
+        "matched",
+        "me",
+        "now",
+        "number",
+        "peers",
+        "poll",
+        "promises",
+        "reads",
+        "removal",
+        "reported",
+        "role",
+        "round",
+        "settled",
+        "snapshot",
+        "snapshot_index",
+        "stored",
+        "term",
+        "timings",
+        "vote",
+        "votes",
+        "writes",
+    )
+
+    def __init__(
+        self,
+        me: str | Identity,
+        stored: Stored,
+        now: float,
+        draw: float,
+        timings: Timings | None = None,
+    ) -> None:
+        self.born = me if isinstance(me, Identity) else Identity(me)
+        self.me = self.born.name
+        self.timings = timings or Timings()
+        self.now, self.draw = now, draw  # of the current event
+        self.effects: list[Effect] = []
+        # On the disk.
+        self.term = max(stored.term, self.born.term)
+        self.vote: str | None = stored.vote
+        self.log = Log(stored.snapshot, stored.entries)
+        self.commit = max(min(stored.commit, self.log.last), stored.snapshot.index)
+        # Writes.
+        self.stored = self.log.last  # the last entry that the disk has
+        self.writes: list[PendingWrite] = []
+        self.number = 0
+        self.commit_written = self.commit  # by the latest write
+        self.changed_from: int | None = None  # the first entry that the next write must contain
+        self.changed = False
+        self.promises: list[tuple[str, Message]] = []
+        self.snapshot: tuple[Snapshot, bool] | None = None  # to be written, and if it was received
+        self.snapshot_index = stored.snapshot.index  # of the latest one
+        # Any role.
+        self.role: Role = "follower"
+        self.leader: str | None = None
+        self.heard = float("-inf")  # when a leader was heard last
+        self.elect_at = float("inf")
+        self.reported: tuple[Role, int, str | None] = ("follower", self.term, None)
+        self.handed = stored.snapshot.index  # the last entry that was given to ``Apply``
+        self.greeting = b""  # the data of the first entry of each term that the member leads
+        # Candidates.
+        self.votes: set[str] = set()
+        self.poll: int = 0
+        # Leaders.
+        self.peers: dict[str, Progress] = {}
+        self.first = 0  # the leader's first own entry
+        self.beat_at = 0.0
+        self.round: int = 0  # the latest round of heartbeats that has begun
+
+    @property
+    def members(self) -> Membership:
+        """The membership in force: the latest in the log, committed or not."""
+        return self.log.members
+
+    def committed_members(self) -> Membership:
+        """Return the latest membership that the member knows to be committed."""
+        return self.log.members_at(max(self.commit, self.born.index))
+
+    def others(self) -> list[str]:
+        """Return the other members with a vote."""
+        return [name for name in self.members.voters if name != self.me]
+
+    def disk_hangs(self) -> bool:
+        """Return whether the oldest write takes too long."""
+        return bool(self.writes) and self.now - self.writes[0].since > self.timings.disk
+
+    def event(self, now: float, draw: float) -> None:
+        """Note the time of an event and its random number, from 0 to 1."""
+        self.now, self.draw = now, draw
+
+    def send(self, to: str, message: Message) -> None:
+        """Send a message that promises nothing."""
+        self.effects.append(Send(to, message))
+
+    def promise(self, to: str, message: Message) -> None:
+        """Send a message once the disk has everything that the member knows now."""
+        self.promises.append((to, message))
+
+    def turn(self) -> float:
+        """Return when it is the member's turn to stand, as a share of the time for all turns.
+
+        Each voter draws from a part of its own, so two of them hardly ever split the votes.
+        """
+        voters = self.log.members.voters
+        place = voters.index(self.me) if self.me in voters else 0
+        return (place + self.draw / 2) / max(1, len(voters))
+
+    def wait_for_leader(self) -> None:
+        """Start the election time-out again. It is drawn anew each time."""
+        self.elect_at = self.now + self.timings.election * (1 + self.turn() / 2)
+
+    def follow(self, term: int, leader: str | None = None) -> None:
+        """Become a follower in this term, which is not earlier than the own one."""
+        if term > self.term:
+            self.term, self.vote, self.changed = term, None, True
+            self.leader = None
+        if self.role == "leader":
+            self.leader = None
+            self.wait_for_leader()
+            self.peers.clear()
+        if self.role != "removed" or leader is not None:
+            self.role = "follower"
+        if leader is not None:
+            self.leader, self.heard = leader, self.now
+            self.wait_for_leader()
+
+    def append(self, entries: Sequence[Entry]) -> int:
+        """Add entries to the own log; return the index of the first."""
+        first = self.log.last + 1
+        self.log.append(entries)
+        self._changed_from(first)
+        return first
+
+    def overwrite(self, first: int, entries: Sequence[Entry]) -> None:
+        """Replace the entries from ``first`` on."""
+        assert first > self.commit, "a committed entry would be replaced"
+        self.log.cut(first)
+        self.stored = min(self.stored, first - 1)
+        for write in self.writes:
+            write.last = min(write.last, first - 1)
+        self.log.append(entries)
+        self._changed_from(first)
+
+    def _changed_from(self, first: int) -> None:
+        self.changed = True
+        self.changed_from = first if self.changed_from is None else min(first, self.changed_from)
+
+    def release(self, number: int) -> list[tuple[str, Message]]:
+        """Note that the disk has the writes up to ``number``; return the promises they back."""
+        promises: list[tuple[str, Message]] = []
+        while self.writes and self.writes[0].number <= number:
+            write = self.writes.pop(0)
+            self.stored = write.last
+            self.log.drop(min(write.drop, self.handed))
+            promises += write.promises
+        return promises
+
+    def keep_commit(self) -> None:
+        """Write the commit index, if nothing else is being written.
+
+        A member that restarts then knows which effects of the machine were carried out.
+        """
+        if self.commit > self.commit_written and not self.writes:
+            self.changed = True
+
+    def flush(self) -> None:
+        """Return what has changed as a write, and tie the promises to it."""
+        if self.changed:
+            log, snapshot = self.log, self.snapshot
+            promises = [Send(to, message) for to, message in self.promises if to != self.me]
+            self.promises = [one for one in self.promises if one[0] == self.me]
+            first = self.changed_from if self.changed_from is not None else log.last + 1
+            first = max(first, log.base + 1)
+            self.number += 1
+            self.effects.append(
+                Write(
+                    self.number,
+                    self.term,
+                    self.vote,
+                    self.commit,
+                    first,
+                    log.between(first, log.last),
+                    snapshot and snapshot[0],
+                    snapshot is not None and snapshot[1],
+                    promises,
+                )
+            )
+            drop = snapshot[0].index - self.timings.kept_entries if snapshot is not None else 0
+            self.commit_written = self.commit
+            self.writes.append(PendingWrite(self.number, log.last, self.now, drop))
+            self.changed, self.changed_from, self.snapshot = False, None, None
+        if self.promises:
+            if self.writes:
+                self.writes[-1].promises += self.promises
+            else:
+                self.effects += [Send(to, message) for to, message in self.promises]
+            self.promises = []
+
+    def report(self) -> None:
+        """Report a change of role, and hand committed entries over."""
+        now = (self.role, self.term, self.leader)
+        if now != self.reported:
+            self.reported = now
+            self.effects.append(RoleChanged(*now))
+        if self.commit > self.handed:
+            first = self.handed + 1
+            self.effects.append(Apply(first, self.log.between(first, self.commit)))
+            self.handed = self.commit

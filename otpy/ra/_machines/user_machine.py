@@ -1,0 +1,796 @@
+"""The state that all members of a Raft cluster agree on, and the machine that changes it.
+
+The user's machine gets each command in the order of the log. What must outlive a leader is part of
+the replicated state, too: the timers and monitors that the machine has set, and the latest replies
+to each client, so that a command that is sent again counts once.
+
+A command on which ``apply`` raises leaves the state as it was. If ``apply`` may have changed it in
+place before it raised, it is built again from the last copy and the commands since.
+
+A cluster has one of two formats, and changes from the first to the second by an entry in its log:
+
+|                      | format 1, as long as a member runs otpy 0.2      | format 2              |
+|----------------------|--------------------------------------------------|-----------------------|
+| fields of classes    | by position                                      | by name               |
+| an object held twice | is copied as two objects                         | stays one object      |
+| an exception         | is the result on that member                     | ``raft_verdicts.py``  |
+| a failed conversion  | puts the version in force                        | changes nothing       |
+| kept replies         | are limited in number                            | and in bytes          |
+
+Snapshots in format 1 are byte for byte those of otpy 0.2, which compares their checksums.
+"""
+
+import math
+from collections import OrderedDict
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from string import ascii_lowercase
+from typing import Any, ClassVar, Generic, Literal, TypeVar, get_args
+
+import msgspec
+
+from otpy.ra._machines.commands import BOOKKEEPING, Command, marked, unmarked
+from otpy.ra._machines.commands import read_command as read_command
+from otpy.ra._machines.commands import write_command as write_command
+from otpy.ra._machines.comparison import Unconfirmed
+from otpy.ra._machines.messages import pack
+from otpy.ra._machines.verdicts import Kept, Verdicts
+from otpy.terms.errors import BadArgument, NotSendable
+from otpy.terms.messages import NodeDown, NodeUp
+from otpy.terms.names import is_node_name
+from otpy.terms.pid import Pid
+from otpy.terms.plain import sendable
+from otpy.terms.texts import shown, text_of
+from otpy.terms.values import is_list, is_tuple
+
+S = TypeVar("S")
+
+KEPT_CLIENTS = 10_000  # whose latest replies are kept at least
+KEPT_TIME = 60.0  # seconds for which the replies to every client are kept
+KEPT_REPLIES = 16  # numbers of a client, counted back from its greatest, that are told apart
+KEPT_BYTES = 8 << 20  # of long replies to all clients; the latest one is kept in any case
+LONG_REPLY = 64  # bytes from which on a reply counts as long
+KEPT_SOURCES = 1000  # senders of commands whose pids are kept in both forms
+
+
+class Meta(msgspec.Struct, frozen=True):
+    """The facts that ``apply`` gets with a command, the same on every member and in every replay.
+
+    ``time`` is that of the leader that took the command, in seconds since 1970.
+    """
+
+    index: int
+    term: int
+    time: float
+    version: int
+    source: Any = None
+
+
+class AuxMeta(msgspec.Struct, frozen=True):
+    """The facts that ``handle_aux`` gets about its member, and about the last applied entry."""
+
+    cluster: str
+    role: "Role"
+    leader: str | None
+    members: tuple[str, ...]
+    index: int
+    term: int
+
+
+# The effects that a machine may return. The leader carries them out.
+
+
+class SendMessage(msgspec.Struct, frozen=True):
+    """Send a message to a process.
+
+    ``local``: the member on the node of the process sends it, not the leader, if there is one. The
+    process then finds the command applied on its own node.
+
+    ``event`` wraps the message in a ``MachineEvent``, which names its sender. ``cast`` sends it as
+    ``gen_server.cast`` does.
+    """
+
+    to: Any
+    message: Any
+    local: bool = False
+    event: bool = False
+    cast: bool = False
+
+
+class Monitor(msgspec.Struct, frozen=True):
+    """Turn the end of a process into the command ``ProcessDown(pid, reason)``.
+
+    Given the name of a node, turn its coming and going into ``NodeUp`` and ``NodeDown``. The node
+    counts as up at first, so one that is down is reported at once.
+    """
+
+    pid: Pid | str
+
+
+class Demonitor(msgspec.Struct, frozen=True):
+    """Undo ``Monitor``."""
+
+    pid: Pid | str
+
+
+class Timer(msgspec.Struct, frozen=True):
+    """Apply the command ``TimedOut(name)`` after so many seconds, or ``at`` a time since 1970.
+
+    A timer that is set again is replaced. Without a time, or with an infinite one, it is cancelled.
+    """
+
+    name: Any
+    after: float | None = None
+    at: float | None = None
+
+    def due(self, now: float) -> float | None:
+        """Return when the timer fires, or None if it is cancelled."""
+        due = self.at if self.after is None else now + self.after
+        return None if due == math.inf else due
+
+
+class Call(msgspec.Struct, frozen=True):
+    """Call a function on the leader's node."""
+
+    function: Callable[..., Any]
+    args: tuple[Any, ...] = ()
+
+
+class AppendCommand(msgspec.Struct, frozen=True):
+    """Put a further command into the log.
+
+    ``notify`` gets the reply as ``Applied``, with this correlation.
+    """
+
+    command: Any
+    notify: Pid | None = None
+    correlation: Any = None
+
+
+class Aux(msgspec.Struct, frozen=True):
+    """Give a command to ``handle_aux`` on every member."""
+
+    command: Any
+
+
+class ReadLog(msgspec.Struct, frozen=True):
+    """Call a function with commands that are still in the log, and carry out what it returns.
+
+    The function gets the commands with these indexes in a list, and returns effects. It is not
+    called if one of them was replaced by a snapshot; see ``Machine.keeps_log``. ``node``: the
+    member on this node does it, not the leader, if there is one.
+    """
+
+    indexes: Sequence[int]
+    function: "Callable[[list[Any]], Sequence[MachineEffect]]"
+    node: str | None = None
+
+
+class Checkpoint(msgspec.Struct, frozen=True):
+    """Write the state to the disk of every member, which shortens a restart. The log stays."""
+
+
+class ReleaseCursor(msgspec.Struct, frozen=True):
+    """Take a snapshot on every member, in place of the log.
+
+    Without an ``index`` the snapshot is the present state. With one it is the latest checkpoint up
+    to there, so the log after that checkpoint stays. If there is none, nothing happens.
+    """
+
+    index: int | None = None
+
+
+MachineEffect = (
+    SendMessage
+    | Monitor
+    | Demonitor
+    | Timer
+    | Call
+    | AppendCommand
+    | Aux
+    | ReadLog
+    | Checkpoint
+    | ReleaseCursor
+)
+EFFECTS = get_args(MachineEffect)
+Role = Literal["leader", "follower", "eol"]
+
+
+# Commands that the leader makes. ``apply`` gets them like any other.
+
+
+@dataclass(frozen=True, slots=True)
+class ProcessDown:
+    """A monitored process has ended."""
+
+    pid: Pid
+    reason: Any
+
+
+@dataclass(frozen=True, slots=True)
+class TimedOut:
+    """A timer has fired."""
+
+    name: Any
+
+
+@dataclass(frozen=True, slots=True)
+class NewVersion:
+    """A newer version of the machine is in force from this command on.
+
+    ``apply`` of the new version gets it first, and can convert the state.
+    """
+
+    old: int
+    new: int
+
+
+class Machine(Generic[S]):
+    """Base class of replicated machines.
+
+    ``apply`` must be deterministic: it may use its arguments only, neither a clock nor random
+    numbers. The state must be a value that can be sent to another node.
+
+    A class that changes what ``apply`` does with old commands gets a greater ``version``. It is in
+    force as soon as all members have it, at the same command on each of them. Until then, and when
+    old commands are replayed, ``which_module(version)`` does the work. The ``init`` of the version
+    with which the cluster was started makes the first state.
+
+    ``raises_before_changes = True`` promises that ``apply`` never raises after it has changed the
+    state in place. A failed command then costs nothing, also where otpy cannot see that in the
+    source of ``apply``. ``ra.try_out`` checks the promise.
+
+    ``keeps_log = True`` is for a machine that reads its commands back by ``ReadLog``. The log then
+    stays until the machine returns ``ReleaseCursor``: otpy writes checkpoints by itself, and no
+    snapshots.
+    """
+
+    version: ClassVar[int] = 0
+    keeps_log: ClassVar[bool] = False
+    raises_before_changes: ClassVar[bool] = False
+
+    @classmethod
+    def which_module(cls, version: int) -> "type[Machine[Any]]":
+        """Return the class of an older version. Override this together with ``version``."""
+        return cls
+
+    def init(self, config: Any, /) -> S:
+        """Return the first state. ``config`` is that of ``start_cluster``."""
+        raise NotImplementedError(f"{type(self).__name__} has no init")
+
+    def apply(
+        self, meta: Meta, command: Any, state: S, /
+    ) -> tuple[S, Any] | tuple[S, Any, Sequence[MachineEffect]]:
+        """Return the next state and the reply, and effects if there are any."""
+        raise NotImplementedError(f"{type(self).__name__} has no apply")
+
+    def state_enter(self, role: Role, state: S, /) -> Sequence[MachineEffect]:
+        """Return effects when a member begins or ceases to lead; only a leader's are carried out.
+
+        The role is "eol", end of life, when the cluster is deleted. It must not change the state.
+        """
+        return ()
+
+    def tick(self, time: float, state: S, /) -> Sequence[MachineEffect]:
+        """Return effects about once a second, on the leader. It must not change the state."""
+        return ()
+
+    # A state that each member has for itself, for caches and metrics. A restart begins it anew.
+
+    def init_aux(self, cluster: str, /) -> Any:
+        """Return the first state of this member's own, which ``handle_aux`` gets as ``aux``."""
+        return None
+
+    def handle_aux(
+        self, meta: AuxMeta, command: Any, aux: Any, state: S, /
+    ) -> tuple[Any, Any] | tuple[Any, Any, Sequence[MachineEffect]]:
+        """Return the member's next own state and the reply, and effects if there are any.
+
+        The command comes from ``ra.aux_command``, ``ra.cast_aux_command`` or the effect ``Aux``, or
+        it is "tick", about once a second. This member carries the effects out, whatever its role.
+        ``state`` is the replicated state, and must not be changed.
+        """
+        return aux, None
+
+
+@dataclass(slots=True)
+class Failure:
+    """The result of a command on which ``apply`` raised, or returned a value of a wrong shape.
+
+    ``Applied`` has it in place of the reply.
+
+    ``unknown``: the command is a repetition, and what it did the first time is forgotten.
+    """
+
+    error: str
+    unknown: bool = False
+
+
+class Outcome(msgspec.Struct):
+    """The reply to a command, and the effects that it has."""
+
+    reply: Any
+    effects: Sequence[MachineEffect] = ()
+    data: bytes = b""  # the encoded reply to a client, unless that is a ``Failure``
+
+
+class Raised(Exception):
+    """``apply`` has raised, and everything is as it was before the command.
+
+    ``passing``: the same code may succeed on another member, or later. ``rebuilt``: the state had
+    to be built again.
+    """
+
+    def __init__(self, error: str, passing: bool, rebuilt: bool) -> None:
+        super().__init__(error)
+        self.error, self.passing, self.rebuilt = error, passing, rebuilt
+
+
+class MachineTooOld(Exception):
+    """The cluster uses a version of the machine that this node does not have."""
+
+
+class Copy(msgspec.Struct, array_like=True, omit_defaults=True):
+    """A snapshot in format 2. A reply is encoded, an error, or None if it was dropped."""
+
+    index: int
+    version: int
+    state: bytes
+    watches: bytes  # the timers and monitors
+    sessions: list[tuple[str, float, dict[int, bytes | tuple[str] | None]]]
+    verdicts: Kept
+    unconfirmed: Unconfirmed = {}
+
+
+_read_copy = msgspec.msgpack.Decoder(Copy).decode
+IMMUTABLE = (int, str, bytes, float, bool, type(None))
+LATER: Any = object()  # in place of a config: ``begin`` or ``load`` follows
+Replies = dict[int, bytes | Failure | None]  # to one client, by number; None if it was dropped
+
+
+def checked_result(name: str, result: Any) -> tuple[Any, Any, Sequence[MachineEffect]]:
+    """Return the state, the reply and the effects of a callback. Raises ``BadArgument``."""
+    if not is_tuple(result) or len(result) not in (2, 3):
+        raise BadArgument(
+            f"{name} returned {shown(result):.80}; expected (state, reply) or "
+            "(state, reply, effects)"
+        )
+    return result[0], result[1], checked_effects(name, result[2] if len(result) == 3 else ())
+
+
+def checked_effects(name: str, effects: Any) -> Sequence[MachineEffect]:
+    """Return the effects of a callback. Raises ``BadArgument``."""
+    if not (is_list(effects) or is_tuple(effects)):
+        raise BadArgument(f"{name} returned the effects {shown(effects):.80}; expected a list")
+    for effect in effects:
+        if not isinstance(effect, EFFECTS):
+            raise BadArgument(f"{name} returned the unknown effect {shown(effect):.80}")
+    found: Sequence[MachineEffect] = effects
+    return found
+
+
+def error_text(error: BaseException) -> str:
+    """Return the text of an error that user code has raised, in a form that can be stored."""
+    return sendable(f"{type(error).__name__}: {text_of(error)}")
+
+
+def _is_passing(error: BaseException) -> bool:
+    """Return whether an error is one of the computer, and not one of the command."""
+    return isinstance(error, MemoryError) or (isinstance(error, OSError) and bool(error.errno))
+
+
+def _never(error: BaseException) -> bool:
+    return False
+
+
+class Replicated:
+    """The state of one member. ``encode`` and ``decode`` are those of the codec.
+
+    A cluster that begins in format 1 has ``encode_released`` for that.
+    """
+
+    # Whether an exception is meant for the process that runs this, and is no fault of the machine.
+    ends_caller: Callable[[BaseException], bool] = staticmethod(_never)
+    # Whether ``apply`` has surely changed nothing before it raised an exception.
+    changed_nothing: Callable[[BaseException], bool] = staticmethod(_never)
+
+    def __init__(
+        self,
+        machine: Machine[Any],
+        config: Any,
+        encode: Callable[[Any], bytes],
+        decode: Callable[[bytes], Any],
+        version: int | None = None,
+        encode_released: Callable[[Any], bytes] | None = None,
+    ) -> None:
+        self.newest = type(machine)
+        self.encoders, self.decode = {1: encode_released or encode, 2: encode}, decode
+        self.format = 2 if encode_released is None else 1
+        self.encode = self.encoders[self.format]
+        self.version = type(machine).version if version is None else version  # in force
+        self.machine = self.machine_of(self.version)
+        self.index = 0  # of the last entry that was applied
+        self.state: Any = None
+        # The latest replies to each client, and when the client was heard last.
+        self.sessions: OrderedDict[str, tuple[float, Replies]] = OrderedDict()
+        self.long_replies: OrderedDict[tuple[str, int], int] = OrderedDict()  # with their bytes
+        self.reply_bytes = 0
+        self.timers: dict[Any, float] = {}
+        self.monitors: dict[Pid | str, bool] = {}  # False for a node that is down
+        self.verdicts = Verdicts()
+        self.unconfirmed: Unconfirmed = {}  # see ``raft_comparison.py``
+        self.saved = b""
+        self.since: list[tuple[int, int, Command]] = []  # commands after ``saved``
+        self.failed: dict[int, str] = {}  # the errors among them, by index
+        self.sources: dict[bytes, Any] = {}
+        if config is not LATER:
+            self.begin(config)
+
+    def begin(self, config: Any) -> None:
+        """Make the first state, by the ``init`` of the version in force if that has one."""
+        base: Any = Machine
+        has_init = type(self.machine).init is not base.init
+        self.state = (self.machine if has_init else self.newest()).init(config)
+        self.save()
+
+    def machine_of(self, version: int) -> Machine[Any]:
+        """Return the machine of a version. Raises ``MachineTooOld``."""
+        if version > self.newest.version:
+            raise MachineTooOld(
+                f"the cluster uses version {version} of {self.newest.__qualname__}, and this node "
+                f"has {self.newest.version}: install the newer code here"
+            )
+        older = version < self.newest.version
+        return (self.newest.which_module(version) if older else self.newest)()
+
+    # Copies of the whole.
+
+    def dump(self) -> bytes:
+        """Return everything as bytes, for a snapshot."""
+        timers = list(self.timers.items())
+        monitors = [what if up else (what,) for what, up in self.monitors.items()]
+        if self.format == 1:
+            old = [
+                (client, time, [(number, self._value(one)) for number, one in replies.items()])
+                for client, (time, replies) in self.sessions.items()
+            ]
+            return self.encode((self.index, self.version, self.state, old, timers, monitors))
+        sessions = [
+            (
+                client,
+                time,
+                {n: (r.error,) if isinstance(r, Failure) else r for n, r in all_.items()},
+            )
+            for client, (time, all_) in self.sessions.items()
+        ]
+        state, watches = self.encode(self.state), self.encode((timers, monitors))
+        kept = self.verdicts.kept()
+        copy = Copy(self.index, self.version, state, watches, sessions, kept, self.unconfirmed)
+        return marked(pack(copy))
+
+    def _value(self, reply: bytes | Failure | None) -> Any:
+        return self.decode(reply) if isinstance(reply, bytes) else reply
+
+    def save(self) -> bytes:
+        """Return a copy for a snapshot, and build on it from now on."""
+        self._build_on(self.dump())
+        return self.saved
+
+    def load(self, data: bytes) -> None:
+        """Replace everything by a copy. If that cannot be read, nothing changes."""
+        self.unconfirmed = self._load(data)
+        self._build_on(data)
+
+    def _build_on(self, data: bytes) -> None:
+        self.saved = data
+        self.since.clear()
+        self.failed.clear()
+
+    def _load(self, data: bytes) -> Unconfirmed:
+        """Read a copy, and return its unconfirmed commands, which a rebuild must not take."""
+        content = unmarked(data)
+        unconfirmed: Unconfirmed = {}
+        sessions: list[tuple[str, float, Replies]]
+        if content is None:
+            index, version, state, old, timers, monitors = self.decode(data)
+            machine, encode = self.machine_of(version), self.encoders[1]
+            sessions = [
+                (client, time, {n: r if isinstance(r, Failure) else encode(r) for n, r in all_})
+                for client, time, all_ in old
+            ]
+        else:
+            copy = _read_copy(content)
+            index, version, machine = copy.index, copy.version, self.machine_of(copy.version)
+            state, (timers, monitors) = self.decode(copy.state), self.decode(copy.watches)
+            sessions = [
+                (
+                    client,
+                    time,
+                    {n: Failure(*r) if isinstance(r, tuple) else r for n, r in all_.items()},
+                )
+                for client, time, all_ in copy.sessions
+            ]
+            self.verdicts.restore(copy.verdicts)
+            unconfirmed = copy.unconfirmed
+        self.format = 1 if content is None else 2
+        self.encode = self.encoders[self.format]
+        self.index, self.version, self.machine, self.state = index, version, machine, state
+        self.sessions = OrderedDict((client, (time, all_)) for client, time, all_ in sessions)
+        self.timers = dict(timers)
+        self.monitors = {
+            (what[0] if is_tuple(what) else what): not is_tuple(what) for what in monitors
+        }
+        self._weigh_replies()
+        return unconfirmed
+
+    def use_format_2(self) -> None:
+        """Store values with their fields by name from now on."""
+        if self.format == 1:
+            self.format, self.encode = 2, self.encoders[2]
+            for _, replies in self.sessions.values():
+                for number, reply in replies.items():
+                    if isinstance(reply, bytes):
+                        replies[number] = self.encode(self.decode(reply))
+            self._weigh_replies()
+
+    # Commands.
+
+    def apply(self, index: int, term: int, command: Command) -> Outcome:
+        """Apply a command, and take an exception of the machine for its result."""
+        try:
+            return self.attempt(index, term, command)
+        except Raised as raised:
+            return self.fail(index, term, command, raised.error)
+
+    def attempt(self, index: int, term: int, command: Command) -> Outcome:
+        """Apply a command, unless its client has sent it before.
+
+        Raises ``Raised``, ``MachineTooOld`` and the error of ``decode``, all without a change.
+        """
+        try:
+            outcome = self._apply(index, term, command)
+        except Raised as error:
+            raised = Raised(error.error, error.passing, error.rebuilt)
+        else:
+            self.since.append((index, term, command))
+            return outcome
+        if raised.rebuilt:  # here no traceback holds the state, which may be large
+            self._rebuild()
+        raise raised
+
+    def fail(self, index: int, term: int, command: Command, error: str) -> Outcome:
+        """Take a command as failed, without giving it to the machine."""
+        outcome = self._fail(index, command, error)
+        self.since.append((index, term, command))
+        self.failed[index] = error
+        return outcome
+
+    def _apply(self, index: int, term: int, command: Command) -> Outcome:
+        known = self.sessions.get(command.client)
+        outcome = None if known is None else self._repeated(known[1], command.number)
+        if outcome is not None:
+            self._heard(command)
+        else:
+            outcome = self._run(index, term, command)
+            if command.client:
+                self._keep(command, outcome.data)
+        self.index = index
+        return outcome
+
+    def _fail(self, index: int, command: Command, error: str) -> Outcome:
+        if command.kind == "version":
+            if self.format == 1:
+                version = self.decode(command.body)[0]
+                self.version, self.machine = version, self.machine_of(version)
+        elif command.kind:
+            self._consume(command.kind, *self.decode(command.body))
+        failure = Failure(error)
+        if command.client:
+            self._keep(command, failure)
+        self.index = index
+        return Outcome(failure)
+
+    def _run(self, index: int, term: int, command: Command) -> Outcome:
+        kind, machine, version = command.kind, self.machine, self.version
+        if kind in BOOKKEEPING:
+            if kind == "format":
+                self.use_format_2()
+            return Outcome(None)
+        value = cause = self.decode(command.body)
+        if kind:
+            value = self._caused(kind, *cause)
+            if value is None:
+                return Outcome(None)
+            if isinstance(value, NewVersion):
+                machine, version = self.machine_of(value.new), value.new
+        source = self.sources.get(command.source)
+        if source is None and command.source:
+            source = self._source(command.source)
+        effects: Sequence[MachineEffect] = ()
+        returned = False
+        try:
+            result: Any = machine.apply(
+                Meta(index, term, command.time, version, source), value, self.state
+            )
+            returned = True
+            if result.__class__ is tuple and len(result) == 2:  # as for most commands
+                state, reply = result
+            else:
+                state, reply, effects = self._checked(machine, result)
+            # The reply is kept as bytes, because later commands must not change it.
+            data = self._encoded(reply) if command.client else b""
+        except BaseException as error:  # it may become the command's result
+            if self.ends_caller(error):
+                raise
+            clean = type(self.state) in IMMUTABLE or (
+                not returned and (machine.raises_before_changes or self.changed_nothing(error))
+            )
+            raise Raised(error_text(error), _is_passing(error), not clean) from None
+        self.state = state
+        if kind:
+            self.machine, self.version = machine, version
+            self._consume(kind, *cause)
+        for effect in effects:
+            self._note(effect, command.time)
+        return Outcome(reply, effects, data)
+
+    def _rebuild(self) -> None:
+        """Bring back the state before a command that may have changed a part of it."""
+        index, self.state = self.index, None
+        try:
+            self._load(self.saved)
+            for at, term, command in self.since:
+                if at in self.failed:
+                    self._fail(at, command, self.failed[at])
+                else:
+                    self._apply(at, term, command)
+        except Exception as error:
+            if self.ends_caller(error):
+                raise
+            raise RuntimeError(f"the state cannot be built again: {text_of(error)}") from None
+        self.index = index
+        if self.since:
+            with suppress(NotSendable):  # such a state is built by all commands each time
+                self.save()
+
+    def _encoded(self, reply: Any) -> bytes:
+        """Return the bytes of a reply. Raises ``NotSendable``, which names the machine."""
+        try:
+            return self.encode(reply)
+        except NotSendable as error:
+            what = f"{type(self.machine).__qualname__}.apply: reply"
+            why = str(error).removeprefix(f"{error.path}: ")
+            raise NotSendable(what + error.path.lstrip(ascii_lowercase), why) from None
+
+    def _source(self, data: bytes) -> Any:
+        """Return the pid that sent a command. The latest are kept, because most send many."""
+        if len(self.sources) >= KEPT_SOURCES:
+            self.sources.clear()
+        pid = self.sources[data] = self.decode(data)
+        return pid
+
+    def _caused(self, kind: str, what: Any, detail: Any) -> Any:
+        """Return the command for an event of the leader; None if it has lost its cause since."""
+        if kind == "version":
+            return NewVersion(self.version, what) if what > self.version else None
+        if kind == "node":
+            if self.monitors.get(what, detail) == detail:
+                return None
+            return NodeUp(what) if detail else NodeDown(what)
+        if kind == "down":
+            return ProcessDown(what, detail) if what in self.monitors else None
+        return TimedOut(what) if what in self.timers and self.timers[what] == detail else None
+
+    def _consume(self, kind: str, what: Any, detail: Any) -> None:
+        """Note that the machine has had an event, whether that has failed or not."""
+        if kind == "node":
+            self.monitors[what] = detail
+        elif kind == "down":
+            self.monitors.pop(what, None)
+        elif kind == "timeout":
+            self.timers.pop(what, None)
+
+    def _checked(
+        self, machine: Machine[Any], result: Any
+    ) -> tuple[Any, Any, Sequence[MachineEffect]]:
+        name = f"{type(machine).__qualname__}.apply"
+        state, reply, effects = checked_result(name, result)
+        for effect in effects:
+            if isinstance(effect, (Timer, Monitor, Demonitor)) and not self._is_valid(effect):
+                raise BadArgument(f"{name} returned the invalid effect {shown(effect):.80}")
+        return state, reply, effects
+
+    def _is_valid(self, effect: Timer | Monitor | Demonitor) -> bool:
+        """Return whether an effect can become a part of the replicated state."""
+        if not isinstance(effect, Timer):
+            return isinstance(effect.pid, Pid) or is_node_name(effect.pid)
+        hash(effect.name)
+        self.encode(effect.name)
+        times: tuple[Any, ...] = (effect.after, effect.at)
+        return all(
+            time is None or (type(time) in (int, float) and not math.isnan(time)) for time in times
+        )
+
+    def _note(self, effect: MachineEffect, time: float) -> None:
+        """Keep what must outlive the leader."""
+        match effect:
+            case Timer(name):
+                due = effect.due(time)
+                if due is None:
+                    self.timers.pop(name, None)
+                else:
+                    self.timers[name] = due
+            case Monitor(pid):
+                self.monitors.setdefault(pid, True)
+            case Demonitor(pid):
+                self.monitors.pop(pid, None)
+            case _:
+                pass
+
+    # Kept replies.
+
+    def _repeated(self, replies: Replies, number: int) -> Outcome | None:
+        """Return the outcome of a command that its client has sent before, or None."""
+        if number in replies:
+            first = replies[number]
+            if isinstance(first, bytes):
+                try:
+                    return Outcome(self.decode(first), (), first)
+                except ValueError:  # the caller may be able to read it
+                    return Outcome(None, (), first)
+            gone = "the command was applied before, and its reply is no longer kept"
+            return Outcome(first or Failure(gone, unknown=True))
+        if replies and number <= max(replies) - KEPT_REPLIES:
+            return Outcome(Failure("the client has sent many commands since", unknown=True))
+        return None
+
+    def _heard(self, command: Command) -> Replies:
+        """Note that a client was heard, and return its replies.
+
+        While there are too many clients, those that have been silent for long are forgotten.
+        """
+        sessions = self.sessions
+        known = sessions.pop(command.client, None)
+        replies = {} if known is None else known[1]
+        sessions[command.client] = (command.time, replies)
+        while (
+            len(sessions) > KEPT_CLIENTS
+            and next(iter(sessions.values()))[0] < command.time - KEPT_TIME
+        ):
+            client, (_, old) = sessions.popitem(last=False)
+            for number in old:
+                self.reply_bytes -= self.long_replies.pop((client, number), 0)
+        return replies
+
+    def _keep(self, command: Command, reply: bytes | Failure) -> None:
+        replies = self._heard(command)
+        replies[command.number] = reply
+        if len(replies) > KEPT_REPLIES:
+            least = max(replies) - KEPT_REPLIES
+            for old in [old for old in replies if old <= least]:
+                del replies[old]
+                if self.long_replies:
+                    self.reply_bytes -= self.long_replies.pop((command.client, old), 0)
+        if type(reply) is not bytes or len(reply) >= LONG_REPLY:
+            self._weigh(command.client, command.number, reply)
+
+    def _weigh(self, client: str, number: int, reply: bytes | Failure) -> None:
+        """Count a reply, and drop the oldest long ones while there are too many bytes of them."""
+        size = len(reply.error if isinstance(reply, Failure) else reply)
+        if self.format == 1 or size < LONG_REPLY:
+            return
+        self.long_replies[client, number] = size
+        self.reply_bytes += size
+        while self.reply_bytes > KEPT_BYTES and len(self.long_replies) > 1:
+            (client, number), size = self.long_replies.popitem(last=False)
+            self.reply_bytes -= size
+            self.sessions[client][1][number] = None
+
+    def _weigh_replies(self) -> None:
+        self.long_replies.clear()
+        self.reply_bytes = 0
+        for client, (_, replies) in self.sessions.items():
+            for number, reply in replies.items():
+                if reply is not None:
+                    self._weigh(client, number, reply)

@@ -1,0 +1,218 @@
+"""The internals of a registry: its table, the servers of its partitions, its supervisor."""
+
+import threading
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
+from typing import Any, Literal, cast
+
+from otpy import gen_server, process, supervisor
+from otpy.behaviours._internal_server import InternalServer
+from otpy.behaviours._machines.supervision import Strategy
+from otpy.behaviours.child_spec import ChildSpec, of_class
+from otpy.behaviours.results import Ok
+from otpy.registry._machine import DuplicateEntries, Entries, UniqueEntries, share
+from otpy.runtime._current import THREAD, check_may_wait, current
+from otpy.runtime.node import Node
+from otpy.supervisor import Supervisor
+from otpy.terms.errors import BadArgument, NotRegistered
+from otpy.terms.messages import Exit
+from otpy.terms.names import local_key
+from otpy.terms.patterns import exact
+from otpy.terms.pid import Pid
+from otpy.terms.texts import shown
+from otpy.terms.values import is_mapping, is_tuple, is_whole
+
+Name = str | type
+TABLE = "$registry"  # the key of the table in the process dictionary of the supervisor
+ENTRIES_AT_ONCE = 1000  # of a dead process that are removed before other messages are handled
+Keys = Literal["unique", "duplicate"]
+
+
+class Partition:
+    """The entries of some processes, and the server that is linked to these processes."""
+
+    __slots__ = ("entries", "lock", "owner")
+
+    def __init__(
+        self, entries: Entries, lock: AbstractContextManager[Any], owner: Pid | None
+    ) -> None:
+        self.entries = entries
+        self.lock = lock
+        self.owner = owner
+
+
+class Table:
+    """The options, metadata and partitions of a registry."""
+
+    __slots__ = ("kind", "listeners", "meta", "name", "partitions")
+
+    def __init__(self, options: "dict[str, Any]") -> None:
+        self.kind: str = options["keys"]
+        self.name: Name = options["name"]
+        self.listeners: tuple[Name, ...] = tuple(options["listeners"])
+        self.meta: dict[Any, Any] = {exact(key): value for key, value in _pairs(options["meta"])}
+        self.partitions: list[Partition] = []
+        for _ in range(options["partitions"]):
+            self.partitions.append(self._make(len(self.partitions), None))
+
+    def _make(self, index: int, owner: Pid | None) -> Partition:
+        if self.kind == "duplicate":
+            return Partition(DuplicateEntries(), threading.RLock(), owner)
+        if index == 0:
+            return Partition(UniqueEntries({}), threading.RLock(), owner)
+        first = self.partitions[0]
+        assert isinstance(first.entries, UniqueEntries)
+        return Partition(UniqueEntries(first.entries.table), first.lock, owner)
+
+    def renew(self, index: int, owner: Pid | None) -> Partition:
+        """Replace a partition with an empty one, as a restart does with an ETS table."""
+        made = self.partitions[index] = self._make(index, owner)
+        return made
+
+    def of(self, pid: Pid) -> Partition:
+        """Return the partition that keeps the entries of a process."""
+        partitions = self.partitions
+        if len(partitions) == 1:
+            return partitions[0]
+        return partitions[share(pid, len(partitions))]
+
+    def readable(self) -> list[Partition]:
+        """Return partitions with all entries; the first has all of them in a unique registry."""
+        return self.partitions if self.kind == "duplicate" else self.partitions[:1]
+
+
+class PartitionServer(InternalServer[Partition], kernel=True):
+    """The server of a partition."""
+
+    title = "Registry"
+
+    def init(self, arg: tuple[Table, int]) -> Any:
+        process.flag(trap_exit=True)
+        table, index = arg
+        return Ok(table.renew(index, process.self_pid()))
+
+    def handle_info(self, message: Any, state: Partition) -> None:
+        match message:
+            case Exit(Pid() as pid, _) | (str("$forget"), Pid() as pid):
+                # A live process may have sent the exit signal itself, with ``process.exit``.
+                if pid not in current().node.procs:
+                    self.forget(pid, state)
+            case _:
+                super().handle_info(message, state)
+
+    def forget(self, pid: Pid, state: Partition) -> None:
+        """Remove entries of a dead process; if there are many, remove the rest later."""
+        dropped: list[Any] = []
+        with state.lock:
+            more = state.entries.forget(pid, ENTRIES_AT_ONCE, dropped)
+        if dropped:
+            current().node.disposal.free(dropped)
+        if more:
+            process.send(process.self_pid(), ("$forget", pid))
+
+
+class Registry(Supervisor):
+    """The supervisor of a registry. As a child: ``(Registry, {"keys": ..., "name": ...})``."""
+
+    def init(self, arg: dict[str, Any], /) -> Any:
+        table = Table(arg)
+        process.put(TABLE, table)
+        children = [
+            ChildSpec(name, (_start_partition, (name, table, index)), modules=(PartitionServer,))
+            for index, name in enumerate(partition_names(table.name, arg["partitions"]))
+        ]
+        # All partitions of a unique registry share one dict, so they must restart together.
+        strategy: Strategy = "one_for_all" if table.kind == "unique" else "one_for_one"
+        return supervisor.init(children, strategy=strategy)
+
+    @classmethod
+    def start_link(cls, arg: Any = None, /) -> Pid:
+        check_may_wait("registry.start_link")
+        checked = cls._checked(arg)
+        return supervisor.start_link(cls, checked, name=checked["name"])
+
+    @classmethod
+    def child_spec(cls, arg: Any, /) -> ChildSpec:
+        if arg is None:  # as in ``supervisor.child_spec(Registry, id=..., start=...)``
+            return of_class(cls, arg, type="supervisor")
+        return spec_of(cls._checked(arg))
+
+    @staticmethod
+    def _checked(arg: Any) -> dict[str, Any]:
+        if not is_mapping(arg):
+            raise BadArgument(f"Registry: {shown(arg)}; expected a dict with keys and name")
+        return options(**arg)
+
+
+def _start_partition(name: str, table: Table, index: int) -> Pid:
+    table.renew(index, None)  # before the name of the new server is registered
+    return gen_server.start_link(PartitionServer, (table, index), name=name)
+
+
+def partition_names(name: Name, partitions: int) -> list[str]:
+    return [f"{local_key(name)}.PIDPartition{index}" for index in range(partitions)]
+
+
+def _pairs(meta: object) -> list[tuple[Any, Any]]:
+    pairs = list(meta.items()) if is_mapping(meta) else meta
+    if isinstance(pairs, (list, tuple)):
+        given = cast("Sequence[Any]", pairs)
+        if all(is_tuple(pair) and len(pair) == 2 for pair in given):
+            return list(given)
+    raise BadArgument(f"expected meta= to be a dict or a list of pairs, got: {shown(meta)}")
+
+
+def options(
+    *, keys: Any, name: Any, partitions: Any = 1, listeners: Any = (), meta: Any = ()
+) -> dict[str, Any]:
+    """Check and return the options of a registry. Raises ``BadArgument`` and ``NotAName``."""
+    if keys not in ("unique", "duplicate"):
+        raise BadArgument(f"expected keys= to be 'unique' or 'duplicate', got: {shown(keys)}")
+    if not is_whole(partitions, 1):
+        raise BadArgument(
+            f"expected partitions= to be a positive integer, got: {shown(partitions)}"
+        )
+    if not isinstance(listeners, (list, tuple)) or not all(
+        isinstance(listener, (str, type)) for listener in cast("Sequence[Any]", listeners)
+    ):
+        raise BadArgument(
+            f"expected listeners= to be a list of local names, got: {shown(listeners)}"
+        )
+    for partition in partition_names(name, partitions)[-1:]:
+        local_key(partition)  # raises if the registry's name makes this one too long
+    for key, _ in _pairs(meta):
+        exact(key)
+    return {
+        "keys": keys,
+        "name": name,
+        "partitions": partitions,
+        "listeners": listeners,
+        "meta": meta,
+    }
+
+
+def spec_of(checked: dict[str, Any]) -> ChildSpec:
+    """Return the specification of a registry as a child."""
+    return ChildSpec(checked["name"], (Registry.start_link, (checked,)), type="supervisor")
+
+
+def find(node: Node, name: Name) -> Table:
+    """Return the registry with this name. Raises ``NotRegistered``."""
+    key = name if type(name) is str else local_key(name)
+    pid = node.names.table.get(key)
+    proc = node.procs.get(pid) if pid is not None else None
+    found = proc.dictionary.get(TABLE) if proc is not None and proc.dictionary else None
+    if found is None:
+        raise NotRegistered(f"unknown registry: {shown(name)}")
+    table: Table = found
+    return table
+
+
+def here(name: Name) -> tuple[Node, Table]:
+    """Return the current process's node and its registry with this name."""
+    me = THREAD.proc
+    if me is None or me.sched is None:
+        me = current()
+    elif not me.alive:
+        me.raise_dead()
+    return me.node, find(me.node, name)

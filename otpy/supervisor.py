@@ -1,0 +1,620 @@
+"""Supervisor: starts its children, restarts them by a strategy, stops them in reverse order.
+
+``behaviours/_machines/supervision.py`` decides which children to stop and start; this module does
+it. A supervisor runs on threads of the node's pool, so a slow start function delays only this
+supervisor.
+"""
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, get_args
+
+from msgspec.structs import replace
+
+from otpy import gen_server, process
+from otpy.behaviours._callback_module import CodeChangeRefused, SupervisorClass
+from otpy.behaviours._children import (
+    LOG,
+    MANY_CHILDREN,
+    ChildCount,
+    ChildInfo,
+    StartCrash,
+    accepted,
+    ask,
+    become_supervisor,
+    child_info,
+    ended_badly,
+    note_end,
+    note_failed_restart,
+    note_surrender,
+    progress,
+    report,
+    start_result,
+)
+from otpy.behaviours._children import start as start_child_process
+from otpy.behaviours._internal_server import InternalServer, as_request, safe_get
+from otpy.behaviours._machines.supervision import (
+    AutoShutdown,
+    Child,
+    Restarts,
+    Shutdown,
+    StartChild,
+    Step,
+    StopChild,
+    Strategy,
+)
+from otpy.behaviours.child_spec import ChildSpec, check, child_spec, keyed, of_class
+from otpy.behaviours.results import Ignore, Ok, Reply, Stop
+from otpy.process import Dest
+from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime.arguments import check_flag
+from otpy.terms.data_class import DataClass
+from otpy.terms.defaults import AUTO_SHUTDOWN, MAX_RESTARTS, MAX_SECONDS
+from otpy.terms.errors import (
+    BadArgument,
+    BadChildSpec,
+    BadFlags,
+    ReceiveTimeout,
+)
+from otpy.terms.messages import Down, Exit
+from otpy.terms.names import Global, Via
+from otpy.terms.patterns import Asking, guarded
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.reasons import KILL, KILLED, NOPROC, SHUTDOWN, is_word
+from otpy.terms.texts import shown
+from otpy.terms.values import INFINITE, is_hashable, is_seconds, is_whole
+
+# The flags and child specifications of a supervisor.
+
+F = TypeVar("F")
+EXIT_TIMEOUT = 1.0  # seconds to wait for the exit signal of a child that has just ended
+STRATEGIES: tuple[str, ...] = get_args(Strategy)
+AUTO: tuple[str, ...] = get_args(AutoShutdown)
+
+
+class Flags(DataClass, frozen=True):
+    """The checked children and flags that ``supervisor.init`` returns."""
+
+    children: tuple[ChildSpec, ...]
+    strategy: Strategy
+    max_restarts: int
+    max_seconds: float
+    auto_shutdown: AutoShutdown
+
+
+class FlagOptions(TypedDict, total=False):
+    """The flags of a supervisor as keywords. ``init`` has their defaults."""
+
+    strategy: Strategy | None
+    max_restarts: int
+    max_seconds: float
+    auto_shutdown: AutoShutdown
+
+
+def init(
+    children: list[Any] | tuple[Any, ...],
+    *,
+    strategy: Strategy | None = None,
+    max_restarts: int = MAX_RESTARTS,
+    max_seconds: float = MAX_SECONDS,
+    auto_shutdown: AutoShutdown = AUTO_SHUTDOWN,
+) -> Flags:
+    """Check flags and children, and return them as the result for ``Supervisor.init``.
+
+    Raises ``BadFlags`` and ``BadChildSpec``.
+    """
+    if strategy is None:
+        raise BadFlags(
+            "missing_strategy", "expected strategy= to be given: " + ", ".join(STRATEGIES)
+        )
+    if strategy not in STRATEGIES:
+        raise wrong_flag("invalid_strategy", strategy, "one of " + ", ".join(STRATEGIES))
+    check_intensity(max_restarts, max_seconds)
+    if auto_shutdown not in AUTO:
+        raise wrong_flag("invalid_auto_shutdown", auto_shutdown, "one of " + ", ".join(AUTO))
+    if isinstance(children, (str, bytes, Mapping)) or not isinstance(children, Iterable):
+        raise BadArgument(f"children={shown(children)}; expected a list of children")
+    specs = tuple(child_spec(child) for child in children)
+    seen: dict[Any, None] = {}
+    for spec in specs:
+        if keyed(spec).id in seen:
+            raise BadChildSpec(
+                ("duplicate_child_name", spec.id),
+                f"two children have the id {shown(spec.id)}; use supervisor.child_spec(child, "
+                "id=...)",
+            )
+        seen[spec.id] = None
+        if spec.significant:
+            check_significant(spec, auto_shutdown)
+    return Flags(specs, strategy, max_restarts, max_seconds, auto_shutdown)
+
+
+def check_intensity(max_restarts: Any, max_seconds: Any) -> None:
+    """Raise ``BadFlags`` unless these are a number of restarts and a period in seconds."""
+    if not is_whole(max_restarts, 0):
+        raise wrong_flag("invalid_intensity", max_restarts, "max_restarts, an int of at least 0")
+    if not is_seconds(max_seconds) or max_seconds in (0, INFINITE):
+        raise wrong_flag("invalid_period", max_seconds, "max_seconds, a finite number above 0")
+
+
+def wrong_flag(kind: str, value: Any, expected: str) -> BadFlags:
+    """Return the error for an invalid supervisor flag: OTP's ``{supervisor_data, ...}``."""
+    return BadFlags(("supervisor_data", (kind, value)), f"{shown(value)}: expected {expected}")
+
+
+def check_significant(spec: ChildSpec, auto_shutdown: str) -> None:
+    """Raise ``BadChildSpec`` if a significant child does not go with the other options."""
+    never = auto_shutdown == "never"
+    if never or spec.restart == "permanent":
+        other = ("auto_shutdown", "never") if never else ("restart", "permanent")
+        raise BadChildSpec(
+            ("bad_combination", [other, ("significant", True)]),
+            f"child {shown(spec.id)} is significant, which needs auto_shutdown and a child that is "
+            f"not permanent; got auto_shutdown={shown(auto_shutdown)}, restart={spec.restart!r}",
+        )
+
+
+def flags_of(module: type[Any] | None, given: Any, kind: type[F]) -> F | Ignore | Stop[Any]:
+    """Return the flags from ``init`` of a supervisor's class; without a class, ``given`` itself.
+
+    If ``init`` returns ``Ignore``, so does this function. For any other value it returns ``Stop``
+    with OTP's ``{bad_return, ...}``.
+    """
+    flags = given if module is None else module().init(given)
+    if isinstance(flags, (kind, Ignore)):
+        return flags
+    return Stop(("bad_return", (module, "init", flags)))
+
+
+# ``sys.change_code`` for supervisors: new flags and specifications, the same running children.
+
+
+def change(before: type, arg: Any, module: type, state: Restarts) -> type:
+    """Apply the flags and specifications of ``module``; return the callback class from now on.
+
+    ``before`` is ``Supervisor`` itself if the supervisor was started with a list. Then nothing
+    changes, because there is no class whose ``init`` gave the flags. Nor does anything change if
+    ``init`` returns ``IGNORE``. Raises ``CodeChangeRefused``.
+    """
+    if not issubclass(module, Supervisor):
+        raise CodeChangeRefused(("bad_module", f"{shown(module)} is not a Supervisor class"))
+    if before is Supervisor:
+        return before
+    try:
+        flags = flags_of(module, arg, Flags)
+    except (BadFlags, BadChildSpec) as bad:
+        raise CodeChangeRefused(bad.reason) from None
+    if isinstance(flags, Stop):
+        raise CodeChangeRefused(flags.reason)
+    if isinstance(flags, Ignore):
+        return before
+    _apply(flags, state)
+    return module
+
+
+def _apply(flags: Flags, state: Restarts) -> None:
+    """Replace the flags and specifications; start and stop no child.
+
+    A child that is no longer among the specifications stays, after the others.
+    """
+    state.strategy = flags.strategy
+    state.max_restarts, state.max_seconds = flags.max_restarts, flags.max_seconds
+    state.auto_shutdown = flags.auto_shutdown
+    before = state.children
+    state.children = {}
+    for spec in flags.children:
+        child = before.pop(guarded(spec.id), None) or Child(spec.id)
+        child.restart, child.significant, child.spec = spec.restart, spec.significant, spec
+        state.children[child.key] = child
+    state.children.update(before)
+
+
+class Supervisor(SupervisorClass, kernel=True):
+    """A module-based supervisor: ``init(arg)`` returns ``supervisor.init(children, ...)``."""
+
+    def init(self, arg: Any, /) -> Flags | Ignore:
+        """Return ``supervisor.init(children, ...)`` or ``IGNORE``."""
+        raise NotImplementedError(f"{type(self).__name__} has no init")
+
+    if TYPE_CHECKING:  # a subclass may take other arguments, or require one
+
+        @classmethod
+        def start_link(cls, *args: Any, **kwargs: Any) -> Pid: ...
+
+    else:
+
+        @classmethod
+        def start_link(cls, arg: Any = None, /) -> Pid:
+            return start_link(cls, arg)
+
+    @classmethod
+    def child_spec(cls, arg: Any, /) -> ChildSpec:
+        return of_class(cls, arg, type="supervisor")
+
+
+class Driver(InternalServer[Restarts]):
+    """The process behind a supervisor."""
+
+    kind = "pooled"
+    supervises = True
+    log = LOG
+    title = "Supervisor"
+    callback: type = Supervisor
+    arg: Any = None
+
+    def callback_class(self) -> type:
+        return self.callback
+
+    def children(self, state: Restarts) -> list[Child]:
+        return list(state.children.values())
+
+    def init(self, arg: tuple[type[Supervisor] | None, Any]) -> Any:
+        become_supervisor()
+        module, given = arg
+        self.callback, self.arg = module or Supervisor, given
+        flags = flags_of(module, given, Flags)
+        if not isinstance(flags, Flags):
+            return flags
+        state = Restarts(
+            flags.strategy,
+            flags.max_restarts,
+            flags.max_seconds,
+            flags.auto_shutdown,
+        )
+        for spec in flags.children:
+            child = _new_child(spec)
+            child.is_one_of_many = len(flags.children) > MANY_CHILDREN
+            state.add(child)
+            ok, value = _start(child)
+            if not ok:
+                report(child, "start_error", value, "failed to start")
+                self.terminate(SHUTDOWN, state)
+                return Stop((SHUTDOWN, ("failed_to_start_child", spec.id, value)))
+            _began(child, value[0], state)
+        return Ok(state)
+
+    def changed_to(self, module: type, old_vsn: Any, state: Restarts, extra: Any) -> Any:
+        self.callback = change(self.callback, self.arg, module, state)
+        return self, state
+
+    def handle_info(self, message: Any, state: Restarts) -> Any:
+        match message:
+            case Exit(Pid() as pid, reason):
+                child = state.by_pid.get(pid)
+                if child is None:
+                    return None
+                note_end(child, reason)
+                if ended_badly(child, reason):
+                    report(child, "child_terminated", reason, "terminated")
+                return self._perform(state.exited(pid, reason, _now()), state, child, pid)
+            case (str("$retry"), child_id):
+                child = safe_get(state.children, child_id)
+                if child is None or not child.restarting:
+                    return None
+                return self._perform(state.retry(child, _now()), state, child, None)
+            case _:
+                return super().handle_info(message, state)
+
+    def _perform(self, steps: list[Step], state: Restarts, cause: Child, ended: Pid | None) -> Any:
+        for number, step in enumerate(steps):
+            match step:
+                case StopChild(child):
+                    _stop(child)
+                    state.stopped(child)
+                case StartChild(child):
+                    ok, value = _start(child)
+                    if ok:
+                        _began(child, value[0], state)
+                        continue
+                    report(child, "start_error", value, "failed to start")
+                    rest = [
+                        later.child
+                        for later in steps[number + 1 :]
+                        if isinstance(later, StartChild)
+                    ]
+                    note_failed_restart(child, value)
+                    state.failed(child, rest)
+                    process.send(process.self_pid(), ("$retry", child.key))
+                    return None
+                case Shutdown(why):
+                    if why == "reached_max_restart_intensity":
+                        note_surrender(cause, ended, state)
+                        report(cause, "shutdown", why, "caused shutdown")
+                    return Stop(SHUTDOWN)
+        return None
+
+    def terminate(self, reason: Any, state: Restarts) -> None:
+        for child in reversed(state.running()):
+            _stop(child)
+            child.pid = None
+
+    def handle_call(self, request: Any, from_: Any, state: Restarts) -> Any:
+        match as_request(request):
+            case ("which_children",):
+                rows = [child_info(child) for child in reversed(state.children.values())]
+                return Reply(rows)
+            case ("count_children",):
+                return Reply(_count(state))
+            case ("start_child", spec):
+                return Reply(self._start_child(spec, state))
+            case ("terminate_child" | "restart_child" | "delete_child" as what, child_id):
+                child = safe_get(state.children, child_id)
+                return Reply((False, "not_found") if child is None else _ADMIN[what](child, state))
+            case ("get_childspec", child_id):
+                child = safe_get(state.children, child_id)
+                return Reply((True, child.spec) if child else (False, "not_found"))
+            case ("get_callback_module",):
+                return Reply(self.callback)
+            case _:
+                return super().handle_call(request, from_, state)
+
+    def _start_child(self, spec: Any, state: Restarts) -> tuple[bool, Any]:
+        try:
+            spec = check(keyed(spec))  # any process may have sent it
+            if spec.significant:
+                check_significant(spec, state.auto_shutdown)
+        except BadChildSpec as bad:
+            return False, ("bad_spec", bad.reason, str(bad))
+        try:
+            known = state.children.get(Asking(spec.id, spec.id))
+        except BaseException:  # noqa: BLE001 - comparing ids may run user code
+            problem = f"id={shown(spec.id)} cannot be compared with those of other children"
+            return False, ("bad_spec", ("invalid_id", spec.id), problem)
+        if known is not None:
+            if known.pid is not None:
+                return False, ("already_started", known.pid)
+            return False, "already_present"
+        child = _new_child(spec)
+        ok, value = _start(child)
+        if not ok:
+            return False, ("start", value)
+        if child.restart == "temporary":
+            # A temporary child is never restarted, so its arguments are released, as in OTP.
+            child.spec = replace(spec, start=(spec.start[0], ()))
+        state.add(child)
+        _began(child, value[0], state)
+        return True, value
+
+
+class _GreenDriver(Driver, green=True):
+    """A driver on the thread of its green children: a start or stop needs no thread switch."""
+
+
+def _now() -> float:
+    return current().node.clock.now()
+
+
+def _new_child(spec: ChildSpec) -> Child:
+    return Child(spec.id, spec.restart, spec.significant, spec=spec)
+
+
+def _start(child: Child) -> tuple[bool, Any]:
+    ok, value = start_child_process(child)
+    return ok, ("EXIT", value.reason) if isinstance(value, StartCrash) else value
+
+
+def _began(child: Child, pid: Pid | None, state: Restarts) -> None:
+    state.started(child, pid)
+    progress(child)
+
+
+def _stop(child: Child) -> None:
+    """Stop a child as its specification says; return when it has ended. OTP's ``shutdown/1``."""
+    pid, timeout = child.pid, child.spec.shutdown_timeout
+    if pid is None:
+        return
+    ref = process.monitor(pid)
+    if timeout == 0.0:
+        process.exit(pid, KILL)
+    else:
+        process.shut_down(pid)
+    expected = KILLED if timeout == 0.0 else SHUTDOWN
+    try:
+        down = _down(ref, None if timeout == 0.0 else timeout)
+    except ReceiveTimeout:
+        process.exit(pid, KILL)
+        down = _down(ref, None)
+    # If the child ended by itself just before, the mailbox has its ``Exit`` with the real reason,
+    # or gets it when the child's name has been given back.
+    if is_word(down.reason, NOPROC):
+        with suppress(ReceiveTimeout):
+            down = process.receive(Exit, where=lambda exit_: exit_.pid == pid, timeout=EXIT_TIMEOUT)
+    process.unlink(pid)
+    try:
+        reason = process.receive_nowait(Exit, where=lambda exit_: exit_.pid == pid).reason
+    except ReceiveTimeout:
+        reason = down.reason
+    if not is_word(reason, expected) and ended_badly(child, reason):
+        report(child, "shutdown_error", reason, "shut down abnormally")
+
+
+def _down(ref: Ref, timeout: float | None) -> Any:
+    return process.receive(Down, where=lambda down: down.ref == ref, timeout=timeout)
+
+
+def _count(state: Restarts) -> ChildCount:
+    children = list(state.children.values())
+    supervisors = sum(child.spec.type == "supervisor" for child in children)
+    # As in OTP, a dead child whose exit has not been handled yet counts in specs, not in active.
+    active = sum(child.pid is not None and _is_alive(child.pid) for child in children)
+    return ChildCount(len(children), active, supervisors, len(children) - supervisors)
+
+
+def _is_alive(pid: Pid) -> bool:
+    return not current().node.is_here(pid) or process.alive(pid)
+
+
+def _terminate_child(child: Child, state: Restarts) -> tuple[bool, Any]:
+    _stop(child)
+    state.stopped(child)
+    return True, None
+
+
+def _restart_child(child: Child, state: Restarts) -> tuple[bool, Any]:
+    if child.pid is not None:
+        return False, "running"
+    if child.restarting:
+        return False, "restarting"
+    ok, value = _start(child)
+    if not ok:
+        return False, ("start", value)
+    _began(child, value[0], state)
+    return True, value
+
+
+def _delete_child(child: Child, state: Restarts) -> tuple[bool, Any]:
+    if child.pid is not None or child.restarting:
+        return False, "running" if child.pid is not None else "restarting"
+    del state.children[child.key]
+    return True, None
+
+
+_ADMIN = {
+    "terminate_child": _terminate_child,
+    "restart_child": _restart_child,
+    "delete_child": _delete_child,
+}
+
+
+# The public functions.
+
+
+def start_link(
+    children: list[Any] | tuple[Any, ...] | type[Supervisor],
+    arg: Any = None,
+    *,
+    name: str | type | Global | Via | None = None,
+    strategy: Strategy | None = None,
+    max_restarts: int = MAX_RESTARTS,
+    max_seconds: float = MAX_SECONDS,
+    auto_shutdown: AutoShutdown = AUTO_SHUTDOWN,
+    green: bool = False,
+) -> Pid:
+    """Start a supervisor with these children, or a ``Supervisor`` class with ``arg``.
+
+    The flags are those of ``init``. With a class none may be given, because its ``init`` returns
+    them. With ``green=True`` (or ``class S(Supervisor, green=True)``) the supervisor runs on the
+    user scheduler, which suits tens of thousands of green children. Otherwise it has a thread of
+    the pool, and green processes cannot delay it.
+
+    Raises ``BadFlags``, ``BadChildSpec``, ``AlreadyStarted`` or ``StartError``. If a child does
+    not start, the reason is ("shutdown", ("failed_to_start_child", id, why)). In a coroutine it
+    raises ``WouldBlockLoop``, like every function here that calls a supervisor.
+    """
+    current_for_blocking("supervisor.start_link")
+    check_flag("green", green)
+    flags: FlagOptions = {
+        "strategy": strategy,
+        "max_restarts": max_restarts,
+        "max_seconds": max_seconds,
+        "auto_shutdown": auto_shutdown,
+    }
+    if isinstance(children, type):
+        _check_class(children, flags)
+        green = green or children.kind == "green"
+        start: Any = (children, arg)
+    else:
+        start = (None, init(children, **flags))
+    return gen_server.start_link(_GreenDriver if green else Driver, start, name=name)
+
+
+def _check_class(module: type[Any], flags: FlagOptions) -> None:
+    """Raise ``BadFlags`` unless this is a ``Supervisor`` class, with no flags beside it."""
+    if not issubclass(module, Supervisor):
+        raise BadFlags(("not_a_supervisor", module), f"{shown(module)} is not a Supervisor class")
+    defaults = init.__kwdefaults__ or {}
+    given = [f"{key}={shown(value)}" for key, value in flags.items() if value != defaults[key]]
+    if given:
+        raise BadFlags(
+            ("flags_of_a_class", module),
+            f"{module.__qualname__}.init gives the flags; start_link takes none beside it, "
+            f"got {', '.join(given)}",
+        )
+
+
+_ask = partial(ask, "supervisor")
+
+
+def which_children(supervisor: Dest) -> list[ChildInfo]:
+    """Return a row for each child, the newest first."""
+    rows: list[ChildInfo] = _ask(supervisor, "which_children")
+    return rows
+
+
+def count_children(supervisor: Dest) -> ChildCount:
+    """Return the numbers of child specs, live children, supervisors and workers."""
+    count: ChildCount = _ask(supervisor, "count_children")
+    return count
+
+
+def start_child(supervisor: Dest, child: Any) -> Any:
+    """Add and start a child; return its pid, ``(pid, info)``, or None if it started no process.
+
+    Raises ``AlreadyStarted`` if a child with this id runs, ``ChildError("already_present")`` if
+    there is one that does not run, ``StartError`` or ``BadChildSpec``.
+    """
+    return start_result(accepted(_ask(supervisor, "start_child", keyed(child_spec(child)))))
+
+
+def _ask_of(supervisor: Dest, what: str, child_id: Any) -> Any:
+    if not is_hashable(child_id):
+        raise BadArgument(f"{what}: id {shown(child_id)}; expected a value that has a hash")
+    return accepted(_ask(supervisor, what, child_id))
+
+
+def terminate_child(supervisor: Dest, child_id: Any) -> None:
+    """Stop a child; its spec stays, unless it is temporary. Raises ``ChildError("not_found")``."""
+    _ask_of(supervisor, "terminate_child", child_id)
+
+
+def restart_child(supervisor: Dest, child_id: Any) -> Any:
+    """Start a stopped child; the result is that of ``start_child``.
+
+    Raises ``ChildError``: "running", "restarting" or "not_found"; or ``StartError``.
+    """
+    return start_result(_ask_of(supervisor, "restart_child", child_id))
+
+
+def delete_child(supervisor: Dest, child_id: Any) -> None:
+    """Delete a stopped child. Raises ``ChildError``: "running", "restarting" or "not_found"."""
+    _ask_of(supervisor, "delete_child", child_id)
+
+
+def get_childspec(supervisor: Dest, child_id: Any) -> ChildSpec:
+    """Return a child's specification. Raises ``ChildError("not_found")``."""
+    spec: ChildSpec = _ask_of(supervisor, "get_childspec", child_id)
+    return spec
+
+
+def get_callback_module(supervisor: Dest) -> type:
+    """Return the supervisor's class; ``Supervisor`` itself if it was started with a list."""
+    module: type = _ask(supervisor, "get_callback_module")
+    return module
+
+
+def stop(supervisor: Dest, reason: Any = "normal", timeout: float | None = None) -> None:
+    """Stop the children with "shutdown"; then the supervisor ends with ``reason``."""
+    current_for_blocking("supervisor.stop")
+    gen_server.stop(supervisor, reason, timeout)
+
+
+__all__ = [
+    "ChildCount",
+    "ChildInfo",
+    "ChildSpec",
+    "Flags",
+    "Supervisor",
+    "child_spec",
+    "count_children",
+    "delete_child",
+    "get_callback_module",
+    "get_childspec",
+    "init",
+    "restart_child",
+    "start_child",
+    "start_link",
+    "stop",
+    "terminate_child",
+    "which_children",
+]

@@ -1,0 +1,174 @@
+"""Inspection and control of running behaviours: OTP's ``sys``.
+
+Every function may raise ``CallExit``, and raises ``WouldBlockLoop`` in a coroutine. An invalid
+argument raises ``BadArgument``. If a process cannot do what it was asked for, it continues, and the
+caller gets ``CallExit``: ("unknown_debug", ...), ("unknown_system_msg", ...) or
+("not_sendable", why).
+"""
+
+from collections.abc import Callable
+from typing import Any, Literal
+
+from otpy.behaviours._sys_protocol import is_debug_function, is_log, is_path, is_statistics
+from otpy.gen_server import end, system
+from otpy.process import Dest
+from otpy.runtime.arguments import check_flag, check_function
+from otpy.terms.errors import BadArgument
+from otpy.terms.texts import shown
+from otpy.terms.values import is_tuple
+
+
+def _called(what: str, server: Dest, *args: Any) -> tuple[str, str, Any]:
+    """Return the call that errors show."""
+    return "sys", what, (server, *args)
+
+
+def _ask(server: Dest, what: str, timeout: float | None) -> Any:
+    return system(server, what, None, timeout, _called(what, server, timeout))
+
+
+def _ask_with(server: Dest, what: str, request: Any, timeout: float | None) -> Any:
+    return system(server, what, request, timeout, _called(what, server, request, timeout))
+
+
+def get_state(server: Dest, timeout: float | None = 5.0) -> Any:
+    """Return the state of a process, even if it is suspended."""
+    return _ask(server, "get_state", timeout)
+
+
+def replace_state(server: Dest, change: Callable[[Any], Any], timeout: float | None = 5.0) -> Any:
+    """Replace the state with ``change(state)``; return the new state.
+
+    If ``change`` raises, the state stays and ``CallExit(("callback_failed", why))`` is raised.
+    """
+    check_function("sys.replace_state", change)
+    return _ask_with(server, "replace_state", change, timeout)
+
+
+def suspend(server: Dest, timeout: float | None = 5.0) -> None:
+    """Let a process handle only system messages until ``resume``; others wait in order."""
+    _ask(server, "suspend", timeout)
+
+
+def resume(server: Dest, timeout: float | None = 5.0) -> None:
+    """Let a suspended process continue."""
+    _ask(server, "resume", timeout)
+
+
+def get_status(server: Dest, timeout: float | None = 5.0) -> dict[str, Any]:
+    """Return a dict with pid, module, status, parent, dictionary, state and log.
+
+    The status is "running" or "suspended". State and log are as the class's ``format_status`` shows
+    them.
+    """
+    status: dict[str, Any] = _ask(server, "get_status", timeout)
+    return status
+
+
+def statistics(server: Dest, flag: bool | Literal["get"], timeout: float | None = 5.0) -> Any:
+    """Switch counting on (True) or off (False); "get" returns the counts, or "no_statistics".
+
+    The counts are messages_in and messages_out (replies), without system messages.
+    """
+    if not is_statistics(flag):
+        raise BadArgument(f"statistics: {shown(flag)}; expected True, False or 'get'")
+    return _ask_with(server, "statistics", flag, timeout)
+
+
+def log(
+    server: Dest, keep: int | bool | Literal["get", "print"], timeout: float | None = 5.0
+) -> Any:
+    """Keep the last ``keep`` events (True: 10); 0 or False stops that.
+
+    "get" returns the events in order, "print" prints them. An event is ``("in", message)`` or
+    ``("out", reply, pid)``. As a message, a call is ``("$gen_call", pid, request)`` and a cast
+    ``("$gen_cast", request)``.
+    """
+    if not is_log(keep):
+        raise BadArgument(
+            f"log: {shown(keep)}; expected how many events to keep, True, False, 'get' or 'print'"
+        )
+    return _ask_with(server, "log", keep, timeout)
+
+
+def trace(server: Dest, flag: bool, timeout: float | None = 5.0) -> None:
+    """Print every event on the server's node, as ``log(server, "print")`` does; False ends it."""
+    check_flag("trace", flag)
+    _ask_with(server, "trace", flag, timeout)
+
+
+def log_to_file(server: Dest, path: str | Literal[False], timeout: float | None = 5.0) -> None:
+    """Empty a file on the server's node and write every event to it; False ends that.
+
+    Raises ``CallExit(("open_file", why))`` if it cannot be written.
+    """
+    if not is_path(path):
+        raise BadArgument(f"log_to_file: {shown(path)}; expected the name of a file, or False")
+    _ask_with(server, "log_to_file", path, timeout)
+
+
+def install(server: Dest, function: Any, timeout: float | None = 5.0) -> None:
+    """Call a function with every event: ``(fn, state)`` or ``(id, fn, state)``.
+
+    ``fn(state, event, server's name or pid)`` runs in the server and returns its next state, or
+    "done" to be removed. If it raises, the server logs the error and removes the function. Without
+    an id, the function itself is the id. If the id is installed already, nothing changes.
+    """
+    parts: tuple[Any, ...] = function if is_tuple(function) else ()
+    if len(parts) == 2:
+        parts = (parts[0], *parts)
+    if not is_debug_function(parts):
+        raise BadArgument(f"install: {shown(function)}; expected (fn, state) or (id, fn, state)")
+    system(server, "install", parts, timeout, _called("install", server, function, timeout))
+
+
+def remove(server: Dest, function: Any, timeout: float | None = 5.0) -> None:
+    """Remove a debug function, given itself or its id; it is no error if it is not installed."""
+    _ask_with(server, "remove", function, timeout)
+
+
+def no_debug(server: Dest, timeout: float | None = 5.0) -> None:
+    """End trace, log, log file, statistics and debug functions."""
+    _ask(server, "no_debug", timeout)
+
+
+def change_code(
+    server: Dest, module: type[Any], old_vsn: Any, extra: Any, timeout: float | None = 5.0
+) -> None:
+    """Let a class take over the state of a suspended server, through its ``code_change``.
+
+    A supervisor calls ``init`` of the new class instead. It takes over the flags and
+    specifications, keeps children that are not among them, and starts and stops none.
+
+    Raises ``CallExit`` with the reason of a refusal, or ("EXIT", why) if ``code_change`` raised;
+    class and state then stay. If the server is not suspended, the reason is
+    ("unknown_system_msg", ("change_code", ...)).
+    """
+    if not isinstance(module, type):
+        raise BadArgument(f"change_code: {shown(module)}; expected the class that takes over")
+    request = (module, old_vsn, extra)
+    called = _called("change_code", server, *request, timeout)
+    system(server, "change_code", request, timeout, called)
+
+
+def terminate(server: Dest, reason: Any, timeout: float | None = None) -> None:
+    """Stop a process with ``reason``."""
+    end(server, reason, timeout, _called("terminate", server, reason, timeout))
+
+
+__all__ = [
+    "change_code",
+    "get_state",
+    "get_status",
+    "install",
+    "log",
+    "log_to_file",
+    "no_debug",
+    "remove",
+    "replace_state",
+    "resume",
+    "statistics",
+    "suspend",
+    "terminate",
+    "trace",
+]

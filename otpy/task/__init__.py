@@ -1,0 +1,381 @@
+"""Task: a function that runs in a process of its own and returns a result.
+
+The names and guarantees are those of Elixir's ``Task``. ``async_`` runs ``fn(*args)`` on a thread,
+with ``green=True`` on the user scheduler, and as a task of the event loop if ``fn`` is async. The
+owner receives the result as the message ``(task.ref, result)``, which ``await_`` or ``yield_``
+takes. A GenServer may take it in ``handle_info``, where a ``Down`` follows.
+
+``yield_``, ``shutdown``, ``ignore`` and ``async_stream`` return ``Done(value)`` for Elixir's
+``{:ok, value}``, ``Exited(reason)`` for ``{:exit, reason}`` and None for nil. Functions that wait
+raise ``WouldBlockLoop`` in a coroutine; use ``await aio.task.await_(...)`` there.
+"""
+
+from collections.abc import Callable, Container, Coroutine, Iterable
+from contextlib import suppress
+from typing import Any, Final, Literal, TypeVar, overload
+
+from otpy import process
+from otpy.behaviours.child_spec import ChildSpec
+from otpy.behaviours.results import Done, Exited
+from otpy.process import active_monitor
+from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime.arguments import check_function, check_timeout
+from otpy.runtime.process_state import Process
+from otpy.task import _process as _task
+from otpy.task._process import Task, end, own
+from otpy.task._stream import OnTaskTimeout, Options, Stream
+from otpy.terms.errors import BadArgument, CallExit, CallTimeout, ProcessExit, ReceiveTimeout
+from otpy.terms.messages import Down
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.reasons import KILL, KILLED, NOCONNECTION, NOPROC, SHUTDOWN, is_word, same_reason
+from otpy.terms.texts import shown
+from otpy.terms.values import is_tuple, is_whole
+
+A = TypeVar("A")
+T = TypeVar("T")
+NOTHING: Final[Any] = object()  # no message has come in time
+OnTimeout = Literal["nothing", "ignore", "kill_task"]
+ON_TIMEOUT = ("nothing", "ignore", "kill_task")
+
+
+@overload
+def async_(fn: Callable[..., Coroutine[Any, Any, T]], *args: Any, green: bool = ...) -> Task[T]: ...
+@overload
+def async_(fn: Callable[..., T], *args: Any, green: bool = ...) -> Task[T]: ...
+def async_(fn: Callable[..., Any], *args: Any, green: bool = False) -> Task[Any]:
+    """Start ``fn(*args)``, linked to the caller, which owns the task and its result.
+
+    If the task fails, the caller ends with the same reason unless it traps exits.
+    Raises ``BadArgument`` if ``fn`` is not a function.
+    """
+    check_function("task.async_", fn)
+    me = current()
+    return _task.start_async(me, fn, args, green, _task.origin(me))
+
+
+def start(fn: Callable[..., Any], *args: Any, green: bool = False) -> Pid:
+    """Start ``fn(*args)`` without a link or a reply, for its side effects. ``Task.start``."""
+    return _task.start("start", fn, args, green)
+
+
+def start_link(fn: Callable[..., Any], *args: Any, green: bool = False) -> Pid:
+    """Start ``fn(*args)`` as ``start`` does, but linked to the caller. ``Task.start_link``."""
+    return _task.start("start_link", fn, args, green)
+
+
+def await_(task: Task[T], timeout: float | None = 5.0) -> T:
+    """Wait for the result of a task and return it; only once for each task.
+
+    ``timeout`` is in seconds, None for ever. Raises ``CallTimeout`` if it passes (the task goes on,
+    and its result is dropped), ``CallExit(reason)`` if the task ends without a result, and
+    ``BadArgument`` if the caller does not own the task. ``Task.await``.
+    """
+    own(task, current_for_blocking("task.await_"))
+    check_timeout(timeout)
+    request = ("task", "await_", (task, timeout))
+    got = _receive(_of(task.ref), timeout)
+    if got is NOTHING:
+        _forget(task.ref)
+        raise CallTimeout("timeout", request)
+    if isinstance(got, Down):
+        raise CallExit(_why(got), request)
+    process.demonitor(task.ref, flush=True)
+    result: T = got[1]
+    return result
+
+
+def await_many(tasks: Iterable[Task[T]], timeout: float | None = 5.0) -> list[T]:
+    """Return the results in the order of the tasks; ``timeout`` is for all of them together.
+
+    Raises as ``await_`` at the first task that fails; the results of the others are dropped.
+    ``Task.await_many``.
+    """
+    me = current_for_blocking("task.await_many")
+    given = _checked(tasks, me)
+    check_timeout(timeout)
+    request = ("task", "await_many", (given, timeout))
+    now = me.node.clock.now
+    deadline = None if timeout is None else now() + timeout
+    waiting = {task.ref: number for number, task in enumerate(given)}
+    results: dict[int, T] = {}
+    try:
+        while waiting:
+            left = None if deadline is None else max(0.0, deadline - now())
+            got = _receive(_of_any(waiting), left)
+            if got is NOTHING:
+                raise CallTimeout("timeout", request)
+            if isinstance(got, Down):
+                raise CallExit(_why(got), request)
+            results[waiting.pop(got[0])] = got[1]
+            process.demonitor(got[0], flush=True)
+    finally:
+        with suppress(ProcessExit):  # the process was ended, and its monitors with it
+            for ref in waiting:
+                _forget(ref)
+    return [results[number] for number in range(len(given))]
+
+
+def yield_(task: Task[T], timeout: float | None = 5.0) -> Done[T] | Exited | None:
+    """Return ``Done(result)``, ``Exited(reason)``, or None if it still runs after ``timeout``.
+
+    After None it may be called again. Raises ``CallExit(("nodedown", node))``, and ``BadArgument``
+    as ``await_``. ``Task.yield``.
+    """
+    own(task, current_for_blocking("task.yield_"))
+    check_timeout(timeout)
+    got = _receive(_of(task.ref), timeout)
+    if got is NOTHING:
+        return None
+    result: Done[T] | Exited = _result(got, ("task", "yield_", (task, timeout)))
+    return result
+
+
+def yield_many(
+    tasks: Iterable[Task[T]],
+    timeout: float | None = 5.0,
+    *,
+    limit: int | None = None,
+    on_timeout: OnTimeout = "nothing",
+) -> list[tuple[Task[T], Done[T] | Exited | None]]:
+    """Return ``(task, result of yield_)`` for each task, after at most ``timeout`` seconds.
+
+    With a ``limit`` it returns as soon as that many tasks have ended. Tasks without a result keep
+    running; with ``on_timeout`` "ignore" they are unlinked and ignored, with "kill_task" killed.
+    ``Task.yield_many``.
+    """
+    me = current_for_blocking("task.yield_many")
+    given = _checked(tasks, me)
+    check_timeout(timeout)
+    if limit is not None and not is_whole(limit, 1):
+        raise BadArgument(f"limit={shown(limit)}; expected a whole number of at least 1, or None")
+    if on_timeout not in ON_TIMEOUT:
+        raise BadArgument(
+            f"on_timeout={shown(on_timeout)}; expected one of {', '.join(ON_TIMEOUT)}"
+        )
+    now = me.node.clock.now
+    deadline = None if timeout is None else now() + timeout
+    waiting = {task.ref: number for number, task in enumerate(given)}
+    results: dict[int, Any] = {}
+    while waiting and (limit is None or len(results) < limit):
+        left = None if deadline is None else max(0.0, deadline - now())
+        got = _receive(_of_any(waiting), left)
+        if got is NOTHING:
+            break
+        number = waiting.pop(got.ref if isinstance(got, Down) else got[0])
+        results[number] = _result(got, ("task", "yield_many", (given, timeout)))
+    for number in sorted(waiting.values()):
+        if on_timeout == "kill_task":
+            results[number] = shutdown(given[number], "brutal_kill")
+        elif on_timeout == "ignore":
+            results[number] = ignore(given[number])
+    return [(task, results.get(number)) for number, task in enumerate(given)]
+
+
+def shutdown(
+    task: Task[T], timeout: float | Literal["brutal_kill"] | None = 5.0
+) -> Done[T] | Exited | None:
+    """Unlink a task and end it with "shutdown", or with "kill" after ``timeout`` seconds.
+
+    Returns ``Done(result)`` if the task had sent its result, ``Exited(reason)`` if it ended for
+    another reason ("noproc" if its ``Down`` was received before), else None. Raises ``BadArgument``
+    for a task of another owner or without a process. ``Task.shutdown``.
+    """
+    own(task, current_for_blocking("task.shutdown"))
+    brutal = timeout == "brutal_kill"
+    shutdown_timeout = None if timeout == "brutal_kill" else timeout
+    check_timeout(shutdown_timeout)
+    if task.pid is None:
+        raise BadArgument(f"task {shown(task)} does not have an associated task process")
+    watch = process.monitor(task.pid)
+    end(task.pid, KILL if brutal else SHUTDOWN)
+    down = _receive(_of(watch), shutdown_timeout)
+    if down is NOTHING:
+        process.exit(task.pid, KILL)
+        down = _receive(_of(watch), None)
+    expected = KILLED if brutal else SHUTDOWN
+    reason = down.reason
+    if is_word(reason, NOPROC) and _is_active(task.ref):
+        # It has just ended, and its reply or the ``Down`` of its own monitor is still on the way.
+        last = _receive(_of(task.ref), None)
+        if type(last) is not Down:
+            process.demonitor(task.ref, flush=True)
+            return Done(last[1])
+        reason = last.reason
+    elif is_word(reason, NOPROC):
+        # It had ended before. The task's own monitor has the reason, unless that was taken already.
+        reason = _reason_of_down(task.ref)
+    process.demonitor(task.ref, flush=True)
+    got = _in_mailbox(task.ref)
+    if got is not NOTHING:
+        return Done(got[1])
+    if same_reason(reason, expected):
+        return None
+    if is_word(reason, NOCONNECTION):
+        raise CallExit(("nodedown", task.pid.node), ("task", "shutdown", (task, timeout)))
+    return Exited(reason)
+
+
+def ignore(task: Task[T]) -> Done[T] | Exited | None:
+    """Unlink a task and drop its result; if the result or exit has already arrived, return that.
+
+    Does not wait; otherwise returns None. Raises ``BadArgument`` as ``shutdown`` does.
+    ``Task.ignore``.
+    """
+    own(task, current())
+    if task.pid is None:
+        raise BadArgument(f"task {shown(task)} does not have an associated task process")
+    got = _in_mailbox(task.ref)
+    if got is not NOTHING:
+        result: Done[T] | Exited = _result(got, ("task", "ignore", (task,)))
+        return result
+    process.unlink(task.pid)
+    process.demonitor(task.ref, flush=True)
+    return None
+
+
+def completed(result: T) -> Task[T]:
+    """Return a task that has this result already, and no process. ``Task.completed``."""
+    return _task.completed(current(), result)
+
+
+def async_stream(
+    enumerable: Iterable[A],
+    fn: Callable[..., T],
+    *args: Any,
+    max_concurrency: int | None = None,
+    ordered: bool = True,
+    timeout: float | None = 5.0,
+    on_timeout: OnTaskTimeout = "exit",
+    zip_input_on_exit: bool = False,
+    green: bool = False,
+) -> Stream[A, T]:
+    """Return an iterator over ``Done(fn(item, *args))`` or ``Exited(reason)`` for each item.
+
+    At most ``max_concurrency`` tasks run at once (by default as many as there are CPUs). An item is
+    taken from ``enumerable`` when a task for it can start. Results come in the order of the items,
+    with ``ordered=False`` as they are ready.
+
+    ``timeout`` is for each task, in seconds. If it passes, the iterator raises ``CallTimeout``
+    (``on_timeout="exit"``), or the task is killed and its result is ``Exited("timeout")``
+    (``"kill_task"``). A task that fails ends the caller, or its result is ``Exited(reason)`` if the
+    caller traps exits; with ``zip_input_on_exit`` this is ``Exited((item, reason))``.
+
+    When the caller stops early, with ``break``, ``close()``, or an exception under ``with``, the
+    tasks that still run are killed. The process that takes the first result must take them all.
+    Raises ``BadArgument`` for a bad option. ``Task.async_stream``.
+    """
+    return Stream(
+        enumerable,
+        Options(
+            called="task.async_stream",
+            fn=fn,
+            args=args,
+            max_concurrency=max_concurrency,
+            ordered=ordered,
+            timeout=timeout,
+            on_timeout=on_timeout,
+            zip_input_on_exit=zip_input_on_exit,
+            green=green,
+        ),
+    )
+
+
+def child_spec(arg: Callable[[], Any]) -> ChildSpec:
+    """Return the child specification that ``(Task, fn)`` stands for. ``Task.child_spec``."""
+    return Task.child_spec(arg)
+
+
+# Helpers for waiting.
+
+
+def _receive(where: Callable[[Any], bool], timeout: float | None) -> Any:
+    """Return the next message that satisfies ``where``, or ``NOTHING`` if none comes in time."""
+    try:
+        return process.receive(where=where, timeout=timeout)
+    except ReceiveTimeout:
+        return NOTHING
+
+
+def _of(ref: Ref) -> Callable[[Any], bool]:
+    """Return a test for the reply and the ``Down`` of the task with that reference."""
+    return _of_any((ref,))
+
+
+def _of_any(refs: Container[Ref]) -> Callable[[Any], bool]:
+    def check(item: Any) -> bool:
+        if is_tuple(item):
+            return len(item) == 2 and type(item[0]) is Ref and item[0] in refs
+        return type(item) is Down and item.ref in refs
+
+    return check
+
+
+def _why(down: Down) -> Any:
+    """Return the reason for ``CallExit``: OTP's ``{nodedown, Node}`` for a lost connection."""
+    return ("nodedown", down.pid.node) if is_word(down.reason, NOCONNECTION) else down.reason
+
+
+def _checked(tasks: Iterable[Task[Any]], me: Process) -> list[Task[Any]]:
+    if not isinstance(tasks, Iterable):
+        raise BadArgument(f"{shown(tasks)}: expected a list of tasks")
+    given = list(tasks)
+    for task in given:
+        own(task, me)
+    if len({task.ref for task in given}) < len(given):
+        raise BadArgument(f"{shown(given)}: the same task stands there twice")
+    return given
+
+
+def _forget(ref: Ref) -> None:
+    """Drop the reply and the ``Down`` of a task, now and later."""
+    process.demonitor(ref, flush=True)
+    _in_mailbox(ref)
+
+
+def _in_mailbox(ref: Ref) -> Any:
+    try:
+        return process.receive_nowait(where=_of(ref))
+    except ReceiveTimeout:
+        return NOTHING
+
+
+def _result(got: Any, request: tuple[Any, ...]) -> Any:
+    if not isinstance(got, Down):
+        process.demonitor(got[0], flush=True)
+        return Done(got[1])
+    if is_word(got.reason, NOCONNECTION):
+        raise CallExit(_why(got), request)
+    return Exited(got.reason)
+
+
+def _is_active(monitor: Ref) -> bool:
+    me = current()
+    with me.owned:
+        return active_monitor(me, monitor) is not None
+
+
+def _reason_of_down(ref: Ref) -> Any:
+    try:
+        down = process.receive_nowait(Down, where=lambda down: down.ref == ref)
+    except ReceiveTimeout:
+        return NOPROC
+    return down.reason
+
+
+__all__ = [
+    "Done",
+    "Exited",
+    "Task",
+    "async_",
+    "async_stream",
+    "await_",
+    "await_many",
+    "child_spec",
+    "completed",
+    "ignore",
+    "shutdown",
+    "start",
+    "start_link",
+    "yield_",
+    "yield_many",
+]

@@ -1,0 +1,318 @@
+"""The process of a task: its start, its body, and the report when it fails."""
+
+import inspect
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Generic, NoReturn, TypeVar
+
+from otpy import process
+from otpy.behaviours._callback_module import FunctionClass
+from otpy.behaviours.child_spec import ChildSpec, of_class
+from otpy.runtime._current import current
+from otpy.runtime.arguments import check_function
+from otpy.runtime.logger import logger
+from otpy.runtime.process_state import Alias, Monitor, Process, TaskAlias
+from otpy.runtime.reports import (
+    MAX_TEXT,
+    Reporting,
+    details,
+    ends_as_asked,
+    facts,
+    function_name,
+    reason_of,
+    shown_reason,
+    with_report,
+)
+from otpy.runtime.spawning import kind_of, launch
+from otpy.runtime.tasks import run_sync
+from otpy.terms.errors import BadArgument, ProcessExit, ReceiveTimeout
+from otpy.terms.messages import Down
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.reasons import KILL, SHUTDOWN, Crash, is_shutdown
+from otpy.terms.signals import ExitSignal
+from otpy.terms.texts import shown
+
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+LOG = logger("otpy.task")
+OWNER_TIMEOUT = 5.0  # seconds a supervised task waits for its owner, as in OTP
+
+
+@dataclass(frozen=True, slots=True)
+class Order:
+    """The message that a supervised task waits for: its owner, and the reference to reply to."""
+
+    owner: Pid
+    ref: Ref
+
+
+@dataclass(frozen=True)
+class Task(FunctionClass, Generic[T_co]):
+    """A task that was started by ``async_``: its owner, process and reference.
+
+    The reply comes to ``owner`` as the message ``(ref, result)``; ``function`` is the name of the
+    function that runs. ``pid`` is None for a ``completed`` task.
+
+    As a base class it is Elixir's ``use Task``: a child that runs ``run`` once. Class options as
+    for GenServer: ``restart`` ("temporary" unless given), ``shutdown``, ``id``, ``green``.
+    ``(Task, fn)`` is a child that runs ``fn()``.
+    """
+
+    owner: Pid
+    pid: Pid | None
+    ref: Ref
+    function: str
+
+    @classmethod
+    def run(cls, arg: Any, /) -> Any:
+        """Do the work of the task. Must be overridden; may be ``async``."""
+        raise NotImplementedError(f"{cls.__name__} has no run")
+
+    @classmethod
+    def start_link(cls, arg: Any, /) -> Pid:
+        """Start the task linked to the caller; override to start it in another way."""
+        if cls is Task:
+            return start("start_link", arg, (), False)
+        return start("start_link", cls.run, (arg,), cls.green)
+
+    @classmethod
+    def child_spec(cls, arg: Any, /) -> ChildSpec:
+        """Return the child specification for a supervisor; restart is "temporary" unless given."""
+        if cls is Task:
+            check_function("Task.child_spec", arg)
+        return of_class(cls, arg, restart="temporary")
+
+
+def own(task: Task[Any], me: Process) -> None:
+    """Raise ``BadArgument`` unless ``task`` is a task and ``me`` its owner."""
+    if not isinstance(task, Task):
+        raise BadArgument(f"{shown(task)} is not a Task; expected what async_ returned")
+    if task.owner != me.pid:
+        raise BadArgument(
+            f"task {shown(task)} must be queried from the owner but was queried from {me.pid!r}"
+        )
+
+
+# The code that runs in the process.
+
+
+class Body:
+    """The body of a task: runs a user's function and sends its result to ``ref``, if there is one.
+
+    A task that a supervisor started for an ``owner`` first waits until the owner sends ``ref``.
+    By then the owner monitors the task, so it misses neither the result nor a failure.
+    """
+
+    __slots__ = ("__wrapped__", "args", "is_async", "owner", "ref", "starter")
+
+    def __init__(
+        self,
+        fn: Callable[..., Any],
+        args: tuple[Any, ...],
+        starter: Any,
+        *,
+        ref: Ref | None = None,
+        owner: Pid | None = None,
+    ) -> None:
+        self.__wrapped__ = fn
+        self.is_async = inspect.iscoroutinefunction(fn)
+        self.args = args
+        self.starter = starter
+        self.ref = ref
+        self.owner = owner
+
+    def kind(self, green: bool) -> str:
+        """Return the kind of process that runs the function."""
+        return kind_of(self.__wrapped__, green)
+
+    def __call__(self) -> Any:
+        """Run a sync function; for an async one return the coroutine to await."""
+        if self.is_async:
+            return self._run_async()
+        if self.owner is not None:
+            self._wait_for_order(self.owner)
+        try:
+            result = self.__wrapped__(*self.args)
+        except BaseException as error:  # noqa: BLE001 - ends this process, with a report
+            self._fail(error)
+        self._reply(result)
+        return None
+
+    async def _run_async(self) -> None:
+        if self.owner is not None:
+            await run_sync(self._wait_for_order, self.owner)
+        try:
+            result = await self.__wrapped__(*self.args)
+        except BaseException as error:  # noqa: BLE001 - ends this process, with a report
+            self._fail(error)
+        self._reply(result)
+
+    def _wait_for_order(self, owner: Pid) -> None:
+        """Wait until the owner has sent the reference to reply to."""
+        watch = process.monitor(owner)
+
+        def is_for_me(item: Any) -> bool:
+            if type(item) is Down:
+                return item.ref == watch
+            return type(item) is Order and item.owner == owner
+
+        try:
+            item: Order | Down = process.receive(where=is_for_me, timeout=OWNER_TIMEOUT)
+        except ReceiveTimeout:
+            raise ProcessExit("timeout") from None
+        process.demonitor(watch, flush=True)
+        if isinstance(item, Down):
+            raise ProcessExit((SHUTDOWN, item.reason))
+        self.ref = item.ref
+
+    def _reply(self, result: Any) -> None:
+        if self.ref is not None:
+            process.send(self.ref, (self.ref, result))
+
+    def _fail(self, error: BaseException) -> NoReturn:
+        me = current()  # raises if the process was ended from outside, which is no failure
+        reason = me.leaving if ends_as_asked(me, error) else reason_of(error)
+        if not is_shutdown(reason):
+            _report(me, self, reason, error)
+        raise ProcessExit(reason) from None
+
+
+def _report(me: Process, body: Body, reason: Any, error: BaseException) -> None:
+    with Reporting(me.pid):
+        function = function_name(body.__wrapped__)
+        lines = [
+            f"Task {me.name or me.pid!r} started from {body.starter!r} terminating",
+            f"** {shown_reason(reason)}",
+            f"Function: {function}",
+            f"    Args: {shown(list(body.args), MAX_TEXT)}",
+        ]
+        report = {
+            "label": "task_terminate",
+            **facts(me),
+            "starter": body.starter,
+            "function": function,
+            "args": body.args,
+            "reason": reason,
+            "callers": me.callers,
+            "crash_reason": error if isinstance(reason, Crash) else reason,
+        }
+        if LOG.isEnabledFor(logging.DEBUG):
+            lines += details(report)
+        info = (type(error), error, error.__traceback__) if isinstance(reason, Crash) else None
+        LOG.error("\n".join(lines), exc_info=info, extra=with_report(report))
+
+
+# Starting.
+
+
+def callers_of(me: Process) -> tuple[Pid, ...]:
+    """Return the ``$callers`` of a task that ``me`` starts."""
+    return (me.pid, *me.callers)
+
+
+def start(how: str, fn: Callable[..., Any], args: tuple[Any, ...], green: bool) -> Pid:
+    """Start a task that sends no reply; ``how`` is "start" or "start_link"."""
+    check_function(f"task.{how}", fn)
+    me = current()
+    body = Body(fn, args, me.name or me.pid)
+    return _launch(body, callers_of(me), how == "start_link", green)
+
+
+def start_child(
+    starter: Any,
+    owner: Pid | None,
+    callers: tuple[Pid, ...],
+    fn: Callable[..., Any],
+    args: tuple[Any, ...],
+    green: bool,
+) -> Pid:
+    """Start a task as a supervisor's child; without an ``owner`` it sends no reply."""
+    return _launch(Body(fn, args, starter, owner=owner), callers, True, green)
+
+
+def _launch(body: Body, callers: tuple[Pid, ...], link: bool, green: bool) -> Pid:
+    def attach(proc: Process) -> None:
+        proc.callers = callers
+
+    return launch(current(), body.kind(green), body, link=link, attach=attach)[0].pid
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """The starter that a task's report names, and the task's ``$callers``."""
+
+    starter: Any
+    callers: tuple[Pid, ...]
+
+
+def origin(me: Process) -> Origin:
+    """Return the origin of a task that ``me`` starts for itself."""
+    return Origin(me.name or me.pid, callers_of(me))
+
+
+def start_async(
+    me: Process, fn: Callable[..., T], args: tuple[Any, ...], green: bool, origin: Origin
+) -> Task[T]:
+    """Start a task that ``me`` owns, links to and monitors, and that replies to ``me``."""
+    ref = me.node.new_ref(me.pid.number)
+
+    def attach(proc: Process) -> None:
+        proc.callers = origin.callers
+        proc.monitored_by = {ref: (me.pid, False)}
+        _watch(me, proc.pid, ref)
+
+    body = Body(fn, args, origin.starter, ref=ref)
+    proc, _ = launch(me, body.kind(green), body, link=True, attach=attach)
+    return Task(me.pid, proc.pid, ref, function_name(fn))
+
+
+def _watch(me: Process, pid: Pid, ref: Ref) -> None:
+    with me.owned:
+        if me.monitors is None:
+            me.monitors = {}
+        me.monitors[ref] = Monitor(pid, None)
+        if me.aliases is None:
+            me.aliases = {}
+        me.aliases[ref] = Alias("demonitor")
+
+
+def adopt(me: Process, pid: Pid, fn: Callable[..., T], link: bool) -> Task[T]:
+    """Make ``me`` the owner of the supervised task ``pid``, which waits for this.
+
+    If that fails, the task is killed.
+    """
+    try:
+        if link:
+            process.link(pid)
+        ref = process.monitor(pid, alias="demonitor")
+        with me.owned:
+            if me.aliases is not None and ref in me.aliases:
+                me.aliases[ref] = TaskAlias("demonitor")
+        process.send(pid, Order(me.pid, ref))
+    except BaseException:
+        me.node.delivery.signal(ExitSignal(me.pid, pid, KILL, False))
+        raise
+    return Task(me.pid, pid, ref, function_name(fn))
+
+
+def completed(me: Process, result: T) -> Task[T]:
+    """Return a task of ``me`` whose result is already in the mailbox."""
+    ref = me.node.new_ref(me.pid.number)
+    me.node.delivery.put(me, me, (ref, result))
+    return Task(me.pid, None, ref, "otpy.task.completed")
+
+
+# Ending.
+
+
+def end(pid: Pid, reason: Any) -> None:
+    """Unlink a task, so that its end does not end the caller, and send it an exit signal."""
+    me = current()
+    try:
+        process.unlink(pid)
+        process.exit(pid, reason)
+    except ProcessExit:
+        # The caller has just ended. The task is unlinked, so nothing else would end it.
+        me.node.delivery.signal(ExitSignal(me.pid, pid, reason, False))
+        raise

@@ -1,0 +1,324 @@
+"""Task.Supervisor: a dynamic supervisor whose children are tasks, which end with it.
+
+Names and guarantees are those of Elixir's ``Task.Supervisor``. The tasks of ``async_`` and
+``async_nolink`` belong to the caller, which uses them with the functions of ``task``. Functions
+that wait raise ``WouldBlockLoop`` in a coroutine; use ``await aio.task_supervisor.async_(...)``
+there.
+"""
+
+from collections.abc import Callable, Coroutine, Iterable, Mapping
+from typing import Any, Literal, TypeVar, Unpack, overload
+
+from otpy import dynamic_supervisor, task
+from otpy.behaviours._children import ChildInfo
+from otpy.behaviours.child_spec import ChildSpec, keywords, of_class
+from otpy.dynamic_supervisor import DynamicSupervisor, Flags
+from otpy.process import Dest
+from otpy.runtime._current import current_for_blocking
+from otpy.runtime.arguments import check_flag, check_function, options_of
+from otpy.runtime.process_state import Process
+from otpy.task import _process as _task
+from otpy.task._process import Origin, Task, adopt, origin
+from otpy.task._stream import Options, Stream, StreamOptions
+from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
+from otpy.terms.errors import BadArgument, ChildError
+from otpy.terms.names import Global, Via
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import is_word
+from otpy.terms.texts import shown
+from otpy.terms.values import is_list
+
+A = TypeVar("A")
+T = TypeVar("T")
+Name = str | type | Global | Via | None
+Shutdown = float | Literal["brutal_kill", "infinity"]
+Restart = Literal["permanent", "transient", "temporary"]
+SHUTDOWN_TIMEOUT = 5.0  # seconds that a task has to end with its supervisor, unless given
+FULL = (
+    "reached the maximum number of tasks for this task supervisor; its max_children, given to "
+    "task_supervisor.start_link, says how many run at the same time"
+)
+FULL_STREAM = (
+    f"{FULL}. With async_stream max_concurrency must not be more than that, and other tasks under "
+    "the same supervisor count too"
+)
+
+
+class TaskSupervisor(DynamicSupervisor):
+    """A task supervisor as a child: ``(TaskSupervisor, {"name": "jobs", "max_children": 10})``."""
+
+    def init(self, arg: Flags, /) -> Flags:
+        return arg
+
+    @classmethod
+    def start_link(cls, arg: Any = None, /) -> Pid:
+        """Start a task supervisor; ``arg`` has the keywords of ``task_supervisor.start_link``."""
+        return start_link(**_options(arg))
+
+    @classmethod
+    def child_spec(cls, arg: Any, /) -> ChildSpec:
+        """Return the child specification; the id is the name if there is one, else the class."""
+        name = _options(arg).get("name")
+        return of_class(cls, arg, id=cls if name is None else name, type="supervisor")
+
+
+def _options(arg: Any) -> dict[str, Any]:
+    if arg is None:
+        return {}
+    return keywords("TaskSupervisor", "task_supervisor.start_link, or None", arg)
+
+
+def start_link(
+    *,
+    name: Name = None,
+    max_children: int | None = None,
+    max_restarts: int = MAX_RESTARTS,
+    max_seconds: float = MAX_SECONDS,
+    green: bool = False,
+) -> Pid:
+    """Start a supervisor of tasks, linked to the caller. ``Task.Supervisor.start_link``.
+
+    ``max_children`` is None for no limit. With ``green=True`` the supervisor runs on the user
+    scheduler, beside its green tasks. Raises ``BadFlags``, ``AlreadyStarted``.
+    """
+    current_for_blocking("task_supervisor.start_link")
+    flags = dynamic_supervisor.init(
+        max_children=max_children, max_restarts=max_restarts, max_seconds=max_seconds
+    )
+    return dynamic_supervisor.start_link(TaskSupervisor, flags, name=name, green=green)
+
+
+# Tasks as children.
+
+
+def spec(
+    called: str,
+    origin: Origin,
+    owner: Pid | None,
+    fn: Callable[..., Any],
+    args: tuple[Any, ...],
+    *,
+    restart: Restart = "temporary",
+    shutdown: Shutdown = SHUTDOWN_TIMEOUT,
+    green: bool = False,
+) -> ChildSpec:
+    """Return the child specification of a task.
+
+    The task belongs to ``owner``, which must ``adopt`` it. With None it replies to no process.
+    """
+    check_function(called, fn)
+    check_flag("green", green)
+    start = (_task.start_child, (origin.starter, owner, origin.callers, fn, args, green))
+    return dynamic_supervisor.check_child(
+        ChildSpec(Task, start, restart=restart, shutdown=shutdown)
+    )
+
+
+def _start(supervisor: Dest, child: ChildSpec, remedy: str = FULL) -> Pid:
+    """Start a task; if the supervisor has no room for it, the error names the remedy."""
+    try:
+        pid: Pid = dynamic_supervisor.start_child(supervisor, child)
+    except ChildError as refused:
+        if is_word(refused.reason, "max_children"):
+            raise ChildError(refused.reason, remedy) from None
+        raise
+    return pid
+
+
+def _async(
+    what: str,
+    supervisor: Dest,
+    fn: Callable[..., T],
+    args: tuple[Any, ...],
+    link: bool,
+    shutdown: Shutdown,
+    green: bool,
+) -> Task[T]:
+    called = f"task_supervisor.{what}"
+    me = current_for_blocking(called)
+    child = spec(called, origin(me), me.pid, fn, args, shutdown=shutdown, green=green)
+    return adopt(me, _start(supervisor, child), fn, link)
+
+
+@overload
+def async_(
+    supervisor: Dest,
+    fn: Callable[..., Coroutine[Any, Any, T]],
+    *args: Any,
+    shutdown: Shutdown = ...,
+    green: bool = ...,
+) -> Task[T]: ...
+@overload
+def async_(
+    supervisor: Dest,
+    fn: Callable[..., T],
+    *args: Any,
+    shutdown: Shutdown = ...,
+    green: bool = ...,
+) -> Task[T]: ...
+def async_(
+    supervisor: Dest,
+    fn: Callable[..., Any],
+    *args: Any,
+    shutdown: Shutdown = SHUTDOWN_TIMEOUT,
+    green: bool = False,
+) -> Task[Any]:
+    """Start a task as ``task.async_`` does, but as a temporary child of ``supervisor``.
+
+    The task is linked to the supervisor and to the caller. ``shutdown``: the seconds that the task
+    has to end when the supervisor stops, "brutal_kill" or "infinity". Raises
+    ``ChildError("max_children")``, ``CallExit``, ``BadArgument``. ``Task.Supervisor.async``.
+    """
+    return _async("async_", supervisor, fn, args, True, shutdown, green)
+
+
+@overload
+def async_nolink(
+    supervisor: Dest,
+    fn: Callable[..., Coroutine[Any, Any, T]],
+    *args: Any,
+    shutdown: Shutdown = ...,
+    green: bool = ...,
+) -> Task[T]: ...
+@overload
+def async_nolink(
+    supervisor: Dest,
+    fn: Callable[..., T],
+    *args: Any,
+    shutdown: Shutdown = ...,
+    green: bool = ...,
+) -> Task[T]: ...
+def async_nolink(
+    supervisor: Dest,
+    fn: Callable[..., Any],
+    *args: Any,
+    shutdown: Shutdown = SHUTDOWN_TIMEOUT,
+    green: bool = False,
+) -> Task[Any]:
+    """Start a task as ``async_`` does, but without a link to the caller.
+
+    If the task fails, the caller only receives a ``Down``. ``Task.Supervisor.async_nolink``.
+    """
+    return _async("async_nolink", supervisor, fn, args, False, shutdown, green)
+
+
+def start_child(
+    supervisor: Dest,
+    fn: Callable[..., Any],
+    *args: Any,
+    restart: Restart = "temporary",
+    shutdown: Shutdown = SHUTDOWN_TIMEOUT,
+    green: bool = False,
+) -> Pid:
+    """Start ``fn(*args)`` as a child that sends no reply; return its pid.
+
+    Raises ``ChildError("max_children")``, ``CallExit``, ``BadChildSpec``, ``BadArgument``.
+    ``Task.Supervisor.start_child``.
+    """
+    called = "task_supervisor.start_child"
+    me = current_for_blocking(called)
+    child = spec(
+        called, origin(me), None, fn, args, restart=restart, shutdown=shutdown, green=green
+    )
+    return _start(supervisor, child)
+
+
+def _stream(
+    what: str,
+    supervisor: Dest,
+    enumerable: Iterable[A],
+    fn: Callable[..., T],
+    args: tuple[Any, ...],
+    link: bool,
+    shutdown: Shutdown,
+    given: StreamOptions,
+) -> Stream[A, T]:
+    called = f"task_supervisor.{what}"
+
+    def start(
+        me: Process, fn: Callable[..., Any], args: tuple[Any, ...], green: bool, origin: Origin
+    ) -> Task[Any]:
+        child = spec(called, origin, me.pid, fn, args, shutdown=shutdown, green=green)
+        return adopt(me, _start(supervisor, child, FULL_STREAM), fn, link)
+
+    return Stream(enumerable, Options(called=called, fn=fn, args=args, start=start, **given))
+
+
+@options_of(task.async_stream)
+def async_stream(
+    supervisor: Dest,
+    enumerable: Iterable[A],
+    fn: Callable[..., T],
+    *args: Any,
+    shutdown: Shutdown = SHUTDOWN_TIMEOUT,
+    **options: Unpack[StreamOptions],
+) -> Stream[A, T]:
+    """Return the iterator of ``task.async_stream``, with the tasks as children of ``supervisor``.
+
+    The options are those of ``task.async_stream``, and ``shutdown`` as for ``async_``. The iterator
+    raises ``ChildError("max_children")`` if the supervisor refuses a further task.
+    ``Task.Supervisor.async_stream``.
+    """
+    return _stream("async_stream", supervisor, enumerable, fn, args, True, shutdown, options)
+
+
+@options_of(task.async_stream)
+def async_stream_nolink(
+    supervisor: Dest,
+    enumerable: Iterable[A],
+    fn: Callable[..., T],
+    *args: Any,
+    shutdown: Shutdown = SHUTDOWN_TIMEOUT,
+    **options: Unpack[StreamOptions],
+) -> Stream[A, T]:
+    """Return the iterator of ``async_stream``, without links between the tasks and the caller.
+
+    A task that fails yields ``Exited(reason)`` and does not end the caller. If the caller ends, its
+    tasks continue. ``Task.Supervisor.async_stream_nolink``.
+    """
+    what = "async_stream_nolink"
+    return _stream(what, supervisor, enumerable, fn, args, False, shutdown, options)
+
+
+def children(supervisor: Dest) -> list[Pid]:
+    """Return the pids of the supervisor's tasks. ``Task.Supervisor.children``."""
+    current_for_blocking("task_supervisor.children")
+    rows: object = dynamic_supervisor.which_children(supervisor)
+    if not is_list(rows) or not all(isinstance(row, ChildInfo) for row in rows):
+        raise BadArgument(
+            f"{shown(supervisor)} is not a task supervisor: it answered {shown(rows):.80}"
+        )
+    return [row.pid for row in rows if isinstance(row.pid, Pid)]
+
+
+def terminate_child(supervisor: Dest, pid: Pid) -> None:
+    """Stop a task. Raises ``ChildError("not_found")``. ``Task.Supervisor.terminate_child``."""
+    current_for_blocking("task_supervisor.terminate_child")
+    dynamic_supervisor.terminate_child(supervisor, pid)
+
+
+def stop(supervisor: Dest, reason: Any = "normal", timeout: float | None = None) -> None:
+    """Stop a task supervisor, and all its tasks at once."""
+    current_for_blocking("task_supervisor.stop")
+    dynamic_supervisor.stop(supervisor, reason, timeout)
+
+
+def child_spec(arg: Mapping[str, Any] | None = None, /, **options: Any) -> ChildSpec:
+    """Return the specification of a task supervisor as a child; options as for ``start_link``."""
+    return TaskSupervisor.child_spec({**_options(arg), **options})
+
+
+__all__ = [
+    "Task",
+    "TaskSupervisor",
+    "async_",
+    "async_nolink",
+    "async_stream",
+    "async_stream_nolink",
+    "child_spec",
+    "children",
+    "start_child",
+    "start_link",
+    "stop",
+    "terminate_child",
+]

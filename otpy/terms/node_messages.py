@@ -1,0 +1,50 @@
+"""Typed messages that travel between nodes as tuples.
+
+A message travels as the tuple of its tag and its fields. The nodes of a cluster may run different
+releases, so neither the tag nor the fields of a message may change.
+"""
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec.structs import astuple
+
+from otpy.terms.typed_decoding import converter
+from otpy.terms.values import is_tuple
+
+
+class NodeMessage(
+    msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True
+):
+    """The base class of the messages; each class has a tag of its own."""
+
+    def to_tuple(self) -> tuple[Any, ...]:
+        """Return the tuple by which the message travels."""
+        return (self.__struct_config__.tag, *astuple(self))
+
+
+M = TypeVar("M", bound=NodeMessage)
+
+
+def by_tag(kinds: tuple[type[M], ...]) -> dict[Any, Callable[[Any], M]]:
+    """Return the table of these classes for ``from_tuple``. Call this at a module's top level."""
+    return {kind.__struct_config__.tag: converter(kind) for kind in kinds}
+
+
+def from_tuple(message: Any, kinds: dict[Any, Callable[[Any], M]]) -> M | None:
+    """Return the message that travelled as this tuple, or None if it fits none of the classes.
+
+    Values in fields of the type ``Any`` are neither checked nor copied.
+    """
+    if not is_tuple(message) or not message or type(message[0]) is not str:
+        return None
+    convert = kinds.get(message[0])
+    if convert is None:
+        return None
+    try:
+        typed = convert(message)
+    except msgspec.ValidationError:
+        return None
+    # ``convert`` also accepts a list in place of a tuple, and a tuple in place of a pid.
+    return typed if astuple(typed) == message[1:] else None

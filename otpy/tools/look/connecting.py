@@ -1,0 +1,124 @@
+"""Reaching the cluster of this machine and user, or the one to which a given node belongs."""
+
+import logging
+import re
+import time
+from collections.abc import Generator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+from otpy.discovery import Static
+from otpy.distribution.cookie import cookie_of
+from otpy.distribution.directory import NoDirectory
+from otpy.distribution.mesh import Mesh
+from otpy.inspection.cluster import Cluster, inspecting
+from otpy.terms.errors import BadArgument, NodeError
+from otpy.terms.names import is_node_name
+from otpy.terms.secrets import trimmed
+from otpy.tools.look.errors import REFUSED, WRONG_COOKIE, Mistake, Unreached
+from otpy.tools.run.options import NODE_VARIABLE, users_cookie
+
+POLL_INTERVAL = 0.02  # seconds between two checks whether a node is connected
+OTHERS = re.compile(r"look-\d+-[0-9a-f]{6}@")  # the hidden nodes of other commands
+
+
+class RefusalHandler(logging.Handler):
+    """Takes what the hidden node logs, which would stand between the lines of the command."""
+
+    def __init__(self) -> None:
+        super().__init__(logging.WARNING)
+        self.refused: set[str] = set()  # nodes that have another cookie
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Notice that a node has another cookie."""
+        if REFUSED in record.getMessage() and isinstance(record.args, tuple):
+            _own, name, *_rest = record.args
+            self.refused.add(str(name))
+
+
+@contextmanager
+def reaching(
+    node: str | None, timeout: float, environment: Mapping[str, str]
+) -> Generator[Cluster, None, None]:
+    """Run a hidden node of the cluster for the block. Raises ``Unreached`` if it reaches no other.
+
+    ``node`` is one of its nodes, as in ``app@10.0.0.2:9100``, or several with commas between them.
+    """
+    refusals = RefusalHandler()
+    log = logging.getLogger("otpy")
+    propagates, log.propagate = log.propagate, False
+    log.addHandler(refusals)
+    try:
+        given = places_of(node or environment.get(NODE_VARIABLE))
+        cookie = cookie_of(environment) or users_cookie()
+        with inspecting(**given, cookie=cookie, timeout=timeout) as cluster:
+            found = members(cluster)
+            tried = given.get("names", found)
+            if not _connects(cluster, tried, refusals, time.monotonic() + timeout):
+                raise Unreached(_why(refusals.refused, found))
+            cluster.known.update(dict.fromkeys(found))  # one that hangs is a row that says so
+            cluster.refusing = refusals.refused
+            yield cluster
+    except NoDirectory as error:
+        raise Unreached(
+            f"no local node can be found: {error.why}; give --node app@HOST:PORT"
+        ) from None
+    except (BadArgument, NodeError) as error:
+        raise Mistake(str(error)) from None
+    finally:
+        log.removeHandler(refusals)
+        log.propagate = propagates
+
+
+def members(cluster: Cluster) -> list[str]:
+    """Return the nodes that are known, by name or by discovery, whether they answer or not."""
+    router = cluster.node.router
+    assert isinstance(router, Mesh)
+    found = [*cluster.known, *(entry.name for entry in router.discovery.first(0.0))]
+    own = cluster.node.name
+    return [name for name in dict.fromkeys(found) if name != own and not OTHERS.match(name)]
+
+
+def _connects(
+    cluster: Cluster, tried: list[str], refusals: RefusalHandler, deadline: float
+) -> bool:
+    """Return whether one of these members is connected; it has time until the deadline.
+
+    One that refuses the cookie says nothing about the others.
+    """
+    while True:
+        router = cluster.node.router
+        if router is not None and any(not OTHERS.match(name) for name in router.nodes("all")):
+            return True
+        if refusals.refused.issuperset(tried) or time.monotonic() > deadline:
+            return False
+        time.sleep(POLL_INTERVAL)
+
+
+def places_of(text: str | None) -> dict[str, Any]:
+    """Return the arguments for ``inspecting`` that name the nodes of ``--node``.
+
+    Raises ``BadArgument``.
+    """
+    given = [trimmed(one) for one in (text or "").split(",") if trimmed(one)]
+    if not given:
+        return {}
+    with_port = [one for one in given if one.rpartition(":")[2].isdecimal()]
+    names = [one for one in given if one not in with_port]
+    for one in names:
+        if not is_node_name(one):
+            raise BadArgument(f"{one!r} is no node; expected a name such as app@10.0.0.2:9100")
+    found = Static(with_port).found()
+    return {
+        "names": [*(entry.name for entry in found), *names],
+        "discovery": [Static(found)] if found else None,
+    }
+
+
+def _why(refused: set[str], found: list[str]) -> str:
+    """Return why no node was reached."""
+    if refused:
+        return f"{', '.join(sorted(refused))}: {WRONG_COOKIE}"
+    if found:
+        return f"no answer from {', '.join(found)}"
+    return "no node of this user runs on this machine; for others give --node app@HOST:PORT"

@@ -1,0 +1,128 @@
+"""The causes of a tree's end, and what was killed: for the last line of ``otpy run``."""
+
+import logging
+from typing import Any
+
+from otpy.behaviours._machines.supervision import Dynamic, Restarts
+from otpy.runtime.node import Node
+from otpy.runtime.process_state import Process
+from otpy.runtime.reports import function_name, initial_call, name_of, shown_reason
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import KILLED, SHUTDOWN, Crash, is_shutdown, is_word, start_failure
+from otpy.terms.signals import From
+from otpy.terms.texts import shown, text_of, type_name
+
+MAX_TEXT = 500  # characters of a reason
+SHOWN_PROCESSES = 10  # processes that are named
+
+
+class Causes(logging.Handler):
+    """Reads the reports of supervisors."""
+
+    def __init__(self) -> None:
+        super().__init__(logging.ERROR)
+        self.node: Node | None = None
+        self.gave_up = False  # whether a supervisor has ended because of too many restarts
+        self.text = ""  # which child failed last, and why
+        self.killed: dict[Any, str] = {}  # children that exceeded their own limit, by pid
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Read one report."""
+        report: dict[str, Any] = getattr(record, "otpy_report", {})
+        label, reason = report.get("label"), report.get("reason")
+        if label == "shutdown":
+            self.gave_up = True
+        elif label == "shutdown_error" and is_word(reason, KILLED):
+            proc = self.node.orphans.get(report["pid"]) if self.node is not None else None
+            runs = f" ({_code_of(proc)})" if proc is not None else ""
+            limit = f"{report['shutdown']:g} s, its own limit"
+            self.killed[report["pid"]] = f"{_shown_child(report['child'])}{runs} after {limit}"
+        elif "child" in report:
+            child, why = _innermost(report["child"], reason)
+            # A supervisor that gave up or could not start has named its own child before.
+            if not (self.text and is_shutdown(why)):
+                self.text = f"{_shown_child(child)}: {self._shown(why, label)}"
+
+    def _shown(self, why: Any, label: Any) -> str:
+        match why:
+            case (str("already_started"), Pid() as holder):
+                proc = self.node.procs.get(holder) if self.node is not None else None
+                name = shown(name_of(proc)) if proc is not None else "name"
+                return f"its name {name} belongs to {holder!r} already; give it another name"
+            case _:
+                failed = start_failure(why) if label == "start_error" else None
+                return one_line(failed or shown_reason(why))
+
+
+def _shown_child(child: Any) -> str:
+    """Return the text for a child: its id, which is its class if it was given none."""
+    return f"child {function_name(child) if isinstance(child, type) else shown(child)}"
+
+
+def _innermost(child: Any, reason: Any) -> tuple[Any, Any]:
+    """Return the child that made its supervisor fail, however deep in the tree, and why."""
+    while True:
+        match reason:
+            case (str("EXIT"), why):
+                reason = why
+            case (str(word), (str("failed_to_start_child"), inner, why)) if word == SHUTDOWN:
+                child, reason = inner, why
+            case _:
+                return child, reason
+
+
+def one_line(text: str) -> str:
+    """Return a text as one line, cut to ``MAX_TEXT`` characters."""
+    text = " ".join(text.split())
+    return text if len(text) <= MAX_TEXT else f"{text[:MAX_TEXT]}..."
+
+
+def shown_error(error: BaseException) -> str:
+    """Return the type and the text of an exception as one line."""
+    return one_line(str(Crash(type_name(error), text_of(error))))
+
+
+def shown_process(proc: Process) -> str:
+    """Return the name or pid of a process, and what it runs."""
+    name = name_of(proc)
+    return f"{shown(name) if name is not None else repr(proc.pid)} ({_code_of(proc)})"
+
+
+def _code_of(proc: Process) -> str:
+    """Return the class or function of a process. ``Mailer.init`` would read as where it hangs."""
+    return str(initial_call(proc)).removesuffix(".init")
+
+
+def awaited(node: Node, supervisor: Pid) -> Process | None:
+    """Return the process that a stopping tree waits for, or None if that is not known.
+
+    Supervisors stop their latest child first, so it is the last one that is still there.
+    """
+    proc = node.procs.get(supervisor)
+    while proc is not None:
+        state: object = getattr(proc.server, "state", None)
+        if not isinstance(state, Restarts):
+            return None if isinstance(state, Dynamic) or proc.pid == supervisor else proc
+        pids = [child.pid for child in list(state.children.values())]
+        children = [node.procs.get(pid) for pid in pids if pid is not None]
+        proc = next((child for child in reversed(children) if child is not None), None)
+    return None
+
+
+def beginners(node: Node) -> list[Process]:
+    """Return the processes that still run their ``init``, without supervisors that wait for one."""
+    starters = {
+        proc: starter.pid
+        for proc in list(node.procs.values())
+        if isinstance(starter := getattr(proc.server, "starter", None), From)
+    }
+    return [proc for proc in starters if proc.pid not in starters.values()]
+
+
+def user_processes(node: Node) -> dict[Pid, str]:
+    """Return the processes of a node that run user code, with a text for each."""
+    return {
+        proc.pid: shown_process(proc)
+        for proc in list(node.procs.values())
+        if proc.alive and (begun := initial_call(proc)) and not begun.startswith("otpy.")
+    }
