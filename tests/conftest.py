@@ -47,7 +47,7 @@ def pytest_collection_finish():
 
 def is_search(item):
     """Tell whether a test only computes: it needs no sockets, threads or other programs."""
-    return item.path.parent.name == "machines" or item.path.name.startswith("test_simulated_")
+    return item.path.parent.name == "pure" or item.path.name.startswith("test_simulated_")
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -6,7 +6,7 @@ from otpy import node
 from otpy.beam import Atom
 from otpy.election import BeamGlobal
 from tests.beam.nodes import needs_elixir, python
-from tests.election.conftest import leader_class, log, start
+from tests.election.fixtures import leader_class, log, start
 from tests.election.test_leader import (
     test_elec_01_every_election_calls_the_same_callbacks,
     test_elec_05_an_exception_in_elected_restarts_a_candidate,

@@ -31,7 +31,7 @@ from otpy.application._spec import tables
 from otpy.global_._lease_candidates import SERVER as LEASES
 from otpy.global_._server import SERVER as NAMES
 from otpy.terms.messages import Down, NodeDown, NodeUp
-from tests.cluster.conftest import Cluster, cluster
+from tests.cluster.nodes import Cluster, cluster
 from tests.conformance.applications import Told
 from tests.conformance.children import Child, pids
 from tests.conformance.remote import Unsendable

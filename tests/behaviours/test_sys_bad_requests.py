@@ -21,7 +21,7 @@ from otpy import (
     sys,
 )
 from otpy.testing.plugin import Reports
-from tests.cluster.conftest import Cluster, cluster
+from tests.cluster.nodes import Cluster, cluster
 from tests.conformance.remote import Unsendable
 from tests.conformance.servers import GreenServer, Server, async_server, telling
 

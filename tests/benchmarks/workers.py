@@ -10,9 +10,9 @@ from itertools import pairwise
 from pathlib import Path
 
 from otpy.testing import eventually
+from tests.asgi.test_web_workers import GUNICORN, UVICORN, alone
 from tests.benchmarks.plan import Plan, alternate
 from tests.benchmarks.table import Figure, Reach, figures, judge
-from tests.bridges.test_web_workers import GUNICORN, UVICORN, alone
 
 APP = """
 import os, time

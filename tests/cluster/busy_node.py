@@ -3,7 +3,7 @@
 import sys
 
 from otpy import start_node
-from tests.cluster.conftest import COOKIE
+from tests.cluster.nodes import COOKIE
 from tests.cluster.test_busy_peer import open_sink
 
 if __name__ == "__main__":

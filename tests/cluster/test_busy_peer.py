@@ -13,7 +13,7 @@ from otpy import At, Busy, Down, GenServer, NoReply, Ok, Reply, gen_server, proc
 from otpy import node as nodes
 from otpy.distribution.transport import BATCH_BYTES, BUSY_LIMIT
 from otpy.testing import eventually
-from tests.cluster.conftest import Cluster, cluster
+from tests.cluster.nodes import Cluster, cluster
 from tests.stopping import stop
 
 __all__ = ["cluster"]

@@ -9,7 +9,7 @@ import pytest
 
 from otpy import At, GenServer, NoReply, NotSendable, Ok, Reply, gen_server, process, self_pid
 from otpy.distribution.transport import MAX_MESSAGE
-from tests.cluster.conftest import Cluster, cluster
+from tests.cluster.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 LARGE = 20_000_000

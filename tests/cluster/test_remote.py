@@ -29,7 +29,7 @@ from otpy import (
 )
 from otpy.distribution.start import start_mesh
 from otpy.testing import eventually
-from tests.cluster.conftest import COOKIE, Cluster
+from tests.cluster.nodes import COOKIE, Cluster
 
 
 class Counter(GenServer[int], green=True):

@@ -34,7 +34,7 @@ from otpy import (
 )
 from otpy import sys as otpy_sys
 from otpy.testing import eventually
-from tests.cluster.conftest import Cluster
+from tests.cluster.nodes import Cluster
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 

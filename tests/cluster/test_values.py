@@ -6,7 +6,7 @@ import pytest
 
 from otpy import CallExit, GenServer, Ok, RemoteError, Reply, Via, erpc, gen_server, registry
 from otpy.distribution.codec import encode
-from tests.cluster.conftest import cluster
+from tests.cluster.nodes import cluster
 from tests.distribution.releases import release
 
 __all__ = ["cluster"]

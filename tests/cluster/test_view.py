@@ -12,7 +12,7 @@ from otpy.runtime.view import NodeView, View, put_together
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import eventually
 from otpy.testing.cluster import Cluster as Programs
-from tests.cluster.conftest import Cluster, cluster
+from tests.cluster.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 A, B, C, H = (f"{short}@127.0.0.1" for short in "abch")

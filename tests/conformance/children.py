@@ -15,7 +15,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 
 
 class Child(GenServer[Any]):

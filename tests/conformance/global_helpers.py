@@ -3,7 +3,7 @@
 from typing import Any
 
 from otpy import global_, process
-from tests.cluster.conftest import Cluster
+from tests.cluster.nodes import Cluster
 
 
 def spawn() -> Any:

@@ -24,7 +24,7 @@ from otpy.gen_statem import (
     SetTimeout,
     StateTimeout,
 )
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 
 Step = Callable[[EventType, Any, Any], Any]  # of the event's type, state and data
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from otpy import Pid, process, registry, self_pid
-from tests.conformance.conftest import Runner, until
+from tests.conformance.runner import Runner, until
 from tests.conformance.waiting import gone
 
 

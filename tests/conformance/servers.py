@@ -18,7 +18,7 @@ from otpy import (
     process,
     self_pid,
 )
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 
 
 class Server(GenServer[Any]):

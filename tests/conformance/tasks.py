@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from otpy import Down, Pid, process, self_pid
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 
 
 def raises(*_: Any) -> Any:

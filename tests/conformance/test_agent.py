@@ -29,7 +29,7 @@ from otpy import (
     sys,
 )
 from otpy.testing.plugin import Reports
-from tests.conformance.conftest import Runner, until
+from tests.conformance.runner import Runner, until
 
 
 def raises(*_: Any) -> Any:

@@ -34,7 +34,7 @@ from tests.conformance.applications import (
     told,
     top,
 )
-from tests.conformance.conftest import Runner, until
+from tests.conformance.runner import Runner, until
 
 
 def test_app_01_a_dependency_that_does_not_run_is_named(run: Runner) -> None:

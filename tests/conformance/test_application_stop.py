@@ -26,7 +26,7 @@ from tests.conformance.applications import (
     told,
     top,
 )
-from tests.conformance.conftest import Runner, until
+from tests.conformance.runner import Runner, until
 
 
 def end(name: str, reason: Any) -> None:

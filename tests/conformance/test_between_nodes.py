@@ -28,7 +28,7 @@ from otpy import (
 from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.directory import Directory
 from otpy.testing import eventually
-from tests.cluster.conftest import Cluster, cluster
+from tests.cluster.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 A, B = "a@127.0.0.1", "b@127.0.0.1"

@@ -29,7 +29,7 @@ from otpy import (
 )
 from otpy.testing.plugin import Reports
 from tests.conformance.children import Child, Door, GreenChild, down, gated, short, specs, told
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 from tests.conformance.servers import Book, kind
 from tests.conformance.waiting import nothing_more, wait
 

@@ -20,7 +20,7 @@ from otpy import (
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import Cluster as Far
 from otpy.testing import eventually
-from tests.cluster.conftest import Cluster, cluster
+from tests.cluster.nodes import Cluster, cluster
 from tests.cluster.test_erpc_between_programs import FAR, far
 from tests.conformance.remote import (
     NOWHERE,

@@ -20,7 +20,7 @@ from otpy import (
     supervisor,
 )
 from otpy.testing.plugin import Reports
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 from tests.conformance.servers import kind
 
 BAD_TIMES: list[Any] = ["x", -1, float("nan"), True]

@@ -25,8 +25,8 @@ from otpy import (
     sys,
 )
 from otpy.runtime._current import current
-from tests.cluster.conftest import Cluster, cluster
-from tests.conformance.conftest import Runner, until
+from tests.cluster.nodes import Cluster, cluster
+from tests.conformance.runner import Runner, until
 from tests.conformance.servers import Book, Server, async_server, cast, kind
 from tests.conformance.waiting import gone, nothing_more
 

@@ -21,7 +21,7 @@ from otpy import (
     process,
     self_pid,
 )
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 from tests.conformance.servers import (
     GreenServer,
     Server,

@@ -23,7 +23,7 @@ from otpy import (
     self_pid,
 )
 from otpy.testing.plugin import Reports
-from tests.conformance.conftest import Runner, until
+from tests.conformance.runner import Runner, until
 from tests.conformance.servers import (
     Server,
     cast,

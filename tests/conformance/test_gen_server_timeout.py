@@ -19,7 +19,7 @@ from otpy import (
     sys,
 )
 from otpy.runtime._current import current
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 from tests.conformance.servers import (
     Server,
     ask,

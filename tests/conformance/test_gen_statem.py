@@ -37,7 +37,6 @@ from otpy.gen_statem import (
     UpdateStateTimeout,
     UpdateTimeout,
 )
-from tests.conformance.conftest import Runner
 from tests.conformance.machines import (
     LATE,
     TIMEOUTS,
@@ -52,6 +51,7 @@ from tests.conformance.machines import (
     tries,
     where,
 )
+from tests.conformance.runner import Runner
 
 SHORT = 0.02
 

@@ -26,7 +26,6 @@ from otpy.gen_statem import (
     StateTimeout,
     Stop,
 )
-from tests.conformance.conftest import Runner
 from tests.conformance.machines import (
     LATE,
     ByState,
@@ -38,6 +37,7 @@ from tests.conformance.machines import (
     kind,
     where,
 )
+from tests.conformance.runner import Runner
 from tests.conformance.servers import Server
 from tests.conformance.waiting import nothing_more
 

@@ -44,7 +44,6 @@ from otpy.gen_statem import (
     StopAndReply,
 )
 from otpy.testing.plugin import Reports
-from tests.conformance.conftest import Runner, until
 from tests.conformance.machines import (
     Machine,
     Step,
@@ -56,6 +55,7 @@ from tests.conformance.machines import (
     kind,
     where,
 )
+from tests.conformance.runner import Runner, until
 from tests.conformance.servers import names
 from tests.conformance.waiting import gone, nothing_more
 

@@ -8,8 +8,8 @@ import pytest
 from otpy import Down, gen_statem, process
 from otpy.gen_statem import Action, CancelTimeout, SetEventTimeout, SetStateTimeout, SetTimeout
 from otpy.gen_statem._loop import StatemLoop
-from tests.conformance.conftest import Runner
 from tests.conformance.machines import LATE, at_once, begin, contents, goes, keeps, kind
+from tests.conformance.runner import Runner
 
 SHORT = 0.02
 

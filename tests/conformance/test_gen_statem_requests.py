@@ -38,7 +38,6 @@ from otpy.gen_statem import (
 )
 from otpy.terms.messages import Response
 from otpy.testing.plugin import Reports
-from tests.conformance.conftest import Runner, until
 from tests.conformance.machines import (
     Machine,
     does,
@@ -48,6 +47,7 @@ from tests.conformance.machines import (
     kind,
     where,
 )
+from tests.conformance.runner import Runner, until
 from tests.conformance.waiting import gone, nothing_more
 
 

@@ -41,7 +41,6 @@ from otpy.gen_statem import (
     Stop,
 )
 from otpy.testing.plugin import Reports
-from tests.conformance.conftest import Runner, until
 from tests.conformance.machines import (
     LATE,
     ByState,
@@ -57,6 +56,7 @@ from tests.conformance.machines import (
     kind,
     where,
 )
+from tests.conformance.runner import Runner, until
 from tests.conformance.waiting import gone, nothing_more
 
 

@@ -15,7 +15,7 @@ from otpy import (
     self_pid,
 )
 from otpy.testing import eventually
-from tests.cluster.conftest import Cluster, cluster
+from tests.cluster.nodes import Cluster, cluster
 from tests.conformance.global_helpers import everywhere, spawn, synced
 
 __all__ = ["cluster"]

@@ -24,7 +24,7 @@ from otpy.terms.errors import CallTimeout
 from otpy.terms.messages import Down, NameFree
 from otpy.terms.names import Global
 from otpy.testing import eventually
-from tests.cluster.conftest import Cluster, cluster
+from tests.cluster.nodes import Cluster, cluster
 from tests.conformance.global_helpers import everywhere, spawn, synced
 
 __all__ = ["cluster"]

@@ -6,7 +6,7 @@ from otpy import Down, Node, Pid, global_, process, sys
 from otpy.global_._server import SERVER
 from otpy.terms.names import At
 from otpy.testing import eventually
-from tests.cluster.conftest import Cluster, cluster
+from tests.cluster.nodes import Cluster, cluster
 from tests.conformance.global_helpers import everywhere, spawn
 
 __all__ = ["cluster"]

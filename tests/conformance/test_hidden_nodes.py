@@ -24,7 +24,7 @@ from otpy import (
     start_node,
 )
 from otpy.testing import eventually
-from tests.cluster.conftest import Cluster, cluster
+from tests.cluster.nodes import Cluster, cluster
 from tests.conformance.global_helpers import spawn
 
 __all__ = ["cluster"]

@@ -23,7 +23,7 @@ from otpy.testing import (
     refute_received,
     with_log,
 )
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 
 LOG = logging.getLogger("kit")
 

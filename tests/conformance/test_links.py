@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from otpy import Down, Exit, NoProcess, process, self_pid
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 from tests.conformance.waiting import ended, gone, nothing_more, wait
 
 

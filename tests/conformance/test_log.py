@@ -34,7 +34,7 @@ from tests.conformance.children import (
     start,
     told,
 )
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 from tests.conformance.servers import Server, ask, cast, crashing, kind, names
 from tests.conformance.waiting import gone
 

@@ -15,7 +15,7 @@ from otpy import (
 )
 from otpy.runtime._current import current
 from otpy.terms.signals import DemonitorSignal
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 from tests.conformance.servers import Server, kind
 from tests.conformance.waiting import ended, gone, nothing_more, wait
 

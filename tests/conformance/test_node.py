@@ -28,7 +28,7 @@ from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.directory import Directory
 from otpy.testing import eventually
 from otpy.testing.cluster import Cluster as Programs
-from tests.cluster.conftest import Cluster, cluster
+from tests.cluster.nodes import Cluster, cluster
 from tests.conformance.test_between_nodes import keeper_on, kept
 
 __all__ = ["cluster"]

@@ -33,7 +33,7 @@ from otpy.distribution.mesh import Mesh
 from otpy.terms.names import At
 from otpy.terms.signals import Message
 from otpy.testing import eventually
-from tests.cluster.conftest import COOKIE
+from tests.cluster.nodes import COOKIE
 from tests.conformance.remote import tells, where
 from tests.conformance.renamed import NOBODY, A, B, Card, Echo, Nodes, two_nodes
 from tests.ports import free_port

@@ -34,7 +34,7 @@ from otpy.global_._lease_candidates import SERVER
 from otpy.runtime.ports import SystemClock
 from otpy.testing import eventually
 from otpy.testing.plugin import Reports
-from tests.cluster.conftest import COOKIE
+from tests.cluster.nodes import COOKIE
 from tests.conformance.renamed import A, B, Nodes, two_nodes
 
 LEASE = 1.0

@@ -12,7 +12,7 @@ from otpy import BadArgument, NodeDown, global_, node, process, start_node
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.simulation.faults import Crash, OneWay, Partition
 from otpy.testing import eventually
-from tests.cluster.conftest import Cluster, cluster
+from tests.cluster.nodes import Cluster, cluster
 from tests.conformance.global_helpers import spawn
 
 pytestmark = pytest.mark.search

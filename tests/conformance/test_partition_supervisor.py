@@ -27,7 +27,7 @@ from otpy import (
 from otpy.terms.hashing import partition_of
 from otpy.testing.plugin import Reports
 from tests.conformance.children import down, specs, told
-from tests.conformance.conftest import Runner, until
+from tests.conformance.runner import Runner, until
 from tests.conformance.servers import Book
 
 

@@ -23,7 +23,7 @@ from otpy import (
     supervisor,
 )
 from otpy.testing import Reports, eventually
-from tests.conformance.conftest import Runner, until
+from tests.conformance.runner import Runner, until
 
 # A scope is started without a link, and lives as long as its node.
 pytestmark = pytest.mark.otpy_leaves_processes

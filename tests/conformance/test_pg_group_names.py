@@ -17,7 +17,7 @@ from otpy import (
     process,
     self_pid,
 )
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 
 # A scope is started without a link, and lives as long as its node.
 pytestmark = pytest.mark.otpy_leaves_processes

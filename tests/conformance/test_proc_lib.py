@@ -23,7 +23,7 @@ from otpy import (
     task,
 )
 from otpy.testing.plugin import Reports
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 from tests.conformance.servers import Server, cast, crashing, kind
 from tests.conformance.waiting import gone, nothing_more, wait
 

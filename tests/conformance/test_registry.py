@@ -18,7 +18,6 @@ from otpy import (
     self_pid,
     sys,
 )
-from tests.conformance.conftest import Runner, until
 from tests.conformance.registries import (
     cleaned,
     duplicate,
@@ -29,6 +28,7 @@ from tests.conformance.registries import (
     tell,
     unique,
 )
+from tests.conformance.runner import Runner, until
 from tests.conformance.waiting import gone, nothing_more
 
 PARTITIONS = (1, 3)

@@ -25,8 +25,8 @@ from otpy import (
     supervisor,
 )
 from otpy.registry._machine import share
-from tests.conformance.conftest import Runner
 from tests.conformance.registries import cleaned, duplicate, holder, kill, unique
+from tests.conformance.runner import Runner
 from tests.conformance.servers import kind
 from tests.conformance.waiting import nothing_more
 

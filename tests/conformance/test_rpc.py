@@ -7,7 +7,7 @@ import pytest
 from otpy import BadArgument, Crash, Node, RemoteError, aio, erpc, process, rpc, self_pid
 from otpy.rpc import BadRpc
 from otpy.testing import Cluster as Far
-from tests.cluster.conftest import Cluster, cluster
+from tests.cluster.nodes import Cluster, cluster
 from tests.cluster.test_erpc_between_programs import FAR, far
 from tests.conformance.remote import (
     NOWHERE,

@@ -7,7 +7,7 @@ import pytest
 from otpy import BadArgument, Down, Exit, Pid, process, self_pid
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.messages import SpawnReply
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 from tests.conformance.waiting import nothing_more, wait
 
 

@@ -23,7 +23,7 @@ from otpy import (
     supervisor,
 )
 from tests.conformance.children import Child, GreenChild, down, pids, short, specs, start, told
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 
 
 def test_sup_01_children_start_in_order_and_stop_in_reverse(run: Runner) -> None:

@@ -15,7 +15,7 @@ from otpy import (
 )
 from otpy.supervisor import ChildCount
 from tests.conformance.children import Child, GreenChild, pids, short, told
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 
 
 class Boss(Supervisor):

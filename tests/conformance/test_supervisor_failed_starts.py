@@ -31,7 +31,7 @@ from tests.conformance.children import (
     start,
     told,
 )
-from tests.conformance.conftest import Runner, until
+from tests.conformance.runner import Runner, until
 
 MANY = 1_000_000
 

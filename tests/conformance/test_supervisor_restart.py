@@ -21,7 +21,7 @@ from tests.conformance.children import (
     start,
     told,
 )
-from tests.conformance.conftest import Runner, until
+from tests.conformance.runner import Runner, until
 from tests.conformance.waiting import nothing_more
 
 

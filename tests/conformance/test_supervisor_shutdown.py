@@ -20,7 +20,7 @@ from otpy import (
 )
 from otpy.testing.plugin import Reports
 from tests.conformance.children import Child, Door, down, gated, pids, short, specs, start, told
-from tests.conformance.conftest import Runner, until
+from tests.conformance.runner import Runner, until
 
 
 def slow(run: Runner, names: str, **options: Any) -> list[ChildSpec]:

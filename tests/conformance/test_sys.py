@@ -21,7 +21,7 @@ from otpy import (
 )
 from otpy.runtime._current import current
 from otpy.testing.plugin import Reports
-from tests.conformance.conftest import Runner, until
+from tests.conformance.runner import Runner, until
 from tests.conformance.servers import (
     Server,
     adds,

@@ -13,7 +13,7 @@ from otpy import (
     gen_server,
     sys,
 )
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 from tests.conformance.servers import (
     Server,
     async_server,

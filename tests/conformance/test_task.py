@@ -26,7 +26,7 @@ from otpy import (
     task,
 )
 from otpy.testing.plugin import Reports
-from tests.conformance.conftest import Runner, until
+from tests.conformance.runner import Runner, until
 from tests.conformance.servers import Server
 from tests.conformance.tasks import clean, links, raises, reason_of, stuck, trapping
 from tests.conformance.waiting import gone, nothing_more

@@ -26,7 +26,7 @@ from otpy import (
     self_pid,
     task,
 )
-from tests.conformance.conftest import Runner, until
+from tests.conformance.runner import Runner, until
 from tests.conformance.tasks import clean, links, raises, reason_of, stuck, trapping
 from tests.conformance.waiting import gone
 

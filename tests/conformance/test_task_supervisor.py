@@ -26,7 +26,7 @@ from otpy import (
     task,
     task_supervisor,
 )
-from tests.conformance.conftest import Runner, until
+from tests.conformance.runner import Runner, until
 from tests.conformance.tasks import clean, links, raises, reason_of, stuck
 from tests.conformance.waiting import gone, nothing_more
 

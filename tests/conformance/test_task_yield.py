@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from otpy import BadArgument, Crash, Done, Down, Exit, Exited, Task, process, self_pid, task
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 from tests.conformance.tasks import clean, raises, stuck, trapping
 from tests.conformance.waiting import gone, nothing_more
 

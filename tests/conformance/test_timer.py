@@ -22,8 +22,8 @@ from otpy import (
 from otpy.runtime._current import current
 from otpy.testing import ClusterSimulation
 from otpy.testing.plugin import Reports
-from tests.cluster.conftest import Cluster, cluster
-from tests.conformance.conftest import Runner, until
+from tests.cluster.nodes import Cluster, cluster
+from tests.conformance.runner import Runner, until
 from tests.conformance.servers import Book
 from tests.conformance.waiting import gone, nothing_more, wait
 

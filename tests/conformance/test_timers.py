@@ -15,7 +15,7 @@ from otpy import (
     process,
     self_pid,
 )
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 
 
 def test_timerb_01_send_after_sends_the_bare_message(run: Runner) -> None:

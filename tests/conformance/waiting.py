@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from otpy import Down, ReceiveTimeout, process
-from tests.conformance.conftest import Runner
+from tests.conformance.runner import Runner
 
 
 def wait() -> None:

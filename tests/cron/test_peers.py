@@ -3,7 +3,7 @@
 from otpy import gen_server
 from otpy.cron import Cron, MemoryLedger
 from otpy.testing import eventually
-from tests.cluster.conftest import cluster  # noqa: F401 - a fixture
+from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
 from tests.cron.test_cron import RARELY
 
 

@@ -12,7 +12,7 @@ from otpy.cron.urls import open_database
 from otpy.ra._requests import store_errors
 from otpy.terms.errors import StoreError
 from otpy.testing import eventually
-from tests.cluster.conftest import cluster  # noqa: F401 - a fixture
+from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
 from tests.cron.test_cron import (  # noqa: F401 - fixtures, and tests of every ledger
     RARELY,
     database,

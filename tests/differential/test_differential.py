@@ -16,6 +16,8 @@ import pytest
 from otpy import dynamic_supervisor, process, supervisor
 from otpy.behaviours._children import start, stop_children
 from otpy.behaviours._machines.supervision import Child, Restarts
+from tests.behaviours.pure import dynamic_mistakes
+from tests.behaviours.pure.mistakes import MISTAKES, DemotionsCount
 from tests.differential.cases import Case, draw, make
 from tests.differential.compare import (
     OTPY,
@@ -29,8 +31,6 @@ from tests.differential.compare import (
 )
 from tests.differential.engines import missing, simulated
 from tests.differential.logs import Entry, canonical
-from tests.machines import dynamic_mistakes
-from tests.machines.mistakes import MISTAKES, DemotionsCount
 
 pytestmark = pytest.mark.search
 

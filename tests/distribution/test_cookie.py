@@ -8,7 +8,7 @@ from otpy import BadArgument, NodeError, discovery, start_node
 from otpy.distribution.cookie import default_cookie, gossip_key, secret_key, spellings
 from otpy.distribution.transport import Timings
 from otpy.testing import eventually
-from tests.distribution.conftest import meshed
+from tests.distribution.meshes import meshed
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 SECRET = "a1b2c3d4e5f60718293a4b5c6d7e8f90"

@@ -16,8 +16,8 @@ from otpy.distribution.start import start_mesh
 from otpy.distribution.transport import Timings
 from otpy.terms.errors import NodeNameTaken, WeakCookie
 from otpy.testing.assertions import eventually
-from tests.distribution.conftest import Join, meshed
 from tests.distribution.fakes import FakeNode
+from tests.distribution.meshes import Join, meshed
 
 A, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"
 

@@ -16,8 +16,8 @@ from otpy.distribution._machines.dialing import Entry
 from otpy.runtime.ports import SystemClock
 from otpy.terms.pid import Creation
 from otpy.testing.assertions import eventually
-from tests.distribution.conftest import Join, meshed
 from tests.distribution.fakes import FakeNode
+from tests.distribution.meshes import Join, meshed
 from tests.distribution.name_server import NAME, NameServer, no_such_name, reply
 from tests.ports import free_port
 

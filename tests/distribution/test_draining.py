@@ -8,8 +8,8 @@ import pytest
 from otpy.discovery import Entry, Static
 from otpy.distribution.transport import Timings
 from otpy.testing.assertions import eventually
-from tests.distribution.conftest import Join, meshed
 from tests.distribution.fakes import FakeNode
+from tests.distribution.meshes import Join, meshed
 
 A, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"
 

@@ -7,8 +7,8 @@ import pytest
 
 from otpy.discovery import Static
 from otpy.testing import eventually
-from tests.distribution.conftest import Join, meshed
 from tests.distribution.fakes import FakeNode
+from tests.distribution.meshes import Join, meshed
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 

@@ -15,7 +15,7 @@ from otpy.distribution.cookie import gossip_key, secret_key
 from otpy.simulation.scheduler import VirtualClock
 from otpy.terms.pid import Creation
 from otpy.testing.assertions import eventually
-from tests.distribution.conftest import Join, meshed
+from tests.distribution.meshes import Join, meshed
 from tests.ports import free_port
 from tests.work import counted
 

@@ -6,7 +6,7 @@ import pytest
 from otpy.distribution import handshake
 from otpy.terms.pid import Creation
 from otpy.testing.assertions import eventually
-from tests.distribution.conftest import Join, meshed
+from tests.distribution.meshes import Join, meshed
 
 ME = Creation(1000, "a@h", 7)
 

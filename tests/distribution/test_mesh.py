@@ -24,8 +24,8 @@ from otpy.terms.errors import AddressInUse, NodeNameTaken, NotSendable
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import DownSignal, ExitSignal, Signal, SpawnedSignal
 from otpy.testing.assertions import eventually
-from tests.distribution.conftest import Join, meshed
 from tests.distribution.fakes import FakeNode
+from tests.distribution.meshes import Join, meshed
 
 A, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"
 

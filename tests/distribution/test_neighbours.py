@@ -14,7 +14,7 @@ from otpy.terms.errors import NotAName, NotSendable
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 from otpy.testing.assertions import eventually
-from tests.distribution.conftest import Join, meshed
+from tests.distribution.meshes import Join, meshed
 
 CHARACTERS = "a ä€\0\n\U0001f40d\ud800\udcff"
 

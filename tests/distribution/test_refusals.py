@@ -10,7 +10,7 @@ import pytest
 from otpy.distribution.refusals import LINE_INTERVAL, Refusals
 from otpy.distribution.transport import Timings
 from otpy.testing import eventually
-from tests.distribution.conftest import meshed
+from tests.distribution.meshes import meshed
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 PAUSE = Timings().refusal_pause

@@ -16,7 +16,7 @@ from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import eventually
-from tests.election.conftest import Recording
+from tests.election.fixtures import Recording
 from tests.election.servers.etcd import MISSING, Cluster, Server, text
 
 pytestmark = pytest.mark.skipif(MISSING is not None, reason=str(MISSING))

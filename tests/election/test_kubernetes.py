@@ -17,7 +17,7 @@ from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import Proxy, eventually
-from tests.election.conftest import Recording
+from tests.election.fixtures import Recording
 from tests.election.servers import kubernetes as servers
 from tests.election.servers.programs import Program, certificate
 from tests.ports import free_ports

@@ -27,7 +27,7 @@ from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.names import pid_of_text, text_of_pid
 from otpy.terms.pid import Pid
 from otpy.testing import eventually
-from tests.election.conftest import STORES, Recording
+from tests.election.fixtures import STORES, Recording
 
 
 def events_of(log, who):

@@ -7,7 +7,7 @@ import pytest
 from otpy.election._http import Http
 from otpy.runtime._current import current
 from otpy.testing import eventually
-from tests.election.conftest import Recording
+from tests.election.fixtures import Recording
 
 LEASES = 5
 

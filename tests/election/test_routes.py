@@ -15,7 +15,7 @@ from otpy.election._route import Name
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.testing import eventually
-from tests.election.conftest import STORES, Recording
+from tests.election.fixtures import STORES, Recording
 from tests.election.servers.programs import certificate
 
 now = SystemClock.boottime

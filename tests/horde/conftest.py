@@ -1,5 +1,5 @@
-"""What the tests of the horde share."""
+"""The fixtures that the tests of this folder get without an import."""
 
-from tests.testing.conftest import quiet_log
+from tests.logs import quiet_log
 
 __all__ = ["quiet_log"]

@@ -11,7 +11,7 @@ from otpy.inspection.cluster import Cluster, inspecting
 from otpy.inspection.merging import disputed, merged_names, unconnected_pairs, unled
 from otpy.runtime._current import current
 from otpy.testing import eventually
-from tests.inspection.conftest import A, B, C
+from tests.inspection.looking import A, B, C
 
 ROW = {
     *("node", "state", "uptime_seconds", "processes", "queued", "busy_ratio", "memory_bytes"),

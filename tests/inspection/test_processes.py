@@ -13,8 +13,8 @@ from otpy.inspection.merging import merged_processes
 from otpy.inspection.processes import SORTS
 from otpy.testing import eventually
 from tests.inspection import shop
-from tests.inspection.conftest import B
 from tests.inspection.crowd import LOOKS, crowded
+from tests.inspection.looking import B
 from tests.work import counted
 
 STEPS_OF_A_PROCESS = 35  # a look takes 2 to 24

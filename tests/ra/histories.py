@@ -12,9 +12,9 @@ from pathlib import Path
 
 from otpy import At, ra
 from otpy.testing import Cluster
-from tests.machines.linearizable import linearizable, observed, register
 from tests.ra import clients
 from tests.ra.machines import Register
+from tests.ra.pure.linearizable import linearizable, observed, register
 
 SECONDS = 6.0
 MODULES = ["tests.ra.machines", "tests.ra.clients"]

@@ -9,7 +9,7 @@ import zlib
 import pytest
 
 from otpy.testing import eventually
-from tests.released.conftest import home_of
+from tests.released.members import home_of
 
 NODES = [f"{name}@127.0.0.1" for name in "abc"]
 NODE = """

@@ -11,7 +11,7 @@ from otpy import ra, start_node
 from otpy.discovery import Static
 from otpy.ra._member import MAX_COMMAND_BYTES
 from otpy.testing import eventually
-from tests.ra.conftest import RaNodes
+from tests.ra.clusters import RaNodes
 from tests.ra.machines import Counter
 from tests.ra.test_disks import SlowStore
 

@@ -14,7 +14,7 @@ from otpy.ra._machines.messages import Membership
 from otpy.ra._system import Members
 from otpy.runtime._current import current
 from otpy.testing import eventually
-from tests.ra.conftest import with_timings
+from tests.ra.clusters import with_timings
 from tests.ra.machines import Counted, Mailbag, value
 
 UID = "0123456789abcdef"

@@ -8,7 +8,7 @@ from otpy import At, Node, node, process, ra, self_pid
 from otpy.ra._courier import MANY_CALLERS, MAX_PARCELS, Couriers
 from otpy.runtime._current import current
 from otpy.testing import eventually
-from tests.cluster.conftest import COOKIE
+from tests.cluster.nodes import COOKIE
 from tests.ra.machines import Counter, value
 
 COMMAND_TIMEOUT = 60.0  # seconds for one command on a busy machine

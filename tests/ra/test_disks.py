@@ -8,8 +8,8 @@ import pytest
 from otpy import At, RemoteError, node, ra
 from otpy.ra import MemoryStore
 from otpy.testing import Cluster, eventually
-from tests.cluster.conftest import cluster  # noqa: F401 - a fixture
-from tests.ra.conftest import RaNodes
+from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
+from tests.ra.clusters import RaNodes
 from tests.ra.machines import Counter, add_soon, value
 
 QUICK = ra.Timings(heartbeat=0.05, election=0.3, disk=0.5)

@@ -14,8 +14,8 @@ from otpy.ra._machines.messages import Membership
 from otpy.ra._store import Birth
 from otpy.ra._system import Create, call_system
 from otpy.testing import eventually
-from tests.cluster.conftest import COOKIE, cluster  # noqa: F401 - a fixture
-from tests.ra.conftest import PATIENT, RaNodes
+from tests.cluster.nodes import COOKIE, cluster  # noqa: F401 - a fixture
+from tests.ra.clusters import PATIENT, RaNodes
 from tests.ra.machines import Counter, value
 
 

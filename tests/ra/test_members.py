@@ -10,7 +10,7 @@ from otpy.ra import _transfers
 from otpy.ra._system import Members, SystemState
 from otpy.runtime._current import current
 from otpy.testing import eventually
-from tests.ra.conftest import with_timings
+from tests.ra.clusters import with_timings
 from tests.ra.machines import Counter, Large, value
 
 

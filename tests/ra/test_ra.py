@@ -28,7 +28,7 @@ from otpy.ra._store import Birth
 from otpy.ra._system import Create, Members
 from otpy.runtime._current import current
 from otpy.testing import eventually
-from tests.ra.conftest import with_timings
+from tests.ra.clusters import with_timings
 from tests.ra.machines import Counter, Wanting, fail, value, wrong_oddly
 
 

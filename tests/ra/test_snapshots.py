@@ -5,7 +5,7 @@ import pytest
 from otpy import At, BadArgument, process, ra
 from otpy.ra._machines.raft import Raft
 from otpy.testing import eventually
-from tests.ra.conftest import with_timings
+from tests.ra.clusters import with_timings
 from tests.ra.machines import Counted, Times, value
 
 

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from otpy.testing import eventually
-from tests.released.conftest import Member, Start, Version, ask_all
+from tests.released.members import Member, Start, Version, ask_all
 from tests.released.released import FIRST, LATEST, RELEASES
 
 BOTH_WAYS = pytest.mark.parametrize(

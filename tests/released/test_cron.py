@@ -11,8 +11,8 @@ import pytest
 from otpy import cron
 from otpy.cron import Cron
 from otpy.testing import eventually
-from tests.cron.conftest import ledger, postgres  # noqa: F401 - fixtures
-from tests.released.conftest import home_of
+from tests.cron.ledgers import ledger, postgres  # noqa: F401 - fixtures
+from tests.released.members import home_of
 from tests.released.released import LATEST
 
 RARELY, DAILY = "0 0 29 2 *", "0 9 * * *"

@@ -8,7 +8,7 @@ read.
 import re
 from collections.abc import Callable
 
-from tests.released.conftest import Member, Start, Version, ask_all
+from tests.released.members import Member, Start, Version, ask_all
 from tests.released.released import LATEST
 
 HARM = re.compile(

@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 import pytest
 
 from otpy.testing import eventually
-from tests.election.conftest import STORES, servers  # noqa: F401 - a fixture
-from tests.released.conftest import home_of
+from tests.election.fixtures import STORES, servers  # noqa: F401 - a fixture
+from tests.released.members import home_of
 from tests.released.released import LATEST
 
 # It stops gracefully at the end of its input.

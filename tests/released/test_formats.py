@@ -20,8 +20,8 @@ from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.directory import Directory
 from otpy.distribution.file_lock import FileLock
 from otpy.testing import eventually
-from tests.election.conftest import servers
-from tests.released.conftest import Member, Start
+from tests.election.fixtures import servers
+from tests.released.members import Member, Start
 
 __all__ = ["servers"]
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from otpy.inspection.cluster import Cluster, inspecting
-from tests.released.conftest import Member, Start
+from tests.released.members import Member, Start
 from tests.released.released import FIRST, LATEST
 
 OLD, NEW = "a@127.0.0.1", "b@127.0.0.1"

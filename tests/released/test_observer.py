@@ -9,7 +9,7 @@ import pytest
 from otpy.inspection.cluster import inspecting
 from otpy.observer import pages
 from otpy.observer.poller import ClusterPoller
-from tests.released.conftest import Start
+from tests.released.members import Start
 from tests.released.released import RELEASES
 from tests.released.test_inspection import NEW, OLD, folder_of
 

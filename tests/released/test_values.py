@@ -3,7 +3,7 @@
 import pytest
 
 from otpy.testing import eventually
-from tests.released.conftest import ask_all
+from tests.released.members import ask_all
 from tests.released.released import LATEST, RELEASES
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.released.conftest import CURRENT, HERE, home_of
+from tests.released.members import CURRENT, HERE, home_of
 from tests.released.released import LATEST
 from tests.released.test_surface import Parameters, read
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from otpy.testing import eventually
 from tests.election.servers import consul, etcd, kubernetes, postgres
-from tests.released.conftest import CURRENT, Member
+from tests.released.members import CURRENT, Member
 
 NAME = "warmer"  # of the elections
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.cluster.conftest import Cluster
-from tests.testing.conftest import quiet_log
+from tests.cluster.nodes import Cluster
+from tests.logs import quiet_log
 
 __all__ = ["quiet_log"]
 

@@ -38,7 +38,7 @@ from otpy.runtime.problems import Problem
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.plain import pid_text
 from otpy.testing import eventually
-from tests.cluster.conftest import cluster
+from tests.cluster.nodes import cluster
 from tests.cluster.test_busy_peer import FAR, far, flood, freeze
 from tests.cron.virtual import Ran, World
 from tests.horde import children

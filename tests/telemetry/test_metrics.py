@@ -40,7 +40,7 @@ from otpy.metrics import _collector as collector
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.testing import eventually
-from tests.cluster.conftest import COOKIE
+from tests.cluster.nodes import COOKIE
 
 ROOT = Path(__file__).parents[2]
 needs_promtool = pytest.mark.skipif(shutil.which("promtool") is None, reason="there is no promtool")

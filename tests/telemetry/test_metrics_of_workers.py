@@ -9,7 +9,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from otpy.testing import eventually
-from tests.bridges.test_web_workers import GUNICORN, UVICORN, alone
+from tests.asgi.test_web_workers import GUNICORN, UVICORN, alone
 from tests.telemetry.test_metrics_served import get
 
 APP = """

@@ -14,7 +14,7 @@ from otpy.testing import eventually
 pytest.importorskip("opentelemetry.sdk", reason="there is no SDK of OpenTelemetry")
 
 from otpy import tracing
-from tests.released.conftest import start_members
+from tests.released.members import start_members
 from tests.released.released import FIRST
 from tests.telemetry import traced
 from tests.telemetry.traced import TRACER, Async, Buy, Door, Green, Orders, work

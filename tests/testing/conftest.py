@@ -1,14 +1,5 @@
-"""Fixtures of the tests that search simulations."""
+"""The fixtures that the tests of this folder get without an import."""
 
-import logging
-from collections.abc import Iterator
+from tests.logs import quiet_log
 
-import pytest
-
-
-@pytest.fixture
-def quiet_log() -> Iterator[None]:
-    """Crash reports of thousands of killed servers tell nothing."""
-    logging.disable(logging.CRITICAL)
-    yield
-    logging.disable(logging.NOTSET)
+__all__ = ["quiet_log"]

@@ -14,7 +14,7 @@ from otpy.global_._machines import names as g
 from otpy.global_._machines.names import Registration
 from otpy.simulation.faults import OneWay
 from otpy.testing import simulate
-from tests.machines.global_mistakes import (
+from tests.global_.pure.global_mistakes import (
     ForgetsNodeDown,
     NeverRefuses,
     NeverYields,

@@ -13,7 +13,7 @@ from otpy import Pid
 from otpy.pg import _machine as pg
 from otpy.pg import _server as driver
 from otpy.pg._machine import Key
-from tests.machines import pg_mistakes
+from tests.pg.pure import pg_mistakes
 from tests.testing import pg_cluster
 from tests.testing.searches import breaks_within
 

@@ -14,7 +14,7 @@ from otpy.tools.look import LOOKS
 from otpy.tools.look.command import COMMANDS
 from otpy.tools.look.top import COLUMNS
 from tests.ports import free_port
-from tests.released.conftest import start_members  # noqa: F401 - a fixture
+from tests.released.members import start_members  # noqa: F401 - a fixture
 from tests.released.released import FIRST
 from tests.stopping import stop
 from tests.tools.looking import rows

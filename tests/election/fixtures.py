@@ -1,0 +1,101 @@
+"""Nodes and leaders for the tests of elections."""
+
+import importlib
+import time
+
+import pytest
+
+from otpy import Global, Ok, Reply, gen_server, start_node
+from otpy.election import Leader, Memory, MemoryServer, Pg
+
+
+@pytest.fixture
+def nodes(tmp_path):
+    """Two connected nodes in this program."""
+    options = {"cookie": "of the tests of elections", "directory": str(tmp_path), "lease_time": 1.0}
+    with start_node("a@127.0.0.1", **options) as a, start_node("b@127.0.0.1", **options) as b:
+        yield a, b
+
+
+MAKERS = {
+    "memory": lambda: Memory("job", MemoryServer(), ttl=2.0),
+    "global": lambda: Global("job"),
+    "quorum": lambda: Global("job", quorum=["a@127.0.0.1"]),
+    "pg": lambda: Pg("job"),
+}
+
+
+STORES = ["etcd", "consul", "postgres", "kubernetes"]
+
+
+@pytest.fixture(scope="module")
+def servers(tmp_path_factory):
+    """Start each store when a test first needs it. Idle ones use CPU, so they end with a module."""
+    running = {}
+
+    def server(name):
+        if name not in running:
+            module = importlib.import_module(f"tests.election.servers.{name}")
+            if module.MISSING is not None:
+                pytest.skip(module.MISSING)
+            running[name] = module.Server(tmp_path_factory.mktemp(name))
+        return running[name]
+
+    yield server
+    for one in running.values():
+        one.close()
+
+
+@pytest.fixture(params=[*MAKERS, *STORES])
+def election(request, nodes, servers):
+    if request.param in MAKERS:
+        return MAKERS[request.param]()
+    server = servers(request.param)
+    return server.election(f"job-{time.monotonic_ns()}", max(2.0, server.least_ttl))
+
+
+class Recording(Leader):
+    """A leader that writes down what happens to it: ``(who, what)``."""
+
+    log = None
+
+    def init(self, who):
+        self.lease = None
+        return Ok(who)
+
+    def elected(self, who, lease):
+        self.lease = lease
+        self.log.append((who, "elected"))
+
+    def surrendered(self, who):
+        self.log.append((who, "surrendered"))
+
+    def handle_call(self, request, from_, who):
+        match request:
+            case "lease":
+                return Reply(self.lease)
+            case fn:
+                return Reply(fn())
+
+    def handle_cast(self, fn, who):
+        fn()
+
+
+@pytest.fixture
+def log():
+    return []
+
+
+@pytest.fixture
+def leader_class(election, log):
+    """A class of leaders in this election, which writes into ``log``."""
+    return type("Job", (Recording,), {"log": log}, election=election)
+
+
+@pytest.fixture
+def start(nodes):
+    def start_on(node, module, who):
+        with node.attached():
+            return gen_server.start(module, who)
+
+    return start_on

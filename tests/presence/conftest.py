@@ -1,0 +1,5 @@
+"""The fixtures that the tests of this folder get without an import."""
+
+from tests.logs import quiet_log
+
+__all__ = ["quiet_log"]

@@ -1,0 +1,77 @@
+"""Three real nodes with Raft members."""
+
+import pytest
+from msgspec.structs import replace
+
+from otpy import ra
+from otpy.ra._system import Members
+from otpy.runtime._current import current
+from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
+from tests.ra.machines import Counter, value
+
+PATIENT = ra.Timings(election=2.0)  # a leader keeps its office while a busy machine holds it up
+
+
+def with_timings(**fields):
+    """Mark a test whose ``nodes`` have these fields of ``ra.Timings``."""
+    return pytest.mark.parametrize("nodes", [fields], indirect=True, ids=["-".join(fields)])
+
+
+class RaNodes:
+    """Nodes by short name, each with its folder."""
+
+    def __init__(self, cluster, folder, timings=PATIENT):  # noqa: F811
+        self.cluster, self.folder, self.timings = cluster, folder, timings
+
+    def __getitem__(self, short):
+        return self.cluster.nodes[short]
+
+    def name(self, short):
+        return self[short].name
+
+    def names(self, shorts="abc"):
+        return [self.name(short) for short in shorts]
+
+    def run(self, short, function, *args, **options):
+        """Call a function as a process of a node."""
+        with self[short].attached():
+            return function(*args, **options)
+
+    def start(self, shorts="abc"):
+        for short in shorts:
+            self.run(short, ra.start, self.folder / short, timings=self.timings)
+
+    def raft(self, short, name="counter"):
+        """Return the core of a member."""
+        return self.run(short, current).node.own(Members).table[name].raft
+
+    def store_path(self, short, name):
+        """Return a file in the folder of a node."""
+        return self.folder / short / name
+
+    def store(self, name):
+        """Return the store of a node."""
+        return self.run(name.partition("@")[0], current).node.own(Members).disk.store
+
+    def counter(self, shorts="abc", config=None):
+        """Start the cluster "counter", led by the first node."""
+        return self.run(shorts[0], ra.start_cluster, "counter", Counter, self.names(shorts), config)
+
+    def add(self, number, short="a", **options):
+        return self.run(short, ra.process_command, "counter", number, **options)
+
+    def value(self, short="a"):
+        return self.run(short, ra.consistent_query, "counter", value).value
+
+    def leader(self, short="a"):
+        """Return the short name of the leader that a node knows."""
+        leader = self.run(short, ra.lookup_leader, "counter")
+        return None if leader is None else leader.partition("@")[0]
+
+
+@pytest.fixture
+def nodes(cluster, tmp_path, request):  # noqa: F811
+    cluster.start("abc")
+    made = RaNodes(cluster, tmp_path, replace(PATIENT, **getattr(request, "param", {})))
+    made.start()
+    return made
