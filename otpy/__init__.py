@@ -85,6 +85,7 @@ _HOMES: dict[str, str] = {
     **dict.fromkeys(("Application", "ApplicationSpec"), "otpy.application"),
     "From": "otpy.runtime.process_state",
     "Node": "otpy.runtime.node",
+    "Backoff": "otpy.terms.backoff",
     "ChildSpec": "otpy.behaviours.child_spec",
     "Supervisor": "otpy.supervisor",
     "Agent": "otpy.agent",
@@ -197,6 +198,7 @@ if TYPE_CHECKING:
     from otpy.supervisor import Supervisor as Supervisor
     from otpy.task._process import Task as Task
     from otpy.task_supervisor import TaskSupervisor as TaskSupervisor
+    from otpy.terms.backoff import Backoff as Backoff
     from otpy.terms.errors import AddressInUse as AddressInUse
     from otpy.terms.errors import AlreadyRegistered as AlreadyRegistered
     from otpy.terms.errors import AlreadyStarted as AlreadyStarted
@@ -280,6 +282,7 @@ __all__ = [
     "ApplicationError",
     "ApplicationSpec",
     "At",
+    "Backoff",
     "BadArgument",
     "BadChildSpec",
     "BadFlags",

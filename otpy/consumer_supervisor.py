@@ -161,7 +161,7 @@ class _ConsumerDriver(Driver, GenStage[Dynamic]):
 
     def handle_info(self, message: Any, state: Dynamic) -> Any:
         match message:
-            case Exit(Pid() as pid, _) | (str("$retry" | "$terminated"), Pid() as pid):
+            case Exit(Pid() as pid, _) | (str("$retry" | "$resume" | "$terminated"), Pid() as pid):
                 child = state.children.get(pid)
                 result = None if child is None else super().handle_info(message, state)
                 ref = self.jobs.pop(pid, None)

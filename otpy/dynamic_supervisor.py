@@ -34,7 +34,15 @@ from otpy.behaviours._children import (
     stop_children,
 )
 from otpy.behaviours._internal_server import InternalServer, as_request, safe_get
-from otpy.behaviours._machines.supervision import Child, Dynamic, DynamicStep, Shutdown, StartChild
+from otpy.behaviours._machines.supervision import (
+    Child,
+    Dynamic,
+    DynamicStep,
+    Pause,
+    Shutdown,
+    StartChild,
+)
+from otpy.behaviours._pauses import begin_pause, draw_for, forget_failures
 from otpy.behaviours.child_spec import ChildSpec, keywords, of_class
 from otpy.behaviours.child_spec import child_spec as checked
 from otpy.behaviours.results import Ignore, Ok, Reply, Stop
@@ -42,6 +50,7 @@ from otpy.process import Dest
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag
 from otpy.supervisor import check_intensity, flags_of, wrong_flag
+from otpy.terms.backoff import backoff_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
 from otpy.terms.messages import Exit
@@ -168,12 +177,19 @@ class Driver(InternalServer[Dynamic]):
                 note_end(child, reason)
                 if ended_badly(child, reason):
                     self._report(child, "child_terminated", reason, "terminated")
-                return self._perform(state.exited(pid, reason, _now()), state, child, pid)
+                steps = state.exited(pid, reason, _now(), draw_for(child))
+                return self._perform(steps, state, child, pid)
             case (str("$retry"), Pid() as pid):
                 child = state.children.get(pid)
-                if child is None or not child.restarting:
+                if child is None or not child.restarting or child.paused_until is not None:
                     return None
-                return self._perform(state.retry(child, _now()), state, child, None)
+                steps = state.retry(child, _now(), draw_for(child))
+                return self._perform(steps, state, child, None)
+            case (str("$resume"), Pid() as pid):
+                child = state.children.get(pid)
+                if child is None or not child.is_due(_now()):
+                    return None
+                return self._perform(state.resume(child), state, child, None)
             case _:
                 return super().handle_info(message, state)
 
@@ -191,6 +207,8 @@ class Driver(InternalServer[Dynamic]):
                     state.failed(child)
                     self._report(child, "start_error", failure_reason(value), "failed to start")
                     process.send(process.self_pid(), ("$retry", child.pid))
+                case Pause(child):
+                    begin_pause(step, child.pid)
                 case Shutdown(why):
                     note_surrender(cause, ended, state)
                     self._report(cause, "shutdown", why, "caused shutdown")
@@ -221,6 +239,7 @@ class Driver(InternalServer[Dynamic]):
                     return Reply((False, "not_found"))
                 self._stop([child])
                 state.forget(child)
+                forget_failures(child)
                 return Reply((True, None))
             case _:
                 return super().handle_call(request, from_, state)
@@ -234,6 +253,8 @@ class Driver(InternalServer[Dynamic]):
         if state.full():
             return False, "max_children"
         child = Child(ID, spec.restart, spec=spec, is_one_of_many=True)
+        if spec.backoff is not None:
+            child.backoff = backoff_of(spec.backoff)
         ok, value = start(child, self.extra)
         if not ok:
             return False, ("start", failure_reason(value))

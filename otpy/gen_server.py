@@ -74,8 +74,8 @@ CALLBACKS = ("init", "handle_call", "handle_cast", "handle_info", "handle_contin
 class GenServer(CallbackModule, Generic[S]):
     """Base class of servers with a state type: ``class Counter(GenServer[int], green=True)``.
 
-    Class options: ``restart``, ``shutdown``, ``significant`` and ``id`` for its child spec;
-    ``green`` to run on the node's user scheduler instead of a thread of its own;
+    Class options: ``restart``, ``shutdown``, ``backoff``, ``significant`` and ``id`` for its
+    ``ChildSpec``; ``green`` to run on the node's user scheduler instead of a thread of its own;
     ``interrupt="never"`` for a thread that must not be interrupted, even if it is still busy after
     the process has ended. A class with any ``async def`` callback runs as a task on the node's
     event loop.

@@ -37,18 +37,22 @@ from otpy.behaviours._internal_server import InternalServer, as_request, safe_ge
 from otpy.behaviours._machines.supervision import (
     AutoShutdown,
     Child,
+    Pause,
     Restarts,
     Shutdown,
     StartChild,
     Step,
     StopChild,
     Strategy,
+    Wait,
 )
+from otpy.behaviours._pauses import begin_pause, draw_for, forget_failures
 from otpy.behaviours.child_spec import ChildSpec, check, child_spec, keyed, of_class
 from otpy.behaviours.results import Ignore, Ok, Reply, Stop
 from otpy.process import Dest
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag
+from otpy.terms.backoff import backoff_of
 from otpy.terms.data_class import DataClass
 from otpy.terms.defaults import AUTO_SHUTDOWN, MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import (
@@ -206,6 +210,7 @@ def _apply(flags: Flags, state: Restarts) -> None:
     for spec in flags.children:
         child = before.pop(guarded(spec.id), None) or Child(spec.id)
         child.restart, child.significant, child.spec = spec.restart, spec.significant, spec
+        child.backoff = backoff_of(spec.backoff)
         state.children[child.key] = child
     state.children.update(before)
 
@@ -262,16 +267,25 @@ class Driver(InternalServer[Restarts]):
             flags.max_seconds,
             flags.auto_shutdown,
         )
+        held_back = False  # True if the later children wait for one that pauses
         for spec in flags.children:
             child = _new_child(spec)
             child.is_one_of_many = len(flags.children) > MANY_CHILDREN
             state.add(child)
+            if held_back:
+                state.waits(child)
+                continue
             ok, value = _start(child)
-            if not ok:
-                report(child, "start_error", value, "failed to start")
+            if ok:
+                _began(child, value[0], state)
+                continue
+            report(child, "start_error", value, "failed to start")
+            if child.backoff is None or not child.backoff.at_start or spec.restart == "temporary":
                 self.terminate(SHUTDOWN, state)
                 return Stop((SHUTDOWN, ("failed_to_start_child", spec.id, value)))
-            _began(child, value[0], state)
+            note_failed_restart(child, value)
+            self._perform(state.retry(child, _now(), draw_for(child)), state, child, None)
+            held_back = flags.strategy != "one_for_one"
         return Ok(state)
 
     def changed_to(self, module: type, old_vsn: Any, state: Restarts, extra: Any) -> Any:
@@ -287,12 +301,19 @@ class Driver(InternalServer[Restarts]):
                 note_end(child, reason)
                 if ended_badly(child, reason):
                     report(child, "child_terminated", reason, "terminated")
-                return self._perform(state.exited(pid, reason, _now()), state, child, pid)
+                steps = state.exited(pid, reason, _now(), draw_for(child))
+                return self._perform(steps, state, child, pid)
             case (str("$retry"), child_id):
                 child = safe_get(state.children, child_id)
-                if child is None or not child.restarting:
+                if child is None or not child.restarting or child.paused_until is not None:
                     return None
-                return self._perform(state.retry(child, _now()), state, child, None)
+                steps = state.retry(child, _now(), draw_for(child))
+                return self._perform(steps, state, child, None)
+            case (str("$resume"), child_id):
+                child = safe_get(state.children, child_id)
+                if child is None or not child.is_due(_now()):
+                    return None
+                return self._perform(state.resume(child), state, child, None)
             case _:
                 return super().handle_info(message, state)
 
@@ -317,6 +338,10 @@ class Driver(InternalServer[Restarts]):
                     state.failed(child, rest)
                     process.send(process.self_pid(), ("$retry", child.key))
                     return None
+                case Pause(child):
+                    begin_pause(step, child.key)
+                case Wait(child):
+                    state.waits(child)
                 case Shutdown(why):
                     if why == "reached_max_restart_intensity":
                         note_surrender(cause, ended, state)
@@ -340,7 +365,13 @@ class Driver(InternalServer[Restarts]):
                 return Reply(self._start_child(spec, state))
             case ("terminate_child" | "restart_child" | "delete_child" as what, child_id):
                 child = safe_get(state.children, child_id)
-                return Reply((False, "not_found") if child is None else _ADMIN[what](child, state))
+                if child is None:
+                    return Reply((False, "not_found"))
+                paused = child.paused_until is not None
+                answer = _ADMIN[what](child, state)
+                if paused and child.paused_until is None:  # its siblings wait no longer
+                    self._perform(state.resume(child), state, child, None)
+                return Reply(answer)
             case ("get_childspec", child_id):
                 child = safe_get(state.children, child_id)
                 return Reply((True, child.spec) if child else (False, "not_found"))
@@ -386,7 +417,9 @@ def _now() -> float:
 
 
 def _new_child(spec: ChildSpec) -> Child:
-    return Child(spec.id, spec.restart, spec.significant, spec=spec)
+    return Child(
+        spec.id, spec.restart, spec.significant, spec=spec, backoff=backoff_of(spec.backoff)
+    )
 
 
 def _start(child: Child) -> tuple[bool, Any]:
@@ -448,6 +481,7 @@ def _is_alive(pid: Pid) -> bool:
 def _terminate_child(child: Child, state: Restarts) -> tuple[bool, Any]:
     _stop(child)
     state.stopped(child)
+    forget_failures(child)
     return True, None
 
 

@@ -20,6 +20,7 @@ from otpy.runtime.process_state import Process
 from otpy.task import _process as _task
 from otpy.task._process import Origin, Task, adopt, origin
 from otpy.task._stream import Options, Stream, StreamOptions
+from otpy.terms.backoff import BackoffOption
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, ChildError
 from otpy.terms.names import Global, Via
@@ -101,6 +102,7 @@ def spec(
     restart: Restart = "temporary",
     shutdown: Shutdown = SHUTDOWN_TIMEOUT,
     green: bool = False,
+    backoff: BackoffOption = None,
 ) -> ChildSpec:
     """Return the child specification of a task.
 
@@ -110,7 +112,7 @@ def spec(
     check_flag("green", green)
     start = (_task.start_child, (origin.starter, owner, origin.callers, fn, args, green))
     return dynamic_supervisor.check_child(
-        ChildSpec(Task, start, restart=restart, shutdown=shutdown)
+        ChildSpec(Task, start, restart=restart, shutdown=shutdown, backoff=backoff)
     )
 
 
@@ -209,8 +211,11 @@ def start_child(
     restart: Restart = "temporary",
     shutdown: Shutdown = SHUTDOWN_TIMEOUT,
     green: bool = False,
+    backoff: BackoffOption = None,
 ) -> Pid:
     """Start ``fn(*args)`` as a child that sends no reply; return its pid.
+
+    ``restart``, ``shutdown`` and ``backoff`` are those of ``ChildSpec``.
 
     Raises ``ChildError("max_children")``, ``CallExit``, ``BadChildSpec``, ``BadArgument``.
     ``Task.Supervisor.start_child``.
@@ -218,7 +223,15 @@ def start_child(
     called = "task_supervisor.start_child"
     me = current_for_blocking(called)
     child = spec(
-        called, origin(me), None, fn, args, restart=restart, shutdown=shutdown, green=green
+        called,
+        origin(me),
+        None,
+        fn,
+        args,
+        restart=restart,
+        shutdown=shutdown,
+        green=green,
+        backoff=backoff,
     )
     return _start(supervisor, child)
 

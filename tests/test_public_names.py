@@ -73,6 +73,7 @@ election erpc gen_server gen_statem global_ horde hours make_ref minutes node pa
 pg presence process pubsub pykka_child ra registry rpc seconds self_pid start_mesh start_node
 supervisor sys task task_supervisor telemetry timer
 ConsumerSupervisor GenStage NoTable beam consumer_supervisor counters ets formerly gen_stage phash2
+Backoff
 """
 MODULES = [
     (

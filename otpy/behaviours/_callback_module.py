@@ -11,7 +11,7 @@ from otpy.terms.errors import BadArgument, BadChildSpec, OtpyError
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of
 
-OPTIONS = ("green", "restart", "shutdown", "significant", "id")
+OPTIONS = ("green", "restart", "shutdown", "backoff", "significant", "id")
 Interrupt = Literal["once", "never"]
 
 # ``sys.change_code``: another class takes over the state of a suspended process.

@@ -59,6 +59,7 @@ from otpy.terms.values import is_tuple
 LOG = logger("otpy.supervisor")
 ORPHANS_TIMEOUT = 1.0  # seconds that a start waits at most for orphans that hold the child's name
 CHILDREN_AT_ONCE = 100  # children that are handled before other processes may run
+BACKOFF_HINT = "Give the child backoff=True to restart it after growing pauses instead"
 
 
 def report(child: Child, label: str, reason: Any, what: str, extra: tuple[Any, ...] = ()) -> None:
@@ -74,7 +75,8 @@ def report(child: Child, label: str, reason: Any, what: str, extra: tuple[Any, .
         reason = reason[1]  # the start function raised, which nobody else has reported
         trace = reason.traceback_text if type(reason) is Crash else ""
     why = failed or (shown(reason) if type(reason) is str else shown_reason(reason))
-    _log(logging.ERROR, child, facts, what, extra, f"** (exit) {why}", trace=trace)
+    hint = [BACKOFF_HINT] if label == "shutdown" and child.backoff is None else []
+    _log(logging.ERROR, child, facts, what, extra, f"** (exit) {why}", *hint, trace=trace)
 
 
 def progress(child: Child) -> None:
@@ -168,7 +170,7 @@ def note_start(me: Process, child: Child, pid: Pid | None, began: float) -> None
     node = me.node
     again = child.starts > 0
     child.starts += 1
-    child.since = began
+    child.since, child.start_failure = began, None
     if again:
         node.counts.restarts += 1
         if pid is not None and pid in node.procs:

@@ -2,12 +2,13 @@
 
 from collections.abc import Callable
 from types import FunctionType
-from typing import Any, Literal, TypedDict, Unpack
+from typing import Any, ClassVar, Literal, TypedDict, Unpack
 
 from msgspec.structs import replace
 
 from otpy.behaviours._machines.supervision import Restart
 from otpy.runtime._current import check_may_wait
+from otpy.terms.backoff import BackoffOption, backoff_of
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument, BadChildSpec
 from otpy.terms.texts import shown
@@ -28,6 +29,7 @@ class ChildOptions(TypedDict, total=False):
     shutdown: float | Literal["brutal_kill", "infinity"] | None
     significant: bool
     id: Any
+    backoff: BackoffOption
 
 
 class ChildFields(ChildOptions, total=False):
@@ -47,6 +49,10 @@ class ChildSpec(DataClass, frozen=True):
     a worker and "infinity" for a supervisor. ``modules`` defaults to the class whose method
     ``start`` calls, or to the name of the function's module; "dynamic" means that the modules
     change while the child runs.
+
+    ``backoff`` asks for a growing pause before each restart: True, the seconds of the first pause,
+    ``(first, longest)``, a ``Backoff``, or one of tenacity's wait policies. Such restarts do not
+    count towards ``max_restarts``. None leaves it to the supervisor, and False means no pause.
     """
 
     id: Any
@@ -56,6 +62,8 @@ class ChildSpec(DataClass, frozen=True):
     type: Literal["worker", "supervisor"] = "worker"
     modules: Modules | None = None
     significant: bool = False
+    backoff: BackoffOption = None
+    __released_fields__: ClassVar[int] = 7  # otpy 0.2 and earlier get only these
 
     @property
     def shutdown_timeout(self) -> float | None:
@@ -118,6 +126,11 @@ def check(spec: ChildSpec) -> ChildSpec:
             ("invalid_significant", spec.significant),
             f"significant={shown(spec.significant)}; expected True or False",
         )
+    if spec.backoff is not None:
+        try:
+            backoff_of(spec.backoff)
+        except BadArgument as bad:
+            raise BadChildSpec(("invalid_backoff", spec.backoff), str(bad)) from None
     return spec
 
 
@@ -195,9 +208,11 @@ def _made(child: Any) -> ChildSpec:
             ("invalid_child_spec", child), f"{shown(child)} is not a child; expected {FORMS}{hint}"
         )
     made = make(arg)
-    if not isinstance(made, ChildSpec):
-        return _made(made)
-    return made
+    spec = made if isinstance(made, ChildSpec) else _made(made)
+    backoff = getattr(module, "child_options", {}).get("backoff")
+    if backoff is not None and spec.backoff is None:  # the class has a ``child_spec`` of its own
+        return replace(spec, backoff=backoff)
+    return spec
 
 
 def _unknown_key(key: Any) -> BadChildSpec:

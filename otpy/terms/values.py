@@ -2,7 +2,7 @@
 
 import enum
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
-from typing import Any, Final, TypeGuard
+from typing import Any, Final, Protocol, TypeGuard
 
 LARGEST_FLOAT = 1.7976931348623157e308  # the largest finite float
 INFINITE = float("inf")
@@ -66,6 +66,17 @@ def is_seconds(value: object) -> TypeGuard[float]:
     if not isinstance(value, (int, float)) or isinstance(value, bool):
         return False
     return 0 <= value <= LARGEST_FLOAT or value == INFINITE
+
+
+class Duration(Protocol):
+    """A ``timedelta``, which pure modules cannot import."""
+
+    def total_seconds(self) -> float: ...
+
+
+def in_seconds(value: Any) -> Any:
+    """Return the seconds of a ``timedelta``, and any other value unchanged."""
+    return value.total_seconds() if hasattr(type(value), "total_seconds") else value
 
 
 def is_instant(value: object) -> TypeGuard[float]:

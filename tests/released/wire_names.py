@@ -79,7 +79,8 @@ def fields(value: Any) -> str | None:
     if issubclass(value, enum.Enum):
         return " ".join(["members", *value.__members__])
     if issubclass(value, msgspec.Struct):
-        return " ".join(["fields", *value.__struct_fields__])
+        known = getattr(value, "__released_fields__", None)  # the codec leaves out later ones
+        return " ".join(["fields", *value.__struct_fields__[:known]])
     if dataclasses.is_dataclass(value):
         return " ".join(["fields", *(field.name for field in dataclasses.fields(value))])
     if issubclass(value, tuple) and hasattr(value, "_fields"):

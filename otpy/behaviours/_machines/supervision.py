@@ -21,14 +21,19 @@ its old pid there, and counts towards ``max_children``.
 | the start created no process          | forget the child                                        |
 | a child ended, and is not restarted   | forget the child                                        |
 | a child lost its cluster-wide name    | ``StartChild``, which does not count as a restart       |
+
+In both machines a child with a ``backoff`` gets ``Pause`` in place of ``StartChild``, and none of
+its restarts counts. The strategy stops its siblings at once. They ``Wait``, and start with it when
+``resume`` is called. No restart of a sibling shortens a pause.
 """
 
 from collections import deque
-from itertools import dropwhile
+from itertools import dropwhile, takewhile
 from typing import Any, Literal
 
 import msgspec
 
+from otpy.terms.backoff import Backoff
 from otpy.terms.defaults import AUTO_SHUTDOWN
 from otpy.terms.patterns import guarded
 from otpy.terms.pid import Pid
@@ -61,9 +66,24 @@ class Child(msgspec.Struct, eq=False):
     crashes: int = 0
     is_one_of_many: bool = False
     start_failure: str | None = None  # why its latest failed restart has failed
+    backoff: Backoff | None = None
+    failures: int = 0  # in a row, if it has a backoff
+    paused_until: float | None = None
 
     def __post_init__(self) -> None:
         self.key = guarded(self.id)
+
+    def pause(self, now: float, ran: float, draw: float) -> "Pause":
+        """Begin the pause after a failure that ended a run of ``ran`` seconds."""
+        assert self.backoff is not None
+        self.failures = self.backoff.count(self.failures, ran)
+        self.restarting = True
+        self.paused_until = now + self.backoff.pause(self.failures, draw)
+        return Pause(self, self.paused_until)
+
+    def is_due(self, now: float) -> bool:
+        """Return whether the child is in a pause that is over."""
+        return self.paused_until is not None and now >= self.paused_until
 
 
 class StopChild(msgspec.Struct):
@@ -78,13 +98,26 @@ class StartChild(msgspec.Struct):
     child: Child
 
 
+class Pause(msgspec.Struct):
+    """Call ``resume`` for the child at the time ``until``."""
+
+    child: Child
+    until: float
+
+
+class Wait(msgspec.Struct):
+    """Call ``waits`` for a child that starts when the pause of a sibling is over."""
+
+    child: Child
+
+
 class Shutdown(msgspec.Struct):
     """End the supervisor with "shutdown"; ``why`` is for the report."""
 
     why: Literal["reached_max_restart_intensity", "auto_shutdown"]
 
 
-Step = StopChild | StartChild | Shutdown
+Step = StopChild | StartChild | Pause | Wait | Shutdown
 
 
 class Restarts(msgspec.Struct):
@@ -114,7 +147,7 @@ class Restarts(msgspec.Struct):
     def stopped(self, child: Child) -> None:
         """Record that a child was stopped, by a ``StopChild`` or at a user's request."""
         self._gone(child)
-        child.restarting = False
+        child.restarting, child.paused_until = False, None
         if child.restart == "temporary":
             self.children.pop(child.key, None)
 
@@ -123,8 +156,12 @@ class Restarts(msgspec.Struct):
         for one in (child, *others):
             one.restarting, one.pid = one is child, None
 
-    def exited(self, pid: Pid, reason: Any, now: float) -> list[Step]:
-        """Handle the end of a child that the supervisor did not stop."""
+    def waits(self, child: Child) -> None:
+        """Record that a child starts when the pause of a sibling is over."""
+        child.restarting = True
+
+    def exited(self, pid: Pid, reason: Any, now: float, draw: float = 0.0) -> list[Step]:
+        """Handle the end of a child that the supervisor did not stop. ``draw`` is from 0 to 1."""
         child = self.by_pid.get(pid)
         if child is None:
             return []
@@ -133,7 +170,7 @@ class Restarts(msgspec.Struct):
             # Losing a cluster-wide name is no failure: the child restarts as a standby, alone.
             return [StartChild(child)] if child.restart != "temporary" else self._leaves(child)
         if wants_restart(child.restart, reason):
-            return self.retry(child, now)
+            return self.retry(child, now, draw, now - child.since)
         return self._leaves(child)
 
     def _leaves(self, child: Child) -> list[Step]:
@@ -150,10 +187,11 @@ class Restarts(msgspec.Struct):
             return [Shutdown("auto_shutdown")]
         return []
 
-    def retry(self, child: Child, now: float) -> list[Step]:
+    def retry(self, child: Child, now: float, draw: float = 0.0, ran: float = 0.0) -> list[Step]:
         """Restart a child after its end or after a failed restart, and count the restart."""
         child.restarting = True
-        if not self.admit(now):
+        pauses: list[Step] = [] if child.backoff is None else [child.pause(now, ran, draw)]
+        if not pauses and not self.admit(now):
             return [Shutdown("reached_max_restart_intensity")]
         affected = [child] if self.strategy == "one_for_one" else list(self.children.values())
         if self.strategy == "rest_for_one":
@@ -162,10 +200,21 @@ class Restarts(msgspec.Struct):
             StopChild(one) for one in reversed(affected) if one.pid is not None and one is not child
         ]
         # As in OTP, siblings that ended normally or were stopped by a user start again too.
-        starts: list[Step] = [
-            StartChild(one) for one in affected if one is child or one.restart != "temporary"
-        ]
-        return stops + starts
+        again = [one for one in affected if one is child or one.restart != "temporary"]
+        return stops + pauses + self._starts(again)
+
+    def resume(self, child: Child) -> list[Step]:
+        """Start the children that waited for a pause, which is over or whose child was stopped."""
+        child.paused_until = None
+        affected = [child] if self.strategy == "one_for_one" else self.children.values()
+        return self._starts([one for one in affected if one.restarting])
+
+    def _starts(self, children: list[Child]) -> list[Step]:
+        """Start those of the children that no pause holds back."""
+        ready = list(takewhile(lambda one: one.paused_until is None, children))
+        if self.strategy == "one_for_all" and len(ready) < len(children):
+            ready = []
+        return [*map(StartChild, ready), *map(Wait, children[len(ready) :])]
 
     def admit(self, now: float) -> bool:
         """Count a restart; return False if there were too many in the period."""
@@ -207,7 +256,7 @@ def wants_restart(restart: Restart, reason: Any) -> bool:
     return not is_shutdown(reason)
 
 
-DynamicStep = StartChild | Shutdown
+DynamicStep = StartChild | Pause | Shutdown
 
 
 class Dynamic(msgspec.Struct):
@@ -238,9 +287,9 @@ class Dynamic(msgspec.Struct):
         """Remove a child that was terminated, or that ended and is not restarted."""
         if child.pid is not None:
             self.children.pop(child.pid, None)
-        child.restarting = False
+        child.restarting, child.paused_until = False, None
 
-    def exited(self, pid: Pid, reason: Any, now: float) -> list[DynamicStep]:
+    def exited(self, pid: Pid, reason: Any, now: float, draw: float = 0.0) -> list[DynamicStep]:
         """Handle the end of a child that the supervisor did not stop."""
         child = self.children.get(pid)
         if child is None or child.restarting:
@@ -248,12 +297,21 @@ class Dynamic(msgspec.Struct):
         if is_demotion(reason) and child.restart != "temporary":
             return [StartChild(child)]
         if wants_restart(child.restart, reason):
-            return self.retry(child, now)
+            return self.retry(child, now, draw, now - child.since)
         self.forget(child)
         return []
 
-    def retry(self, child: Child, now: float) -> list[DynamicStep]:
+    def resume(self, child: Child) -> list[DynamicStep]:
+        """Start a child whose pause is over."""
+        child.paused_until = None
+        return [StartChild(child)]
+
+    def retry(
+        self, child: Child, now: float, draw: float = 0.0, ran: float = 0.0
+    ) -> list[DynamicStep]:
         """Restart a child after its end or after a failed restart, and count the restart."""
+        if child.backoff is not None:
+            return [child.pause(now, ran, draw)]
         if not admit(self.recent, self.max_restarts, self.max_seconds, now):
             self.forget(child)
             return [Shutdown("reached_max_restart_intensity")]

@@ -112,6 +112,8 @@ class Layout:
         self.defaults = defaults
         self.frozen = frozen
         self.changes = changes_of(kind)
+        # A class of otpy that has gained fields says how many of them released nodes know.
+        self.released_fields: int | None = getattr(kind, "__released_fields__", None)
         self.open = False  # true if instances may have attributes beside the fields
         self.shapes: dict[bool, bytes] = {}  # by whether they have the defaults
         self.warned = False  # true once an unknown field has been logged

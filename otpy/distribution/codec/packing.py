@@ -515,6 +515,8 @@ def _put_by_position(
     names: Sequence[str] = layout.names
     if layout.changes.order is not None or not layout.released:
         names, values = _in_former_order(layout, values)
+    elif layout.released_fields is not None and out.form is _RELEASED:
+        names, values = names[: layout.released_fields], values[: layout.released_fields]
     out.open(tags.DATA, 1 + len(names))
     out.items.append(oldest(layout.text))
     _put_items(out, values, depth, names)

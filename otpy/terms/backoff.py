@@ -1,0 +1,138 @@
+"""The pauses between the restarts of a child: the policy behind ``backoff=``.
+
+It is pure: the caller counts the failures, and passes the time and a random number.
+"""
+
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import force_setattr
+
+from otpy.terms.data_class import DataClass
+from otpy.terms.errors import BadArgument
+from otpy.terms.texts import shown
+from otpy.terms.values import INFINITE, Duration, in_seconds, is_seconds, is_tuple
+
+Seconds = float | Duration
+FIRST_PAUSE = 0.1  # seconds
+LONGEST_PAUSE = 10.0  # seconds, unless the first pause is longer than a tenth of this
+
+
+class Backoff(DataClass, frozen=True):
+    """The pauses between a child's restarts, for ``backoff=``. Times are seconds or timedeltas.
+
+    The pause after a failure is ``first``, and grows by ``factor`` with each further one up to
+    ``longest`` (10 seconds, or ten times ``first`` if that is more). Within these limits it is up
+    to ``jitter`` times longer at random, so that children which fail together do not return
+    together. A child that has run for ``reset_after`` (by default ``longest``) begins with
+    ``first`` again.
+
+    ``wait`` is one of tenacity's policies, such as ``wait_incrementing()``, which then gives the
+    pauses. It cannot be sent to another node.
+
+    A child that fails in the start of its supervisor fails that start, so a wrong configuration
+    stops a deploy. With ``at_start=True`` the supervisor starts, and tries the child again later.
+
+    Raises ``BadArgument``.
+    """
+
+    first: float = FIRST_PAUSE
+    longest: float = 0.0
+    factor: float = 2.0
+    jitter: float = 0.5
+    reset_after: float = 0.0
+    at_start: bool = False
+    wait: Any = None
+
+    if TYPE_CHECKING:
+
+        def __init__(
+            self,
+            first: Seconds = ...,
+            longest: Seconds = ...,
+            factor: float = ...,
+            jitter: float = ...,
+            reset_after: Seconds = ...,
+            at_start: bool = ...,
+            wait: Callable[[Any], float] | None = ...,
+        ) -> None: ...
+
+    def __post_init__(self) -> None:
+        first = _number("first", in_seconds(self.first), 0.0)
+        if not first:
+            raise BadArgument("backoff: first=0; expected seconds above 0")
+        longest = in_seconds(self.longest) or max(LONGEST_PAUSE, 10 * first)
+        force_setattr(self, "first", first)
+        force_setattr(self, "longest", _number("longest", longest, first))
+        reset_after = in_seconds(self.reset_after) or longest
+        force_setattr(self, "reset_after", _number("reset_after", reset_after, 0.0))
+        _number("factor", self.factor, 1.0)
+        _number("jitter", self.jitter, 0.0)
+        if not isinstance(self.at_start, bool):
+            raise BadArgument(f"backoff: at_start={shown(self.at_start)}; expected True or False")
+        if self.wait is not None and self._waited(1) is None:
+            raise BadArgument(
+                f"backoff: {shown(self.wait)} gives no pause; expected one of tenacity's policies "
+                "that depend on the number of the attempt, such as wait_exponential(max=30)"
+            )
+
+    def pause(self, failures: int, draw: float) -> float:
+        """Return the seconds to wait after so many failures in a row; ``draw`` is from 0 to 1."""
+        if self.wait is not None:
+            waited = self._waited(failures)
+            return self.longest if waited is None else waited
+        try:
+            grown = self.first * float(self.factor) ** (failures - 1)
+        except OverflowError:
+            grown = INFINITE
+        high = min(self.longest, grown * (1 + self.jitter))
+        low = max(self.first, high / (1 + self.jitter))
+        return float(min(high, low + (high - low) * draw))
+
+    def count(self, failures: int, ran: float) -> int:
+        """Return the failures in a row after one more, of a child that ran for ``ran`` seconds."""
+        return 1 if ran >= self.reset_after else failures + 1
+
+    def _waited(self, failures: int) -> float | None:
+        """Return the pause by ``wait``, or None if that fails."""
+        try:
+            # tenacity's policies read only this of its ``RetryCallState``.
+            seconds = self.wait(SimpleNamespace(attempt_number=failures))
+        except Exception:  # noqa: BLE001 - user code must not end the supervisor
+            return None
+        return float(seconds) if is_seconds(seconds) and seconds < INFINITE else None
+
+
+BackoffOption = Backoff | bool | Seconds | tuple[Seconds, Seconds] | Callable[[Any], float] | None
+
+
+def _number(name: str, value: Any, least: float) -> float:
+    if not is_seconds(value) or not least <= value < INFINITE:
+        raise BadArgument(
+            f"backoff: {name}={shown(value)}; expected a finite number of at least {least:g}"
+        )
+    return float(value)
+
+
+def backoff_of(option: Any, default: Backoff | None = None) -> Backoff | None:
+    """Return the policy that a value of ``backoff=`` stands for; None for no pauses.
+
+    The option None stands for ``default``, and False for no pauses. Raises ``BadArgument``.
+    """
+    if option is None:
+        return default
+    if isinstance(option, bool):
+        return Backoff() if option else None
+    if isinstance(option, Backoff):
+        return option
+    if is_tuple(option) and len(option) == 2:
+        return Backoff(*option)
+    if is_seconds(in_seconds(option)):
+        return Backoff(option)
+    if callable(option) and not isinstance(option, type):
+        return Backoff(wait=option)
+    raise BadArgument(
+        f"backoff={shown(option)}; expected True, the seconds of the first pause, (first, "
+        "longest), Backoff(...), or one of tenacity's wait policies"
+    )
