@@ -384,7 +384,7 @@ def receive(
     Waits ``timeout`` seconds, or for ever if None. With 0 it checks once and, if nothing matches,
     yields to other processes. Messages that do not match stay in the mailbox, in order. Raises
     ``ReceiveTimeout``. In a coroutine it raises ``WouldBlockLoop`` unless ``timeout`` is 0, and
-    does not yield.
+    does not yield. A green process that has run for a millisecond yields before it takes a message.
     """
     check_timeout(timeout)
     proc = current() if timeout == 0 else current_for_blocking("process.receive")
@@ -392,6 +392,8 @@ def receive(
     seen = 0
     taken = proc.taken
     waited = False
+    if proc.mailbox and proc.turn_is_over():
+        proc.yield_now()
     while True:
         if proc.taken != taken:
             seen, taken = 0, proc.taken  # a signal handler took a message: indices have shifted

@@ -102,13 +102,15 @@ async def receive(
     deadline = None if timeout is None else now() + timeout
     seen = 0
     waited = False
+    if me.mailbox and me.turn_is_over():
+        await me.yield_async()
     while True:
         found, item, seen = scan(me, seen, types, where)
         if found:
             return item
         if deadline is not None and now() >= deadline:
             if not waited:
-                await run_sync(me.yield_now)
+                await me.yield_async()
             raise no_message(types, timeout)
         await me.wait(ANY, deadline, seen)
         waited = True

@@ -219,6 +219,8 @@ def deadline_of(me: Process, timeout: Within) -> float | None:
 def await_answer(me: Process, find: Find, deadline: float | None) -> Any:
     """Wait until ``find`` returns an answer; return None if the deadline passes before."""
     waited = False
+    if me.mailbox and me.turn_is_over():
+        me.yield_now()
     while True:
         seen = len(me.mailbox)
         answer = find(me)

@@ -52,7 +52,7 @@ def _has_valid_timeout(result: "Ok[Any] | Reply[Any] | NoReply[Any]") -> bool:
 class Loop(BehaviourLoop):
     """The loop of one GenServer."""
 
-    __slots__ = ("fitted", "handle_call", "handle_cast", "state")
+    __slots__ = ("continuations", "fitted", "handle_call", "handle_cast", "state")
 
     def __init__(
         self,
@@ -64,6 +64,7 @@ class Loop(BehaviourLoop):
     ) -> None:
         BehaviourLoop.__init__(self, module, arg, parent, starter, name)  # faster than ``super()``
         self.state: Any = None
+        self.continuations: list[Any] | None = None  # while ``go_on`` runs: the next argument
 
     def run(self, module: CallbackModule) -> None:
         own: Any = module
@@ -268,6 +269,34 @@ class Loop(BehaviourLoop):
         return None
 
     def go_on(self, arg: Any) -> Any:
-        """Call ``handle_continue(arg)``, as ``continue_=arg`` asks."""
-        self.proc.leave()
-        return self._run(self.module.handle_continue, arg, Continued(("continue", arg)))
+        """Call ``handle_continue(arg)``, and again for as long as it returns ``continue_=``.
+
+        No message is handled meanwhile, but other processes get their turns.
+        """
+        if self.continuations is not None:
+            self.continuations.append(arg)
+            return None
+        self.continuations = pending = [arg]
+        if self.is_async:
+            return self._go_on_async(pending)
+        proc = self.proc
+        while pending:
+            if proc.turn_is_over():
+                proc.yield_now()
+            proc.leave()
+            arg = pending.pop()
+            self._run(self.module.handle_continue, arg, Continued(("continue", arg)))
+        self.continuations = None
+        return None
+
+    async def _go_on_async(self, pending: list[Any]) -> None:
+        proc = self.proc
+        while pending:
+            if proc.turn_is_over():
+                await proc.yield_async()
+            proc.leave()
+            arg = pending.pop()
+            rest = self._run(self.module.handle_continue, arg, Continued(("continue", arg)))
+            if rest is not None:
+                await rest
+        self.continuations = None

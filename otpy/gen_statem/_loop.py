@@ -170,14 +170,22 @@ class StatemLoop(BehaviourLoop):
         """Perform effects and call callbacks until the engine waits for the next message."""
         event: Event | None = None
         while effects:
-            event = self._do(effects, event)
+            cause, event = event, self._do(effects, event)
             if event is None:
                 return None
+            if cause is not None and self.proc.turn_is_over():
+                if self.is_async:
+                    return self._perform_after_yield(event)
+                self.proc.yield_now()
             result = self._call(event)
             if self.is_async and inspect.isawaitable(result):
                 return self._perform_async(result, event)
             effects = self._returned(result)
         return None
+
+    async def _perform_after_yield(self, event: Event) -> None:
+        await self.proc.yield_async()
+        await self._perform_async(self._call(event), event)
 
     async def _perform_async(self, result: Any, event: Event) -> None:
         while True:
@@ -190,6 +198,8 @@ class StatemLoop(BehaviourLoop):
             if next_event is None:
                 return
             event = next_event
+            if self.proc.turn_is_over():
+                await self.proc.yield_async()
             result = self._call(event)
 
     def _returned(self, result: Any) -> list[Effect]:

@@ -451,8 +451,15 @@ class Process:
         """
         raise NotImplementedError
 
+    def turn_is_over(self) -> bool:
+        """Return whether the body, between two messages, must yield to others on its thread."""
+        return False
+
     def yield_now(self) -> None:
         """Let other processes on the same thread run; by default there are none."""
+
+    async def yield_async(self) -> None:
+        """Do what ``yield_now`` does, in the coroutine of a task."""
 
     def wake(self) -> None:
         """Resume a parked body. Called by the owner."""

@@ -6,6 +6,10 @@ greenlet and hands the loop to another one. An idle behaviour holds no greenlet.
 - Only the scheduler's thread touches its process records; other threads post to ``inbound``.
 - A process is woken through its record, never through a stored greenlet.
 - ``THREAD.proc`` is set before every switch to a process's body.
+
+The clock shares the thread. A process yields between two messages or callbacks once it has run for
+``TIME_SLICE``, and the scheduler polls for timers and for work of other threads as often. The
+counts that also end a turn are for simulations, whose clock stands still while a process runs.
 """
 
 import heapq
@@ -39,12 +43,10 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
 LOG = logger("otpy.scheduler")
-MAX_DISPATCH_MESSAGES = 100  # messages per dispatch
-MAX_DISPATCH_TIME = 0.001  # seconds per dispatch
-CLOCK_CHECK_MESSAGES = 16  # messages between two readings of the clock in a dispatch
-# The rest of the budget at the first reading. The last one is at 0.
-FIRST_CLOCK_CHECK = (MAX_DISPATCH_MESSAGES - 1) // CLOCK_CHECK_MESSAGES * CLOCK_CHECK_MESSAGES
-POLL_EVERY = 64  # dispatches between two polls for timers and posted work; a power of two
+TIME_SLICE = 0.001  # seconds of one turn of a process, and between two polls
+MAX_DISPATCH_MESSAGES = 100  # messages in one turn
+POLL_EVERY = 64  # dispatches between two polls, at most; a power of two
+MAX_POSTED = 1_000  # items that a poll takes beyond those that it found, while processes are ready
 MAX_IDLE_GREENLETS = 64  # greenlets kept for reuse
 MAX_DEADLINES = 1_000  # kept before those of dead processes are looked for
 FOREVER = float("inf")
@@ -71,7 +73,7 @@ def start_thread(thread: threading.Thread) -> None:
 class GreenProcess(Process):
     """A process that runs on a scheduler; its state belongs to that scheduler's thread."""
 
-    __slots__ = ("armed", "body", "context", "started")
+    __slots__ = ("armed", "body", "context", "started", "steps")
     kind = "green"
 
     sched: "Scheduler"
@@ -91,6 +93,7 @@ class GreenProcess(Process):
         self.context: Any = None
         self.armed = FOREVER
         self.started = False
+        self.steps = 0  # calls of ``turn_is_over`` since the body last waited or yielded
 
     def submit(self, signal: Internal) -> None:
         sched = self.sched
@@ -157,6 +160,7 @@ class GreenProcess(Process):
             sched.arm(self, deadline)
         self.deadline = deadline
         self.waiting = mode
+        self.steps = 0
         self.body = getcurrent()
         free = sched.free
         (free.pop() if free else sched.root).switch()
@@ -164,9 +168,16 @@ class GreenProcess(Process):
         if not self.alive:
             self.raise_dead()
 
+    def turn_is_over(self) -> bool:
+        sched = self.sched
+        self.steps += 1
+        over = self.steps >= MAX_DISPATCH_MESSAGES or sched.now() - sched.turn_began >= TIME_SLICE
+        return over and THREAD.pending_signals is None  # else a destructor interrupts a send
+
     def yield_now(self) -> None:
         """Let the other processes run before the body goes on."""
         sched = self.sched
+        self.steps = 0
         self.body = getcurrent()
         sched.ready.append(self)
         free = sched.free
@@ -178,15 +189,12 @@ class GreenProcess(Process):
     @expects_exit
     def serve(self, server: BehaviourLoop) -> None:
         mailbox, now = self.mailbox, self.node.clock.now
-        budget = MAX_DISPATCH_MESSAGES
         while self.alive:
+            if self.turn_is_over():
+                self.yield_now()
             if mailbox:
                 server.handle(mailbox.popleft())
                 self.handled += 1
-                budget -= 1
-                if not budget:
-                    budget = MAX_DISPATCH_MESSAGES
-                    self.yield_now()
                 continue
             idle = server.idle_timeout
             deadline = None if idle is None else now() + idle
@@ -221,7 +229,7 @@ def let_others_run() -> None:
     if sched is None or THREAD.pending_signals is not None or not isinstance(proc, GreenProcess):
         return
     if proc.alive and sched is proc.node.user:
-        sched.poll()  # otherwise done only once in ``POLL_EVERY`` dispatches
+        sched.poll()
         if sched.ready:
             proc.yield_now()
         else:
@@ -300,6 +308,8 @@ class Scheduler:
         self._max_deadlines = MAX_DEADLINES
         self.running: GreenProcess | None = None
         self.turn = 0  # changes with every dispatch, so that the watchdog detects a held scheduler
+        self.turn_began = 0.0  # by ``now``
+        self._next_poll = 0.0
         self.on_wake: Callable[[], None] | None = None  # called when the thread has slept
         self.after_dispatch: dict[Any, Callable[[Any], None]] = {}  # to call after the dispatch
         self.stopping = False
@@ -413,19 +423,24 @@ class Scheduler:
     def _loop(self) -> None:
         ready, free, here = self.ready, self.free, THREAD
         me: Any = getcurrent()
-        mask = self.every - 1
+        mask, now = self.every - 1, self.now
         while True:
             self.turn = turn = self.turn + 1
             if self.after_dispatch:
                 self.run_after_dispatch()
-            if not turn & mask:
+            began = now()
+            if not turn & mask or (began >= self._next_poll and ready):
                 self.poll()
                 self.poller.poll()
+                began = now()
+                self._next_poll = began + TIME_SLICE
             if not ready:
                 self.turn = (turn | mask) + 1  # ``idle`` polls: the next poll is a period away
                 if not self.idle():
                     break
+                self._next_poll = now() + TIME_SLICE
                 continue
+            self.turn_began = began
             proc = ready.popleft()
             body = proc.body
             here.proc = self.running = proc
@@ -473,23 +488,22 @@ class Scheduler:
         """Let a behaviour handle its mailbox; return whether the process lives on."""
         server = proc.server
         assert server is not None
-        if not proc.started:
+        mailbox, now = proc.mailbox, self.now
+        if new := not proc.started:
             proc.started = True
             server.begin()
-        mailbox = proc.mailbox
+            if mailbox and now() - self.turn_began >= TIME_SLICE:
+                self.ready.append(proc)
+                return True
         budget = MAX_DISPATCH_MESSAGES
-        check, until = FIRST_CLOCK_CHECK, 0.0
         try:
             while mailbox and proc.alive:
                 budget -= 1
                 server.handle(mailbox.popleft())
-                if budget == check:  # a comparison is faster than ``budget % 16``
-                    check -= CLOCK_CHECK_MESSAGES
-                    now = self.now()
-                    until = until or now + MAX_DISPATCH_TIME
-                    if not budget or now > until:
-                        self.ready.append(proc)
-                        return True
+                # A callback that has waited is in a later turn, so ``turn_began`` is read anew.
+                if not budget or (mailbox and now() - self.turn_began >= TIME_SLICE):
+                    self.ready.append(proc)
+                    return True
         finally:
             proc.handled += MAX_DISPATCH_MESSAGES - budget
         if not proc.alive:
@@ -498,7 +512,9 @@ class Scheduler:
         if idle is None:
             proc.deadline = None
         elif idle <= 0.0:
-            server.handle(TIMED_OUT)
+            is_first = budget == MAX_DISPATCH_MESSAGES and not new  # callback of this turn
+            if now() - self.turn_began < TIME_SLICE or is_first:
+                server.handle(TIMED_OUT)
             if proc.alive:
                 self.ready.append(proc)
             return proc.alive
@@ -529,7 +545,9 @@ class Scheduler:
         # has just parked would count as running.
         self.running = THREAD.proc = None
         inbound = self.inbound
-        while inbound:
+        left = len(inbound) + MAX_POSTED  # other threads may post as fast as this one takes
+        while inbound and (left > 0 or not self.ready):
+            left -= 1
             proc, what = inbound.popleft()
             try:
                 is_signal = type(what) in _SIGNAL_TYPES

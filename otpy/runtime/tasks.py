@@ -14,7 +14,7 @@ from otpy.runtime._current import TASK_PROCESS, THREAD, SyncCode, sync_code
 from otpy.runtime.logger import ASIDE, logger
 from otpy.runtime.process_state import ANY, RUNNING, BehaviourLoop, LastWork
 from otpy.runtime.reports import outcome, reason_of
-from otpy.runtime.scheduler import FOREVER, TIMED_OUT
+from otpy.runtime.scheduler import FOREVER, MAX_DISPATCH_MESSAGES, TIME_SLICE, TIMED_OUT
 from otpy.runtime.threads import NOTHING, LockedProcess, was_interrupted
 from otpy.terms.awaitables import is_awaitable, is_coroutine
 from otpy.terms.errors import StartError, WouldBlockLoop
@@ -81,7 +81,10 @@ def _close(code: SyncCode) -> None:
 class TaskProcess(LockedProcess):
     """A process that is a task; blocking calls in it are ``await aio.…``."""
 
-    __slots__ = ("_alarm", "_due", "_future", "_jobs", "_until", "implicit", "loop", "task")
+    __slots__ = (
+        *("_alarm", "_due", "_future", "_jobs", "_steps", "_turn_began", "_until", "implicit"),
+        *("loop", "task"),
+    )
     kind = "async"
     is_task = True
 
@@ -103,6 +106,8 @@ class TaskProcess(LockedProcess):
         self._due = FOREVER  # when it is due, by the node's clock
         self.task: asyncio.Task[Any] | None = None
         self._jobs: list[concurrent.futures.Future[Any]] = []  # awaited when it was cancelled
+        self._turn_began = self.born  # when it last waited in otpy, or yielded
+        self._steps = 0  # calls of ``turn_is_over`` since then
         self.implicit = False  # made for a plain task; the tasks that it starts are plain
 
     def wake(self) -> None:
@@ -160,12 +165,21 @@ class TaskProcess(LockedProcess):
             raise WouldBlockLoop("a destructor or a signal handler cannot wait on an event loop")
         _have_awaited(code, self.wait(mode, deadline, seen))
 
+    def turn_is_over(self) -> bool:
+        self._steps += 1
+        now = self.node.clock.now()
+        return self._steps >= MAX_DISPATCH_MESSAGES or now - self._turn_began >= TIME_SLICE
+
     def yield_now(self) -> None:
         code = sync_code()
-        if code is not None:
-            _have_awaited(code, asyncio.sleep(0))
-            if not self.alive:
-                self.raise_dead()
+        if code is not None and not was_interrupted(self):
+            _have_awaited(code, self.yield_async())
+
+    async def yield_async(self) -> None:
+        await asyncio.sleep(0)
+        self._steps, self._turn_began = 0, self.node.clock.now()
+        if not self.alive:
+            self.raise_dead()
 
     async def wait(self, mode: int, deadline: float | None, seen: int = 0) -> None:
         """Do what ``park`` does, in the process's own coroutine."""
@@ -189,6 +203,7 @@ class TaskProcess(LockedProcess):
             await future
         finally:
             self._until = None
+            self._steps, self._turn_began = 0, self.node.clock.now()
             if self.waiting:  # ``wake`` has not ended this wait
                 with self.lock:
                     self.waiting = RUNNING
@@ -299,12 +314,16 @@ class TaskProcess(LockedProcess):
                         await result
                 except LastWork as last:
                     await last.rest
+                if self.mailbox and self.turn_is_over():
+                    await self.yield_async()
                 continue
             idle = server.idle_timeout
             deadline = None if idle is None else clock.now() + idle
             # A loop's timers may fire early by the resolution of its clock.
             while not self.mailbox and (deadline is None or clock.now() < deadline):
                 await self.wait(ANY, deadline)
+            if idle is not None and self.turn_is_over():  # a time-out of 0 has not waited
+                await self.yield_async()
             if deadline is not None and not self.mailbox and clock.now() >= deadline:
                 await await_step(server.handle, TIMED_OUT)
 

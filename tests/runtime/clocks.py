@@ -11,3 +11,13 @@ class ClockAhead(SystemClock):
     def now(self) -> float:
         """Return the time in seconds."""
         return SystemClock.now() + self.ahead
+
+
+class ManualClock(SystemClock):
+    """A clock that only the test advances, so that the machine's load cannot end a turn."""
+
+    time = 0.0
+
+    def now(self) -> float:
+        """Return the time in seconds."""
+        return self.time

@@ -21,6 +21,7 @@ from otpy import (
 )
 from otpy.simulation.scheduler import Simulation
 from otpy.testing import assert_received, refute_received
+from tests.runtime.clocks import ManualClock
 
 FEW = 3  # polls, until what is ready has run
 
@@ -130,7 +131,7 @@ def test_a_message_of_a_thread_that_is_polled_for_comes(node: Node) -> None:
     assert on_scheduler(node, poll) == "from a thread"
 
 
-def test_who_finds_a_message_at_once_goes_straight_on(node: Node) -> None:
+def test_who_finds_a_message_at_once_goes_straight_on() -> None:
     def finds() -> list[bool]:
         ran: list[bool] = []
         process.spawn(lambda: ran.append(True), green=True)
@@ -138,7 +139,8 @@ def test_who_finds_a_message_at_once_goes_straight_on(node: Node) -> None:
         process.receive(timeout=0)
         return list(ran)
 
-    assert on_scheduler(node, finds) == []
+    with Node(clock=ManualClock()) as node:
+        assert on_scheduler(node, finds) == []
 
 
 def test_who_is_killed_while_it_gives_way_goes_no_further(node: Node) -> None:
