@@ -16,7 +16,6 @@ On a node of Erlang or Elixir (``otpy.beam``) a function is given by the name th
 from collections.abc import Callable, Coroutine
 from typing import Any, Literal, NoReturn, TypeVar, overload
 
-from otpy.beam._machines.etf import ExternalFun
 from otpy.behaviours._requests import (
     PendingResponse,
     RequestId,
@@ -36,7 +35,7 @@ from otpy.runtime.marks import expects_exit
 from otpy.runtime.process_state import Process, SpawnRequest
 from otpy.runtime.reports import reason_of
 from otpy.runtime.spawning import spawn_request
-from otpy.terms.atom import function_name
+from otpy.terms.atom import ExternalFun, function_name
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import (
     BadArgument,

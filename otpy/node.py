@@ -3,13 +3,13 @@
 The other functions are in ``runtime/nodes.py``. The mesh is imported on first use.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from otpy.distribution._machines.dialing import AutoConnect
 from otpy.runtime._current import current_for_blocking
-from otpy.runtime.arguments import check_seconds, checked_node
+from otpy.runtime.arguments import checked_node
 from otpy.runtime.nodes import (
     View,
     Which,
@@ -29,6 +29,8 @@ from otpy.runtime.nodes import (
 )
 from otpy.terms.defaults import (
     AUTO_CONNECT,
+    LEASE_TIME,
+    NAMES_PER_MINUTE,
     NET_TICKTIME,
     PREVENT_OVERLAPPING_PARTITIONS,
     SYNC_NODES_TIMEOUT,
@@ -36,6 +38,8 @@ from otpy.terms.defaults import (
 
 if TYPE_CHECKING:
     from otpy.discovery import Opens, Strategy
+    from otpy.distribution.memory import Network
+    from otpy.distribution.start import OtherNodes
 
 
 def start(
@@ -49,8 +53,17 @@ def start(
     net_ticktime: float = NET_TICKTIME,
     auto_connect: AutoConnect = AUTO_CONNECT,
     sync_nodes_timeout: float = SYNC_NODES_TIMEOUT,
+    lease_time: float = LEASE_TIME,
+    state_dir: str | Path | None = None,
+    names_per_minute: int | None = NAMES_PER_MINUTE,
+    network: "Network | None" = None,
+    refused: Iterable[str] = (),
     hidden: bool = False,
     prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
+    orphan_grace: float | None = None,
+    green_limit: float | None = None,
+    watchdog: bool | None = None,
+    beam: "OtherNodes | None" = None,
 ) -> None:
     """Start the distribution of this running node under ``name``: ``Node.start/3``.
 
@@ -58,31 +71,21 @@ def start(
     this node; other nodes see ``name`` there. The global name server is started, too, if it does
     not run.
 
-    The options are those of ``start_node``, without a ``state_dir`` for leases. Like ``start_node``
-    it waits for the nodes that it finds.
+    The options are those of ``start_node``, and like it this function waits for the nodes that it
+    finds. Where ``orphan_grace``, ``green_limit`` or ``watchdog`` is None, the node keeps its own.
+    ``lease_time``, ``state_dir`` and ``names_per_minute`` cannot be changed once the name server
+    runs.
 
     Raises ``NodeError`` if this node has a mesh already (OTP: ``already_started``), has another
     name of its own, or has a ``state_dir`` under its old name; ``BadArgument`` for a bad name; and
     what ``start_mesh`` raises, which leaves the node unchanged. In a coroutine ``WouldBlockLoop``.
     """
+    given = dict(locals())
     me = current_for_blocking("node.start")
     checked_node(name)
-    check_seconds("sync_nodes_timeout", sync_nodes_timeout)
     from otpy.cluster import _dynamic
-    from otpy.distribution.start import MeshOptions
 
-    options = MeshOptions(
-        cookie=cookie,
-        directory=directory,
-        discovery=discovery,
-        host=host,
-        port=port,
-        net_ticktime=net_ticktime,
-        auto_connect=auto_connect,
-        hidden=hidden,
-        prevent_overlapping_partitions=prevent_overlapping_partitions,
-    )
-    _dynamic.start(me, name, sync_nodes_timeout, options)
+    _dynamic.start(me, name, _dynamic.options_of(me.node, given))
 
 
 def stop() -> None:

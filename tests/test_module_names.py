@@ -49,7 +49,7 @@ def test_each_module_that_a_string_names_exists():
         for text in strings(ast.parse(path.read_text(encoding="utf-8")))
         for name in NAME.findall(text)
     }
-    assert {"otpy.gen_statem._machines.types", "otpy.beam._typed_requests"} <= {*named}
+    assert {"otpy.terms.errors", "otpy.gen_stage"} <= {*named}
     assert {name: named[name] for name in named.keys() - NO_MODULES if not exists(name)} == {}
 
 

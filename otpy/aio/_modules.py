@@ -78,7 +78,7 @@ MODULES = {path for path in MEMBERS if path.islower()}  # the other paths are cl
 # These import the whole cluster, so they are made when they are first used.
 MADE_LATER = {
     *("Cron", "Presence", "PubSub", "application", "beam", "cluster_ready", "cron", "election"),
-    *("ets", "global_", "horde", "pg", "ra", "start_node"),
+    *("consumer_supervisor", "ets", "gen_stage", "global_", "horde", "pg", "ra", "start_node"),
 }
 WRITTEN_OUT: dict[str, Callable[..., Any]] = {
     "Node.wait": _functions.wait_for_node,

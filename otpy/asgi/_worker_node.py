@@ -4,12 +4,13 @@ import os
 import time
 from collections.abc import Callable, Sequence
 from copy import copy
+from pathlib import Path
 from typing import Any
 
 from otpy.cluster.start import start_node
 from otpy.discovery import Dns, LocalDirectory
 from otpy.distribution.cookie import cookie_of
-from otpy.distribution.directory import user_directories
+from otpy.distribution.directory import Directory, user_directories
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.terms.errors import AddressInUse, BadArgument, NodeError, NodeNameTaken
@@ -28,6 +29,7 @@ def worker_node(
     port: int = 0,
     discovery: Sequence[Any] = (),
     cookie: str | None = None,
+    directory: str | Path | None = None,
     **options: Any,
 ) -> Starter:
     """Return a function that starts the node of one worker process.
@@ -50,7 +52,7 @@ def worker_node(
         raise BadArgument(f"node={shown(name)}; expected a name such as 'web' or 'web@10.0.0.5'")
 
     first = f"{short}@{host}"
-    strategies = [LocalDirectory(), *(_seeking(short, one) for one in discovery)]
+    strategies = [LocalDirectory(directory), *(_seeking(short, one) for one in discovery)]
 
     def start(name: str, port: int = 0) -> Node:
         secret = cookie_of(os.environ) if cookie is None else cookie
@@ -65,7 +67,7 @@ def worker_node(
             try:
                 return start(first, port)
             except (AddressInUse, NodeNameTaken) as error:
-                if _port_of(first) == port:
+                if _port_of(first, directory) == port:
                     return start(own)  # another worker of this host has them
                 if time.monotonic() >= until:
                     return _start_elsewhere(start, first, own, port, error)
@@ -82,9 +84,10 @@ def _seeking(basename: str, strategy: Any) -> Any:
     return strategy
 
 
-def _port_of(name: str) -> int | None:
+def _port_of(name: str, directory: str | Path | None) -> int | None:
     """Return the port of a live node of this user on this machine; None if there is none."""
-    found = (table.get(name) for table in user_directories())
+    tables = user_directories() if directory is None else [Directory(directory)]
+    found = (table.get(name) for table in tables)
     return next((entry.port for entry in found if entry is not None), None)
 
 

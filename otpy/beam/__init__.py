@@ -7,8 +7,7 @@ reached by its pid or by ``At(name, node)``, with the same functions as any othe
         gen_server.call(At("counter", "ex@127.0.0.1"), Atom("next"))
 """
 
-# Servers look for it among the loaded modules, and so spare programs without ``tagged`` its import.
-from otpy.beam import _typed_requests as _typed_requests
+from otpy.beam import _typed_requests as _typed_requests  # lets servers use ``tagged``
 from otpy.beam import global_ as global_
 from otpy.beam import pg as pg
 from otpy.beam._machines.classes import struct, tagged

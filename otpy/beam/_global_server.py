@@ -276,7 +276,7 @@ class State:
     def tick(self) -> None:
         """Look for silent nodes, apply for names that were given up, and check the others."""
         tick = self.beams.tick
-        interval = min(self.beams.mesh.timings.beam_check_interval, tick / CHECKS_PER_TICKTIME)
+        interval = min(self.beams.timings.check_interval, tick / CHECKS_PER_TICKTIME)
         process.send_after(self.me.pid, Tick(), interval)
         for monitored in self.beams.silent(tick * SILENCE_SHARE):
             self.do(self.names.lost(monitored))
@@ -336,7 +336,7 @@ class State:
         loop = Face(self.node, claim.holder)
         face = launch(self.me, "kernel", None, server=loop, link=True)[0].pid
         self.names.began(claim, face)
-        timeout = self.beams.mesh.timings.beam_name_timeout
+        timeout = self.beams.timings.name_timeout
         launch(self.me, "kernel", apply, (self.me.pid, face, claim.name, timeout))
 
 

@@ -56,7 +56,7 @@ class Greeting:
         sock.setblocking(False)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         beams.sockets.watch(sock, self._readable)
-        beams.sockets.later(beams.mesh.timings.beam_handshake_timeout, self.close)
+        beams.sockets.later(beams.timings.handshake_timeout, self.close)
 
     def begin(self) -> None:
         """Introduce this node to the one that it has dialed; over TLS, encrypt first."""
@@ -180,7 +180,7 @@ class Greeting:
         except OSError:
             self._fail("has closed the connection after the handshake")
             return
-        timeout = self.beams.mesh.timings.beam_release_timeout
+        timeout = self.beams.timings.release_timeout
         self.beams.sockets.later(timeout, lambda: self._begin(NEWEST_RELEASE))
         self._read_frames()
 

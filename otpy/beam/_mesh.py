@@ -62,6 +62,7 @@ class Beams:
         self.node = node
         self.tick = float(options.net_ticktime)
         self.max_message = options.max_message
+        self.timings = options.timings
         self.published = Published(options.functions)
         node.own(PublishedFunctions).by_name = self.published.by_name  # for agents
         self.codec = Codec()
@@ -150,7 +151,7 @@ class Beams:
                 self._renew_later(files)
 
         if not self.closed:
-            self.sockets.later(self.mesh.timings.beam_renewal_interval, begin)
+            self.sockets.later(self.timings.renewal_interval, begin)
 
     def _address(self) -> str:
         """Return the address to listen on, which the node's name has."""
@@ -284,7 +285,7 @@ class Beams:
         connection.attempt = "finding"
         if not connection.expires:
             connection.expires = True
-            timeout = self.mesh.timings.beam_handshake_timeout
+            timeout = self.timings.handshake_timeout
             self.sockets.later(timeout, lambda: self._expire(connection))
         try:
             self.node.pool.submit(dial)
@@ -375,7 +376,7 @@ class Beams:
             sock.close()
             return
         self._greetings[greeting] = None
-        if len(self._greetings) >= self.mesh.timings.beam_handshakes:
+        if len(self._greetings) >= self.timings.handshakes:
             self.sockets.forget(self._listener)  # the others wait in the queue of the system
 
     def _listen(self) -> None:
@@ -392,7 +393,7 @@ class Beams:
         if greeting not in self._greetings:
             return
         del self._greetings[greeting]
-        if len(self._greetings) == self.mesh.timings.beam_handshakes - 1:
+        if len(self._greetings) == self.timings.handshakes - 1:
             self._listen()
         peer = greeting.side.peer
         connection = None if peer is None else self.connections.get(peer.name)

@@ -2,20 +2,34 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, ClassVar
 
 from otpy.beam._functions import Published
 from otpy.beam._tls import Tls
+from otpy.distribution.mesh import Mesh
+from otpy.distribution.start import OtherNodes
 from otpy.runtime.arguments import check_flag
 from otpy.terms.errors import BadArgument
-from otpy.terms.texts import shown, type_name
+from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, is_whole
 
 LEAST_LIMIT = 128 * 1024  # bytes; a BEAM node sends longer messages in fragments of half of that
 
 
 @dataclass(frozen=True, slots=True)
-class Beam:
+class BeamTimings:
+    """The limits of the connections with BEAM nodes that otpy's tests change."""
+
+    handshake_timeout: float = 7.0  # seconds for a handshake with a BEAM node, as on a BEAM
+    handshakes: int = 100  # handshakes that BEAM nodes may have open at the same time
+    release_timeout: float = 1.0  # seconds for a BEAM node to report its release
+    renewal_interval: float = 60.0  # seconds between two readings of the certificates
+    check_interval: float = 1.0  # seconds between two checks of names on BEAM nodes, at most
+    name_timeout: float = 10.0  # seconds in which a name must become known to all BEAM nodes
+
+
+@dataclass(frozen=True, slots=True)
+class Beam(OtherNodes):
     """The options for connections with BEAM nodes: ``start_node("py@127.0.0.1", beam=Beam(...))``.
 
     ``cookie`` is that of the BEAM nodes. Anyone who has it can run any code on each of them, so it
@@ -46,6 +60,7 @@ class Beam:
     hidden: bool = True
     tls: Tls | None = None
     port: int | tuple[int, int] | None = None
+    timings: ClassVar[BeamTimings] = BeamTimings()
 
     def __post_init__(self) -> None:
         cookie: object = self.cookie
@@ -76,6 +91,12 @@ class Beam:
             raise BadArgument("allow_plain_tcp= and tls=: expected one of them")
         Published(self.functions)
 
+    def make_mesh(self, *args: Any, **options: Any) -> Mesh:
+        """Return the mesh of a node that has these options. ``start_node`` calls this."""
+        from otpy.beam._mesh import MeshWithBeams  # which imports this module
+
+        return MeshWithBeams(*args, beam=self, **options)
+
 
 def ports_of(port: object) -> range:
     """Return the ports to try for the option ``port``. Raises ``BadArgument``."""
@@ -90,9 +111,3 @@ def ports_of(port: object) -> range:
             "range"
         )
     return range(ends[0], ends[1] + 1)
-
-
-def check_beam(beam: object) -> None:
-    """Raise ``BadArgument`` unless ``beam`` is a ``Beam``."""
-    if not isinstance(beam, Beam):
-        raise BadArgument(f"beam= is of type {type_name(beam)}; expected Beam(cookie=...)")

@@ -6,9 +6,11 @@ Elixir process has sent a tuple. Other callbacks get every request as it arrived
 
 import inspect
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from otpy.beam._machines.classes import Misfit, fit, names_form
+from otpy.behaviours._server_loop import ADAPTERS, Loop
 from otpy.behaviours.results import NoReply
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -18,6 +20,18 @@ LOG = logger("otpy.gen_server")
 BADARG: Final = Atom("badarg")
 _WANTED: Final = "__beam_request__"  # the attribute of a function that has its annotation
 _WANTS_ANY: Final = "__beam_requests__"  # the attribute of a class
+
+
+def adapt(loop: Loop, server: Any) -> None:
+    """Let a server's loop convert the requests for which its callbacks have such annotations."""
+    if wants_any(server.__class__):
+        loop.handle_call = typed_call(server.handle_call, loop.refuse_request)
+        loop.handle_cast = typed_cast(server.handle_cast)
+        wanted = wanted_by(server.handle_info)
+        loop.fitted = None if wanted is None else partial(fitted, wanted=wanted)
+
+
+ADAPTERS.append(adapt)
 
 
 def wants_any(kind: type[Any]) -> bool:

@@ -11,7 +11,6 @@ Rules:
 """
 
 import logging
-import sys
 from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar, NoReturn
@@ -46,7 +45,7 @@ from otpy.runtime.reports import (
 from otpy.runtime.scheduler import TimedOut
 from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import NotSendable, ProcessExit
-from otpy.terms.messages import Exit
+from otpy.terms.messages import Exit, TypedEvent
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILLED, Crash, is_shutdown, is_word
 from otpy.terms.texts import shown
@@ -134,20 +133,11 @@ def _log_termination(
     log.error("\n".join(lines), exc_info=info, extra=with_report(report))
 
 
-def _is_event(item: Any) -> bool:
-    """Return whether an item is an event of a ``GenStatem``.
-
-    Only a program that has one loads the module of the events.
-    """
-    types: Any = sys.modules.get("otpy.gen_statem._machines.types")
-    return types is not None and isinstance(item, types.Event)
-
-
 def _client(item: Any) -> Pid | None:
     """Return the caller that waits for the answer to the last message."""
     if isinstance(item, Call):
         return item.from_.pid
-    from_ = getattr(item.type, "from_", None) if _is_event(item) else None
+    from_ = getattr(item.type, "from_", None) if isinstance(item, TypedEvent) else None
     return None if from_ is None else from_.pid
 
 
@@ -165,7 +155,7 @@ def _callback(item: Any) -> str | None:
         case OwnItem():
             return item.callback
         case _:
-            return "handle_event" if _is_event(item) else "handle_info"
+            return "handle_event" if isinstance(item, TypedEvent) else "handle_info"
 
 
 def expected(loop: "BehaviourLoop", item: Any) -> str:
@@ -182,7 +172,7 @@ def expected(loop: "BehaviourLoop", item: Any) -> str:
 
 
 def _message(item: Any) -> Any:
-    if _is_event(item):
+    if isinstance(item, TypedEvent):
         return (item.type, item.content)
     if isinstance(item, Call):
         return item.request

@@ -1,6 +1,5 @@
 """The message loop of a GenServer. ``_loop.py`` has its rules, which all behaviours share."""
 
-import sys
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -49,6 +48,11 @@ def _has_valid_timeout(result: "Ok[Any] | Reply[Any] | NoReply[Any]") -> bool:
     return result.timeout is None or is_seconds(result.timeout)
 
 
+# Functions that may wrap the callbacks of a server when it starts or changes its class. A subject
+# adds one for classes that are written with it, as ``otpy.beam`` does for typed requests.
+ADAPTERS: list[Callable[["Loop", Any], None]] = []
+
+
 class Loop(BehaviourLoop):
     """The loop of one GenServer."""
 
@@ -71,12 +75,8 @@ class Loop(BehaviourLoop):
         self.module = own
         self.handle_call, self.handle_cast = own.handle_call, own.handle_cast
         self.fitted: Callable[[Any], Any] | None = None
-        typed = sys.modules.get("otpy.beam._typed_requests")  # loaded with ``otpy.beam``
-        if typed is not None and typed.wants_any(type(own)):
-            self.handle_call = typed.typed_call(own.handle_call, self._misfit)
-            self.handle_cast = typed.typed_cast(own.handle_cast)
-            wanted = typed.wanted_by(own.handle_info)
-            self.fitted = None if wanted is None else partial(typed.fitted, wanted=wanted)
+        for adapt in ADAPTERS:
+            adapt(self, own)
 
     def get_state(self) -> Any:
         return self.state
@@ -202,7 +202,7 @@ class Loop(BehaviourLoop):
             self.stop(result.reason, item)
         return self._after(result)
 
-    def _misfit(self, from_: From, reason: Any) -> None:
+    def refuse_request(self, from_: From, reason: Any) -> None:
         """Fail a call whose request does not fit the annotation of ``handle_call``."""
         answer(self.proc, from_, False, reason)
         self.proc.handling = None

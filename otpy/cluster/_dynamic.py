@@ -2,16 +2,20 @@
 
 import threading
 from collections.abc import Callable
+from typing import Any
 
-from otpy import gen_server, global_
-from otpy.cluster.start import meet
+from otpy import gen_server
+from otpy.cluster.options import NodeOptions
+from otpy.cluster.start import join_cluster
 from otpy.distribution.mesh import Mesh
-from otpy.distribution.start import MeshOptions, open_mesh
+from otpy.distribution.start import open_mesh
 from otpy.global_._lease_candidates import SERVER as LEASE_SERVER
+from otpy.global_._lease_store import checked_folder
 from otpy.global_._server import SERVER
 from otpy.runtime.node import Node
 from otpy.runtime.offload import as_own_process, offload
 from otpy.runtime.process_state import Process
+from otpy.terms.defaults import GREEN_LIMIT
 from otpy.terms.errors import CallExit, NodeError, NotDistributed
 from otpy.terms.names import NO_NODE
 from otpy.terms.pid import Creation
@@ -32,28 +36,67 @@ class Dynamic:
     def __init__(self) -> None:
         self.lock = threading.RLock()
         self.before: str | None = None  # the node's name before; None if not started so
+        self.first = NodeOptions()  # of the start that started the name server
 
 
-def start(me: Process, name: str, sync_nodes_timeout: float, options: MeshOptions) -> None:
+def options_of(node: Node, arguments: dict[str, Any]) -> NodeOptions:
+    """Return the options of ``node.start``, with the node's own values in place of None."""
+    watchdog = node.watchdog
+    own = {
+        "orphan_grace": node.orphan_grace,
+        "green_limit": GREEN_LIMIT if watchdog is None else watchdog.green_limit,
+        "watchdog": watchdog is not None,
+    }
+    kept = {name: value for name, value in own.items() if arguments[name] is None}
+    return NodeOptions.among(arguments | kept)
+
+
+def start(me: Process, name: str, given: NodeOptions) -> None:
     """Do the work of ``node.start``."""
     node = me.node
 
     def begin() -> None:
         _check(node, name)
+        node.check()
+        options = given.checked(name)
+        _check_names(node, options)
+        folder = checked_folder(options.state_dir)
         before = node.name
         _call(node, name)
         try:
-            node.check()
-            mesh = open_mesh(node, options.checked(node.name))
+            mesh = open_mesh(node, options)
         except BaseException:
             _call(node, before)
             raise
-        node.own(Dynamic).before = before
-        global_.start(node)
-        if sync_nodes_timeout > 0 and not mesh.hidden:
-            meet(node, mesh, sync_nodes_timeout)
+        dynamic = node.own(Dynamic)
+        dynamic.before = before
+        is_first = "global" not in node.name_services
+        try:
+            join_cluster(node, mesh, options, folder)
+        except (NodeError, OSError):  # for a ``state_dir`` that cannot be used
+            _stop(node)
+            raise
+        if is_first:
+            dynamic.first = options
+        node.orphan_grace = options.orphan_grace
+        limit = options.green_limit if options.watchdog else None
+        if limit != (node.watchdog and node.watchdog.green_limit):
+            node.replace_watchdog(limit)
 
     offload(me, as_own_process(node, _alone(node, begin)))
+
+
+def _check_names(node: Node, options: NodeOptions) -> None:
+    """Raise ``NodeError`` for an option that comes too late, because the name server runs."""
+    if "global" in node.name_services:
+        default, first = NodeOptions(), node.own(Dynamic).first
+        for name in ("lease_time", "state_dir", "names_per_minute"):
+            value = getattr(options, name)
+            if value not in (getattr(default, name), getattr(first, name)):
+                raise NodeError(
+                    f"start({name}={shown(value)}): the global name server of {node.name} runs "
+                    "already, and keeps its options; give this one when it first starts"
+                )
 
 
 def _check(node: Node, name: str) -> None:

@@ -6,35 +6,33 @@ import time
 from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from otpy import gen_server, global_
+from otpy.cluster.options import NodeOptions
 from otpy.discovery import Opens, Strategy
 from otpy.distribution._machines.dialing import AutoConnect
 from otpy.distribution.memory import Network
 from otpy.distribution.mesh import Mesh
-from otpy.distribution.start import MeshOptions, open_mesh
+from otpy.distribution.start import OtherNodes, open_mesh
 from otpy.distribution.start import start_mesh as start_mesh
-from otpy.global_ import NAMES_PER_MINUTE, check_names_options
-from otpy.global_._lease import LEASE_TIME
-from otpy.global_._lease_store import checked_folder
+from otpy.global_._lease_store import Folder, checked_folder
 from otpy.global_._server import SERVER
 from otpy.inspection import answers as _answers  # pyright: ignore[reportUnusedImport]  # noqa: F401
 from otpy.runtime._current import check_may_wait
-from otpy.runtime.arguments import LONGEST_WAIT, check_seconds
+from otpy.runtime.arguments import LONGEST_WAIT
 from otpy.runtime.node import Node
 from otpy.runtime.scheduler import start_thread
 from otpy.terms.defaults import (
     AUTO_CONNECT,
+    GREEN_LIMIT,
+    LEASE_TIME,
+    NAMES_PER_MINUTE,
     NET_TICKTIME,
     ORPHAN_GRACE,
     PREVENT_OVERLAPPING_PARTITIONS,
     SYNC_NODES_TIMEOUT,
 )
 from otpy.terms.errors import CallExit, NodeError
-
-if TYPE_CHECKING:
-    from otpy.beam._options import Beam
 
 # A new node first connects to the nodes that run already.
 #
@@ -102,7 +100,9 @@ def start_node(
     hidden: bool = False,
     prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
     orphan_grace: float = ORPHAN_GRACE,
-    beam: "Beam | None" = None,
+    green_limit: float = GREEN_LIMIT,
+    watchdog: bool = True,
+    beam: OtherNodes | None = None,
 ) -> Node:
     """Start a node with its mesh and the cluster's names: ``elixir --name NAME --cookie COOKIE``.
 
@@ -139,6 +139,9 @@ def start_node(
     ``orphan_grace`` is the time in seconds for which a killed process keeps its global names while
     its code, or that of tasks which end with it, still runs.
 
+    A green process that blocks its scheduler for ``green_limit`` seconds is ended; use
+    ``float("inf")`` in a debugger. Without ``watchdog`` it is neither ended nor reported.
+
     ``beam`` connects the node with Erlang and Elixir nodes, too (``otpy.beam``).
 
     Raises ``NodeError`` for a bad name, ``BadArgument``, and what ``start_mesh`` raises:
@@ -146,61 +149,39 @@ def start_node(
     opened, and after an error nothing stays open.
     """
     check_may_wait("start_node")
-    options = MeshOptions(
-        network=network,
-        host=host,
-        port=port,
-        cookie=cookie,
-        directory=directory,
-        discovery=discovery,
-        net_ticktime=net_ticktime,
-        auto_connect=auto_connect,
-        refused=refused,
-        hidden=hidden,
-        prevent_overlapping_partitions=prevent_overlapping_partitions,
-        beam=beam,
-    )
-    node = open_node(
-        name,
-        options,
-        sync_nodes_timeout=sync_nodes_timeout,
-        lease_time=lease_time,
-        state_dir=state_dir,
-        names_per_minute=names_per_minute,
-        orphan_grace=orphan_grace,
-    )
+    node = open_node(name, NodeOptions.among(locals()))
     node.readiness.enter("ready")
     return node
 
 
-def open_node(
-    name: str,
-    options: MeshOptions,
-    *,
-    sync_nodes_timeout: float = SYNC_NODES_TIMEOUT,
-    lease_time: float = LEASE_TIME,
-    state_dir: str | Path | None = None,
-    names_per_minute: int | None = NAMES_PER_MINUTE,
-    orphan_grace: float = ORPHAN_GRACE,
-) -> Node:
+def open_node(name: str, options: NodeOptions) -> Node:
     """Start a node as ``start_node`` does, but leave it "starting": its tree is yet to start."""
-    check_seconds("sync_nodes_timeout", sync_nodes_timeout)
-    check_seconds("orphan_grace", orphan_grace)
-    check_names_options(lease_time, names_per_minute)
-    folder = checked_folder(state_dir)
-    node = Node(name, orphan_grace=orphan_grace)
+    node = Node(
+        name,
+        orphan_grace=options.orphan_grace,
+        green_limit=options.green_limit,
+        watchdog=options.watchdog,
+    )
     node.readiness.hold()
     options = options.checked(name)
+    folder = checked_folder(options.state_dir)
     try:
-        mesh = open_mesh(node.start(), options)
-        global_.start(
-            node, lease_time=lease_time, state_dir=folder, names_per_minute=names_per_minute
-        )
-        if options.network is None and sync_nodes_timeout > 0 and not options.hidden:
-            meet(node, mesh, sync_nodes_timeout)
+        join_cluster(node, open_mesh(node.start(), options), options, folder)
     except BaseException as error:
         node.stop()
         if isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE):
             raise NodeError(f"{name} cannot start: {error}; raise the limit (ulimit -n)") from error
         raise
     return node
+
+
+def join_cluster(node: Node, mesh: Mesh, options: NodeOptions, folder: Folder | None) -> None:
+    """Start the global names of a node with a new mesh, and learn those of the other nodes."""
+    global_.start(
+        node,
+        lease_time=options.lease_time,
+        state_dir=folder,
+        names_per_minute=options.names_per_minute,
+    )
+    if options.network is None and options.sync_nodes_timeout > 0 and not options.hidden:
+        meet(node, mesh, options.sync_nodes_timeout)

@@ -11,10 +11,10 @@ from otpy.crdt._machines.exchange import Discover, Effects, Exchange, Send, Send
 from otpy.crdt._machines.messages import Message, Update, in_steps, packing, reading
 from otpy.crdt._machines.replicated_map import Key
 from otpy.distribution.handshake import NAMED_FIELDS
-from otpy.global_._machines.names import Unwatch, Watch
 from otpy.runtime.process_state import Process
 from otpy.terms.messages import Down, NodeDown, NodeUp
 from otpy.terms.names import At
+from otpy.terms.node_messages import Unwatch, Watch
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NOCONNECTION, is_word
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from threading import Thread
-from typing import TYPE_CHECKING, Any, get_args
+from typing import Annotated, Any, Self, get_args
 
 import msgspec
 from msgspec.structs import replace
@@ -32,16 +32,23 @@ from otpy.runtime.scheduler import start_thread
 from otpy.terms.defaults import AUTO_CONNECT, NET_TICKTIME, PREVENT_OVERLAPPING_PARTITIONS
 from otpy.terms.errors import BadArgument, NodeError, OtpyError
 from otpy.terms.names import NODE_EXPECTED, is_node_name
-from otpy.terms.texts import shown
-
-if TYPE_CHECKING:
-    from otpy.beam._options import Beam
+from otpy.terms.texts import shown, type_name
 
 MAX_TICK = 3600.0  # seconds
 
 
+class OtherNodes:
+    """The options for nodes that speak another protocol: the base of ``otpy.beam.Beam``."""
+
+    __slots__ = ()
+
+    def make_mesh(self, *args: Any, **options: Any) -> Mesh:
+        """Return a mesh that also reaches these nodes. The arguments are those of ``Mesh``."""
+        raise NotImplementedError
+
+
 class MeshOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """The options of ``start_mesh``, documented there."""
+    """The options of ``start_mesh``, documented there. ``NodeOptions`` adds the rest."""
 
     network: Network | None = None
     host: str | None = None
@@ -49,26 +56,26 @@ class MeshOptions(msgspec.Struct, frozen=True, kw_only=True):
     cookie: str | None = None
     directory: str | Path | None = None
     discovery: Sequence[Strategy | Opens] | None = None
-    net_ticktime: float = NET_TICKTIME
-    auto_connect: AutoConnect = AUTO_CONNECT
+    net_ticktime: Annotated[float, "how long a silent node counts as alive"] = NET_TICKTIME
+    auto_connect: Annotated[AutoConnect, "when the node connects by itself"] = AUTO_CONNECT
     refused: Iterable[str] = ()
-    hidden: bool = False
+    hidden: Annotated[bool, "share no names, locks and groups with other nodes"] = False
     inspects: bool = False
-    prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS
-    beam: "Beam | None" = None
+    prevent_overlapping_partitions: Annotated[bool, "keep connected nodes fully connected"] = (
+        PREVENT_OVERLAPPING_PARTITIONS
+    )
+    beam: OtherNodes | None = None
     timings: Timings = msgspec.field(default_factory=Timings)
 
-    def checked(self, name: str) -> "MeshOptions":
+    def checked(self, name: str) -> Self:
         """Return the checked options, completed for a node called ``name``. Opens nothing.
 
         Raises ``BadArgument``, and ``NodeError`` for a name without a usable host.
         """
         _check(self.host, self.port, self.cookie, self.net_ticktime)
         check_flag("hidden", self.hidden)
-        if self.beam is not None:
-            from otpy.beam._options import check_beam
-
-            check_beam(self.beam)
+        if not isinstance(self.beam, OtherNodes | None):
+            raise BadArgument(f"beam= is of type {type_name(self.beam)}; expected Beam(cookie=...)")
         check_flag("prevent_overlapping_partitions", self.prevent_overlapping_partitions)
         if self.auto_connect not in get_args(AutoConnect):
             expected = ", ".join(get_args(AutoConnect))
@@ -166,11 +173,7 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
         check_strength(secret, host)
         finding = DiscoveryThread(options.discovery or [], secret, node.clock)
         transport = _sockets(node, secret, options.net_ticktime, options.timings)
-    kind: Callable[..., Mesh] = Mesh
-    if options.beam is not None:
-        from otpy.beam._mesh import MeshWithBeams  # few nodes need it
-
-        kind = partial(MeshWithBeams, beam=options.beam)
+    kind = Mesh if options.beam is None else options.beam.make_mesh
     opened: list[Transport] = []
 
     def open_transport(handler: Handler) -> Transport:

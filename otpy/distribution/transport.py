@@ -123,9 +123,3 @@ class Timings(DataClass, frozen=True, kw_only=True):
     members_interval: float = 30.0  # seconds between two reports of the connected nodes to peers
     dial_again: float = DIAL_AGAIN  # seconds between attempts to dial a node that drained
     refusal_pause: float = 2.0  # seconds between a refused connection and its log line
-    beam_handshake_timeout: float = 7.0  # seconds for a handshake with a BEAM node, as on a BEAM
-    beam_handshakes: int = 100  # handshakes that BEAM nodes may have open at the same time
-    beam_release_timeout: float = 1.0  # seconds for a BEAM node to report its release
-    beam_renewal_interval: float = 60.0  # seconds between two readings of the certificates
-    beam_check_interval: float = 1.0  # seconds between two checks of names on BEAM nodes, at most
-    beam_name_timeout: float = 10.0  # seconds in which a name must become known to all BEAM nodes

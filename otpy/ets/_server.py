@@ -8,6 +8,7 @@ from otpy import gen_server
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.child_spec import ChildSpec, check_may_start, keywords
 from otpy.behaviours.results import Ok
+from otpy.ets import _listing
 from otpy.ets._machine import TYPES, NoRows, Rows
 from otpy.runtime._current import current
 from otpy.runtime.arguments import check_flag
@@ -133,7 +134,10 @@ def create(checked: dict[str, Any]) -> Table:
     me = current()
     node = me.node
     owners = node.own(Owners)
-    node.end_listeners.setdefault("ets", partial(ended, node, owners))
+    if "ets" not in node.end_listeners:
+        node.listings["table"] = partial(_listing.named_tables, node)
+        node.details["tables"] = partial(_listing.tables_of, owners)
+        node.end_listeners["ets"] = partial(ended, node, owners)
     table = Table(
         checked["name"],
         checked["type"],

@@ -16,14 +16,14 @@ MAX_STAGES = 100  # that the search for the one that all wait for passes
 MAX_SUBSCRIPTIONS = 50
 
 
-def stage(node: Node, proc: Process) -> dict[str, Any] | None:
+def stage(proc: Process) -> dict[str, Any] | None:
     """Return the role, subscriptions and buffered events of a stage; None for other processes."""
     loop = proc.server
     if not isinstance(loop, StageLoop):
         return None
     for _ in range(READ_ATTEMPTS):
         try:
-            return _stage(node, proc, loop)
+            return _stage(proc.node, proc, loop)
         except RuntimeError:  # a table changed while it was read
             continue
     return None

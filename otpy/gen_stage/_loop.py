@@ -477,6 +477,9 @@ class StageLoop(Loop):
 
     def run_init(self) -> Any:
         """Run ``init``; consumers may subscribe meanwhile."""
+        from otpy.gen_stage._details import stage  # which imports this module
+
+        self.proc.node.details["stage"] = stage
         accept_unread(self.proc.node, self.proc.pid, self)
         return super().run_init()
 

@@ -47,6 +47,7 @@ from otpy.runtime._default import check_node
 from otpy.runtime.dead_pids import DeadPids
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
+from otpy.terms.defaults import NAMES_PER_MINUTE
 from otpy.terms.errors import (
     BadArgument,
     NotDistributed,
@@ -70,7 +71,6 @@ LOG = logger("otpy.global")
 random_exit_name = RANDOM_EXIT
 random_notify_name = RANDOM_NOTIFY
 notify_all_name = NOTIFY_ALL
-NAMES_PER_MINUTE = 600  # registrations of global names before a warning
 Resolver = str | Callable[[Any, Pid, Pid], Pid | None]
 
 

@@ -18,6 +18,7 @@ from otpy.global_._machines.lease_holders import Holders
 from otpy.runtime._current import check_may_wait, current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
+from otpy.terms.defaults import LEASE_TIME as LEASE_TIME
 from otpy.terms.errors import BadArgument, CallExit, NotDistributed, NotRegistered, QuorumError
 from otpy.terms.names import NODE_EXPECTED, At, Global, is_node_name
 from otpy.terms.pid import Pid, Ref
@@ -25,7 +26,6 @@ from otpy.terms.texts import shown, text_of
 from otpy.terms.values import is_seconds
 
 LOG = logger("otpy.global")
-LEASE_TIME = 5.0  # seconds
 LAST_WORDS = 1.0  # seconds that a stopping node waits for its granters; one may be frozen
 WHY = {
     "not_holder": "its holder has lost it meanwhile",

@@ -1,15 +1,13 @@
-"""The global names, leases and pubsubs of a node, for inspection."""
+"""The global names and leases of a node, for inspection."""
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 from otpy.inspection.names import item
-from otpy.runtime.node import Node
 from otpy.terms.names import Global
 
 if TYPE_CHECKING:
     from otpy.global_ import GlobalNames
-    from otpy.pubsub._server import PubSubs
 
 
 def global_names(service: "GlobalNames", own: bool) -> Iterator[dict[str, Any]]:
@@ -52,12 +50,3 @@ def leases(service: "GlobalNames", own: bool) -> Iterator[dict[str, Any]]:
             yield item(
                 node, Global(name), "lease", election=True, needed=needed, connected=connected
             )
-
-
-def pubsubs(node: Node, found: "PubSubs", own: bool) -> Iterator[dict[str, Any]]:
-    """Yield the pubsubs with their subscribers on this node; with ``own`` none: nobody leads."""
-    for name, table in [] if own else list(found.table.items()):
-        if table.running:
-            held = table.subscriptions
-            more: Any = {"subscribers": len(held.held), "topics": len(held.topics)}
-            yield item(node, name, "pubsub", leads=False, **more)

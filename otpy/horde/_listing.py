@@ -1,4 +1,4 @@
-"""The hordes and presence trackers of a node, for inspection."""
+"""The hordes and registries of a node, for inspection."""
 
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
@@ -9,7 +9,6 @@ from otpy.runtime.node import Node
 if TYPE_CHECKING:
     from otpy.horde._registry_server import Registries
     from otpy.horde._supervisor_server import Hordes
-    from otpy.presence._server import Trackers
 
 
 def hordes(node: Node, found: "Hordes", own: bool) -> Iterator[dict[str, Any]]:
@@ -35,12 +34,3 @@ def registries(node: Node, found: "Registries", own: bool) -> Iterator[dict[str,
         members = sorted(pid.node for pid in [registry.pid, *peers])
         names = len(registry.names.rows)
         yield item(node, name, "registry", leads=False, members=members, names=names)
-
-
-def trackers(node: Node, found: "Trackers", own: bool) -> Iterator[dict[str, Any]]:
-    """Yield the trackers with the entries of all nodes; with ``own`` none: nobody leads one."""
-    for name, tracker in [] if own else list(found.table.items()):
-        if tracker.running:
-            presences = tracker.presences
-            more: Any = {"entries": presences.size(), "here": len(presences.local)}
-            yield item(node, name, "presence", leads=False, topics=len(presences.topics), **more)

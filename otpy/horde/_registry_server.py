@@ -18,10 +18,10 @@ from otpy.behaviours.results import Ok, Reply
 from otpy.crdt._machines.messages import BLOCK_ROWS
 from otpy.crdt._machines.replicated_map import Key
 from otpy.crdt.replica import Replica, let_others_run
+from otpy.crdt.values import cause_of, loaded, loaded_or_cause
 from otpy.distribution.codec import DecodeError
 from otpy.horde import _listing
 from otpy.horde._machines.registry import Conflict, Names, Registered, Undecided, Unregistered
-from otpy.horde._values import cause_of, loaded, loaded_or_cause
 from otpy.runtime._current import current
 from otpy.runtime.dead_pids import DeadPids
 from otpy.runtime.logger import logger

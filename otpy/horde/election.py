@@ -7,6 +7,7 @@ begun at the same time. The registry must run on each node; put it before the pr
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
+from otpy.crdt.values import stored_key
 from otpy.election.store import (
     Acquired,
     Holder,
@@ -20,7 +21,6 @@ from otpy.election.store import (
 )
 from otpy.horde import registry
 from otpy.horde._registry_server import ELECTION
-from otpy.horde._values import stored_key
 from otpy.runtime._current import current
 from otpy.terms.errors import NotRegistered, StoreRefused
 from otpy.terms.names import text_of_pid

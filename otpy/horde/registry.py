@@ -22,6 +22,7 @@ from typing import Any, Literal
 
 from otpy import gen_server, process
 from otpy.behaviours.child_spec import ChildSpec, keywords
+from otpy.crdt.values import loaded, stored, stored_key
 from otpy.distribution.codec import DecodeError
 from otpy.horde._registry_server import (
     Name,
@@ -31,7 +32,6 @@ from otpy.horde._registry_server import (
     find,
 )
 from otpy.horde._registry_server import Registry as _Table
-from otpy.horde._values import loaded, stored, stored_key
 from otpy.registry._server import options as checked_options
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_function

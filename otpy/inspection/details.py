@@ -1,13 +1,11 @@
-"""All that is known of one process, alive or dead."""
+"""All that is known of one process, alive or dead. Subjects add to it by ``Node.details``."""
 
 from collections import Counter
 from collections.abc import Iterable
 from itertools import islice
 from typing import Any, TypeVar
 
-from otpy import ets, process, sys
-from otpy.ets._server import Owners
-from otpy.gen_stage._details import stage
+from otpy import process, sys
 from otpy.inspection.finding import find, number_of
 from otpy.inspection.rows import message_text, row, work
 from otpy.inspection.tree import supervises
@@ -24,7 +22,6 @@ from otpy.terms.texts import shown
 T = TypeVar("T")
 MAX_MESSAGES = 10_000  # of a queue that are counted by their kind
 MAX_LINKS = 50
-MAX_TABLES = 50
 MAX_TEXT = 4_000  # characters of a state
 MAX_EVENTS = 20
 READ_ATTEMPTS = 10  # to read a queue that changes meanwhile
@@ -66,8 +63,9 @@ def details(
         "monitored_by": [pid_text(pid) for pid, _ in _first((proc.monitored_by or {}).values())],
         "events": _events(node, pid_text(proc.pid)),
         "report": None,
-        "stage": stage(node, proc),
-        "tables": _tables(node, proc),
+        "stage": None,
+        "tables": [],
+        **{key: find_out(proc) for key, find_out in node.details.copy().items()},
     }
     about |= (
         _status(node, proc, state_timeout)
@@ -80,21 +78,6 @@ def details(
 def _first(found: Iterable[T]) -> list[T]:
     """Return the first ``MAX_LINKS`` of them, from a copy: other threads change the original."""
     return list(found)[:MAX_LINKS]
-
-
-def _tables(node: Node, proc: Process) -> list[dict[str, Any]]:
-    """Return the tables of a process."""
-    found = map(ets.info, list(node.own(Owners).tables.get(proc.pid, ()))[:MAX_TABLES])
-    return [
-        {
-            "name": name_text(one["name"]),
-            "rows": one["size"],
-            "type": one["type"],
-            "access": one["protection"],
-        }
-        for one in found
-        if one is not None
-    ]
 
 
 def _supervisor(node: Node, proc: Process) -> str | None:

@@ -16,14 +16,12 @@ dicts with these keys, and more that belong to its kind:
 | `token`   | the fencing token, or None                                                  |
 """
 
-from collections.abc import Iterator
 from fnmatch import fnmatchcase
-from functools import partial
 from typing import Any
 
 from otpy import process
 from otpy.inspection.rows import READ_PAUSE, class_text
-from otpy.runtime.node import Listing, Node
+from otpy.runtime.node import Node
 from otpy.terms.pid import Pid
 from otpy.terms.plain import name_text, pid_text, reason_text
 
@@ -56,27 +54,6 @@ def item(
     }
 
 
-def _tables(node: Node, own: bool) -> Iterator[dict[str, Any]]:
-    """Yield the tables that processes of this node find by name."""
-    if not node.tables:
-        return
-    from otpy import ets  # most programs have no tables, and start sooner without
-
-    for table in list(node.tables.values()):
-        about = ets.info(table)
-        if about is not None:
-            yield item(
-                node,
-                table.name,
-                "table",
-                leads=False,
-                rows=about["size"],
-                owner=pid_text(about["owner"]),
-                type=about["type"],
-                access=about["protection"],
-            )
-
-
 def fits(name: str, match: str) -> bool:
     """Return whether ``match`` is a part of a name, or a pattern with ``*`` for all of it."""
     return fnmatchcase(name, match) if "*" in match else match in name
@@ -93,8 +70,7 @@ def names(
     items: list[dict[str, Any]] = []
     failed: dict[str, str] = {}
     total = 0
-    listings: dict[str, Listing] = {**node.listings, "table": partial(_tables, node)}
-    for what, listing in listings.items():
+    for what, listing in node.listings.copy().items():
         try:
             for number, one in enumerate(listing(False), 1):
                 if kind in (None, one["kind"]) and fits(one["name"], match):

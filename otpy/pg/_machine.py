@@ -29,9 +29,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, assert_never, get_args
 
-from otpy.global_._machines.names import Unwatch as Unwatch
-from otpy.global_._machines.names import Watch as Watch
 from otpy.terms.node_messages import NodeMessage, by_tag, from_tuple
+from otpy.terms.node_messages import Unwatch as Unwatch
+from otpy.terms.node_messages import Watch as Watch
 from otpy.terms.patterns import PLAIN
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.values import is_tuple

@@ -24,9 +24,9 @@ from otpy.behaviours._loop import NOW
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import ChildSpec, check_may_start, keywords, of_class
 from otpy.behaviours.results import InitResult, Next, Ok
+from otpy.crdt.values import cause_of, checked_scalar, loaded, loaded_or_cause, stored
 from otpy.distribution.codec import DecodeError
 from otpy.gen_server import GenServer
-from otpy.horde._values import cause_of, checked_scalar, loaded, loaded_or_cause, stored
 from otpy.presence._server import LOG, Changed, PresenceServer, Tracker, Trackers, find
 from otpy.runtime._current import current
 from otpy.runtime.marks import handles_message

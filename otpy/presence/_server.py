@@ -18,8 +18,8 @@ from otpy.behaviours._ended import Ended
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.results import Ok
 from otpy.crdt.replica import Replica, let_others_run
-from otpy.horde import _listing
-from otpy.horde._values import cause_of
+from otpy.crdt.values import cause_of
+from otpy.presence import _listing
 from otpy.presence._machine import Diff, Presences, Steps
 from otpy.runtime._current import current
 from otpy.runtime.connections import NodeEnded

@@ -22,8 +22,8 @@ from otpy.behaviours._ended import Ended
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.results import Ok
 from otpy.distribution.codec import encode
-from otpy.global_ import _listing
 from otpy.pg._server import Scopes
+from otpy.pubsub import _listing
 from otpy.pubsub._machine import Broadcast, Subscriptions, read
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger

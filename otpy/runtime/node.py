@@ -37,7 +37,7 @@ from otpy.runtime.threads import PooledProcess, ThreadProcess
 from otpy.runtime.timers import Timers
 from otpy.runtime.vitals import Vitals
 from otpy.runtime.watchdog import Watchdog
-from otpy.terms.defaults import ORPHAN_GRACE
+from otpy.terms.defaults import GREEN_LIMIT, ORPHAN_GRACE
 from otpy.terms.errors import NodeError, NodeStopped
 from otpy.terms.names import NO_NODE, NODE_EXPECTED, At, is_node_name
 from otpy.terms.pid import Creation, Pid, Ref
@@ -71,7 +71,7 @@ class Node:
         entropy: Entropy | None = None,
         scheduler: Scheduler | None = None,
         orphan_grace: float = ORPHAN_GRACE,
-        green_limit: float = 5.0,
+        green_limit: float = GREEN_LIMIT,
         watchdog: bool = True,
     ) -> None:
         if not is_node_name(name):
@@ -102,6 +102,7 @@ class Node:
         self.name_services: dict[str, NameService] = {}
         self.names_of: list[Callable[[Pid], list[Any]]] = []  # give a pid's names in the cluster
         self.listings: dict[str, Listing] = {}  # of what has a name in the cluster, by kind
+        self.details: dict[str, Callable[[Process], Any]] = {}  # for inspecting a process, by key
         self.router: Router | None = None
         self.connections = Connections(self)
         # Users read these two tables as ``node.peers`` and ``node.hidden``.
@@ -119,9 +120,7 @@ class Node:
         self.schedulers = {"green": self.user, "kernel": self.kernel, "cluster": self.cluster}
         self.kernel.sources.append(self.timers)
         self.vitals = Vitals(self)
-        self.watchdog: Watchdog | None = None
-        if watchdog and not self.simulated:
-            self.watchdog = Watchdog(self, [self.kernel, self.user], green_limit, self.cluster)
+        self.watchdog = self._new_watchdog(green_limit) if watchdog else None
         self._loop: LoopThread | None = None
         self.outer_loop: asyncio.AbstractEventLoop | None = None
         self.lock = threading.RLock()
@@ -130,6 +129,18 @@ class Node:
         self.stopping = Stopping(self)
         self._pid_of_os = os.getpid()
         self.state = "new"
+
+    def _new_watchdog(self, green_limit: float) -> Watchdog | None:
+        watched = [self.kernel, self.user]
+        return None if self.simulated else Watchdog(self, watched, green_limit, self.cluster)
+
+    def replace_watchdog(self, green_limit: float | None) -> None:
+        """Give a running node a watchdog with another limit; with None it has none."""
+        if self.watchdog is not None:
+            self.watchdog.stop(LONGEST_WAIT)
+        self.watchdog = None if green_limit is None else self._new_watchdog(green_limit)
+        if self.watchdog is not None:
+            self.watchdog.start()
 
     # Starting and stopping.
 

@@ -11,14 +11,19 @@ from pathlib import Path
 from random import Random
 from typing import Any, assert_never
 
-from otpy import global_, process
+from msgspec.structs import replace
+
+from otpy import process
+from otpy.cluster.options import NodeOptions
+from otpy.cluster.start import join_cluster
 from otpy.distribution._machines.dialing import AutoConnect
 from otpy.distribution.memory import Network
 from otpy.distribution.mesh import Mesh
-from otpy.distribution.start import start_mesh
+from otpy.distribution.start import MeshOptions, open_mesh
 from otpy.global_._lease import LEASE_TIME
 from otpy.ra._worker import Folders
 from otpy.runtime._current import THREAD
+from otpy.runtime.arguments import check_seconds
 from otpy.runtime.node import Node
 from otpy.simulation.disk import Disk, DiskFolder, Holder
 from otpy.simulation.faults import (
@@ -39,7 +44,13 @@ from otpy.simulation.faults import (
 from otpy.simulation.raft_store import SimulatedStore
 from otpy.simulation.scheduler import Simulation, VirtualClock
 from otpy.simulation.timeline import History
-from otpy.terms.defaults import AUTO_CONNECT, PREVENT_OVERLAPPING_PARTITIONS
+from otpy.terms.defaults import (
+    AUTO_CONNECT,
+    NAMES_PER_MINUTE,
+    NET_TICKTIME,
+    ORPHAN_GRACE,
+    PREVENT_OVERLAPPING_PARTITIONS,
+)
 from otpy.terms.errors import BadArgument, NodeError, ProcessExit, StartError
 from otpy.terms.names import Global
 from otpy.terms.pid import Pid
@@ -61,9 +72,9 @@ class ClusterSimulation(Simulation):
     by the next ``wait`` or ``let_faults_pass``. These raise ``StartError`` if an exit ended
     ``start``, for example because a supervisor's child did not start, and ``NodeError`` if such an
     exit came later, while the node ran. With ``recording`` the history also says, for each instant,
-    which process each node takes for the holder of each global name. ``auto_connect`` and
-    ``prevent_overlapping_partitions`` are as in ``start_node``, for all nodes. ``lease_time`` is
-    that of ``global_.start``. With ``state_dir`` each node stores the leases that it has granted on
+    which process each node takes for the holder of each global name. The other options are
+    those of ``start_node`` that do not concern sockets or threads, for all nodes. With
+    ``state_dir`` each node stores the leases that it has granted on
     its own simulated disk, in files whose names begin with ``state_dir``.
     """
 
@@ -78,13 +89,15 @@ class ClusterSimulation(Simulation):
         prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
         lease_time: float = LEASE_TIME,
         state_dir: str | None = None,
+        net_ticktime: float = NET_TICKTIME,
+        names_per_minute: int | None = NAMES_PER_MINUTE,
+        orphan_grace: float = ORPHAN_GRACE,
     ) -> None:
+        self._options = NodeOptions.among(locals())
+        check_seconds("orphan_grace", orphan_grace)
         super().__init__(seed, nodes)
         self.names = nodes
         self._start = start
-        self._auto_connect: AutoConnect = auto_connect
-        self._prevent = prevent_overlapping_partitions
-        self._lease_time = lease_time
         self._state_dir = state_dir
         self._raised: list[Exception] = []
         self._skewed: dict[str, object] = {}  # a token of each node's latest ``ClockSkew``
@@ -117,18 +130,15 @@ class ClusterSimulation(Simulation):
         node.own(Holder).disk = self.disks[name]
         node.own(Folders).open = partial(self._raft_store, name)
         self.history.watch(node)
-        self.meshes[name] = start_mesh(
-            node,
-            network=self.network,
-            auto_connect=self._auto_connect,
-            prevent_overlapping_partitions=self._prevent,
-        )
+        options = replace(self._options, network=self.network)
+        node.orphan_grace = options.orphan_grace
+        self.meshes[name] = open_mesh(node, MeshOptions.checked(options, name))
         path = self._state_dir
         folder = None if path is None else DiskFolder(self.disks[name], path)
 
         def body() -> None:
             try:
-                global_.start(node, lease_time=self._lease_time, state_dir=folder)
+                join_cluster(node, self.meshes[name], options, folder)
                 if self._start is not None:
                     self._start()
             except Exception as error:  # raised again by ``check``

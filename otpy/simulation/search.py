@@ -197,13 +197,14 @@ def simulate(
     prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
     lease_time: float = LEASE_TIME,
     state_dir: str | None = None,
+    **more: Any,
 ) -> int:
     """Run ``test(sim)`` under many seeds, and return their number.
 
     Raises ``SimulationFailed`` for the first seed that fails.
 
     Each run has a new ``ClusterSimulation`` of ``nodes``, and ``start`` runs on each of them (see
-    there, also for ``prevent_overlapping_partitions``, ``lease_time`` and ``state_dir``).
+    there, also for ``lease_time`` and the other options of nodes).
     ``seeds``: the number of seeds, counted from 0, or the seeds themselves. ``faults``: the number
     of faults to draw for each seed, of ``kinds``, to begin within ``window`` (seconds from, to,
     since the start); or a schedule, which then applies under every seed. The test decides when it
@@ -222,6 +223,7 @@ def simulate(
         "prevent_overlapping_partitions": prevent_overlapping_partitions,
         "lease_time": lease_time,
         "state_dir": state_dir,
+        **more,
     }
     search = _Search(test, tuple(nodes), faults, tuple(kinds), window, start, options)
     number = 0

@@ -7,6 +7,8 @@ An ``Atom`` is a ``str`` that remembers which of the two it is.
 from codecs import charmap_decode
 from typing import Any, Final
 
+import msgspec
+
 MAX_ATOM = 255  # characters; a BEAM refuses a longer atom
 
 
@@ -21,6 +23,14 @@ class Atom(str):
 
     def __repr__(self) -> str:
         return f"Atom({str.__repr__(self)})"
+
+
+class ExternalFun(msgspec.Struct, frozen=True):
+    """A function that a BEAM names by its module: ``&Enum.map/2``."""
+
+    module: Atom
+    function: Atom
+    arity: int
 
 
 def elixir(module: str) -> Atom:

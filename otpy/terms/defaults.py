@@ -11,6 +11,9 @@ MAX_SECONDS: Final = 5.0
 # Nodes.
 
 AUTO_CONNECT: Final = "always"
+GREEN_LIMIT: Final = 5.0  # seconds for which a green process may block its scheduler
+LEASE_TIME: Final = 5.0  # seconds
+NAMES_PER_MINUTE: Final = 600  # registrations of global names before a warning
 NET_TICKTIME: Final = 10.0  # seconds of silence before a peer counts as down
 ORPHAN_GRACE: Final = 5.0  # seconds for which a killed process that runs on keeps its global names
 PREVENT_OVERLAPPING_PARTITIONS: Final = True

@@ -116,3 +116,11 @@ class GroupLeave(DataClass, frozen=True):
     ref: Ref
     group: Any
     pids: tuple[Pid, ...]
+
+
+class TypedEvent:
+    """The base of a state machine's events, by which crash reports recognise them."""
+
+    __slots__ = ()
+    type: Any
+    content: Any

@@ -1,4 +1,4 @@
-"""Typed messages that travel between nodes as tuples.
+"""Typed messages that travel between nodes as tuples, and effects that such protocols share.
 
 A message travels as the tuple of its tag and its fields. The nodes of a cluster may run different
 releases, so neither the tag nor the fields of a message may change.
@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import astuple
 
+from otpy.terms.pid import Pid
 from otpy.terms.typed_decoding import converter
 from otpy.terms.values import is_tuple
 
@@ -22,6 +23,18 @@ class NodeMessage(
     def to_tuple(self) -> tuple[Any, ...]:
         """Return the tuple by which the message travels."""
         return (self.__struct_config__.tag, *astuple(self))
+
+
+class Watch(msgspec.Struct):
+    """Monitor this process, because the machine keeps state for it."""
+
+    pid: Pid
+
+
+class Unwatch(msgspec.Struct):
+    """Stop monitoring this process, because the machine keeps no more state for it."""
+
+    pid: Pid
 
 
 M = TypeVar("M", bound=NodeMessage)

@@ -169,6 +169,8 @@ PRESENT = {old: new for new, old in RENAMED.items()}
 
 # Single functions and classes: their released module, the present one, and their names.
 MOVED: tuple[tuple[str, str, str], ...] = (
+    ("otpy.terms.etf", "otpy.terms.atom", "ExternalFun"),
+    ("otpy.machines.global_", "otpy.terms.node_messages", "Unwatch Watch"),
     ("otpy.behaviours._app_spec", "otpy.application._spec", "Application ApplicationSpec"),
     ("otpy.behaviours._enter", "otpy.behaviours._start", "enter_loop"),
     ("otpy.behaviours._flags", "otpy.supervisor", "Flags init"),

@@ -11,7 +11,6 @@ can query both sides of a netsplit, and a node that is cut off from all others.
 | ``stop``                 | ``peer:stop``                                      |
 """
 
-import inspect
 import os
 import secrets
 import sys
@@ -21,7 +20,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Literal, TypeVar, overload
 
-from otpy.cluster.start import start_node
+from otpy.cluster.options import NAMES
 from otpy.distribution.codec import encode
 from otpy.erpc import LOST, Outcome, value_of
 from otpy.runtime.arguments import check_timeout
@@ -45,8 +44,8 @@ CALL_TIMEOUT = 10.0  # seconds, for one call
 SHUTDOWN_TIMEOUT = 5.0  # seconds for the supervisors of a node that stops
 CLUSTER_TIMEOUT = 20.0  # seconds until all nodes must have the expected view
 # Options of ``start_node`` that ``Cluster`` accepts: it does not set them, and they can be sent.
-OPTIONS = frozenset(inspect.signature(start_node).parameters) - {
-    *("name", "cookie", "directory", "discovery", "hidden", "host", "network", "port", "refused"),
+OPTIONS = frozenset(NAMES) - {
+    *("cookie", "directory", "discovery", "hidden", "host", "network", "port", "refused"),
 }
 SHOWN_LINES = 200  # lines of a node's log that a failed test shows
 WIDEST_LINE = 2000  # characters of such a line

@@ -13,16 +13,15 @@ from pathlib import Path
 
 import pytest
 
+from otpy import start_node
 from otpy.beam import Beam
-from otpy.cluster.start import open_node
-from otpy.distribution.start import MeshOptions
-from otpy.distribution.transport import Timings
+from otpy.beam._options import BeamTimings
 from tests.ports import free_port
 
 COOKIE = "loopback-only"
 SCRIPT = Path(__file__).with_name("node.exs")
 STEP_TIMEOUT = 60.0  # seconds that anything may take on an overloaded machine
-PATIENT = Timings(beam_handshake_timeout=STEP_TIMEOUT)
+PATIENT = BeamTimings(handshake_timeout=STEP_TIMEOUT)
 needs_elixir = pytest.mark.skipif(
     shutil.which("elixir") is None or shutil.which("epmd") is None,
     reason="Elixir and Erlang are not installed",
@@ -117,26 +116,19 @@ def join(nodes):
 
 
 def python(epmd, name="py", timings=None, **options):
-    """Start an otpy node that is connected with BEAM nodes. ``timings`` has fields of ``Timings``.
-
-    These are the steps of ``start_node``, which takes no timings.
-    """
+    """Start an otpy node that is connected with BEAM nodes. ``timings``: see ``BeamTimings``."""
     beam = {"cookie": COOKIE, "epmd_port": epmd.port, **options.pop("beam", {})}
     options.setdefault("discovery", [])
-    options["timings"] = replace(PATIENT, **(timings or {}))
-    node = open_node(
-        f"{name}@127.0.0.1", MeshOptions(beam=Beam(**beam), cookie="x" * 40, **options)
-    )
-    node.readiness.enter("ready")
-    return node
+    kind = type("Beam", (Beam,), {"timings": replace(PATIENT, **(timings or {}))})
+    return start_node(f"{name}@127.0.0.1", beam=kind(**beam), cookie="x" * 40, **options)
 
 
 @contextmanager
 def changed_timings(node, **fields):
     """Give a running node other timings, for the waits that begin within the block."""
-    before = node.router.timings
-    node.router.timings = replace(before, **fields)
+    before = node.router.beams.timings
+    node.router.beams.timings = replace(before, **fields)
     try:
         yield
     finally:
-        node.router.timings = before
+        node.router.beams.timings = before

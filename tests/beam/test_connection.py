@@ -131,7 +131,7 @@ def test_dist_06_a_node_that_is_back_early_replaces_its_old_connection(epmd, nod
 
 def test_dist_05_a_connection_counts_before_the_release_is_known(epmd, node):
     """The other node uses it already. So an attempt of this one must give way to it."""
-    with changed_timings(node, beam_release_timeout=STEP_TIMEOUT):
+    with changed_timings(node, release_timeout=STEP_TIMEOUT):
         first = Peer(epmd, PY, asked=False)
         second = Peer(epmd, PY)
         assert (first.statuses[0], second.statuses[0]) == (b"sok", b"salive")

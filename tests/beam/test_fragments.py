@@ -129,7 +129,7 @@ def test_unfinished_frames_together_have_a_limit_and_one_that_goes_on_is_kept(si
 @needs_elixir
 @pytest.mark.parametrize("asked", [True, False], ids=["later", "just after the handshake"])
 def test_frames_that_never_end_are_dropped_and_the_connection_stays(epmd, caplog, asked):
-    options = {"beam": {"max_message": 1 << 20}, "timings": {"beam_release_timeout": 600.0}}
+    options = {"beam": {"max_message": 1 << 20}, "timings": {"release_timeout": 600.0}}
     with python(epmd, **options) as node, node.attached():
         process.register(process.self_pid(), "main")
         peer = Peer(epmd, PY, flags=FLAGS, asked=asked)
@@ -144,7 +144,7 @@ def test_frames_that_never_end_are_dropped_and_the_connection_stays(epmd, caplog
 
 @needs_elixir
 def test_a_frame_over_the_limit_is_not_collected_just_after_the_handshake(epmd):
-    options = {"beam": {"max_message": 1 << 20}, "timings": {"beam_release_timeout": 600.0}}
+    options = {"beam": {"max_message": 1 << 20}, "timings": {"release_timeout": 600.0}}
     with python(epmd, **options) as node, node.attached():
         peer = Peer(epmd, PY, asked=False)
         peer.sock.sendall((1 << 30).to_bytes(4) + bytes(8 << 20))

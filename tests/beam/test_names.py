@@ -28,7 +28,7 @@ from tests.beam.nodes import Elixir, changed_timings, join, needs_elixir, python
 
 pytestmark = needs_elixir
 SHOP = Atom("shop")
-NO_CHECKS = {"beam_check_interval": 3600.0}
+NO_CHECKS = {"check_interval": 3600.0}
 
 
 @pytest.fixture(scope="module")
@@ -191,7 +191,7 @@ def test_bglob_04_a_beam_node_out_of_reach_is_named(joined, beams):
     last.run('Node.set_cookie(:"py@127.0.0.1", :other); Node.disconnect(:"py@127.0.0.1")')
     try:
         with (
-            changed_timings(joined, beam_name_timeout=0.5),
+            changed_timings(joined, name_timeout=0.5),
             pytest.raises(NodeError, match=f"{last.name} cannot be reached"),
         ):
             start()

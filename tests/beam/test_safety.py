@@ -107,7 +107,7 @@ def test_bsec_06_a_message_over_the_limit_is_dropped_and_the_connection_stays(ep
 
 
 def test_bsec_09_an_incomplete_handshake_ends_and_few_are_open(epmd):
-    with python(epmd, timings={"beam_handshake_timeout": 0.5, "beam_handshakes": 5}) as node:
+    with python(epmd, timings={"handshake_timeout": 0.5, "handshakes": 5}) as node:
         place = ("127.0.0.1", port_of(epmd, PY).port)
         silent = [socket.create_connection(place, STEP_TIMEOUT) for _ in range(12)]
         greetings = node.router.beams._greetings

@@ -139,7 +139,7 @@ def test_bsec_02_a_node_without_tls_gets_in_neither_way(epmd, elixir, node, tmp_
     plain = Elixir(epmd, "plain", tmp_path)
     assert plain.run(f'Node.ping(:"{PY}")') == ":pang"
     until(lambda: "the node at 127.0.0.1 does not speak TLS" in caplog.text)
-    with changed_timings(node, beam_handshake_timeout=0.5):  # Erlang waits in silence
+    with changed_timings(node, handshake_timeout=0.5):  # Erlang waits in silence
         assert nodes.ping(plain.name) == "pang"
     assert "a node without TLS does not answer this one" in caplog.text
     assert nodes.ping(elixir.name) == "pong"
@@ -257,7 +257,7 @@ def test_a_process_waits_for_a_node_that_takes_too_little_with_tls(epmd, node, t
 
 
 def test_bsec_09_a_silent_client_is_dropped_before_tls(epmd, tls):
-    with python(epmd, beam={"tls": tls}, timings={"beam_handshake_timeout": 0.5}) as node:
+    with python(epmd, beam={"tls": tls}, timings={"handshake_timeout": 0.5}) as node:
         with socket.create_connection(
             ("127.0.0.1", port_of(epmd, PY).port), STEP_TIMEOUT
         ) as silent:
@@ -267,7 +267,7 @@ def test_bsec_09_a_silent_client_is_dropped_before_tls(epmd, tls):
 
 def test_replaced_certificates_are_used_without_a_restart(epmd, elixir, authority, tmp_path):
     files = Authority(tmp_path).certificate("replaced")
-    often = {"beam_renewal_interval": 0.05}
+    often = {"renewal_interval": 0.05}
     with python(epmd, beam={"tls": files}, timings=often) as node, node.attached():
         assert nodes.ping(elixir.name) == "pang"
         valid = authority.certificate("valid")

@@ -8,11 +8,9 @@ from weakref import ref as weakref
 import pytest
 
 from otpy import Global, Node, Pid, gen_server, global_, node, process, supervisor
-from otpy.cluster import _dynamic
 from otpy.distribution.memory import Network
 from otpy.distribution.mesh import Mesh
-from otpy.distribution.start import MeshOptions, start_mesh
-from otpy.runtime._current import current
+from otpy.distribution.start import start_mesh
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import AddressInUse, NodeNameTaken
 from otpy.terms.names import NO_NODE
@@ -223,7 +221,7 @@ def test_a_node_that_is_taken_off_the_net_says_goodbye_and_may_come_back() -> No
 
     def comes_and_goes() -> None:
         for _ in range(2):
-            _dynamic.start(current(), A, 0.0, MeshOptions(network=sim.network))
+            node.start(A, network=sim.network)
             process.sleep(1.0)
             assert node.list_() == [B]
             node.stop()

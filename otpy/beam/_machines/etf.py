@@ -27,6 +27,7 @@ import msgspec
 
 from otpy.beam._machines.classes import STRUCT, Form, form_of, struct_of
 from otpy.terms.atom import MAX_ATOM, Atom, text_of, to_bytes
+from otpy.terms.atom import ExternalFun as ExternalFun
 from otpy.terms.errors import NotSendable, OtpyError
 from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid, Ref
@@ -84,14 +85,6 @@ class Fun(msgspec.Struct, frozen=True):
     """An anonymous function of a BEAM, as its term. It can be sent back, but not called."""
 
     data: bytes
-
-
-class ExternalFun(msgspec.Struct, frozen=True):
-    """A function that a BEAM names by its module: ``&Enum.map/2``."""
-
-    module: Atom
-    function: Atom
-    arity: int
 
 
 class ImproperList(msgspec.Struct, frozen=True):

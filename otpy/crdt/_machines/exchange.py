@@ -23,7 +23,7 @@ from dataclasses import dataclass, field
 
 from otpy.crdt._machines.messages import Message, Received, Seen, packed
 from otpy.crdt._machines.replicated_map import Changes, Key, ReplicatedMap, Vector
-from otpy.global_._machines.names import Unwatch, Watch
+from otpy.terms.node_messages import Unwatch, Watch
 from otpy.terms.pid import Pid
 
 ANSWER_TIMEOUT = 5.0  # seconds after which an answer counts as lost

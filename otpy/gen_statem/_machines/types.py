@@ -37,6 +37,7 @@ from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
+from otpy.terms.messages import TypedEvent
 from otpy.terms.reasons import NORMAL
 from otpy.terms.signals import From
 from otpy.terms.values import UNSET
@@ -106,7 +107,7 @@ EVENT_TIMEOUT = EventTimeout()
 
 
 @dataclass(frozen=True, slots=True)
-class Event:
+class Event(TypedEvent):
     """An event that waits, is being handled or is postponed."""
 
     type: EventType

@@ -30,8 +30,8 @@ from typing import Any
 
 import msgspec
 
-from otpy.global_._machines.names import Unwatch as Unwatch
-from otpy.global_._machines.names import Watch as Watch
+from otpy.terms.node_messages import Unwatch as Unwatch
+from otpy.terms.node_messages import Watch as Watch
 from otpy.terms.patterns import guarded
 from otpy.terms.pid import Pid
 from otpy.terms.values import same

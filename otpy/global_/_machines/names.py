@@ -43,23 +43,13 @@ import msgspec
 
 from otpy.terms.names import NO_NODE
 from otpy.terms.node_messages import NodeMessage, by_tag, from_tuple
+from otpy.terms.node_messages import Unwatch as Unwatch
+from otpy.terms.node_messages import Watch as Watch
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.typed_decoding import converter
 from otpy.terms.values import is_hashable
 
 # Effects by which the machines of names, locks and process groups monitor processes.
-
-
-class Watch(msgspec.Struct):
-    """Monitor this process, because the machine keeps state for it."""
-
-    pid: Pid
-
-
-class Unwatch(msgspec.Struct):
-    """Stop monitoring this process, because the machine keeps no more state for it."""
-
-    pid: Pid
 
 
 # The messages between the name servers of two nodes; see ``node_messages.py`` for how they travel.

@@ -18,16 +18,20 @@ import re
 import secrets
 import socket
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Annotated, Any, Literal, NoReturn, get_args, get_origin
 
+from msgspec.structs import fields
+
+from otpy.cluster.options import NodeOptions
 from otpy.discovery import Dns, Gossip, LocalDirectory, Static
 from otpy.distribution._machines.dialing import MAX_PORT
 from otpy.distribution.cookie import COOKIE_VARIABLES, cookie_of, stored_cookie
 from otpy.distribution.directory import NoDirectory, user_directories
-from otpy.distribution.start import MeshOptions
+from otpy.distribution.start import OtherNodes
 from otpy.runtime.arguments import typed_path
 from otpy.supervisor import STRATEGIES
 from otpy.terms.errors import BadArgument, NodeError
@@ -37,13 +41,11 @@ from otpy.tools.look.text import clean
 from otpy.tools.parser import BaseParser
 from otpy.tools.run.pipe import MISUSED
 
-if TYPE_CHECKING:
-    from otpy.beam._options import Beam
-
 LOG = logging.getLogger("otpy.run")
 LOOPBACK = "127.0.0.1"
 LEVELS = ("debug", "info", "warning", "error", "critical")
 SYNONYMS = {"warn": "warning", "fatal": "critical"}  # as in ``logging``
+YES, NO = ("true", "yes", "on", "1"), ("false", "no", "off", "0")
 FORMATS = ("text", "json")
 HELP = "'otpy run --help' lists the options"
 EPILOG = """\
@@ -64,6 +66,7 @@ class Options(argparse.Namespace):
     discovery: list[Any] | None
     beam: str | None
     state_dir: Path | None
+    directory: Path | None
     strategy: Any
     max_restarts: int | None
     max_seconds: float | None
@@ -114,6 +117,23 @@ def period_of(text: str) -> float:
     if seconds_of(text) == 0:
         raise ValueError("expected seconds above 0")
     return float(text)
+
+
+def limit_of(text: str) -> float:
+    """Return a number of seconds that may be infinite."""
+    return float("inf") if text.lower() in ("inf", "infinity") else seconds_of(text)
+
+
+def truth_of(text: str) -> bool:
+    """Return True or False."""
+    if text.lower() not in (*YES, *NO):
+        raise ValueError("expected true or false")
+    return text.lower() in YES
+
+
+def or_none(convert: Callable[[str], Any]) -> Callable[[str], Any]:
+    """Return a converter that also accepts "none"."""
+    return lambda text: None if text.lower() == "none" else convert(text)
 
 
 def address_of(text: str) -> tuple[str, int]:
@@ -233,7 +253,15 @@ class Option:
         return f"OTPY_{self.attribute.upper()}"
 
 
-OPTIONS = (
+# The placeholder and the converter for each type of a node's option.
+TEXT_FORMS: dict[Any, tuple[str, Callable[[str], Any]]] = {
+    float: ("S", limit_of),
+    bool: ("true|false", truth_of),
+    int: ("N", whole(0)),
+    int | None: ("N|none", or_none(whole(0))),
+    float | None: ("S|none", or_none(limit_of)),
+}
+OWN_OPTIONS = (
     Option("--name", "NAME", "this node's name, app@HOST; by default made from MODULE", node_name),
     Option("--host", "ADDRESS", "the address on which it listens", host_of),
     Option("--port", "PORT", "the port on which it listens; by default any free one", port_of),
@@ -277,6 +305,29 @@ OPTIONS = (
     Option("--log-format", "FORMAT", "text (the default) or json", one_of(FORMATS), "text"),
     Option("--nodes", "N", "run so many OS processes as nodes of one cluster (1)", whole(1), 1),
 )
+# An abbreviation that was unique among these keeps its meaning when flags are added.
+FIRST_FLAGS = ("--help", *(option.flag for option in OWN_OPTIONS))
+
+
+def node_options() -> Iterator[Option]:
+    """Yield an option for each field of ``NodeOptions`` that has a help text."""
+    for one in fields(NodeOptions):
+        if get_origin(one.type) is Annotated:
+            kind, text = get_args(one.type)
+            if get_origin(kind) is Literal:
+                metavar, convert = "|".join(get_args(kind)), one_of(get_args(kind))
+            else:
+                metavar, convert = TEXT_FORMS[kind]
+            default = f"{one.default:g}" if type(one.default) is float else str(one.default).lower()
+            flag = f"--{one.name.replace('_', '-')}"
+            yield Option(flag, metavar, f"{text} ({default})", convert, one.default)
+
+
+OPTIONS = (
+    *OWN_OPTIONS,
+    Option("--directory", "FOLDER", "where the nodes of this host find each other", folder_of),
+    *node_options(),
+)
 NODE_VARIABLE = "OTPY_NODE"  # of the commands that look at a cluster
 # Kubernetes sets such variables for a service called "otpy": OTPY_PORT=tcp://10.0.0.1:80.
 SERVICE_URL = re.compile(r"(tcp|udp|sctp)://")
@@ -314,6 +365,7 @@ def parse(words: Sequence[str], environment: Mapping[str, str]) -> Options:
             **option.more,
         )
     words = [trimmed(word) if _is_flag(word) else word for word in words if word != "\r"]
+    words = [_written_out(word, after) for word, after in pairwise([*words, ""])]
     options = Options()
     _, unknown = parser.parse_known_args(words, options)
     if unknown:
@@ -342,6 +394,18 @@ def parse(words: Sequence[str], environment: Mapping[str, str]) -> Options:
 def _is_flag(word: str) -> bool:
     """Return whether a word is a flag without a value of its own."""
     return trimmed(word).startswith("-") and "=" not in word
+
+
+def _written_out(word: str, after: str) -> str:
+    """Return a word without its short forms: ``--hidden``, ``--no-watchdog``, ``--shut``."""
+    switches = [option.flag for option in OPTIONS if option.convert is truth_of]
+    if word in switches and trimmed(after).lower() not in (*YES, *NO):
+        return f"{word}=true"
+    if word.startswith("--no-") and (flag := word.replace("no-", "", 1)) in switches:
+        return f"{flag}=false"
+    flag, equals, value = word.partition("=")
+    found = [one for one in FIRST_FLAGS if one.startswith(flag)]
+    return f"{found[0]}{equals}{value}" if flag.startswith("--") and len(found) == 1 else word
 
 
 def _unknown(word: str) -> str:
@@ -396,22 +460,26 @@ def level_of(options: Options) -> int:
 # The name and the options of the node.
 
 
-def node_arguments(options: Options, beam: "Beam | None" = None) -> tuple[str, MeshOptions]:
-    """Return the name of the node and the options of its mesh. Raises ``BadArgument``."""
+def node_arguments(options: Options, beam: OtherNodes | None = None) -> tuple[str, NodeOptions]:
+    """Return the name and the options of the node. Raises ``BadArgument``."""
     found = options.discovery or []
     port = options.port
     for one in found:
         if port is None and isinstance(one, Dns):
             port = one.port  # the others look for this node there
     name = name_of(options, local=all(isinstance(one, LocalDirectory) for one in found))
+    if options.directory is not None:
+        others = [one for one in found if not isinstance(one, LocalDirectory)]
+        found = [LocalDirectory(options.directory), *others]
     alone = not found and options.nodes == 1 and options.min_nodes <= 1 and _runs_alone()
-    return name, MeshOptions(
-        cookie=cookie_of(os.environ) or (_own_cookie() if alone else users_cookie()),
-        host=options.host,
-        port=port or 0,
-        discovery=[] if alone else found or None,
-        beam=beam,
-    )
+    completed = {
+        "cookie": cookie_of(os.environ) or (_own_cookie() if alone else users_cookie()),
+        "port": port or 0,
+        "directory": None,
+        "discovery": [] if alone else found or None,
+        "beam": beam,
+    }
+    return name, NodeOptions.among(vars(options) | completed)
 
 
 def _runs_alone() -> bool:

@@ -15,10 +15,10 @@ from typing import Any
 
 from otpy import application, process, supervisor
 from otpy.behaviours._withdrawal import withdraw
+from otpy.cluster.options import NodeOptions
 from otpy.cluster.ready import join_cluster
 from otpy.cluster.start import open_node
 from otpy.distribution.directory import NoDirectory
-from otpy.distribution.start import MeshOptions
 from otpy.runtime.logger import ASIDE
 from otpy.runtime.node import Node
 from otpy.runtime.reports import shown_reason
@@ -104,7 +104,7 @@ class Program:
         try:
             target = find(options.target)
             beam = None if options.beam is None else find_beam(options.beam)
-            name, mesh_options = node_arguments(options, beam)
+            name, node_options = node_arguments(options, beam)
         except (NoTarget, BadArgument) as error:
             return self._say(MISUSED, text_of(error))
         except OtpyError as error:
@@ -129,7 +129,7 @@ class Program:
             except OSError as error:
                 host, port = options.ops
                 return self._say(NOT_STARTED, f"--ops {host}:{port}: {error.strerror}")
-        threading.Thread(target=self._keep, args=(target, name, mesh_options), daemon=True).start()
+        threading.Thread(target=self._keep, args=(target, name, node_options), daemon=True).start()
         return self._wait()
 
     def _log(self) -> None:
@@ -192,13 +192,11 @@ class Program:
 
     # The process that starts the tree.
 
-    def _keep(self, target: Any, name: str, mesh_options: MeshOptions) -> None:
+    def _keep(self, target: Any, name: str, node_options: NodeOptions) -> None:
         """Start the node and the tree, and report each step to the main thread."""
         options = self.options
         try:
-            self.causes.node = self.node = node = open_node(
-                name, mesh_options, state_dir=options.state_dir
-            )
+            self.causes.node = self.node = node = open_node(name, node_options)
             self.health.begin(node)
             node.after_stop(lambda reason: self.events.put(("ended", reason)))
             with node.attached() as me:

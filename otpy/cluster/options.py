@@ -1,0 +1,59 @@
+"""The options of a node.
+
+To add one, add a field here and a parameter to ``start_node`` and ``node.start``;
+``tests/cluster/test_options.py`` compares them. ``asgi`` and the test kit pass on every field, and
+``otpy run`` makes a flag and a variable of each, with the text in ``Annotated`` as its help.
+"""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Annotated, Any, Self
+
+from otpy.distribution.start import MeshOptions
+from otpy.global_ import check_names_options
+from otpy.runtime.arguments import check_flag, check_seconds
+from otpy.runtime.watchdog import Watchdog
+from otpy.terms.defaults import (
+    GREEN_LIMIT,
+    LEASE_TIME,
+    NAMES_PER_MINUTE,
+    ORPHAN_GRACE,
+    SYNC_NODES_TIMEOUT,
+)
+
+INTERNAL = ("inspects", "timings")  # fields that only otpy's own tools and tests set
+
+
+class NodeOptions(MeshOptions, frozen=True, kw_only=True):
+    """The options of ``start_node``, documented there."""
+
+    sync_nodes_timeout: Annotated[float, "how long the start waits for silent nodes"] = (
+        SYNC_NODES_TIMEOUT
+    )
+    lease_time: Annotated[float, "the length of the leases of names with a quorum"] = LEASE_TIME
+    state_dir: str | Path | None = None
+    names_per_minute: Annotated[int | None, "registrations of global names before a warning"] = (
+        NAMES_PER_MINUTE
+    )
+    orphan_grace: Annotated[float, "how long a killed process that runs on keeps its names"] = (
+        ORPHAN_GRACE
+    )
+    green_limit: Annotated[float, "how long a green process may block its scheduler"] = GREEN_LIMIT
+    watchdog: Annotated[bool, "report and end green processes that block their scheduler"] = True
+
+    @classmethod
+    def among(cls, arguments: Mapping[str, Any]) -> Self:
+        """Return the options among the arguments of a function, as ``locals()`` gives them."""
+        return cls(**{name: arguments[name] for name in NAMES if name in arguments})
+
+    def checked(self, name: str) -> Self:
+        """Return the checked options, as ``MeshOptions.checked`` does."""
+        check_seconds("sync_nodes_timeout", self.sync_nodes_timeout)
+        check_seconds("orphan_grace", self.orphan_grace)
+        check_names_options(self.lease_time, self.names_per_minute)
+        Watchdog.check_limit(self.green_limit)
+        check_flag("watchdog", self.watchdog)
+        return super().checked(name)
+
+
+NAMES = tuple(name for name in NodeOptions.__struct_fields__ if name not in INTERNAL)
