@@ -24,6 +24,7 @@ _ERRORS = (
     "ChildError",
     "ClusterNotReady",
     "Ignored",
+    "MaybeHandled",
     "NameTaken",
     "NoProcess",
     "NoTable",
@@ -33,6 +34,7 @@ _ERRORS = (
     "NodeStopped",
     "NotAName",
     "NotDistributed",
+    "NotHandled",
     "NotRegistered",
     "NotSendable",
     "NotSimulated",
@@ -212,6 +214,7 @@ if TYPE_CHECKING:
     from otpy.terms.errors import ChildError as ChildError
     from otpy.terms.errors import ClusterNotReady as ClusterNotReady
     from otpy.terms.errors import Ignored as Ignored
+    from otpy.terms.errors import MaybeHandled as MaybeHandled
     from otpy.terms.errors import NameTaken as NameTaken
     from otpy.terms.errors import NodeError as NodeError
     from otpy.terms.errors import NodeForked as NodeForked
@@ -221,6 +224,7 @@ if TYPE_CHECKING:
     from otpy.terms.errors import NoTable as NoTable
     from otpy.terms.errors import NotAName as NotAName
     from otpy.terms.errors import NotDistributed as NotDistributed
+    from otpy.terms.errors import NotHandled as NotHandled
     from otpy.terms.errors import NotRegistered as NotRegistered
     from otpy.terms.errors import NotSendable as NotSendable
     from otpy.terms.errors import NotSimulated as NotSimulated
@@ -320,6 +324,7 @@ __all__ = [
     "Leader",
     "LeaderChanged",
     "LocalDirectory",
+    "MaybeHandled",
     "NameFree",
     "NameTaken",
     "Next",
@@ -335,6 +340,7 @@ __all__ = [
     "NodeUp",
     "NotAName",
     "NotDistributed",
+    "NotHandled",
     "NotRegistered",
     "NotSendable",
     "NotSimulated",

@@ -9,6 +9,7 @@ from contextlib import AbstractContextManager
 from typing import Any, ClassVar, Generic, TypeVar, overload
 
 from otpy.behaviours._callback_module import CallbackModule, CodeChangeRefused, successor
+from otpy.behaviours._handover import call_name
 from otpy.behaviours._requests import (
     KINDS,
     PendingResponse,
@@ -56,8 +57,10 @@ from otpy.terms.errors import (
     BadArgument,
     CallExit,
     CallTimeout,
+    NotHandled,
     NotRegistered,
 )
+from otpy.terms.handover import Proof, Unhandled
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import class_name, name_text, pid_text, plain
@@ -218,17 +221,25 @@ def check_module(module: object) -> None:
 
 
 @overload
-def call(server: Dest, request: Request[R], timeout: float | None = 5.0) -> R: ...
+def call(
+    server: Dest, request: Request[R], timeout: float | None = 5.0, wait: int = False
+) -> R: ...
 @overload
-def call(server: Dest, request: Untyped, timeout: float | None = 5.0) -> Any: ...
-def call(server: Dest, request: Any, timeout: float | None = 5.0) -> Any:
+def call(server: Dest, request: Untyped, timeout: float | None = 5.0, wait: int = False) -> Any: ...
+def call(server: Dest, request: Any, timeout: float | None = 5.0, wait: int = False) -> Any:
     """Send a request, wait for the reply and return it.
 
     ``timeout`` is in seconds, or None to wait for ever; any other value raises ``BadArgument``.
     Raises ``CallTimeout``, or ``CallExit`` with the reason: "noproc" if there is no such process,
     "calling_self", ("nodedown", node), ("standby", holder), or the server's exit reason. In a
     coroutine it raises ``WouldBlockLoop``.
+
+    With ``wait=True`` the call waits through a restart or a hand-over: it waits for the name to
+    have a holder, and sends a request that was surely never handled to the next one. It raises
+    ``MaybeHandled`` if the request may have been handled, and otherwise ``NotHandled``.
     """
+    if wait and type(wait) is not Proof:  # with a ``Proof`` this is one attempt of such a call
+        return call_name(call, server, request, timeout, wait)
     # The usual cases are written out below, because each further function call would slow down
     # every request. ``_traced_call`` is the same in short.
     me = THREAD.proc
@@ -239,19 +250,19 @@ def call(server: Dest, request: Any, timeout: float | None = 5.0) -> Any:
         me.raise_dead()
     if me.call_tag or me.reply is not None:
         with Interrupted(me):
-            return call(server, request, timeout)
+            return call(server, request, timeout, wait)
     if timeout != 5.0:
         check_timeout(timeout)
     node = me.node
     if TRACING.tracer is not None:
         span = TRACING.tracer.call(me, server, request)
         if span is not None:
-            return _traced_call(me, server, request, timeout, span)
-    pid = server if type(server) is Pid else resolve(me, server, request, timeout)
+            return _traced_call(me, server, request, timeout, span, wait)
+    pid = server if type(server) is Pid else resolve(me, server, request, timeout, wait)
     target = node.procs.get(pid)  # type: ignore[arg-type]  # an At is simply not found
     if target is me:
-        raise call_exit("calling_self", server, request, timeout)
-    tag = next(node.numbers)
+        raise unsent("calling_self", server, request, timeout, wait)
+    tag = me.tag_for(pid, wait) if wait else next(node.numbers)
     me.reply = NO_REPLY
     me.call_tag = tag
     if sched is not None and target is not None and target.sched is sched:
@@ -262,7 +273,7 @@ def call(server: Dest, request: Any, timeout: float | None = 5.0) -> Any:
     elif isinstance(target, LockedProcess) and isinstance(me, LockedProcess):
         if not put_from(me, target, Call(From(me.pid, tag, target.pid), request)):
             me.call_tag = 0
-            raise call_exit("noproc", server, request, timeout)
+            raise unsent(NOPROC, server, request, timeout, wait)
     else:
         me.call_to = (tag, pid)
         try:
@@ -296,13 +307,14 @@ def _traced_call(
     request: Any,
     timeout: float | None,
     span: AbstractContextManager[Sending],
+    wait: int,
 ) -> Any:
     """Do as ``call``, inside of a span whose context goes with the request."""
     with span as sending:
-        pid = resolve(me, server, request, timeout) if type(server) is not Pid else server
+        pid = resolve(me, server, request, timeout, wait) if type(server) is not Pid else server
         if pid == me.pid:
-            raise call_exit("calling_self", server, request, timeout)
-        tag = me.ask(pid, "call", request, sending.to(pid))
+            raise unsent("calling_self", server, request, timeout, wait)
+        tag = me.ask(pid, "call", request, sending.to(pid), wait)
         ok, value = await_reply(me, timeout, lambda: give_up(me, pid, tag))
         if ok:
             return value
@@ -348,10 +360,23 @@ def give_up(me: Process, dest: Pid | At, tag: int) -> None:
 
 def call_exit(reason: Any, server: Any, request: Any, timeout: float | None) -> CallExit:
     """Return the error for a call that failed with ``reason``."""
-    return CallExit(reason, ("gen_server", "call", (server, request, timeout)))
+    called = ("gen_server", "call", (server, request, timeout))
+    if type(reason) is not Unhandled:
+        return CallExit(reason, called)
+    error = NotHandled(reason.reason, called)
+    error.final = reason.final
+    return error
 
 
-def resolve(me: Process, server: Any, request: Any, timeout: float | None) -> Pid | At:
+def unsent(reason: str, server: Any, request: Any, timeout: float | None, wait: int) -> CallExit:
+    """Return the error for a call whose request was not sent."""
+    why = Unhandled(reason, final=reason != NOPROC) if wait else reason
+    return call_exit(why, server, request, timeout)
+
+
+def resolve(
+    me: Process, server: Any, request: Any, timeout: float | None, wait: int = 0
+) -> Pid | At:
     """Return the destination of a call. Raises ``CallExit("noproc", ...)`` if the name is free."""
     if isinstance(server, At):
         if not me.node.is_here(server):
@@ -360,7 +385,7 @@ def resolve(me: Process, server: Any, request: Any, timeout: float | None) -> Pi
     else:
         found = where(me, server)
     if found is None:
-        raise call_exit("noproc", server, request, timeout)
+        raise unsent(NOPROC, server, request, timeout, wait)
     return found
 
 

@@ -73,7 +73,7 @@ election erpc gen_server gen_statem global_ horde hours make_ref minutes node pa
 pg presence process pubsub pykka_child ra registry rpc seconds self_pid start_mesh start_node
 supervisor sys task task_supervisor telemetry timer
 ConsumerSupervisor GenStage NoTable beam consumer_supervisor counters ets formerly gen_stage phash2
-Backoff
+Backoff MaybeHandled NotHandled
 """
 MODULES = [
     (
@@ -307,7 +307,7 @@ MODULES = [
         election,
         """
         BeamGlobal Consul Election Etcd KubernetesLease Leader LeaderChanged Lease Memory
-        MemoryServer Pg Postgres StoreElection leader resign
+        MemoryServer Pg Postgres StoreElection call leader resign
         """,
     ),
     (
@@ -362,7 +362,7 @@ MODULES = [
         aio.horde.dynamic_supervisor,
         "redistribute set_members start_child start_link stop terminate_child wait_for_quorum",
     ),
-    (aio.election, "leader"),
+    (aio.election, "call leader"),
     (aio.ets, "Table"),
     (
         aio.cron,

@@ -102,6 +102,7 @@ class _dynamic_supervisor:
 
 class _election:
     def __init__(self) -> None:
+        self.call = _types.on_node(otpy.election.call)
         self.leader = _types.awaited(otpy.election.leader)
 
 class _erpc:

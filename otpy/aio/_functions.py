@@ -31,7 +31,8 @@ from otpy.runtime.tasks import TaskProcess, await_step, run_sync
 from otpy.runtime.threads import LockedProcess, put_from
 from otpy.runtime.traces import TRACING
 from otpy.task import Task
-from otpy.terms.errors import BadArgument, CallExit, CallTimeout, WouldBlockLoop
+from otpy.terms.errors import BadArgument, CallExit, WouldBlockLoop, with_request
+from otpy.terms.handover import Proof
 from otpy.terms.pid import Pid
 
 S = TypeVar("S")
@@ -40,33 +41,42 @@ T = TypeVar("T")
 
 
 async def call(
-    server: Dest, request: Any, timeout: float | None = 5.0, *, node: Node | None = None
+    server: Dest,
+    request: Any,
+    timeout: float | None = 5.0,
+    wait: int = False,
+    *,
+    node: Node | None = None,
 ) -> Any:
     """Do as ``gen_server.call``. Raises ``CallTimeout`` or ``CallExit``."""
-    if timeout != 5.0:
+    if timeout != 5.0 and not wait:
         check_timeout(timeout)
     me = own_process()
     if me is None or node is not None:
         async with process(node):  # the task is a process now
-            return await call(server, request, timeout)
-    if TRACING.tracer is not None:
-        return await run_sync(gen_server.call, server, request, timeout)
+            return await call(server, request, timeout, wait)
+    if TRACING.tracer is not None or (wait and type(wait) is not Proof):
+        return await run_sync(gen_server.call, server, request, timeout, wait)
     try:
-        dest = server if type(server) is Pid else gen_server.resolve(me, server, request, timeout)
+        dest = (
+            server
+            if type(server) is Pid
+            else gen_server.resolve(me, server, request, timeout, wait)
+        )
     except WouldBlockLoop:  # the registry of a ``Via`` name waits for its answer
-        dest = await run_sync(gen_server.resolve, me, server, request, timeout)
+        dest = await run_sync(gen_server.resolve, me, server, request, timeout, wait)
     here = me.node
     target = here.procs.get(dest)  # type: ignore[arg-type]  # an At is simply not found
     if target is me:
-        raise call_exit("calling_self", server, request, timeout)
+        raise gen_server.unsent("calling_self", server, request, timeout, wait)
     if isinstance(target, LockedProcess):  # as ``ask``, in less time
-        tag = me.call_tag = next(here.numbers)
+        tag = me.call_tag = me.tag_for(dest, wait) if wait else next(here.numbers)
         me.reply, me.call_to = NO_REPLY, (tag, dest)
         if not put_from(me, target, Call(From(me.pid, tag, target.pid), request)):
             me.call_tag = 0
-            raise call_exit("noproc", server, request, timeout)
+            raise gen_server.unsent("noproc", server, request, timeout, wait)
     else:
-        tag = me.ask(dest, "call", request)
+        tag = me.ask(dest, "call", request, None, wait)
     deadline = None if timeout is None else here.clock.now() + timeout
     try:
         while me.reply is None:
@@ -117,17 +127,18 @@ async def receive(
 
 
 async def call_statem(
-    server: Dest, request: Any, timeout: float | None = None, *, node: Node | None = None
+    server: Dest,
+    request: Any,
+    timeout: float | None = None,
+    wait: bool = False,
+    *,
+    node: Node | None = None,
 ) -> Any:
     """Do as ``gen_statem.call``. Raises ``CallTimeout`` or ``CallExit``."""
     try:
-        return await call(server, request, timeout, node=node)
-    except CallTimeout:
-        what = gen_statem.called("call", server, request, timeout)
-        raise CallTimeout("timeout", what) from None
+        return await call(server, request, timeout, wait, node=node)
     except CallExit as ended:
-        what = gen_statem.called("call", server, request, timeout)
-        raise CallExit(ended.reason, what) from None
+        raise with_request(ended, gen_statem.called("call", server, request, timeout)) from None
 
 
 def async_(

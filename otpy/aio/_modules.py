@@ -31,7 +31,7 @@ MEMBERS = {
     "cron": "backfill entries explain last_run next_runs pause reschedule resume run_now runs",
     "dynamic_supervisor": """count_children start_child start_link stop terminate_child
         which_children""",
-    "election": "leader",
+    "election": "call leader",
     "erpc": "call multicall receive_response wait_response",
     "ets": "Table",
     "ets.Table": "start_link",

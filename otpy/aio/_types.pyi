@@ -49,6 +49,7 @@ async def call(
     server: Dest,
     request: Request[gen_server.R],
     timeout: float | None = 5.0,
+    wait: int = False,
     *,
     node: Node | None = None,
 ) -> gen_server.R: ...
@@ -57,6 +58,7 @@ async def call(
     server: Dest,
     request: Untyped,
     timeout: float | None = 5.0,
+    wait: int = False,
     *,
     node: Node | None = None,
 ) -> Any: ...
@@ -65,6 +67,7 @@ async def call_statem(
     server: Dest,
     request: Request[gen_statem.R],
     timeout: float | None = None,
+    wait: bool = False,
     *,
     node: Node | None = None,
 ) -> gen_statem.R: ...
@@ -73,6 +76,7 @@ async def call_statem(
     server: Dest,
     request: Untyped,
     timeout: float | None = None,
+    wait: bool = False,
     *,
     node: Node | None = None,
 ) -> Any: ...

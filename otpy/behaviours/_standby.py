@@ -10,8 +10,9 @@ A standby takes over at once from a holder that crashed. After an orderly end it
 from collections import deque
 from typing import TYPE_CHECKING, Any
 
+from otpy.behaviours._departure import Departures
+from otpy.behaviours._handover import decline
 from otpy.behaviours._machines.supervision import is_demotion
-from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
 from otpy.runtime.names import not_distributed
 from otpy.runtime.offload import as_own_process, offload
@@ -129,6 +130,8 @@ def begin(loop: "BehaviourLoop") -> Any:
     """Register the name and run ``init``, or wait as a standby."""
     service, key = service_of(loop.proc, loop.name)
     standby = Standby(loop.proc, service, key, loop.restart)
+    if getattr(service, "scope", "node") == "cluster":
+        loop.proc.node.own(Departures).hook(loop.proc.node)
     if is_task(loop.proc) and getattr(service, "waits", True):
         return _begin_async(loop, loop.proc, standby)
     return _begun(loop, standby, standby.register())
@@ -176,8 +179,7 @@ def handle(loop: "BehaviourLoop", item: Any) -> Any:
     if isinstance(item, NameFree):
         return _free(loop, standby, item) if item.ref == standby.ref else None
     if isinstance(item, Call):
-        answer(loop.proc, item.from_, False, ("standby", standby.holder))
-        loop.proc.handling = None
+        decline(loop.proc, item.from_, ("standby", standby.holder))
     else:
         standby.held.append(item)
     return None

@@ -15,10 +15,10 @@ from otpy.runtime._current import current, ends_caller
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
 from otpy.runtime.marks import may_use_files
-from otpy.runtime.process_state import Call, Cast, From, System, Timed
+from otpy.runtime.process_state import LEAVE, Call, Cast, From, System, Timed
 from otpy.runtime.reports import reason_of
 from otpy.runtime.scheduler import TimedOut
-from otpy.terms.errors import NotSendable
+from otpy.terms.errors import NotSendable, ProcessExit
 from otpy.terms.messages import Timeout
 from otpy.terms.secrets import redacted
 from otpy.terms.texts import text_of
@@ -195,6 +195,8 @@ def _shape(item: Any) -> Any:
 def handle(loop: "BehaviourLoop", item: System) -> None:
     """Answer a system message."""
     proc = loop.proc
+    if item.kind == LEAVE:
+        raise ProcessExit(item.request)
     proc.handling = item.from_  # so that the caller is notified if the process dies meanwhile
     if item.kind == "terminate":
         loop.stop(item.request, None)  # the caller gets the exit reason as its answer

@@ -27,6 +27,7 @@ import msgspec
 from otpy.distribution._machines.session import PROTOCOL
 from otpy.runtime.unreadable import READS_GAPS
 from otpy.runtime.view import NodeView
+from otpy.terms.handover import PROVES
 from otpy.terms.pid import Creation
 
 T = TypeVar("T")
@@ -35,6 +36,7 @@ UNDERSTOOD = (
     "zones",  # times with their fold and the key or name of their zone
     NAMED_FIELDS,
     READS_GAPS,
+    PROVES,
 )
 INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
 Members = list[tuple[str, str]]

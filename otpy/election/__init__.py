@@ -5,7 +5,7 @@
 
 from otpy.election._elector import LeaderChanged, Lease
 from otpy.election.beam import BeamGlobal
-from otpy.election.behaviour import Election, Leader, leader, resign
+from otpy.election.behaviour import Election, Leader, call, leader, resign
 from otpy.election.consul import Consul
 from otpy.election.etcd import Etcd
 from otpy.election.kubernetes import KubernetesLease
@@ -28,6 +28,7 @@ __all__ = [
     "Pg",
     "Postgres",
     "StoreElection",
+    "call",
     "leader",
     "resign",
 ]

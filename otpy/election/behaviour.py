@@ -9,14 +9,18 @@ The way to elect is a class option, and the callbacks are the same for all:
 
 import inspect
 from collections.abc import Iterable
-from typing import Any, ClassVar, Generic, TypeVar, Unpack, cast
+from typing import Any, ClassVar, Generic, TypeVar, Unpack, cast, overload
 
 from otpy import process
+from otpy.behaviours._departure import Departures
+from otpy.behaviours._handover import decline
 from otpy.behaviours._loop import NOW
+from otpy.behaviours._requests import Request, Untyped
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import ChildOptions
 from otpy.behaviours.results import UNSET, Next, NoReply
 from otpy.election import _elector
+from otpy.election._calls import call_leader
 from otpy.election._elector import (
     AreYouHere,
     Elections,
@@ -35,19 +39,22 @@ from otpy.election.names import GlobalElection
 from otpy.election.store import StoreElection
 from otpy.gen_server import GenServer
 from otpy.process import Dest
-from otpy.runtime._current import check_may_wait, current
+from otpy.runtime._current import check_may_wait, current, current_for_blocking
 from otpy.runtime.arguments import check_flag, check_seconds
 from otpy.runtime.marks import handles_message
 from otpy.runtime.names import where
+from otpy.runtime.process_state import Call, TracedCall
 from otpy.terms.errors import BadArgument, NoProcess
+from otpy.terms.handover import Proof, proof_of
 from otpy.terms.messages import Exit
 from otpy.terms.names import Global, pid_of_text
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import same, type_of
+from otpy.terms.values import Duration, in_seconds, same, type_of
 
 S = TypeVar("S")
+R = TypeVar("R")
 Election = StoreElection | Global
 SIGNALS = frozenset((Follows, Refused, Leads, LostTerm, AreYouHere))
 
@@ -69,6 +76,7 @@ class LeaderLoop(Loop):
             super().answer_starter(ok, value)
             return
         self.elector = _elector.start(self.options)
+        self.proc.node.own(Departures).hook(self.proc.node)
         if self.starter is not None:
             self.defer(self.starter)
 
@@ -79,6 +87,9 @@ class LeaderLoop(Loop):
         if kind is tuple and self.elector is not None and self._conflict(item):
             process.send(self.elector, CheckHolder())
             return None
+        if (kind is Call or kind is TracedCall) and self._is_for_another(item.from_.tag):
+            decline(self.proc, item.from_, "not_leader")
+            return None
         if kind is Exit and not (self.proc.trap_exit or self.of_parent(item)):
             if is_word(item.reason, NORMAL) and item.pid != self.proc.pid:
                 return None
@@ -88,6 +99,12 @@ class LeaderLoop(Loop):
         if self.special and (later := self.aside(item, kind)) is not NOW:
             return later
         return self._elected(item)
+
+    def _is_for_another(self, tag: int) -> bool:
+        """Return whether a call is meant for the leader, and this process does not lead now."""
+        proof = proof_of(tag)
+        by_name = proof == Proof.HOLDER and isinstance(self.options.election, GlobalElection)
+        return (by_name or proof == Proof.LEADER) and not (self.lease and self.lease.valid())
 
     def _conflict(self, item: tuple[Any, ...]) -> bool:
         """Return whether the message says that this process has lost its global name."""
@@ -239,15 +256,41 @@ def leader(election: Election | type[Leader[Any]], timeout: float = 5.0) -> Pid 
     """
     check_may_wait("election.leader")
     check_seconds("timeout", timeout)
-    asked: Any = election
-    if isinstance(asked, type) and issubclass(asked, Leader):
-        found = asked.options().election
-    elif isinstance(asked, (StoreElection, Global)):
-        found = store_election(asked)
-    else:
-        raise BadArgument(f"leader({shown(election)}): expected an election or a Leader class")
-    holder = look_up(found, timeout)
+    holder = look_up(_election_of("leader", election), timeout)
     return None if holder is None else pid_of_text(holder.candidate)
+
+
+def _election_of(what: str, given: Any) -> StoreElection:
+    if isinstance(given, type) and issubclass(given, Leader):
+        return given.options().election
+    if isinstance(given, (StoreElection, Global)):
+        return store_election(given)
+    raise BadArgument(f"{what}({shown(given)}): expected an election or a Leader class")
+
+
+@overload
+def call(
+    election: Election | type[Leader[Any]],
+    request: Request[R],
+    timeout: float | Duration | None = 5.0,
+) -> R: ...
+@overload
+def call(
+    election: Election | type[Leader[Any]], request: Untyped, timeout: float | Duration | None = 5.0
+) -> Any: ...
+def call(
+    election: Election | type[Leader[Any]], request: Any, timeout: float | Duration | None = 5.0
+) -> Any:
+    """Call the process that leads, on this node or a connected one, and return its reply.
+
+    The call waits while nobody leads. Only a leader in its term gets the request, and one that was
+    surely never handled goes to the next leader. Raises ``MaybeHandled`` and ``NotHandled`` as
+    ``gen_server.call(..., wait=True)`` does, and ``StoreRefused``.
+    """
+    current_for_blocking("election.call")
+    seconds = in_seconds(timeout)
+    called = ("election", "call", (election, request, seconds))
+    return call_leader(_election_of("call", election), request, seconds, called)
 
 
 def resign(server: Dest | None = None) -> None:

@@ -73,7 +73,7 @@ from otpy.gen_statem._machines.types import (
 from otpy.process import Dest
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_flag
-from otpy.terms.errors import BadArgument, CallExit, CallTimeout
+from otpy.terms.errors import BadArgument, CallExit, with_request
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NORMAL
 from otpy.terms.signals import From
@@ -295,22 +295,24 @@ def check_module(module: object) -> None:
 
 
 @overload
-def call(server: Dest, request: Request[R], timeout: float | None = None) -> R: ...
+def call(
+    server: Dest, request: Request[R], timeout: float | None = None, wait: bool = False
+) -> R: ...
 @overload
-def call(server: Dest, request: Untyped, timeout: float | None = None) -> Any: ...
-def call(server: Dest, request: Any, timeout: float | None = None) -> Any:
+def call(
+    server: Dest, request: Untyped, timeout: float | None = None, wait: bool = False
+) -> Any: ...
+def call(server: Dest, request: Any, timeout: float | None = None, wait: bool = False) -> Any:
     """Send ``request`` as an event ``Call(from_)`` and return the reply.
 
-    ``timeout`` is in seconds; None waits for ever and is the default, as in OTP. Raises
-    ``CallTimeout`` and ``CallExit`` as ``gen_server.call``.
+    ``timeout`` is in seconds; None waits for ever and is the default, as in OTP. ``wait`` and the
+    errors are those of ``gen_server.call``.
     """
     current_for_blocking("gen_statem.call")
     try:
-        return gen_server.call(server, request, timeout)
-    except CallTimeout:
-        raise CallTimeout("timeout", called("call", server, request, timeout)) from None
+        return gen_server.call(server, request, timeout, wait)
     except CallExit as ended:
-        raise CallExit(ended.reason, called("call", server, request, timeout)) from None
+        raise with_request(ended, called("call", server, request, timeout)) from None
 
 
 def called(function: str, *args: Any) -> tuple[str, str, tuple[Any, ...]]:

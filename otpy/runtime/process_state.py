@@ -27,6 +27,7 @@ import msgspec
 
 from otpy.runtime.traces import TRACING, Trace
 from otpy.terms.errors import ProcessExit
+from otpy.terms.handover import PROVES, tag_with, unhandled
 from otpy.terms.messages import Down, Exit, Response, SpawnReply
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
@@ -58,6 +59,7 @@ if TYPE_CHECKING:
 NO_REPLY: tuple[bool, Any] | None = None  # typed: after a bare None, checkers assume no reply
 RUNNING, ANY, REPLY = 0, 1, 2  # what a process waits for: nothing, anything, its reply only
 Effects = list[Signal] | None
+LEAVE = "$leave"  # the kind of the ``System`` item by which a behaviour ends between two callbacks
 
 
 # Mailbox items other than plain messages: requests to behaviours.
@@ -132,6 +134,7 @@ def absent(signal: Any, reason: Any) -> list[Signal] | None:
             return [DownSignal(sender, ref, reason, _ended(dest, reason))]
         case CallSignal(sender, dest, ref):
             why = ("nodedown", dest.node) if is_word(reason, NOCONNECTION) else reason
+            why = unhandled(ref.number, why, final=not is_word(reason, NOPROC, NOCONNECTION))
             return [ReplySignal(sender, ref, False, why, _ended(dest, reason))]
         case SpawnSignal(sender, _, ref):
             return [SpawnedSignal(sender, ref, None, reason)]
@@ -477,9 +480,20 @@ class Process:
         """Run a behaviour's loop in the body: handle items until the process ends."""
         raise NotImplementedError
 
-    def ask(self, dest: Pid | At, kind: str, request: Any, trace: Any = None) -> int:
+    def tag_for(self, dest: Pid | At, proof: int) -> int:
+        """Return the tag of a new call that asks for a ``Proof``, if its node can give one."""
+        node = self.node
+        number, router = next(node.numbers), node.router
+        proves = node.is_here(dest) or (
+            router is not None and router.understands(dest.node, PROVES)
+        )
+        return tag_with(number, proof) if proves else number
+
+    def ask(
+        self, dest: Pid | At, kind: str, request: Any, trace: Any = None, proof: int = 0
+    ) -> int:
         """Send a call or a ``sys`` request and return its tag; ``reply`` will hold the answer."""
-        tag = self.call_tag = next(self.node.numbers)
+        tag = self.call_tag = self.tag_for(dest, proof) if proof else next(self.node.numbers)
         self.reply = NO_REPLY
         if self.sched is not None and kind != "call" and isinstance(dest, Pid):
             target = self.node.procs.get(dest)
@@ -602,11 +616,24 @@ class Process:
 
     def _on_leave(self, signal: Leave) -> Effects:
         self.spared = True
+        calls = [self.handling, *list((self.deferred or {}).values())]
+        if not self._traps(signal.sender) and self.finishes_first(calls, signal.reason):
+            return None
         if self.runs_elsewhere() and not self._traps(signal.sender):
             self.leaving = signal.reason
             self.interrupt_wait()
             return None
         return self._on_exit(ExitSignal(signal.sender, self.pid, signal.reason, False))
+
+    def finishes_first(self, calls: list[From | None], reason: Any) -> bool:
+        """Queue a shutdown behind the waiting messages, if one of the calls asks for a proof.
+
+        Return whether it was queued. Otherwise a wait in the callback would fail that call.
+        """
+        if self.server is None or not any(one is not None and one.tag < 0 for one in calls):
+            return False
+        self.append(System(From(self.pid, 0, self.pid), LEAVE, reason))
+        return True
 
     def interrupt_wait(self) -> None:
         """Interrupt a wait outside otpy, such as on a socket, if the executor can."""
@@ -877,13 +904,18 @@ class Process:
         held = getattr(self.server, "held", None)  # items that a suspended behaviour has postponed
         if held:
             mailbox.extend(held)
+        queued: list[From] = []
         if mailbox:
             items = list(mailbox)  # a thread may still take items that await no answer
-            waiting.extend(item.from_ for item in items if issubclass(type(item), (Call, System)))
+            queued = [item.from_ for item in items if issubclass(type(item), (Call, System))]
+            if held and self.handling in queued:  # a suspended thread has only set it aside
+                del waiting[0]
             self.node.disposal.free(mailbox)
         self.handling = self.deferred = None
         for from_ in waiting:
             effects.append(failed_call(from_, reason, self.pid))
+        for from_ in queued:
+            effects.append(failed_call(from_, unhandled(from_.tag, reason), self.pid))
 
 
 def is_task(proc: Process) -> "TypeGuard[TaskProcess]":

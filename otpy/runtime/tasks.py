@@ -195,6 +195,7 @@ class TaskProcess(LockedProcess):
                 self._future = future
         if leaves:
             self.leave()
+            return
         if deadline is not None:
             self._until = deadline
             if deadline < self._due:

@@ -90,6 +90,9 @@ class LockedProcess(Process):
     def leave(self) -> None:
         if self.leaving is not None:
             with self.lock:
+                if self.finishes_first([self.handling], self.leaving):  # it was taken just now
+                    self.leaving = None
+                    return
                 effects = self.die(self.leaving)
             self.node.delivery.emit(effects)
             self.raise_dead()

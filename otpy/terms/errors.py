@@ -9,7 +9,9 @@ Exception
     │   ├── AlreadyStarted    the name is taken; .pid has it
     │   └── Ignored           init returned IGNORE where a pid was needed
     ├── CallExit              a call ended without a reply; .reason says why
-    │   └── CallTimeout       (also TimeoutError)
+    │   ├── CallTimeout       (also TimeoutError)
+    │   ├── NotHandled        with wait=True: no process has taken the request
+    │   └── MaybeHandled      with wait=True: the request may have been handled
     ├── ReceiveTimeout        (also TimeoutError)
     ├── ClusterNotReady       too few nodes are ready; .nodes (also TimeoutError)
     ├── NoProcess             the process is not alive (also LookupError)
@@ -166,6 +168,49 @@ class CallExit(OtpyError):
 
 class CallTimeout(CallExit, TimeoutError):
     """No reply within the time-out. The server is not affected; a late reply is dropped."""
+
+
+class NotHandled(CallExit):
+    """A call that waits through hand-overs has failed, and its request was surely not handled.
+
+    So it is safe to send it again. If the time-out has passed, this is also a ``CallTimeout``.
+    """
+
+    final = False  # True if it was refused on purpose, so that no successor is tried
+
+    def __str__(self) -> str:
+        return f"{super().__str__()}; the request was not handled"
+
+
+class MaybeHandled(CallExit):
+    """A call that waits through hand-overs has failed, and its request may have been handled.
+
+    otpy never sends such a request again. If the time-out has passed, this is also a
+    ``CallTimeout``.
+    """
+
+    def __str__(self) -> str:
+        return f"{super().__str__()}; the request may have been handled"
+
+
+class NotHandledTimeout(NotHandled, CallTimeout):
+    """No process has taken the request within the time-out."""
+
+
+class MaybeHandledTimeout(MaybeHandled, CallTimeout):
+    """The request was sent, and no reply has come within the time-out."""
+
+
+def maybe_handled(error: CallExit) -> MaybeHandled:
+    """Return the error for a failed call that has no proof that it was not handled."""
+    kind = MaybeHandledTimeout if isinstance(error, CallTimeout) else MaybeHandled
+    return kind(error.reason, error.request)
+
+
+def with_request(error: CallExit, request: tuple[Any, ...]) -> CallExit:
+    """Return the error, changed to show the call that the user has made."""
+    error.args, error.request = (error.reason, request), request
+    return error
 
 
 class ReceiveTimeout(OtpyError, TimeoutError):

@@ -1,0 +1,134 @@
+"""Calls that wait through a hand-over: ``gen_server.call(..., wait=True)`` and ``election.call``.
+
+The caller itself finds the holder and sends the request, again and again while each attempt ends
+with the proof that the request was not handled (``terms/handover.py``). It has one request under
+way at a time, so its requests keep their order.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from otpy.behaviours._departure import Departures
+from otpy.process import sleep_until
+from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime.arguments import check_flag, check_timeout
+from otpy.runtime.delivery import answer
+from otpy.runtime.names import where
+from otpy.runtime.process_state import From, Process
+from otpy.terms.errors import (
+    CallExit,
+    MaybeHandled,
+    NotHandled,
+    NotHandledTimeout,
+    maybe_handled,
+    with_request,
+)
+from otpy.terms.handover import Proof, unhandled
+from otpy.terms.names import At, Global
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import NOPROC
+from otpy.terms.values import INFINITE, in_seconds
+
+FIRST_PAUSE, LAST_PAUSE = 0.001, 0.05  # seconds between two attempts
+Attempt = Callable[[Any, Any, float | None, Any], Any]  # ``gen_server.call``
+Find = Callable[[], Pid | At | None]
+
+
+def decline(me: Process, from_: From, reason: Any) -> None:
+    """Fail a call that no callback has seen, with a proof if the caller has asked for one."""
+    answer(me, from_, False, unhandled(from_.tag, reason))
+    if me.handling is from_:
+        me.handling = None
+
+
+def call_name(attempt: Attempt, server: Any, request: Any, timeout: Any, wait: object) -> Any:
+    """Do what ``gen_server.call`` does with ``wait=True``."""
+    check_flag("wait", wait)
+    me = current_for_blocking("gen_server.call")
+    timeout = in_seconds(timeout)
+    called = ("gen_server", "call", (server, request, timeout))
+
+    def find() -> Pid | At | None:
+        return server if isinstance(server, At) else where(me, server)
+
+    proof = Proof.HOLDER if isinstance(server, Global) else Proof.ANY
+    return call_waiting(attempt, find, request, timeout, called, proof, not isinstance(server, Pid))
+
+
+def call_waiting(
+    attempt: Attempt,
+    find: Find,
+    request: Any,
+    timeout: float | None,
+    called: tuple[Any, ...],
+    proof: Proof = Proof.ANY,
+    has_successors: bool = True,
+) -> Any:
+    """Call the process that ``find`` returns, and its successors, until one has taken the request.
+
+    Raises ``NotHandled`` or ``MaybeHandled``, which show ``called``. Either is also a
+    ``CallTimeout`` if ``timeout`` has passed.
+    """
+    check_timeout(timeout)
+    me = current()
+    now = me.node.clock.now
+    deadline = INFINITE if timeout is None else now() + timeout
+    pause = FIRST_PAUSE
+    while True:
+        try:
+            dest = find()
+            if dest is None or (has_successors and not _is_connected(me, dest)):
+                raise NotHandled(NOPROC if dest is None else ("nodedown", dest.node))
+            left = None if timeout is None else max(0.0, deadline - now())
+            return _attempt(me, attempt, dest, request, left, proof)
+        except NotHandled as error:
+            if error.final or not has_successors:
+                raise with_request(error, called) from None
+            why = error.reason
+        except MaybeHandled as error:
+            raise with_request(error, called) from None
+        sleep_until(me, now, min(deadline, now() + pause))
+        pause = min(2 * pause, LAST_PAUSE)
+        if now() >= deadline:
+            raise _timed_out(me, called, timeout, why)
+
+
+def _is_connected(me: Process, dest: Pid | At) -> bool:
+    """Return whether the node of ``dest`` is this one or connected; if not, begin to connect.
+
+    Before the connection is up, it is not known whether that node gives proofs.
+    """
+    node = me.node
+    if node.is_here(dest) or dest.node in node.connections.peers:
+        return True
+    if node.router is not None:
+        node.router.reach(dest.node, lambda _: None)
+    return False
+
+
+def _attempt(
+    me: Process, attempt: Attempt, dest: Pid | At, request: Any, timeout: float | None, proof: Proof
+) -> Any:
+    node = me.node
+    departures = ticket = None
+    if not node.is_here(dest):
+        departures = node.own(Departures)
+        ticket = departures.begin(node, dest)
+        if ticket is None:
+            raise NotHandled(("nodedown", dest.node))
+    try:
+        return attempt(dest, request, timeout, proof)
+    except NotHandled:
+        raise
+    except CallExit as error:
+        raise maybe_handled(error) from None
+    finally:
+        if departures is not None:
+            departures.end(ticket)
+
+
+def _timed_out(me: Process, called: tuple[Any, ...], timeout: float | None, why: Any) -> CallExit:
+    error = NotHandledTimeout("timeout", called)
+    error.add_note(f"No process took the request in {timeout} seconds; the last attempt: {why!r}")
+    me.node.counts.call_timeouts += 1
+    return error
