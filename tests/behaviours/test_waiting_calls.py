@@ -157,7 +157,7 @@ class Machine(GenStatem, callback_mode="handle_event_function"):
         return gen_statem.Ok("idle", None)
 
     def handle_event(self, kind, content, state, data):
-        gen_statem.reply(kind.from_, content)
+        return gen_statem.KeepStateAndData([gen_statem.Reply(kind.from_, content)])
 
 
 def test_a_coroutine_waits_without_blocking_its_loop(node):
