@@ -287,7 +287,7 @@ class ToFuture(Answer):
 class Attendant(GenServer[pykka.ThreadingActor]):
     """The process that runs a Pykka actor; ``sys`` shows the actor as its state."""
 
-    ends_in_order = True  # so that its supervisor's "shutdown" leads to ``on_stop``
+    _otpy_ends_in_order = True  # so that its supervisor's "shutdown" leads to ``on_stop``
     attended: Attended
 
     def init(self, arg: Any) -> Any:
@@ -296,7 +296,7 @@ class Attendant(GenServer[pykka.ThreadingActor]):
         self.attended.begin()
         return Ok(self.attended.actor, continue_="start")
 
-    def succeeded_by(self, module: type[Any]) -> NoReturn:
+    def _otpy_succeeded_by(self, module: type[Any]) -> NoReturn:
         raise CodeChangeRefused(("not_supported", type(self.attended.actor).__qualname__))
 
     def handle_continue(self, arg: Any, actor: pykka.ThreadingActor) -> Any:

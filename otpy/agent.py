@@ -69,10 +69,10 @@ class AgentServer(GenServer[Any]):
 
     began: str | None = None
 
-    def initial_call(self) -> str:
-        return self.began or super().initial_call()
+    def _otpy_initial_call(self) -> str:
+        return self.began or super()._otpy_initial_call()
 
-    def callback_class(self) -> type:
+    def _otpy_callback_class(self) -> type:
         return Agent
 
     def init(self, arg: tuple[Callable[..., Any], tuple[Any, ...]]) -> Any:

@@ -108,7 +108,7 @@ class _ConsumerLoop(StageLoop):
 class _ConsumerDriver(Driver, GenStage[Dynamic]):
     """The process behind a consumer supervisor: that of a dynamic supervisor, and a consumer."""
 
-    loop = _ConsumerLoop
+    _otpy_loop = _ConsumerLoop
     title = "ConsumerSupervisor"
     callback: type = ConsumerSupervisor
 
@@ -200,7 +200,7 @@ def start_link(module: type[ConsumerSupervisor], arg: Any, *, name: Any = None) 
         raise BadFlags(
             ("not_a_consumer_supervisor", module), f"{shown(module)} is no ConsumerSupervisor class"
         )
-    driver = _GreenConsumerDriver if module.kind == "green" else _ConsumerDriver
+    driver = _GreenConsumerDriver if module._otpy_kind == "green" else _ConsumerDriver
     return gen_server.start_link(driver, (module, arg), name=name)
 
 

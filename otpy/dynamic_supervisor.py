@@ -145,14 +145,14 @@ def _options(arg: Any) -> dict[str, Any]:
 class Driver(InternalServer[Dynamic]):
     """The process behind a dynamic supervisor."""
 
-    kind = "pooled"
+    _otpy_kind = "pooled"
     supervises = True
     log = LOG
     title = "DynamicSupervisor"
     callback: type = DynamicSupervisor
     extra: tuple[Any, ...] = ()
 
-    def callback_class(self) -> type:
+    def _otpy_callback_class(self) -> type:
         return self.callback
 
     def children(self, state: Dynamic) -> list[Child]:
@@ -316,7 +316,7 @@ def start_link(
     )
     if module is not None:
         _check_class(module, flags)
-        green = green or module.kind == "green"
+        green = green or module._otpy_kind == "green"
     start_arg = (module, flags if module is None else arg)
     return gen_server.start_link(_GreenDriver if green else Driver, start_arg, name=name)
 

@@ -6,7 +6,7 @@ reply raises ``CallExit`` where Elixir exits.
 
 from collections.abc import Awaitable, Iterable
 from contextlib import AbstractContextManager
-from typing import Any, ClassVar, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, overload
 
 from otpy.behaviours._callback_module import CallbackModule, CodeChangeRefused, successor
 from otpy.behaviours._handover import call_name
@@ -84,10 +84,12 @@ class GenServer(CallbackModule, Generic[S]):
     event loop.
     """
 
-    loop: ClassVar[type[Loop]] = Loop  # a behaviour built on this one may handle more messages
+    _otpy_loop: ClassVar[type[Loop]] = Loop  # a behaviour built on this one may have another
+    if not TYPE_CHECKING:
+        loop = Loop  # its name in otpy 0.2, which a subclass is free to use
 
     @classmethod
-    def callbacks(cls) -> Iterable[str]:
+    def _otpy_callbacks(cls) -> Iterable[str]:
         return CALLBACKS
 
     def init(self, arg: Any, /) -> InitResult[S]:
@@ -140,19 +142,19 @@ class GenServer(CallbackModule, Generic[S]):
         """
         return status
 
-    def succeeded_by(self, module: type[Any]) -> "GenServer[Any]":
+    def _otpy_succeeded_by(self, module: type[Any]) -> "GenServer[Any]":
         """Return an object of the class that takes over. Raises ``CodeChangeRefused``."""
         new: GenServer[Any] = successor(self, module, GenServer)
         return new
 
-    def changed_to(
+    def _otpy_changed_to(
         self, module: type[Any], old_vsn: Any, state: S, extra: Any
     ) -> "tuple[GenServer[Any], Any]":
         """Return the new callbacks and state for ``sys.change_code``.
 
         Behaviours whose server class is internal override this.
         """
-        new = self.succeeded_by(module)
+        new = self._otpy_succeeded_by(module)
         result: Any = new.code_change(old_vsn, state, extra)
         accepted: Any = result
         if isinstance(result, Ok):
@@ -208,7 +210,7 @@ def _start(
 ) -> tuple[Pid, Ref | None]:
     me = current_for_blocking(f"gen_server.{how}")
     check_module(module)
-    return start_and_wait(me, how, module.loop, module, arg, name, timeout)
+    return start_and_wait(me, how, module._otpy_loop, module, arg, name, timeout)
 
 
 def check_module(module: object) -> None:

@@ -76,7 +76,7 @@ class _Driver(Driver):
         self.count = 0
         self.most = 0
 
-    def callback_class(self) -> type:
+    def _otpy_callback_class(self) -> type:
         return PartitionSupervisor
 
     def init(self, arg: tuple[Any, Flags]) -> Any:

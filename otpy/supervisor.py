@@ -241,14 +241,14 @@ class Supervisor(SupervisorClass, kernel=True):
 class Driver(InternalServer[Restarts]):
     """The process behind a supervisor."""
 
-    kind = "pooled"
+    _otpy_kind = "pooled"
     supervises = True
     log = LOG
     title = "Supervisor"
     callback: type = Supervisor
     arg: Any = None
 
-    def callback_class(self) -> type:
+    def _otpy_callback_class(self) -> type:
         return self.callback
 
     def children(self, state: Restarts) -> list[Child]:
@@ -288,7 +288,7 @@ class Driver(InternalServer[Restarts]):
             held_back = flags.strategy != "one_for_one"
         return Ok(state)
 
-    def changed_to(self, module: type, old_vsn: Any, state: Restarts, extra: Any) -> Any:
+    def _otpy_changed_to(self, module: type, old_vsn: Any, state: Restarts, extra: Any) -> Any:
         self.callback = change(self.callback, self.arg, module, state)
         return self, state
 
@@ -546,7 +546,7 @@ def start_link(
     }
     if isinstance(children, type):
         _check_class(children, flags)
-        green = green or children.kind == "green"
+        green = green or children._otpy_kind == "green"
         start: Any = (children, arg)
     else:
         start = (None, init(children, **flags))

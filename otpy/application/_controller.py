@@ -157,7 +157,7 @@ class Master(InternalServer[RunningApplication], green=False):
     log = LOG
     title = "Application master"
 
-    def callback_class(self) -> type:
+    def _otpy_callback_class(self) -> type:
         return Application
 
     def init(self, job: StartPlan) -> Any:

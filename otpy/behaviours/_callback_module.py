@@ -1,4 +1,8 @@
-"""Base classes of all behaviours: class options, child specification and kind of process."""
+"""Base classes of all behaviours: class options, child specification and kind of process.
+
+A subclass owns its namespace. So whatever otpy keeps in these classes for itself has the prefix
+``_otpy_``; the other names are the documented callbacks.
+"""
 
 from collections.abc import Iterable
 from typing import Any, ClassVar, Literal, Unpack, get_args
@@ -36,7 +40,7 @@ def successor(
         raise CodeChangeRefused(
             ("bad_module", f"{shown(module)} is not a {behaviour.__name__} class")
         )
-    if module.is_async is not type(old).is_async:
+    if module._otpy_is_async is not type(old)._otpy_is_async:
         why = (
             f"{module.__qualname__} has async callbacks where the process has none, or the other "
             "way round"
@@ -68,21 +72,21 @@ def _is_slip(letters: str) -> bool:
 class ChildClass:
     """A class that can be a supervisor's child; its class options set the child specification."""
 
-    child_options: ClassVar[dict[str, Any]] = {}
-    own_options: ClassVar[tuple[str, ...]] = ()  # added by the behaviour, for the error text
+    _otpy_child_options: ClassVar[dict[str, Any]] = {}
+    _otpy_own_options: ClassVar[tuple[str, ...]] = ()  # added by the behaviour, for the error text
 
     def __init_subclass__(cls, **options: Unpack[ChildOptions]) -> None:
         super().__init_subclass__()
         unknown = sorted(set(options) - {*OPTIONS})
         if unknown:
-            *most, last = (*cls.own_options, *OPTIONS)
+            *most, last = (*cls._otpy_own_options, *OPTIONS)
             raise BadArgument(
                 f"class {cls.__name__} got the option {shown(unknown[0])}; expected "
                 f"{', '.join(most)} or {last}"
             )
         _warn_of_misspelt_start_link(cls)
-        cls.child_options = {**cls.child_options, **options}
-        made: dict[str, Any] = {"id": cls, "start": (cls.start_link, ()), **cls.child_options}
+        cls._otpy_child_options = {**cls._otpy_child_options, **options}
+        made: dict[str, Any] = {"id": cls, "start": (cls.start_link, ()), **cls._otpy_child_options}
         try:
             keyed(check(ChildSpec(**made)))
         except BadChildSpec as bad:
@@ -116,12 +120,12 @@ class FunctionClass(ChildClass):
 class CallbackModule(ChildClass):
     """A class with the callbacks of a behaviour: a callback module in Erlang."""
 
-    kind: ClassVar[str] = "thread"
-    is_async: ClassVar[bool] = False
+    _otpy_kind: ClassVar[str] = "thread"
+    _otpy_is_async: ClassVar[bool] = False
     survives_bad_reply: ClassVar[bool] = False  # a reply that cannot be sent fails only the call
-    ends_in_order: ClassVar[bool] = False  # its parent's exit signal runs ``terminate``
-    interrupt: ClassVar[Interrupt] = "once"  # for a thread that outlives its process
-    own_options: ClassVar[tuple[str, ...]] = ("interrupt",)
+    _otpy_ends_in_order: ClassVar[bool] = False  # its parent's exit signal runs ``terminate``
+    _otpy_interrupt: ClassVar[Interrupt] = "once"  # for a thread that outlives its process
+    _otpy_own_options: ClassVar[tuple[str, ...]] = ("interrupt",)
 
     def __init_subclass__(
         cls,
@@ -140,40 +144,42 @@ class CallbackModule(ChildClass):
                     f"class {cls.__name__}: interrupt={shown(interrupt)}; expected 'once' or "
                     "'never'"
                 )
-            cls.interrupt = interrupt
-        cls.is_async = any(is_coroutine_function(getattr(cls, x)) for x in cls.callbacks())
-        if cls.is_async:
-            cls.kind = "async"
+            cls._otpy_interrupt = interrupt
+        cls._otpy_is_async = any(
+            is_coroutine_function(getattr(cls, x)) for x in cls._otpy_callbacks()
+        )
+        if cls._otpy_is_async:
+            cls._otpy_kind = "async"
         elif kernel:
-            cls.kind = "kernel"
+            cls._otpy_kind = "kernel"
         elif green is not None:
-            cls.kind = "green" if green else "thread"
+            cls._otpy_kind = "green" if green else "thread"
 
     @classmethod
-    def callbacks(cls) -> Iterable[str]:
+    def _otpy_callbacks(cls) -> Iterable[str]:
         """Return the names of the callbacks that may be coroutine functions."""
         raise NotImplementedError
 
-    def succeeded_by(self, module: type[Any]) -> "CallbackModule":
+    def _otpy_succeeded_by(self, module: type[Any]) -> "CallbackModule":
         """Return an object of the class that takes over; the process may have no state yet.
 
         Raises ``CodeChangeRefused``.
         """
         raise CodeChangeRefused(("not_supported", type(self).__qualname__))
 
-    def changed_to(
+    def _otpy_changed_to(
         self, module: type[Any], old_vsn: Any, state: Any, extra: Any
     ) -> "tuple[CallbackModule, Any]":
         """Return the new callbacks and state for ``sys.change_code``."""
         raise CodeChangeRefused(("not_supported", type(self).__qualname__))
 
-    def callback_class(self) -> type:
+    def _otpy_callback_class(self) -> type:
         """Return the class whose ``init`` is the initial call in reports."""
         return type(self)
 
-    def initial_call(self) -> str:
+    def _otpy_initial_call(self) -> str:
         """Return the initial call for reports and ``process.info``: the class's ``init``."""
-        cls = self.callback_class()
+        cls = self._otpy_callback_class()
         return f"{cls.__module__}.{cls.__qualname__}.init"
 
 
@@ -181,5 +187,5 @@ class SupervisorClass(CallbackModule):
     """The base of the supervisor classes, whose ``init`` a process of otpy calls."""
 
     @classmethod
-    def callbacks(cls) -> Iterable[str]:
+    def _otpy_callbacks(cls) -> Iterable[str]:
         return ()

@@ -252,7 +252,7 @@ def _shown_name(me: Process) -> str:
         case Global(name) | Via(_, name):
             return shown(name)
         case _:
-            return f"{me.pid!r} ({loop.module.callback_class().__qualname__})"
+            return f"{me.pid!r} ({loop.module._otpy_callback_class().__qualname__})"
 
 
 class ChildInfo(NamedTuple):

@@ -220,7 +220,7 @@ class BehaviourLoop:
         self.held: deque[Any] | None = None
         self.standby: _standby.Standby | None = None
         self.debug: Debug | None = None
-        self.is_async = module.is_async
+        self.is_async = module._otpy_is_async
         self.special = False
         self.run(module)
 
@@ -257,12 +257,12 @@ class BehaviourLoop:
     @property
     def initial_call(self) -> str:
         """The initial call of this process, as reports name it."""
-        beginning: str = self.module.initial_call()
+        beginning: str = self.module._otpy_initial_call()
         return beginning
 
     def ends_in_order(self, sender: Pid) -> bool:
         """Return whether ``terminate`` runs on an exit signal of ``sender`` without trap_exit."""
-        return self.module.ends_in_order is True and sender == self.parent
+        return self.module._otpy_ends_in_order is True and sender == self.parent
 
     # Start.
 

@@ -137,7 +137,7 @@ def begin_start(
             try:
                 return launch(
                     me,
-                    module.kind,
+                    module._otpy_kind,
                     fn,
                     server=made,
                     link=link,
@@ -227,7 +227,7 @@ def enter_loop(
 
 def check_not_async(module: object, instead: str) -> None:
     """Raise ``BadArgument`` for a class with async callbacks; its text recommends ``instead``."""
-    if getattr(module, "is_async", False):
+    if getattr(module, "_otpy_is_async", False):
         raise BadArgument(
             f"enter_loop({shown(module)}): it has async callbacks; use await {instead}"
         )
@@ -243,7 +243,7 @@ def entered_server(
     if not (isinstance(given, type) and issubclass(given, GenServer)):
         raise BadArgument(f"enter_loop({shown(module)}): expected a GenServer class")
     check_timeout(timeout)
-    loop = entered(me, module.loop, module, name)
+    loop = entered(me, module._otpy_loop, module, name)
     loop.state = state
     loop.idle_timeout = timeout
     return loop

@@ -301,9 +301,9 @@ def _change_code(
 ) -> tuple[bool, Any]:
     try:
         if loop.standby is not None:  # ``init`` has made no state yet
-            loop.run(loop.module.succeeded_by(module))
+            loop.run(loop.module._otpy_succeeded_by(module))
             return True, None
-        changed, state = loop.module.changed_to(module, old_vsn, loop.get_state(), extra)
+        changed, state = loop.module._otpy_changed_to(module, old_vsn, loop.get_state(), extra)
     except CodeChangeRefused as refused:
         return False, refused.reason
     except BaseException as error:  # goes to the caller; callbacks and state stay

@@ -150,7 +150,7 @@ def keyed(spec: Any) -> ChildSpec:
 def of_class(cls: Any, arg: Any, **defaults: Any) -> ChildSpec:
     """Return the specification of a class as a child; class options override ``defaults``."""
     base: dict[str, Any] = {"id": cls, "start": (cls.start_link, (arg,))}
-    return ChildSpec(**{**base, **defaults, **cls.child_options})
+    return ChildSpec(**{**base, **defaults, **cls._otpy_child_options})
 
 
 def check_may_start(cls: type, base: type, path: str) -> None:
@@ -209,7 +209,7 @@ def _made(child: Any) -> ChildSpec:
         )
     made = make(arg)
     spec = made if isinstance(made, ChildSpec) else _made(made)
-    backoff = getattr(module, "child_options", {}).get("backoff")
+    backoff = getattr(module, "_otpy_child_options", {}).get("backoff")
     if backoff is not None and spec.backoff is None:  # the class has a ``child_spec`` of its own
         return replace(spec, backoff=backoff)
     return spec

@@ -9,7 +9,7 @@ The way to elect is a class option, and the callbacks are the same for all:
 
 import inspect
 from collections.abc import Iterable
-from typing import Any, ClassVar, Generic, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, Unpack, cast, overload
 
 from otpy import process
 from otpy.behaviours._departure import Departures
@@ -66,7 +66,7 @@ class LeaderLoop(Loop):
 
     def __init__(self, module: Any, *rest: Any) -> None:
         super().__init__(module, *rest)
-        self.options = module.options()  # raises here, in the caller of the start function
+        self.options = type(module)._otpy_options()  # raises in the caller of the start function
         self.elector: Pid | None = None
         self.lease: Any = None  # of the term that ``elected`` was called for
 
@@ -162,6 +162,25 @@ class LeaderLoop(Loop):
         return super().run_terminate(reason)
 
 
+# A class option is also an attribute, unless a subclass uses the name for a value of another type.
+OPTION_TYPES: dict[str, tuple[type, ...]] = {
+    "election": (StoreElection, Global, type(None)),
+    "candidate": (bool,),
+    "stall_limit": (int, float, type(None)),
+}
+
+
+def _option(cls: type, name: str) -> Any:
+    """Return the value of a leader's class option."""
+    for base in cls.__mro__:
+        own = vars(base)
+        if name in own and isinstance(own[name], OPTION_TYPES[name]):
+            return own[name]
+        if name in own.get("_otpy_chosen", ()):
+            return own["_otpy_chosen"][name]
+    return None
+
+
 class Leader(GenServer[S], Generic[S]):
     """Base class of processes of which one at a time leads.
 
@@ -173,17 +192,18 @@ class Leader(GenServer[S], Generic[S]):
     All processes run ``init`` and follow. Losing an election, or a term, ends no process.
     """
 
-    loop = LeaderLoop
-    ends_in_order = True
-    own_options: ClassVar[tuple[str, ...]] = (
+    _otpy_loop = LeaderLoop
+    _otpy_ends_in_order = True
+    _otpy_own_options: ClassVar[tuple[str, ...]] = (
         "election",
         "candidate",
         "stall_limit",
-        *GenServer.own_options,
+        *GenServer._otpy_own_options,
     )
     election: ClassVar[Election | None] = None
     candidate: ClassVar[bool] = True
     stall_limit: ClassVar[float | None] = None
+    _otpy_chosen: ClassVar[dict[str, Any]] = {}  # the options of this very class statement
 
     def __init_subclass__(
         cls,
@@ -201,13 +221,15 @@ class Leader(GenServer[S], Generic[S]):
                     f"class {cls.__name__}: election={shown(election)}; expected an election such "
                     'as Global("name") or Etcd("name")'
                 )
-            cls.election = election
         if candidate is not None:
             check_flag(f"class {cls.__name__}: candidate", candidate)
-            cls.candidate = candidate
         if stall_limit is not None:
             check_seconds(f"class {cls.__name__}: stall_limit", stall_limit)
-            cls.stall_limit = stall_limit
+        chosen = {"election": election, "candidate": candidate, "stall_limit": stall_limit}
+        cls._otpy_chosen = {name: value for name, value in chosen.items() if value is not None}
+        for name, value in cls._otpy_chosen.items():
+            if isinstance(getattr(cls, name), OPTION_TYPES[name]):
+                setattr(cls, name, value)
         if inspect.iscoroutinefunction(cls.surrendered):
             raise BadArgument(
                 f"class {cls.__name__}: surrendered is a coroutine function; like terminate, it "
@@ -215,15 +237,19 @@ class Leader(GenServer[S], Generic[S]):
             )
 
     @classmethod
-    def callbacks(cls) -> Iterable[str]:
-        return (*super().callbacks(), "elected")
+    def _otpy_callbacks(cls) -> Iterable[str]:
+        return (*super()._otpy_callbacks(), "elected")
 
     @classmethod
-    def options(cls) -> Options:
+    def _otpy_options(cls) -> Options:
         """Return the options for the elector. Raises ``BadArgument`` without an election."""
-        if cls.election is None:
+        election, candidate, stall_limit = (_option(cls, name) for name in OPTION_TYPES)
+        if election is None:
             raise BadArgument(f'class {cls.__name__} has no election=, such as Global("name")')
-        return Options(store_election(cls.election), cls.candidate, cls.stall_limit)
+        return Options(store_election(election), candidate, stall_limit)
+
+    if not TYPE_CHECKING:
+        options = _otpy_options  # its name in otpy 0.2, which a subclass is free to use
 
     def elected(self, state: S, lease: Any, /) -> Next[S]:
         """Begin to lead. Called once in each term, and never while another callback runs.
@@ -262,7 +288,7 @@ def leader(election: Election | type[Leader[Any]], timeout: float = 5.0) -> Pid 
 
 def _election_of(what: str, given: Any) -> StoreElection:
     if isinstance(given, type) and issubclass(given, Leader):
-        return given.options().election
+        return given._otpy_options().election
     if isinstance(given, (StoreElection, Global)):
         return store_election(given)
     raise BadArgument(f"{what}({shown(given)}): expected an election or a Leader class")

@@ -112,7 +112,7 @@ class TableServer(InternalServer[Table], kernel=True):
 
     title = "Table"
 
-    def callback_class(self) -> type:
+    def _otpy_callback_class(self) -> type:
         return Table
 
     def init(self, arg: dict[str, Any]) -> Any:

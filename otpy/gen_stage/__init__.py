@@ -107,12 +107,12 @@ class GenStage(GenServer[S], Generic[S]):
     ``Emit(events, state)`` if the stage produces events.
     """
 
-    loop = StageLoop
+    _otpy_loop = StageLoop
 
     @classmethod
-    def callbacks(cls) -> Iterable[str]:
+    def _otpy_callbacks(cls) -> Iterable[str]:
         return (
-            *super().callbacks(),
+            *super()._otpy_callbacks(),
             "handle_demand",
             "handle_events",
             "handle_subscribe",

@@ -104,7 +104,7 @@ class GenStatem(CallbackModule, Generic[S, D]):
 
     callback_mode: ClassVar[str | None] = None
     state_enter: ClassVar[bool] = False
-    own_options = ("callback_mode", "state_enter", "interrupt")
+    _otpy_own_options = ("callback_mode", "state_enter", "interrupt")
 
     def __init_subclass__(
         cls,
@@ -129,7 +129,7 @@ class GenStatem(CallbackModule, Generic[S, D]):
         super().__init_subclass__(green=green, kernel=kernel, interrupt=interrupt, **options)
 
     @classmethod
-    def callbacks(cls) -> Iterable[str]:
+    def _otpy_callbacks(cls) -> Iterable[str]:
         if cls.callback_mode != "state_functions":
             return ("init", "handle_event")
         return ["init", *(name for name in dir(cls) if _may_be_state(name))]
@@ -182,7 +182,7 @@ class GenStatem(CallbackModule, Generic[S, D]):
         """
         return Ok(state, data)
 
-    def succeeded_by(self, module: type[Any]) -> "GenStatem[Any, Any]":
+    def _otpy_succeeded_by(self, module: type[Any]) -> "GenStatem[Any, Any]":
         """Return an object of the class that takes over. Raises ``CodeChangeRefused``."""
         new: GenStatem[Any, Any] = successor(self, module, GenStatem)
         if new.callback_mode is None:
@@ -190,11 +190,11 @@ class GenStatem(CallbackModule, Generic[S, D]):
             raise CodeChangeRefused(("bad_module", why))
         return new
 
-    def changed_to(
+    def _otpy_changed_to(
         self, module: type[Any], old_vsn: Any, state: tuple[S, D], extra: Any
     ) -> "tuple[GenStatem[Any, Any], tuple[Any, Any]]":
         """Return the new callbacks and ``(state, data)`` for ``sys.change_code``."""
-        new = self.succeeded_by(module)
+        new = self._otpy_succeeded_by(module)
         result: Any = new.code_change(old_vsn, *state, extra)
         accepted: Any = result
         if isinstance(result, Ok) and accepted.actions == ():
@@ -203,7 +203,7 @@ class GenStatem(CallbackModule, Generic[S, D]):
             raise CodeChangeRefused(accepted.reason)
         raise CodeChangeRefused(("bad_return_value", result))
 
-    def state_function(self, state: Any) -> StateFunction:
+    def _otpy_state_function(self, state: Any) -> StateFunction:
         """Return the method of a state; raise ``BadArgument`` if there is none."""
         found = getattr(self, state, None) if isinstance(state, str) else None
         if found is None or not _may_be_state(state):

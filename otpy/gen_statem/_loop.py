@@ -123,7 +123,7 @@ class StatemLoop(BehaviourLoop):
         if not (isinstance(module, type) and issubclass(module, CallbackModule)):
             return False
         mode = getattr(module, "callback_mode", None)
-        return mode is not None and (self.is_async or not module.is_async)
+        return mode is not None and (self.is_async or not module._otpy_is_async)
 
     # One item.
 
@@ -241,7 +241,7 @@ class StatemLoop(BehaviourLoop):
         try:
             if self.module.callback_mode == "handle_event_function":
                 return self.module.handle_event(event.type, event.content, state, data)
-            return self.module.state_function(state)(event.type, event.content, data)
+            return self.module._otpy_state_function(state)(event.type, event.content, data)
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
             self.crash(error, event)
 

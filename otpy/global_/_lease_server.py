@@ -34,7 +34,7 @@ RETRY_PAUSE = 1.0  # seconds until the next try
 class LeaseServer(GenServer["LeaseServerState"]):
     """The lease server process."""
 
-    kind = "cluster"
+    _otpy_kind = "cluster"
 
     def init(self, arg: Service) -> Ok["LeaseServerState"]:
         process.flag(trap_exit=True)
@@ -320,7 +320,7 @@ def _configured(quorum: Any) -> Quorum | None:
 class LeaseRestarter(GenServer[Pid | None]):
     """The restarter. Its state is the lease server, or None while there is none."""
 
-    kind = "cluster"  # as the lease server, so that a stopping node kills both in order
+    _otpy_kind = "cluster"  # as the lease server, so that a stopping node kills both in order
 
     def init(self, arg: Service) -> Ok[Pid | None]:
         process.flag(trap_exit=True)

@@ -74,7 +74,7 @@ def server_of(node: Node) -> Pid:
 class NameServer(GenServer["State"]):
     """The name server process."""
 
-    kind = "cluster"
+    _otpy_kind = "cluster"
 
     def init(self, arg: Service) -> Ok["State"]:
         process.flag(trap_exit=True)

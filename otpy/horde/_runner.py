@@ -70,7 +70,7 @@ class Running:
 class Runner(InternalServer[Running]):
     """A runner. Its name in reports is that of the horde."""
 
-    kind = "pooled"
+    _otpy_kind = "pooled"
     supervises = True
     log = LOG
     title = "Horde.DynamicSupervisor"

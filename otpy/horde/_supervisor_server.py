@@ -118,7 +118,7 @@ class State:
 class HordeServer(InternalServer[State]):
     """The server of a dynamic supervisor on one node."""
 
-    kind = "pooled"
+    _otpy_kind = "pooled"
     supervises = True
     log = LOG
     title = "Horde.DynamicSupervisor"

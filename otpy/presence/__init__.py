@@ -156,11 +156,11 @@ class Presence(GenServer[S], Generic[S]):
     its ``init``.
     """
 
-    loop = PresenceLoop
+    _otpy_loop = PresenceLoop
 
     @classmethod
-    def callbacks(cls) -> Iterable[str]:
-        return (*super().callbacks(), "handle_diff")
+    def _otpy_callbacks(cls) -> Iterable[str]:
+        return (*super()._otpy_callbacks(), "handle_diff")
 
     def init(self, arg: Any, /) -> InitResult[S]:
         """Return the initial state as ``Ok(state)``; by default the state is ``arg``."""

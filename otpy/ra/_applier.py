@@ -118,7 +118,7 @@ class Setup:
 class Applier(GenServer["Applying"]):
     """The process."""
 
-    kind = "pooled"
+    _otpy_kind = "pooled"
 
     def init(self, arg: Setup) -> Ok["Applying"]:
         return Ok(Applying(arg))

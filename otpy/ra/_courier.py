@@ -36,7 +36,7 @@ MAX_PARCELS = 128  # commands in one message
 class Courier(GenServer["Couriers"]):
     """The process that gets the answers for processes with threads or tasks of their own."""
 
-    kind = "cluster"
+    _otpy_kind = "cluster"
 
     def init(self, arg: "Couriers") -> Ok["Couriers"]:
         return Ok(arg)
@@ -51,7 +51,7 @@ class Courier(GenServer["Couriers"]):
 class GreenCourier(Courier):
     """The process that sends the commands of green processes, and gets their answers."""
 
-    kind = "green"
+    _otpy_kind = "green"
 
 
 class Couriers:

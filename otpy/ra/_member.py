@@ -243,7 +243,7 @@ def answer_courier(courier: Pid, leader: str | None, answers: Answers) -> None:
 class Member(GenServer["MemberState"]):
     """The process."""
 
-    kind = "cluster"
+    _otpy_kind = "cluster"
 
     def init(self, arg: Start) -> Ok["MemberState"]:
         process.flag(trap_exit=True)

@@ -141,7 +141,7 @@ class Options:
 class System(GenServer["SystemState"]):
     """The process."""
 
-    kind = "pooled"
+    _otpy_kind = "pooled"
 
     def init(self, arg: Options) -> Any:
         process.flag(trap_exit=True)

@@ -234,7 +234,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
 
 
 def _forbids(proc: "ThreadProcess") -> bool:
-    return getattr(server_class(proc), "interrupt", "once") == "never"
+    return getattr(server_class(proc), "_otpy_interrupt", "once") == "never"
 
 
 def cpu_seconds(proc: "ThreadProcess") -> float | None:

@@ -131,7 +131,7 @@ def class_of(proc: "Process") -> Any:
         return user_function(proc.fn) if proc.fn is not None else None
     instance: object = module
     kind = type(instance)
-    return module.callback_class() if stands_for_another(kind) else kind
+    return module._otpy_callback_class() if stands_for_another(kind) else kind
 
 
 def server_class(proc: "Process") -> type | None:

@@ -67,7 +67,7 @@ class AsyncServer(Server):
 
 
 class PooledServer(Server):
-    kind = "pooled"  # as that of a supervisor
+    _otpy_kind = "pooled"  # as that of a supervisor
 
 
 class Machine(GenStatem[Any, Any]):

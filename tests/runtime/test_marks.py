@@ -217,5 +217,11 @@ def test_a_simulation_lets_otpy_use_the_files_that_were_asked_for(
 
 def test_each_loop_of_a_behaviour_marks_where_it_handles_a_message():
     """``otpy top`` finds the message of a running callback in that frame."""
-    loops = {GenServer.loop, otpy.Leader.loop, otpy.GenStage.loop, otpy.Presence.loop, StatemLoop}
+    loops = {
+        GenServer._otpy_loop,
+        otpy.Leader._otpy_loop,
+        otpy.GenStage._otpy_loop,
+        otpy.Presence._otpy_loop,
+        StatemLoop,
+    }
     assert {id(loop.handle.__code__) for loop in loops} == marks.handles_message.functions.keys()

@@ -82,6 +82,8 @@ VALUES = {
     "--ops": "127.0.0.1:8080",
     "--log-level": "error",
     "--log-format": "json",
+    "--auto-connect": "once",
+    **dict.fromkeys(("--hidden", "--watchdog", "--prevent-overlapping-partitions"), "yes"),
 }
 AROUND = ["{}\n", "{}\r", "\ufeff{}\r\n", " {}\t"]
 
