@@ -339,6 +339,7 @@ EVENTS: dict[str, Event] = {
         meaning="A job of a crontab has ended on this node, or an attempt of it",
         metadata={
             "entry": "the name of the entry",
+            "job": "the job of a stored entry, which metrics have in place of its name; else None",
             "slot": "the slot",
             "outcome": "`done`, `failed` or `interrupted`",
             "reason": "why it failed, or None",
@@ -353,6 +354,7 @@ EVENTS: dict[str, Event] = {
         meaning="A slot of a crontab was left out",
         metadata={
             "entry": "the name of the entry",
+            "job": "the job of a stored entry, which metrics have in place of its name; else None",
             "slot": "the slot",
             "outcome": "`skipped`",
             "reason": "why, such as `missed`",

@@ -313,6 +313,7 @@ MODULES = [
     (
         cron,
         """
+        EntryInfo add add_many find get remove
         Call Cron Entry MemoryLedger RaftLedger Slot SlotLost SlotRow backfill entries explain
         last_run next_runs pause reschedule resume run_now runs
         """,
@@ -367,6 +368,7 @@ MODULES = [
     (
         aio.cron,
         """
+        add add_many find get remove
         backfill entries explain last_run next_runs pause reschedule resume run_now runs
         """,
     ),

@@ -80,12 +80,17 @@ class _consumer_supervisor:
 
 class _cron:
     def __init__(self) -> None:
+        self.add = _types.awaited(otpy.cron.add)
+        self.add_many = _types.awaited(otpy.cron.add_many)
         self.backfill = _types.awaited(otpy.cron.backfill)
         self.entries = _types.awaited(otpy.cron.entries)
         self.explain = _types.awaited(otpy.cron.explain)
+        self.find = _types.awaited(otpy.cron.find)
+        self.get = _types.awaited(otpy.cron.get)
         self.last_run = _types.awaited(otpy.cron.last_run)
         self.next_runs = _types.awaited(otpy.cron.next_runs)
         self.pause = _types.awaited(otpy.cron.pause)
+        self.remove = _types.awaited(otpy.cron.remove)
         self.reschedule = _types.awaited(otpy.cron.reschedule)
         self.resume = _types.awaited(otpy.cron.resume)
         self.run_now = _types.awaited(otpy.cron.run_now)

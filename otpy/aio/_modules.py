@@ -28,7 +28,8 @@ MEMBERS = {
     "beam.global_": "del_lock register_name send set_lock unregister_name whereis_name",
     "beam.pg": "join leave start_link",
     "consumer_supervisor": "count_children start_link stop which_children",
-    "cron": "backfill entries explain last_run next_runs pause reschedule resume run_now runs",
+    "cron": """add add_many backfill entries explain find get last_run next_runs pause remove
+        reschedule resume run_now runs""",
     "dynamic_supervisor": """count_children start_child start_link stop terminate_child
         which_children""",
     "election": "call leader",

@@ -1,17 +1,26 @@
-"""Jobs at a time of day that run once in the cluster.
+"""Jobs on a schedule that run once in the cluster.
 
-``Cron`` is the process (``scheduler.py``), ``Entry`` has the options of a job (``entry.py``), and
-the ledger decides who runs a slot (``ledger.py``). The functions ask the ``Cron`` of this node.
+``Cron`` is the process that runs them, ``Entry`` has the options of a job, and the *ledger* decides
+which node runs a slot.
+
+The functions ask the ``Cron`` of this node, or the one that ``cron=`` names. With ``ledger=`` they
+need none, and use the ledger directly. It takes what the option "ledger" of ``Cron`` takes, or the
+dict of all its options. In a coroutine use ``await aio.cron.add(...)`` and so on.
 """
 
 import secrets
-from datetime import datetime
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import datetime, timedelta
 from typing import Any
 
 from otpy import gen_server
+from otpy.cron import client
+from otpy.cron._machines.expressions import BadExpression
 from otpy.cron._machines.raft_ledger import RaftLedger
-from otpy.cron.entry import Call, Entry
+from otpy.cron.definition import batches, define
+from otpy.cron.entry import Call, Entry, schedule_text
 from otpy.cron.ledger import SlotRow
+from otpy.cron.overview import EntryInfo
 from otpy.cron.scheduler import NAME, Cron
 from otpy.cron.slot import Slot, SlotLost
 from otpy.cron.sqlite import MemoryDatabase as MemoryLedger
@@ -23,19 +32,98 @@ from otpy.terms.texts import shown
 CALL_TIMEOUT = 30.0  # seconds; the ledger may be slow
 
 
-def _ask(cron: Any, *request: Any) -> Any:
+def _ask(cron: Any, ledger: Any, *request: Any) -> Any:
     try:
-        answer = gen_server.call(cron, request, CALL_TIMEOUT)
+        if ledger is None:
+            answer = gen_server.call(cron, request, CALL_TIMEOUT)
+        else:
+            answer = client.ask(ledger, request, CALL_TIMEOUT)
     except CallExit as error:
         if is_word(error.reason, NOPROC):
-            error.add_note("This node runs no such Cron. Call the function on one that does.")
+            error.add_note(
+                "This node runs no such Cron. Give the function ledger=, or call it on a node "
+                "that does."
+            )
         raise
     if isinstance(answer, Exception):
         raise answer
     return answer
 
 
-def run_now(name: str, *, cron: Any = NAME) -> str:
+def add(
+    name: str,
+    job: Any,
+    expression: str | None = None,
+    *,
+    every: timedelta | float | None = None,
+    at: datetime | None = None,
+    args: Sequence[Any] = (),
+    kwargs: Mapping[str, Any] | None = None,
+    cron: Any = NAME,
+    ledger: Any = None,
+    **options: Any,
+) -> None:
+    """Store an entry in the ledger. Nodes that have declared its job run it from then on.
+
+    - ``name``: its identity. An entry of the same name is replaced, and stays paused if it was. If
+      the schedule is the same, the entry goes on where it is, so a call can safely be repeated.
+    - ``job``: a function from the option "jobs" of ``Cron``, or its name, "module:function".
+    - ``expression``: a cron expression. Or give ``every`` for an interval in whole seconds, which
+      counts from now; ``at`` for one run; or both for an interval that begins at that time.
+    - ``args`` and ``kwargs``: up to 64 KB of None, bool, int, float, str, bytes, ``Decimal``,
+      ``UUID``, the types of ``datetime``, and lists, tuples, sets and dicts of these. A parameter
+      named ``slot`` gets the slot.
+    - ``options``: those of ``Entry``, in place of the declared ones. ``queue`` and a function as
+      ``backoff`` can only be declared.
+
+    Raises ``BadArgument``, and ``StoreError`` if the ledger does not answer.
+    """
+    check_may_wait("cron.add")
+    entry = define(name, job, expression, every=every, at=at, args=args, kwargs=kwargs, **options)
+    _ask(cron, ledger, "add", [entry])
+
+
+def add_many(entries: Iterable[Mapping[str, Any]], *, cron: Any = NAME, ledger: Any = None) -> None:
+    """Store entries, hundreds in each transaction. Each is a dict of the arguments of ``add``.
+
+    All are checked first. After a ``StoreError`` some may be stored; repeat the call.
+    """
+    check_may_wait("cron.add_many")
+    for batch in batches(entries):
+        _ask(cron, ledger, "add", batch)
+
+
+def remove(name: str, *, cron: Any = NAME, ledger: Any = None) -> bool:
+    """Remove a stored entry; return whether there was one.
+
+    An attempt that runs goes on, and no other one begins. Raises ``BadArgument`` for an entry of a
+    crontab, and ``StoreError``.
+    """
+    check_may_wait("cron.remove")
+    found: bool = _ask(cron, ledger, "remove", name)
+    return found
+
+
+def get(name: str, *, cron: Any = NAME, ledger: Any = None) -> EntryInfo | None:
+    """Return an entry of either kind with its health and its last runs, or None."""
+    check_may_wait("cron.get")
+    found: EntryInfo | None = _ask(cron, ledger, "get", name)
+    return found
+
+
+def find(
+    match: str = "", *, after: str = "", most: int = 100, cron: Any = NAME, ledger: Any = None
+) -> list[EntryInfo]:
+    """Return up to ``most`` stored entries whose names contain ``match``, in their order.
+
+    For the next ones, give the last name as ``after``.
+    """
+    check_may_wait("cron.find")
+    found: list[EntryInfo] = _ask(cron, ledger, "find", match, after, most)
+    return found
+
+
+def run_now(name: str, *, cron: Any = NAME, ledger: Any = None) -> str:
     """Run an entry as soon as possible, also if it is paused; return the id of the slot.
 
     The next planned slot runs all the same. Raises ``BadArgument`` for an unknown name, and
@@ -43,33 +131,47 @@ def run_now(name: str, *, cron: Any = NAME) -> str:
     """
     check_may_wait("cron.run_now")
     slot = secrets.token_hex(8)
-    _ask(cron, "request", name, slot)
+    _ask(cron, ledger, "request", name, slot)
     return f"{name}!{slot}"
 
 
-def pause(name: str, *, cron: Any = NAME) -> None:
+def pause(name: str, *, cron: Any = NAME, ledger: Any = None) -> None:
     """Plan no further slots of an entry on any node, until ``resume``. Raises as ``run_now``."""
     check_may_wait("cron.pause")
-    _ask(cron, "pause", name, True)
+    _ask(cron, ledger, "pause", name, True)
 
 
-def resume(name: str, *, cron: Any = NAME) -> None:
+def resume(name: str, *, cron: Any = NAME, ledger: Any = None) -> None:
     """Plan slots again from now on. What passed meanwhile is left out; see ``backfill``."""
     check_may_wait("cron.resume")
-    _ask(cron, "pause", name, False)
+    _ask(cron, ledger, "pause", name, False)
 
 
-def reschedule(name: str, expression: str, zone: str | None = None, *, cron: Any = NAME) -> None:
+def reschedule(
+    name: str,
+    expression: str | timedelta | datetime,
+    zone: str | None = None,
+    *,
+    cron: Any = NAME,
+    ledger: Any = None,
+) -> None:
     """Change when an entry runs, on every node within a second and without a restart.
 
     This holds until a crontab gives the entry another expression than before. Raises as
     ``run_now``, and ``BadArgument`` for a bad expression or zone.
     """
     check_may_wait("cron.reschedule")
-    _ask(cron, "reschedule", name, expression, zone)
+    if isinstance(expression, (timedelta, datetime)):
+        try:
+            expression = schedule_text(expression)
+        except BadExpression as error:
+            raise BadArgument(str(error)) from None
+    _ask(cron, ledger, "reschedule", name, expression, zone)
 
 
-def backfill(name: str, since: datetime, until: datetime, *, cron: Any = NAME) -> int:
+def backfill(
+    name: str, since: datetime, until: datetime, *, cron: Any = NAME, ledger: Any = None
+) -> int:
     """Run the slots after ``since`` and not after ``until`` that have not run; return their number.
 
     Raises as ``run_now``, and ``BadArgument`` for more than 10,000 slots.
@@ -79,42 +181,44 @@ def backfill(name: str, since: datetime, until: datetime, *, cron: Any = NAME) -
         given: object = at
         if not isinstance(given, datetime) or given.tzinfo is None:
             raise BadArgument(f"{what}={shown(at)}; expected a datetime with a time zone")
-    found: int = _ask(cron, "backfill", name, since, until)
+    found: int = _ask(cron, ledger, "backfill", name, since, until)
     return found
 
 
-def entries(*, cron: Any = NAME) -> dict[str, str]:
-    """Return the expression of each entry, by name."""
+def entries(*, cron: Any = NAME, ledger: Any = None) -> dict[str, str]:
+    """Return the expression of each entry of the crontab, by name. See also ``find``."""
     check_may_wait("cron.entries")
-    found: dict[str, str] = _ask(cron, "entries")
+    found: dict[str, str] = _ask(cron, ledger, "entries")
     return found
 
 
-def next_runs(name: str, count: int = 1, *, cron: Any = NAME) -> list[datetime]:
+def next_runs(name: str, count: int = 1, *, cron: Any = NAME, ledger: Any = None) -> list[datetime]:
     """Return the next planned runs of an entry, in its time zone."""
     check_may_wait("cron.next_runs")
-    found: list[datetime] = _ask(cron, "next", name, count)
+    found: list[datetime] = _ask(cron, ledger, "next", name, count)
     return found
 
 
-def last_run(name: str, *, cron: Any = NAME) -> SlotRow | None:
+def last_run(name: str, *, cron: Any = NAME, ledger: Any = None) -> SlotRow | None:
     """Return the latest row of an entry in the ledger, whichever node dealt with it."""
     check_may_wait("cron.last_run")
-    found: list[SlotRow] = _ask(cron, "rows", name, 1)
+    found: list[SlotRow] = _ask(cron, ledger, "rows", name, 1)
     return found[0] if found else None
 
 
-def runs(name: str | None = None, most: int = 100, *, cron: Any = NAME) -> list[SlotRow]:
+def runs(
+    name: str | None = None, most: int = 100, *, cron: Any = NAME, ledger: Any = None
+) -> list[SlotRow]:
     """Return the latest rows of the ledger, of one entry or of all."""
     check_may_wait("cron.runs")
-    found: list[SlotRow] = _ask(cron, "rows", name, most)
+    found: list[SlotRow] = _ask(cron, ledger, "rows", name, most)
     return found
 
 
-def explain(name: str, *, cron: Any = NAME) -> str:
+def explain(name: str, *, cron: Any = NAME, ledger: Any = None) -> str:
     """Return in words when an entry runs."""
     check_may_wait("cron.explain")
-    found: str = _ask(cron, "explain", name)
+    found: str = _ask(cron, ledger, "explain", name)
     return found
 
 
@@ -122,17 +226,23 @@ __all__ = [
     "Call",
     "Cron",
     "Entry",
+    "EntryInfo",
     "MemoryLedger",
     "RaftLedger",
     "Slot",
     "SlotLost",
     "SlotRow",
+    "add",
+    "add_many",
     "backfill",
     "entries",
     "explain",
+    "find",
+    "get",
     "last_run",
     "next_runs",
     "pause",
+    "remove",
     "reschedule",
     "resume",
     "run_now",

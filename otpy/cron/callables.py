@@ -56,9 +56,17 @@ def takes_slot(job: Callable[..., Any]) -> bool:
     return _count_parameters(job) == 1
 
 
-def check_job(job: object) -> None:
-    """Raise ``BadArgument`` for a job that could never do its work."""
+def check_job(job: object, has_arguments: bool = False) -> None:
+    """Raise ``BadArgument`` for a job that could never do its work.
+
+    With ``has_arguments`` it is a job for stored entries, which bring its arguments.
+    """
     if isinstance(job, Call) or starts_process(job):
+        if has_arguments:
+            raise BadArgument(
+                f"job {shown(job)} cannot take the arguments of a stored entry; declare a "
+                "function that calls or starts the server"
+            )
         return
     if isinstance(job, str):
         raise BadArgument(f"job {shown(job)}; expected a function, not its name: import it")
@@ -76,7 +84,8 @@ def check_job(job: object) -> None:
             f"job {shown(job)} is a class without start_link, so a call would only make an "
             "object; give the object or one of its methods"
         )
-    _check_parameters("the job", job)
+    if not has_arguments:
+        _check_parameters("the job", job)
 
 
 def check_hook(around: object) -> None:

@@ -9,6 +9,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from datetime import UTC, datetime, timedelta
+from itertools import chain
 from typing import Any, ClassVar, Protocol, TypeVar
 
 from otpy.terms.errors import BadArgument, StoreRefused
@@ -21,6 +22,7 @@ FORMAT = 1  # of the tables
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MICROSECOND = timedelta(microseconds=1)
 MAX_VALUES = 950  # in the list of one statement; SQLite before 3.32 takes 999 parameters
+MAX_PARTS = 150  # of one query that is put together; SQLite limits their number
 TABLES = ("otpy_cron_entry", "otpy_cron_slot", "otpy_cron_node", "otpy_cron_number")
 # The ledger works without this index, but then each slot of a backfill costs a sort of the others.
 WAITING_INDEX = """CREATE INDEX IF NOT EXISTS otpy_cron_waiting
@@ -185,6 +187,16 @@ def update_all(made: Transaction, sql: str, rows: Iterable[Row]) -> None:
     for values, names in groups.items():
         for part in chunks(names):
             made.write(sql.format(_places(len(part))), *values, *part)
+
+
+def select_each(made: Transaction, sql: str, rows: Sequence[Row]) -> list[Row]:
+    """Return the rows of a query for each row of values, in few round trips."""
+    one = f"SELECT * FROM ({sql}) AS part"
+    return [
+        row
+        for part in chunks(rows, MAX_PARTS)
+        for row in made.rows(" UNION ALL ".join([one] * len(part)), *chain.from_iterable(part))
+    ]
 
 
 def select_all(made: Transaction, sql: str, names: Sequence[str]) -> list[Row]:

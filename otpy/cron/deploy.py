@@ -12,7 +12,7 @@ has lost its rows. Transactions work the pending entries off in steps.
 | as removed by a deploy    | are left out                                                        |
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 
@@ -41,13 +41,16 @@ class Deployment:
     after a commit ``committed``.
     """
 
-    def __init__(self, node: Node, name: str, holder: str, timetable: Timetable) -> None:
+    def __init__(
+        self, node: Node, name: str, holder: str, timetable: Timetable, jobs: Collection[str] = ()
+    ) -> None:
         self.node = node
         self.timetable = timetable
         planned = timetable.planned
         self.schedules = {name: one.entry.schedule for name, one in planned.items()}
         self.reboots = [name for name, one in planned.items() if one.expression is None]
-        self.roster = Roster(holder, self.schedules, self.reboots)
+        self.roster = Roster(holder, self.schedules, self.reboots, jobs)
+        self.has_booted = not self.reboots  # whether the ledger has the slots of ``reboots``
         self.stored: dict[str, EntryRow] = {}
         self.pending: dict[str, None] = {}
         self.has_joined = False
@@ -57,15 +60,24 @@ class Deployment:
         self._overrides: Mapping[str, str] = {}
         self._start: int | None = None  # as committed
         self._warnings: list[str] = []  # for after the commit
+        self._added: tuple[list[Due], int] | None = None  # slots, and the number of that change
 
     def forget(self) -> None:
         """Drop the conclusions of a transaction that has failed."""
         self.roster.version, self.roster.start = -1, self._start
         self._warnings.clear()
+        self._added = None
 
     def committed(self) -> None:
-        """Log what the transaction has found."""
+        """Plan the slots after those that the transaction has added, and log what it has found."""
         self._start = self.roster.start
+        if self._added is not None:
+            (due, change), self._added = self._added, None
+            self.has_booted = self.has_booted or any(one.at is None for one in due)
+            if not self.pending:
+                self.seen = change
+            for name, last in {one.name: one.at for one in due if one.at is not None}.items():
+                self.timetable.go_on(name, last)
         for text in self._warnings[:MAX_WARNINGS]:
             LOG.warning("%s: %s", self.node.name, text)
         if (more := len(self._warnings) - MAX_WARNINGS) > 0:
@@ -109,7 +121,8 @@ class Deployment:
         self._warnings.append(
             "the ledger of cron has lost rows: it was emptied, deleted or set back. This node "
             "writes its entries and running jobs again. Earlier runs are missing from the history, "
-            "slots that were waiting may be lost, and an attempt that has ended may be repeated"
+            "stored entries and slots that were waiting may be lost, and an attempt that has ended "
+            "may be repeated"
         )
         last, change = self.timetable.last, turn.count("change")
         behind = {row.name for row in rows if last.get(row.name, row.last) > row.last}
@@ -140,7 +153,7 @@ class Deployment:
         """Take up what others have changed. Return False if this node must join again."""
         if not self.is_same_ledger(turn):
             self.has_joined = False
-        elif renews or turn.number("nodes") != self.roster.version:
+        elif renews or not self.has_booted or turn.number("nodes") != self.roster.version:
             self.has_joined = self.roster.live(turn)
         if self.has_joined:
             self._take(turn.entries(self.seen), instant(turn.now))
@@ -189,6 +202,20 @@ class Deployment:
         )
 
     # Changing the ledger.
+
+    def add_due(self, turn: Turn, most: int) -> bool:
+        """Write pending entries, or else about ``most`` due slots; return whether it has."""
+        due: list[Due] = []
+        if self.pending:
+            self.write_pending(turn, most)
+        else:
+            due = self.timetable.due(instant(turn.now), most)
+        if not self.has_booted and self.roster.start is not None:
+            due += [Due(name, f"start {self.roster.start}", None, True) for name in self.reboots]
+        if due:
+            turn.add(due)
+            self._added = due, turn.number("change")
+        return bool(due or self.pending)
 
     def write_pending(self, turn: Turn, most: int) -> None:
         """Write some pending entries. ``follow`` takes them up in the next transaction."""
@@ -271,16 +298,11 @@ def _read(planned: Planned, schedule: str) -> Planned | None:
 
 def _has_same_times(planned: Planned, schedule: str, other: str) -> bool:
     one, two = _read(planned, schedule), _read(planned, other)
-    if one is None or two is None:
-        return False
-    if one.expression is None or two.expression is None:
-        return one.expression is two.expression
-    return one.zone == two.zone and one.expression.times == two.expression.times
+    return one is not None and two is not None and one.has_times_of(two)
 
 
 def _has(planned: Planned, slot: datetime) -> bool:
-    expression = planned.expression
-    return expression is not None and expression.next_after(slot - SECOND, planned.zone) == slot
+    return planned.next_after(slot - SECOND) == slot
 
 
 def _text(schedule: str) -> str:

@@ -2,9 +2,10 @@
 
 import re
 import sys
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import KW_ONLY, dataclass, replace
-from datetime import UTC, datetime, tzinfo
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import KW_ONLY, InitVar, dataclass, replace
+from datetime import UTC, datetime, timedelta, tzinfo
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, TypedDict, get_args
@@ -16,8 +17,8 @@ from otpy.cron._machines.expressions import (
     Days,
     Expression,
     classic_spelling,
-    parse,
 )
+from otpy.cron._machines.intervals import Times, read_times, text_of
 from otpy.cron._machines.slots import YEAR, CatchUp, Overlap, Policy, Promise, Terms
 from otpy.cron.callables import Call, check_job
 from otpy.cron.zones import doubt_about_zone, read_zone
@@ -61,6 +62,8 @@ class EntryOptions(TypedDict, total=False):
 class Entry:
     """A line of a crontab.
 
+    - ``expression``: a cron expression, a ``timedelta`` for an interval, or a ``datetime`` for one
+      run. ``every=timedelta(...)`` may stand in its place.
     - ``name``: its identity in the ledger; by default that of the job.
     - ``zone``: the time zone of the expression, such as "Europe/Berlin".
     - ``days``: "both" if both day fields must match, as in Oban and Quantum.
@@ -77,9 +80,10 @@ class Entry:
     - ``queue``: jobs of one queue share a limit on how many run at once on a node.
     """
 
-    expression: str
-    job: Any
+    expression: Any = None
+    job: Any = None
     _: KW_ONLY
+    every: InitVar[timedelta | None] = None
     name: str = ""
     zone: str = "UTC"
     days: Days = "either"
@@ -94,6 +98,18 @@ class Entry:
     backoff: Backoff = 15.0
     timeout: float | None = None
     queue: str = "default"
+
+    def __post_init__(self, every: timedelta | None) -> None:
+        given = self.expression
+        if every is not None and given is not None:
+            raise BadArgument(
+                "Entry got an expression and every=; expected Entry(job=..., every=...)"
+            )
+        if every is not None or isinstance(given, (timedelta, datetime)):
+            try:
+                object.__setattr__(self, "expression", schedule_text(given, every))
+            except BadExpression as error:
+                raise BadArgument(f"entry {shown(self.name or self.job)}: {error}") from None
 
     @property
     def policy(self) -> Policy:
@@ -119,11 +135,28 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Planned:
-    """An entry that has been read. ``expression`` is None for ``@reboot``."""
+    """An entry that has been read. ``expression`` is None for ``@reboot``.
+
+    ``arguments`` are the ``args`` and ``kwargs`` of a stored entry.
+    """
 
     entry: Entry
-    expression: Expression | None
+    expression: Times | None
     zone: tzinfo
+    arguments: tuple[Sequence[Any], Mapping[str, Any]] | None = None
+
+    def next_after(self, after: datetime) -> datetime | None:
+        """Return the first slot later than ``after``, if there is one."""
+        return None if self.expression is None else self.expression.next_after(after, self.zone)
+
+    def has_times_of(self, other: "Planned") -> bool:
+        """Return whether two entries have the same slots, however their schedules are spelled."""
+        one, two = self.expression, other.expression
+        if one is None or two is None:
+            return one is two
+        return one.times == two.times and (
+            self.zone == other.zone or not isinstance(one, Expression)
+        )
 
     def at(self, schedule: str) -> "Planned":
         """Return the entry with another schedule. Raises ``BadArgument`` and ``BadExpression``."""
@@ -152,6 +185,44 @@ def read_crontab(crontab: object) -> dict[str, Planned]:
     return found
 
 
+def read_jobs(jobs: object) -> dict[str, Entry]:
+    """Read the jobs that stored entries may name, by name. Raises ``BadArgument``."""
+    given: list[tuple[Any, Mapping[str, Any]]]
+    if is_mapping(jobs):
+        named = [(name, *_declaration(one)) for name, one in jobs.items()]
+        given = [(job, {**options, "name": name}) for name, job, options in named]
+    elif is_list(jobs) or is_tuple(jobs):
+        given = [*map(_declaration, jobs)]
+    else:
+        raise BadArgument(
+            f"jobs={shown(jobs)}; expected a list of functions or (function, options)"
+        )
+    found: dict[str, Entry] = {}
+    for job, options in given:
+        try:
+            check_job(job, has_arguments=True)
+            if misplaced := {"zone", "days"} & options.keys():
+                raise BadArgument(f"{min(misplaced)} belongs to a schedule; give it to cron.add")
+            entry = Entry(REBOOT, job, **checked_options(options))
+            name = entry.name or job_name(job)
+        except BadArgument as error:
+            raise BadArgument(f"jobs: {error}") from None
+        if found.setdefault(name, entry) is not entry:
+            raise BadArgument(f'two jobs have the name {name!r}; add {{"name": ...}}')
+    # ``cron.add`` knows a function only by its own name.
+    functions = [one for one in found.values() if _has_own_name(one.job)]
+    counts = Counter(job_name(one.job) for one in functions)
+    return {job_name(one.job): one for one in functions if counts[job_name(one.job)] == 1} | found
+
+
+def _declaration(one: Any) -> tuple[Any, Mapping[str, Any]]:
+    if not is_tuple(one):
+        return one, {}
+    if len(one) != 2 or not is_mapping(one[1]):
+        raise BadArgument(f"jobs: {shown(one)}; expected a function or (function, options)")
+    return one[0], one[1]
+
+
 def _entry(one: Any) -> Entry:
     if isinstance(one, Entry):
         given: Any = {name: getattr(one, name) for name in _CHECKS}
@@ -164,39 +235,81 @@ def _entry(one: Any) -> Entry:
         given = one[2] if len(one) == 3 else {}
         if not is_mapping(given):
             raise BadArgument(f"entry {shown(one)}: options {shown(given)}; expected a dict")
-        for option in given:
-            if option not in _CHECKS:
-                near = get_close_matches(str(option), _CHECKS, 1)
-                raise BadArgument(
-                    f"entry {shown(one[0])}: unknown option {shown(option)}; expected "
-                    f"{near[0] if near else ', '.join(_CHECKS)}"
-                )
-        entry = Entry(expression=one[0], job=one[1], **given)
-    expression: object = entry.expression
-    if not isinstance(expression, str):
-        raise BadArgument(f"entry {shown(expression)}; expected a str such as '*/5 * * * *'")
-    for option, value in given.items():
-        is_good, expected = _CHECKS[option]
-        if (plain := _plain(option, value)) is not value and is_good(plain):
-            entry = replace(entry, **{option: plain})
-        elif not is_good(value):
-            raise BadArgument(
-                f"entry {shown(entry.expression)}: {option}={shown(value)}; expected {expected}"
-            )
+        if "every" in given:
+            raise BadArgument(f"entry {shown(one)}: an interval comes first: (timedelta(...), job)")
+        entry = Entry(one[0], one[1])
+    if not isinstance(entry.expression, str):
+        raise BadArgument(
+            f"entry {shown(entry.expression)}; expected a str such as '*/5 * * * *', or a timedelta"
+        )
+    try:
+        options = checked_options(given)
+    except BadArgument as error:
+        raise BadArgument(f"entry {shown(entry.expression)}: {error}") from None
     try:
         check_job(entry.job)
     except BadArgument as error:
-        raise BadArgument(f"entry {shown(entry.name or entry.expression)}: {error}") from None
-    return entry if entry.name else replace(entry, name=job_name(entry.job))
+        raise BadArgument(
+            f"entry {shown(options.get('name') or entry.expression)}: {error}"
+        ) from None
+    options["name"] = options.get("name") or job_name(entry.job)
+    return replace(entry, **options)
+
+
+def checked_options(given: Mapping[str, Any], known: Collection[str] = ()) -> dict[str, Any]:
+    """Return options in the form that ``Entry`` declares. Raises ``BadArgument``.
+
+    ``known`` are the options that may be given; by default all.
+    """
+    known = known or _CHECKS
+    found: dict[str, Any] = {}
+    for option, value in given.items():
+        if option not in known:
+            near = get_close_matches(str(option), known, 1)
+            raise BadArgument(
+                f"unknown option {shown(option)}; expected {', '.join(near or known)}"
+            )
+        is_good, expected = _CHECKS[option]
+        found[option] = _plain(option, value)
+        if not is_good(found[option]):
+            raise BadArgument(f"{option}={shown(value)}; expected {expected}")
+    return found
 
 
 def _plain(option: str, value: object) -> Any:
     """Return an option's value in the form that ``Entry`` declares, if it was given in another."""
-    if option in WORDS and isinstance(value, str) and (word := trimmed(value).lower()) != value:
-        return word
+    if option in WORDS and isinstance(value, str):
+        return trimmed(value).lower()
     if option == "zone" and (value is UTC or isinstance(value, ZoneInfo)):
         return str(value)
-    return value
+    return value.total_seconds() if isinstance(value, timedelta) else value
+
+
+def schedule_text(expression: Any, every: Any = None, at: Any = None) -> str:
+    """Return a schedule as an expression. Raises ``BadArgument`` and ``BadExpression``."""
+    if (expression is None) == (every is None and at is None):
+        raise BadArgument("expected either a cron expression, or every= or at=")
+    if isinstance(expression, str):
+        return expression
+    if isinstance(expression, timedelta):
+        return text_of(expression, None)
+    if isinstance(expression, datetime):
+        return text_of(None, expression)
+    if expression is not None:
+        raise BadArgument(f"expression={shown(expression)}; expected a str such as '0 9 * * *'")
+    if is_seconds(every) and every < timedelta.max.total_seconds():
+        every = timedelta(seconds=every)
+    if not (every is None or isinstance(every, timedelta)):
+        raise BadArgument(f"every={shown(every)}; expected a timedelta, or seconds")
+    if not (at is None or isinstance(at, datetime)):
+        raise BadArgument(f"at={shown(at)}; expected a datetime with a time zone")
+    return text_of(every, at)
+
+
+def check_name(what: str, name: object) -> None:
+    """Raise ``BadArgument`` unless a value can name an entry or a job."""
+    if not (name and _is_name(name)):
+        raise BadArgument(f"{what}={shown(name)}; expected {_CHECKS['name'][1]}")
 
 
 def _is_name(value: object) -> bool:
@@ -245,14 +358,17 @@ _CHECKS: Mapping[str, tuple[Callable[[Any], bool], str]] = {
 }
 
 
-def job_name(job: object) -> str:
+def _has_own_name(job: object) -> bool:
+    return "<lambda>" not in getattr(job, "__qualname__", "<lambda>")
+
+
+def job_name(job: Any, remedy: str = 'add {"name": ...}') -> str:
     """Return the name of an entry without ``name``. Raises ``BadArgument`` if there is none."""
     if isinstance(job, Call):
         return f"call {unredacted(job.server)} {unredacted(job.request)}".replace("@", " at ")[:199]
-    name = getattr(job, "__qualname__", None)
-    if name is None or "<lambda>" in name:
-        raise BadArgument(f'job {shown(job)} has no name of its own; add {{"name": ...}}')
-    return f"{_module_name(job)}:{name}"
+    if not _has_own_name(job):
+        raise BadArgument(f"job {shown(job)} has no name of its own; {remedy}")
+    return f"{_module_name(job)}:{job.__qualname__}"
 
 
 def _module_name(job: Any) -> str:
@@ -268,7 +384,7 @@ def plan_entry(entry: Entry) -> Planned:
     text, name = read_schedule(entry.expression, entry.zone)
     if text.strip().lower() == REBOOT:
         return Planned(replace(entry, expression=text), None, UTC)
-    expression, zone = parse(text, entry.days), read_zone(name or entry.zone)
+    expression, zone = read_times(text, entry.days), read_zone(name or entry.zone)
     if (text, str(zone)) != (entry.expression, entry.zone):
         entry = replace(entry, expression=text, zone=str(zone))
     return Planned(entry, expression, zone)
@@ -304,9 +420,9 @@ def unquoted(text: str) -> str:
     return text[1:-1].strip() if len(text) > 1 and text[0] == text[-1] in "'\"" else text
 
 
-def doubts_about(expression: Expression | None, zone: tzinfo) -> list[str]:
+def doubts_about(expression: Times | None, zone: tzinfo) -> list[str]:
     """Return where a valid schedule probably does not do what its author has meant."""
-    if expression is None:
+    if not isinstance(expression, Expression):
         return []
     doubts = list(expression.doubts)
     if zone is not UTC:

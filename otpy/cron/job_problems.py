@@ -19,7 +19,7 @@ from otpy.runtime.problems import Problem
 
 LOG = logger("otpy.cron")
 FAILING, HANGING, QUEUE_FULL = "cron_job_failing", "cron_job_hanging", "cron_queue_full"
-MAX_LOOKUPS = 500  # entries whose earlier failures one transaction reads
+MAX_LOOKUPS = 450  # entries whose earlier failures one transaction reads
 COMMIT_DELAY = timedelta(seconds=60)  # by which a row may appear later than the time that it has
 
 
@@ -72,12 +72,17 @@ class JobProblems:
         if self.failures.pop(name, None) is not None:
             self.problem(FAILING, name).clear(f"{self.node.name}: the job {name} {how}")
 
-    def review(self, turn: Turn, paused: Container[str]) -> None:
-        """Take up the failures and successes in the ledger, and forget paused entries."""
+    def review(self, turn: Turn, paused: Container[str], over: Container[str] = ()) -> None:
+        """Take up the failures and successes in the ledger.
+
+        Forget the entries that are ``paused``, and the stored ones that are ``over``.
+        """
         names = [*islice(reversed(self.unread), MAX_LOOKUPS)]
         if not self.failures:
             self.reviewed = instant(turn.now)
-        for row in turn.failing([name for name in names if name not in paused]):
+        for row in turn.failing(
+            [name for name in names if name not in paused and name not in over]
+        ):
             count = max(2, row.attempt - (row.state == "claimed"))
             known = self.failures.get(row.name)
             if known is None:
@@ -96,6 +101,8 @@ class JobProblems:
                 self.recovered(name)
             elif name in paused:
                 self.recovered(name, "is paused")
+            elif name in over:
+                self.recovered(name, "has no further runs")
 
     # Jobs that do not end.
 

@@ -17,6 +17,7 @@ from typing import Any
 
 from otpy import process
 from otpy.cron._machines.slots import MAX_NODE_DEATHS, YEAR
+from otpy.cron.arguments import with_arguments
 from otpy.cron.entry import Planned
 from otpy.cron.job_body import Attempt, Runner
 from otpy.cron.job_code import CODE_ENDED, CodeOfNode, JobCode
@@ -24,6 +25,7 @@ from otpy.cron.job_problems import JobProblems
 from otpy.cron.ledger import Claim, End, Ledger, State, Turn
 from otpy.cron.options import CronOptions
 from otpy.cron.slot import Effect, Slot, SlotTransaction
+from otpy.cron.stored_entries import StoredEntries
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
@@ -91,7 +93,7 @@ class Running:
 class Jobs:
     """The jobs of one ``Cron`` process. Their ends go to ``record``, for the ledger.
 
-    ``planned`` and ``paused`` are the scheduler's own, which it keeps up to date.
+    ``planned`` is the crontab. The scheduler keeps it and ``paused`` up to date.
     """
 
     def __init__(
@@ -100,6 +102,7 @@ class Jobs:
         options: CronOptions,
         planned: Mapping[str, Planned],
         paused: Container[str],
+        stored: StoredEntries,
         ledger: Ledger,
         record: Callable[[End], None],
     ) -> None:
@@ -107,12 +110,15 @@ class Jobs:
         self.me = current()
         self.planned = planned
         self.paused = paused
+        self.stored = stored
+        self.is_reviewed = False
         self.ledger = ledger
         self.database = ledger.database
         self.record = record
         self.around = options.get("around")
         limits = options.get("queues", {})
         queues = {one.entry.queue for one in planned.values()}
+        queues |= {one.queue for one in stored.jobs.values()}
         self.queues = {queue: limits.get(queue, DEFAULT_QUEUE_LIMIT) for queue in queues}
         self.runners: dict[str, Runner] = {}
         self.running: dict[Claim, Running] = {}
@@ -162,10 +168,15 @@ class Jobs:
 
     # The start.
 
-    def run(self, claim: Claim, planned: Planned) -> None:
+    def entry(self, name: str) -> Planned | None:
+        """Return an entry of the crontab, or a stored one that has an open slot."""
+        return self.planned.get(name) or self.stored.open.get(name)
+
+    def run(self, claim: Claim) -> None:
         """Start a job in a process of its own, as soon as no code is in its way."""
         if claim in self.running:
             return
+        planned = self.planned.get(claim.name) or self.stored.open[claim.name]
         job = Running(claim, planned, JobCode(self.me, claim), self.node.clock.now())
         self.running[claim] = job
         if self.code_in_the_way(job) is None:
@@ -198,11 +209,9 @@ class Jobs:
     def start(self, job: Running) -> None:
         """Start the process of a job."""
         claim, entry = job.claim, job.planned.entry
-        runner = self.runners.get(claim.name)
-        if runner is None:
-            runner = self.runners[claim.name] = Runner(entry.job, self.around)
         transaction = partial(SlotTransaction, self.ledger, claim, job.effect)
         slot = Slot(claim.name, claim.at, claim.attempt, claim.id, transaction)
+        runner = self.runner(job.planned, slot)
         body = Attempt(runner, slot)
         try:
             proc, ref = launch(
@@ -223,6 +232,15 @@ class Jobs:
             job.limit_timer = self.timer(TIME_LIMIT, job, entry.timeout)
         if entry.overlap in WAITING_OVERLAPS:
             self.check_in(job, HANG_TIME)
+
+    def runner(self, planned: Planned, slot: Slot) -> Runner:
+        """Return the job of an entry, prepared for a call."""
+        entry = planned.entry
+        if planned.arguments is not None:
+            return Runner(with_arguments(entry.job, *planned.arguments, slot), self.around)
+        if entry.name not in self.runners:
+            self.runners[entry.name] = Runner(entry.job, self.around)
+        return self.runners[entry.name]
 
     # The end.
 
@@ -408,7 +426,7 @@ class Jobs:
 
     def seconds_until_next_slot(self, job: Running) -> float | None:
         """Return the seconds until the first slot that a job keeps from running, if any."""
-        planned = self.planned[job.claim.name]
+        planned = self.entry(job.claim.name) or job.planned
         if planned.expression is None or planned.entry.overlap not in WAITING_OVERLAPS:
             return None
         now = self.database.now()
@@ -421,7 +439,13 @@ class Jobs:
 
     def review(self, turn: Turn) -> None:
         """Update the problems that depend on other nodes. While all is well, this reads nothing."""
-        self.problems.review(turn, self.paused)
+        problems = self.problems
+        if not self.is_reviewed:
+            problems.unread.update(dict.fromkeys(self.stored.failed_lately(turn)))
+            self.is_reviewed = True
+        problems.review(
+            turn, self.paused, self.stored.without_further_runs(turn, problems.failures)
+        )
         still = {queue for queue, room in self.room().items() if room <= 0}
         oldest: dict[str, Claim] = {}
         for job in self.running.values():
@@ -429,7 +453,7 @@ class Jobs:
             if self.node.clock.now() - job.began < QUEUE_WAIT_TIME:
                 still.discard(job.planned.entry.queue)
         waiting = turn.waiting_entries(QUEUE_WAIT_TIME) if still else []
-        wanted = {self.planned[name].entry.queue for name in waiting if name in self.planned}
+        wanted = {one.entry.queue for one in map(self.entry, waiting) if one is not None}
         self.problems.queues_stand_still({queue: oldest[queue] for queue in still & wanted})
 
     def emit(
@@ -437,6 +461,7 @@ class Jobs:
     ) -> None:
         """Emit ``cron_ran`` or ``cron_skipped``. ``job`` has run on this node."""
         data = {"entry": entry, "slot": slot, "outcome": outcome, "reason": reason}
+        data["job"] = self.stored.job_of.get(entry)
         if outcome == "skipped":
             self.node.events.emit("cron_skipped", **data)
             return

@@ -32,17 +32,20 @@ from otpy.cron._machines.backlog import Backlog
 from otpy.cron._machines.slots import DIED, Terms
 from otpy.cron.claims import Claim, Closed, Due, End, State, Verdicts, full_id, slot_id
 from otpy.cron.database import (
+    EPOCH,
     Database,
+    Row,
     Transaction,
     check_format,
     insert_all,
     instant,
     micros,
     select_all,
+    select_each,
     span,
     update_all,
 )
-from otpy.cron.open_slots import REQUESTED, Settlement
+from otpy.cron.open_slots import REQUESTED, Load, Settlement
 from otpy.terms.errors import StoreError
 from otpy.terms.pid import Pid
 
@@ -50,7 +53,14 @@ RECONNECT_TIME = 8.0  # seconds in which a healthy node finds a ledger that is b
 LEAST_GAP = 0.5  # seconds by which a transaction must be overdue to count as a gap
 MAX_STEP = 900  # entries or slots that one transaction deals with
 LATEST_FIRST = "COALESCE(started, finished, at, 0) DESC, COALESCE(at, 0) DESC, slot DESC"
-COUNTERS = ("change", "format", "id", "nodes", "start")  # rows of ``otpy_cron_number``
+COUNTERS = ("change", "format", "id", "nodes", "start", "stored")  # of ``otpy_cron_number``
+STORED = "@stored "  # before the name of a stored entry, in ``otpy_cron_entry``
+ENTRIES = "SELECT name, schedule, last, paused, given FROM otpy_cron_entry"
+SLOTS = (
+    "SELECT name, slot, at, state, attempt, holder, until, started, finished, reason "
+    "FROM otpy_cron_slot"
+)
+OPEN_SLOTS_SHOWN = 3  # of an entry
 # The row of an attempt of this node, also if another node has wrongly taken this one for dead.
 STILL_MINE = (
     f"(state = 'claimed' OR (state = 'interrupted' AND reason = '{DIED}')) "
@@ -241,14 +251,16 @@ class Turn:
         """Return the entries that have changed after the change with that number."""
         if self.number("change") <= after:
             return []
-        rows = self.made.rows(
-            "SELECT name, schedule, last, paused, given FROM otpy_cron_entry WHERE change > ?",
-            after,
-        )
-        return [
-            EntryRow(name, schedule, instant(last), bool(paused), given)
-            for name, schedule, last, paused, given in rows
-        ]
+        return [*map(_entry_row, self.made.rows(f"{ENTRIES} WHERE change > ?", after))]
+
+    def all_entries(self) -> list[EntryRow]:
+        """Return the entries of all crontabs, also in a transaction that only reads."""
+        return [*map(_entry_row, self.made.rows(f"{ENTRIES} WHERE change > 0"))]
+
+    def named_entries(self, names: Sequence[str]) -> dict[str, EntryRow]:
+        """Return those of these entries that a crontab has given to the ledger."""
+        rows = select_all(self.made, f"{ENTRIES} WHERE change > 0 AND name IN ({{}})", names)
+        return {row.name: row for row in map(_entry_row, rows)}
 
     def put_entries(self, rows: Sequence[EntryRow]) -> None:
         """Store entries."""
@@ -421,6 +433,7 @@ class Turn:
         *,
         polls: bool = True,
         step: int = MAX_STEP,
+        load: Load | None = None,
     ) -> Verdicts:
         """Decide about open slots of the entries in ``terms``, and claim those that run here.
 
@@ -431,7 +444,7 @@ class Turn:
         if backlog is None or backlog.terms is not terms:
             backlog, polls = Backlog(terms), True
             self.ledger.backlog = backlog
-        settlement = Settlement(self, backlog, room, step)
+        settlement = Settlement(self, backlog, room, step, load)
         if polls:
             settlement.survey()
         verdicts = settlement.settle(claims, self._ended)
@@ -443,14 +456,31 @@ class Turn:
         of, values = ("WHERE name = ?", [name]) if name is not None else ("", [])
         return self._slots(f"{of} ORDER BY {LATEST_FIRST} LIMIT ?", *values, most)
 
-    def last_slots(self) -> list[SlotRow]:
-        """Return the latest row of each entry."""
-        rows = self._slots(
-            "JOIN (SELECT name AS entry, MAX(finished) AS latest FROM otpy_cron_slot GROUP BY "
-            "name) ended ON name = ended.entry AND (finished = ended.latest OR finished IS NULL) "
-            f"ORDER BY {LATEST_FIRST}"
+    def latest_slots(self, names: Sequence[str], most: int) -> dict[str, list[SlotRow]]:
+        """Return a few open slots of each entry, and the last ones that have ended."""
+        open_ = f"{SLOTS} WHERE name = ? AND finished IS NULL ORDER BY state, attempt DESC LIMIT ?"
+        ended = f"{SLOTS} WHERE name = ? AND finished IS NOT NULL ORDER BY finished DESC LIMIT ?"
+        rows = select_each(self.made, open_, [(name, OPEN_SLOTS_SHOWN) for name in names])
+        rows += select_each(self.made, ended, [(name, most) for name in names])
+        found: dict[str, list[SlotRow]] = {}
+        for row in sorted(map(_slot_row, rows), key=_recency, reverse=True):
+            found.setdefault(row.name, []).append(row)
+        return found
+
+    def names_in(self, state: State, most: int) -> list[str]:
+        """Return the entries of up to ``most`` slots that are in a state."""
+        rows = self.made.rows(
+            "SELECT name FROM otpy_cron_slot WHERE state = ? LIMIT ?", state, most
         )
-        return list({row.name: row for row in reversed(rows)}.values())
+        return [*dict.fromkeys(name for (name,) in rows)]
+
+    def failed_lately(self) -> list[str]:
+        """Return the entries of the slots that have failed last."""
+        rows = self.made.rows(
+            "SELECT name FROM otpy_cron_slot WHERE state = 'failed' ORDER BY finished DESC LIMIT ?",
+            MAX_STEP,
+        )
+        return [*dict.fromkeys(name for (name,) in rows)]
 
     def successes(self, since: datetime) -> dict[str, datetime]:
         """Return when each entry has last succeeded, of those that have after ``since``."""
@@ -476,12 +506,17 @@ class Turn:
             f"(state = 'done' OR {failed}) ORDER BY finished DESC LIMIT 1"
         )
         among = f"name IN ({', '.join('?' * len(names))})"
+        entries = (
+            f"SELECT name FROM otpy_cron_entry WHERE {among} UNION "
+            f"SELECT REPLACE(name, '{STORED}', '') FROM otpy_cron_entry WHERE {among}"
+        )
         ended = self._slots(
             f"JOIN (SELECT name AS its_name, (SELECT slot {latest}) AS last_slot, "
-            f"(SELECT state {latest} OFFSET 1) AS earlier FROM otpy_cron_entry entry "
-            f"WHERE {among}) lately ON name = its_name AND slot = last_slot "
+            f"(SELECT state {latest} OFFSET 1) AS earlier FROM ({entries}) entry"
+            ") lately ON name = its_name AND slot = last_slot "
             f"WHERE {failed} AND (attempt > 1 OR earlier <> 'done')",
             *names,
+            *(STORED + name for name in names),
         )
         return ended + self._slots(
             "WHERE ((state = 'claimed' AND attempt > 2) OR (state = 'waiting' AND attempt > 1)) "
@@ -496,26 +531,7 @@ class Turn:
         return [name for (name,) in self.made.rows(waiting, before)]
 
     def _slots(self, which: str, *values: Any) -> list[SlotRow]:
-        found = self.made.rows(
-            "SELECT name, slot, at, state, attempt, holder, until, started, finished, reason "
-            f"FROM otpy_cron_slot {which}",
-            *values,
-        )
-        return [
-            SlotRow(
-                name=row[0],
-                slot=row[1],
-                at=_time(row[2]),
-                state="waiting" if row[3] == "new" else row[3],
-                attempt=row[4],
-                holder=row[5],
-                claimed_until=_time(row[6]),
-                started=_time(row[7]),
-                finished=_time(row[8]),
-                reason=row[9],
-            )
-            for row in found
-        ]
+        return [*map(_slot_row, self.made.rows(f"{SLOTS} {which}", *values))]
 
     def prune(self, keep: float, most: int = MAX_STEP) -> int:
         """Remove up to ``most`` rows that ended ``keep`` seconds ago; return their number.
@@ -530,15 +546,21 @@ class Turn:
             most,
         )
 
-    def abandon(self, keep: float, known: Collection[str], most: int = MAX_STEP) -> int:
+    def abandon(
+        self, keep: float, known: Collection[str], most: int = MAX_STEP, jobs: Collection[str] = ()
+    ) -> int:
         """End up to ``most`` slots that have been open for ``keep`` seconds; return their number.
 
-        The entries in ``known`` are spared, because a node still has them.
+        The entries in ``known`` are spared, because a node still has them, and so are the stored
+        entries of ``jobs``.
         """
         stale = "state IN ('new', 'waiting', 'claimed') AND COALESCE(until, at, 0) < ?"
         before = self.now - span(keep)
         names = self.made.rows(f"SELECT DISTINCT name FROM otpy_cron_slot WHERE {stale}", before)
-        gone = [name for (name,) in names if name not in known][:MAX_STEP]
+        unknown = [STORED + name for (name,) in names if name not in known]
+        sql = "SELECT name, schedule FROM otpy_cron_entry WHERE name IN ({})"
+        spared = {key for key, job in select_all(self.made, sql, unknown) if job in jobs}
+        gone = [key.removeprefix(STORED) for key in unknown if key not in spared][:MAX_STEP]
         if not gone:
             return 0
         return self.made.change(
@@ -566,6 +588,30 @@ class Turn:
             self.now,
         )
         return {holder for (holder,) in rows}
+
+
+def _entry_row(row: Row) -> EntryRow:
+    name, schedule, last, paused, given = row
+    return EntryRow(name, schedule, instant(last), bool(paused), given)
+
+
+def _slot_row(row: Row) -> SlotRow:
+    return SlotRow(
+        name=row[0],
+        slot=row[1],
+        at=_time(row[2]),
+        state="waiting" if row[3] == "new" else row[3],
+        attempt=row[4],
+        holder=row[5],
+        claimed_until=_time(row[6]),
+        started=_time(row[7]),
+        finished=_time(row[8]),
+        reason=row[9],
+    )
+
+
+def _recency(row: SlotRow) -> tuple[bool, datetime, str]:
+    return row.finished is None, row.started or row.finished or EPOCH, row.slot
 
 
 def _time(number: int | None) -> datetime | None:

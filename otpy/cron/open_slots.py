@@ -7,7 +7,7 @@ ended, and the first ones of the backlog. The number of round trips does not gro
 ``cron/_machines/slots.py`` makes the decisions.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any
@@ -15,15 +15,26 @@ from typing import TYPE_CHECKING, Any
 from otpy.cron._machines.backlog import Backlog
 from otpy.cron._machines.slots import MAX_ROWS, Decision, OpenSlot, Status, Verdict, decide
 from otpy.cron.claims import Claim, Closed, State, Verdicts, full_id
-from otpy.cron.database import chunks, instant, micros, select_all, span, update_all
+from otpy.cron.database import (
+    MAX_PARTS,
+    chunks,
+    instant,
+    micros,
+    select_all,
+    select_each,
+    span,
+    update_all,
+)
 
 if TYPE_CHECKING:
     from otpy.cron.ledger import Turn
 
+# Adds the terms of stored entries among the names, or with True renews them, in a transaction.
+Load = Callable[["Turn", Iterable[str], bool], None]
+
 ALONE, KEPT, REQUESTED = range(3)  # the values of the column ``kept``
 LONG = 16  # waiting slots of an entry beyond which only the first ones are read
 MAX_LAPSED = 20  # claims that one transaction takes over; each costs a round trip
-MAX_PARTS = 150  # of one query that is put together; SQLite limits their number
 LONG_LINE = 100  # ready entries of a queue beyond which an entry that is due again goes first
 COLUMNS = "name, slot, at, state, attempt, kept, until, holder, reason"
 WAITING = f"SELECT {COLUMNS} FROM otpy_cron_slot WHERE state = 'waiting'"
@@ -58,8 +69,11 @@ class _Row:
 class Settlement:
     """The decision of one transaction. It starts at most about ``step`` slots of the backlog."""
 
-    def __init__(self, turn: "Turn", backlog: Backlog, room: Mapping[str, int], step: int) -> None:
+    def __init__(
+        self, turn: "Turn", backlog: Backlog, room: Mapping[str, int], step: int, load: Load | None
+    ) -> None:
         self.turn = turn
+        self._load = load
         self.made = turn.made
         self.now = turn.now
         self.holder = turn.ledger.holder
@@ -69,6 +83,11 @@ class Settlement:
         self.step = step
         self.verdicts = Verdicts([], [], None, False)
         self.again: list[int] = []  # times at which there is more to decide
+
+    def load(self, names: Iterable[str], again: bool = False) -> None:
+        """Have the terms of stored entries, which ``terms`` has only while they have open slots."""
+        if self._load is not None:
+            self._load(self.turn, names, again)
 
     def survey(self, names: Sequence[str] | None = None) -> None:
         """Bring the backlog up to date, for some entries or all."""
@@ -80,6 +99,7 @@ class Settlement:
             rows = self.made.rows(sql.format(""))
         else:
             rows = select_all(self.made, sql.format("AND name IN ({})"), names)
+        self.load(row[0] for row in rows)
         gone = set(self.backlog.names() if names is None else names)
         self.backlog.long -= gone
         for name, ready_at, count, _ in sorted(rows, key=lambda row: (row[3], row[0])):
@@ -94,7 +114,9 @@ class Settlement:
     def settle(self, claims: Collection[Claim], ended: Iterable[str]) -> Verdicts:
         """Decide, and claim the slots that run here. ``claims`` are those that run here already."""
         rows = self._read(f"SELECT {COLUMNS} FROM otpy_cron_slot WHERE state IN ('new', 'claimed')")
-        rows = [row for row in self._check_claims(claims, rows) if row.name in self.terms]
+        rows = self._check_claims(claims, rows)
+        self.load(row.name for row in rows)
+        rows = [row for row in rows if row.name in self.terms]
         statuses = self._judge([row for row in rows if row.state == "claimed"], claims)
         running = {name for (name, _), status in statuses.items() if status != "lapsed"}
         new = {row.name: row.at or 0 for row in rows if row.state == "new"}
@@ -102,7 +124,9 @@ class Settlement:
         self.backlog.next_ready(self.now)
         first = islice(self.backlog.first(self.room, running), self.step)
         names = [*dict.fromkeys([*new, *lapsed, *first, *filter(self.terms.__contains__, ended)])]
-        rows += self._waiting(names, new)
+        self.load(names, again=True)
+        names = [name for name in names if name in self.terms]
+        rows = [row for row in rows if row.name in self.terms] + self._waiting(names, new)
         rows.sort(key=lambda row: (self._rank(row, new), row.at or 0, row.slot))
         by_key = {(row.name, row.slot): row for row in rows}
         slots = [self._open_slot(row, statuses.get(key)) for key, row in by_key.items()]
@@ -205,14 +229,11 @@ class Settlement:
                 # A slot that waits for its next attempt keeps new ones out, so it is read too.
                 until = self.now if kept or overlaps else 2**62
                 parts.append((name, kept, until, MAX_ROWS if may_skip and kept == KEPT else most))
-        one = (
-            f"SELECT * FROM ({WAITING} AND name = ? AND kept = ? AND COALESCE(until, 0) <= ? "
-            "ORDER BY COALESCE(at, 0), slot LIMIT ?) AS part"
+        first = (
+            f"{WAITING} AND name = ? AND kept = ? AND COALESCE(until, 0) <= ? "
+            "ORDER BY COALESCE(at, 0), slot LIMIT ?"
         )
-        for part in chunks(parts, MAX_PARTS):
-            values = [value for each in part for value in each]
-            rows += self._read(" UNION ALL ".join([one] * len(part)), *values)
-        return rows
+        return rows + [_Row(*row) for row in select_each(self.made, first, parts)]
 
     def _rank(self, row: _Row, new: Mapping[str, int]) -> tuple[int, int]:
         """Return the group in which a slot gets room; within a group the earliest goes first.

@@ -1,10 +1,12 @@
 """The options of ``Cron``, and their checks."""
 
+from datetime import UTC
 from difflib import get_close_matches
-from typing import Any, Required, TypedDict
+from typing import Any, NamedTuple, TypedDict
 
 from otpy.cron._machines.slots import YEAR
 from otpy.cron.callables import check_hook
+from otpy.cron.entry import Entry, Planned, read_crontab, read_jobs
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import is_mapping, is_seconds, is_whole
@@ -13,7 +15,8 @@ from otpy.terms.values import is_mapping, is_seconds, is_whole
 class CronOptions(TypedDict, total=False):
     """The options of ``Cron``."""
 
-    crontab: Required[Any]
+    crontab: Any
+    jobs: Any
     ledger: Any
     schema: str | None
     queues: dict[str, int]
@@ -29,7 +32,25 @@ class QuietOptions(dict[str, Any]):
     """Options whose text, which supervisors log, has neither the jobs nor a password."""
 
     def __repr__(self) -> str:
-        return f"{{... {len(self['crontab'])} entries}}"
+        return f"{{... {len(self.get('crontab', ()))} entries}}"
+
+
+class Entries(NamedTuple):
+    """The crontab of a ``Cron``, and the jobs that it declares for stored entries."""
+
+    crontab: dict[str, Planned]
+    jobs: dict[str, Entry]
+
+    @property
+    def all(self) -> dict[str, Planned]:
+        """The crontab, followed by an entry for each declared job."""
+        jobs = {f"@{name}": Planned(entry, None, UTC) for name, entry in self.jobs.items()}
+        return self.crontab | jobs
+
+
+def read_entries(options: CronOptions) -> Entries:
+    """Read the options ``crontab`` and ``jobs``. Raises ``BadArgument``."""
+    return Entries(read_crontab(options.get("crontab", ())), read_jobs(options.get("jobs", ())))
 
 
 def check_options(arg: object) -> CronOptions:
@@ -41,8 +62,8 @@ def check_options(arg: object) -> CronOptions:
     if unknown := [key for key in arg if key not in known]:
         near = get_close_matches(str(unknown[0]).lower(), known, 1)
         raise BadArgument(f"Cron got {shown(unknown[0])}; expected {', '.join(near or known)}")
-    if "crontab" not in arg:
-        raise BadArgument('Cron got no crontab; expected {"crontab": [...]}')
+    if "crontab" not in arg and "jobs" not in arg:
+        raise BadArgument('Cron got no crontab; expected {"crontab": [...]} or {"jobs": [...]}')
     if arg.get("around") is not None:
         check_hook(arg["around"])
     for what, least in (("poll", 0.01), ("claim_time", 0.1), ("keep", 0.0), ("shutdown", 0.0)):

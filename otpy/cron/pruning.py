@@ -1,9 +1,9 @@
 """The removal of old rows, in transactions of its own between which jobs go on."""
 
-from collections.abc import Callable, Collection
-
 from otpy.cron.database import Database
 from otpy.cron.ledger import MAX_STEP, Ledger
+from otpy.cron.roster import Roster
+from otpy.cron.stored import COUNTER, StoredTable
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem
@@ -22,7 +22,7 @@ MAX_ROWS = 10_000  # of one step
 
 
 class Pruning:
-    """The progress of one node. ``known`` returns the entries that a running node has."""
+    """The progress of one node."""
 
     def __init__(
         self,
@@ -30,12 +30,12 @@ class Pruning:
         name: str,
         database: Database,
         keep: float,
-        known: Callable[[], Collection[str]],
+        roster: Roster,
     ) -> None:
         self.node = node
         self.ledger = Ledger(database)  # a failure here says nothing about other nodes
         self.keep = keep
-        self.known = known
+        self.roster = roster
         self.problem = Problem(node, LOG, "cron_pruning", name)
         self.next_step = float("-inf")  # by the node's clock
         self.rows = MAX_STEP
@@ -48,7 +48,10 @@ class Pruning:
                 began = clock.now()
                 count = turn.prune(self.keep, self.rows)
                 if count < self.rows:
-                    count += turn.abandon(self.keep, self.known(), self.rows - count)
+                    known, jobs = self.roster.known_entries(), self.roster.known_jobs()
+                    count += turn.abandon(self.keep, known, self.rows - count, jobs)
+                if count < self.rows and turn.number(COUNTER):
+                    count += StoredTable(turn).prune(self.keep, self.rows - count)
         except StoreError as error:
             text = f"{self.node.name}: cron cannot remove old rows from its ledger: {error}"
             self.problem.report(text, after=FAILURE_TIME)

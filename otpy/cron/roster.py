@@ -9,12 +9,15 @@
 | entry "@crontab ID", with change 0   | JSON: ``given`` has the schedules, ``schedule`` those of  |
 |                                      | otpy 0.2 that they displaced; ``last`` is the arrival     |
 
+The JSON of a crontab has a key "@job NAME" for each job that it declares for stored entries.
+
 ``cron/_machines/deploy.py`` draws the conclusions.
 """
 
 import hashlib
 import json
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import replace
 
 from otpy.cron._machines.deploy import MEMORY, Crontab, in_force, removed
 from otpy.cron.database import select_all, update_all
@@ -22,6 +25,7 @@ from otpy.cron.ledger import Turn
 from otpy.terms.errors import StoreRefused
 
 NODE, CRONTAB, STORED = "node ", "crontab ", "@crontab "
+JOB = "@job "
 
 
 class Roster:
@@ -30,12 +34,18 @@ class Roster:
     ``reboots`` are its entries that run once per start of the cluster.
     """
 
-    def __init__(self, holder: str, schedules: Mapping[str, str], reboots: list[str]) -> None:
+    def __init__(
+        self,
+        holder: str,
+        schedules: Mapping[str, str],
+        reboots: list[str],
+        jobs: Collection[str] = (),
+    ) -> None:
         self.holder = holder
         self.reboots = reboots
-        self.text = json.dumps(schedules, sort_keys=True)
+        self.text = json.dumps({**schedules, **{JOB + job: "" for job in jobs}}, sort_keys=True)
         self.id = int.from_bytes(hashlib.sha256(self.text.encode()).digest()[:7])
-        self.own = Crontab(schedules, 0, 0)
+        self.own = Crontab(schedules, 0, 0, frozenset(jobs))
         self.crontabs: dict[int, Crontab] = {}
         self.links: dict[str, int] = {}  # the crontab of each holder
         self.nodes: dict[str, tuple[int, int | None]] = {}  # until when each lives, and its start
@@ -76,6 +86,20 @@ class Roster:
         """Return the entries that a running node has."""
         return {name for id_ in self._running() for name in self.crontabs[id_].schedules}
 
+    def in_crontabs(self, names: Iterable[str]) -> list[str]:
+        """Return those of the names that a running node has in its crontab."""
+        running = self.running()
+        return [name for name in names if any(name in one.schedules for one in running)]
+
+    def known_jobs(self) -> set[str]:
+        """Return the jobs that a node has declared which has not been taken for dead."""
+        return {job for one in self.running() for job in one.jobs}
+
+    def living_jobs(self, turn: Turn) -> set[str]:
+        """Return the jobs that a node has declared which has given a sign of life in time."""
+        alive = {self.links.get(one) for one, (until, _) in self.nodes.items() if until > turn.now}
+        return {job for id_, one in self.crontabs.items() if id_ in alive for job in one.jobs}
+
     def displaced_since(self, name: str, schedule: str) -> int | None:
         """Return when a crontab arrived that gave an entry this schedule and was taken back."""
         times = [
@@ -87,7 +111,7 @@ class Roster:
 
     def join(self, turn: Turn) -> None:
         """Record this node's crontab."""
-        self._read(turn)
+        self.read(turn)
         known = self.crontabs.get(self.id)
         alive = [
             self.crontabs[id_].arrived
@@ -109,7 +133,7 @@ class Roster:
 
     def live(self, turn: Turn) -> bool:
         """Mark this node as alive, and remove dead ones. Return False if it must join again."""
-        self._read(turn)
+        self.read(turn)
         if self.id not in self.crontabs:
             return False
         self.own = self.crontabs[self.id]
@@ -146,7 +170,7 @@ class Roster:
 
     def leave(self, turn: Turn) -> dict[str, str]:
         """Remove this node. Return the schedules that nodes of otpy 0.2 must get back."""
-        self._read(turn)
+        self.read(turn)
         turn.set_number(f"{CRONTAB}{self.id}", turn.now)
         self._remove(turn, self.holder)
         if not self.has_old_nodes:
@@ -173,7 +197,8 @@ class Roster:
         rows = turn.made.rows(sql, f"{STORED}{self.id}")
         return _schedules(rows[0][0]) if rows else {}
 
-    def _read(self, turn: Turn) -> None:
+    def read(self, turn: Turn) -> None:
+        """Read the nodes and their crontabs."""
         rows = turn.made.rows(
             "SELECT 'node', holder, alive_until, start FROM otpy_cron_node UNION ALL "
             "SELECT 'number', name, value, NULL FROM otpy_cron_number UNION ALL "
@@ -187,14 +212,13 @@ class Roster:
         arrivals: dict[int, int] = {
             int(row[1].removeprefix(STORED)): row[2] for row in rows if row[0] == "crontab"
         }
-        schedules = {id_: one.schedules for id_, one in self.crontabs.items()}
-        schedules[self.id] = self.own.schedules
-        unknown = [f"{STORED}{id_}" for id_ in arrivals if id_ not in schedules]
+        known = self.crontabs | {self.id: self.own}
+        unknown = [f"{STORED}{id_}" for id_ in arrivals if id_ not in known]
         sql = "SELECT name, given FROM otpy_cron_entry WHERE name IN ({})"
         for name, text in select_all(turn.made, sql, unknown):
-            schedules[int(name.removeprefix(STORED))] = _schedules(text)
+            known[int(name.removeprefix(STORED))] = _crontab(text)
         self.crontabs = {
-            id_: Crontab(schedules[id_], arrived, numbers.get(f"{CRONTAB}{id_}", arrived))
+            id_: replace(known[id_], arrived=arrived, seen=numbers.get(f"{CRONTAB}{id_}", arrived))
             for id_, arrived in arrivals.items()
         }
 
@@ -252,6 +276,13 @@ class Roster:
             return turn.count("start")
         spoken = [one for one in alike or related if self._first_seen.get(one) != others[one][0]]
         return max((others[one][1] for one in spoken), default=None)
+
+
+def _crontab(text: str) -> Crontab:
+    found = _schedules(text)
+    jobs = frozenset(name.removeprefix(JOB) for name in found if name.startswith(JOB))
+    schedules = {name: one for name, one in found.items() if not name.startswith(JOB)}
+    return Crontab(schedules, 0, 0, jobs)
 
 
 def _schedules(text: str) -> dict[str, str]:

@@ -6,10 +6,8 @@ Every node may run it. When a slot is due, each node tries to claim it in the le
 succeeds. So no leader is needed, and a slot that all nodes were down for is found afterwards.
 """
 
-from collections.abc import Callable
+from dataclasses import dataclass
 from datetime import datetime, timedelta
-from difflib import get_close_matches
-from functools import partial
 from logging import ERROR, WARNING
 from typing import Any
 
@@ -17,25 +15,21 @@ from otpy import gen_server, process
 from otpy.behaviours.child_spec import ChildSpec, check_may_start
 from otpy.behaviours.results import Ok, Reply
 from otpy.cron import _listing
-from otpy.cron._machines.expressions import BadExpression
 from otpy.cron._machines.slots import DIED
-from otpy.cron.claims import Due, End, Verdicts
-from otpy.cron.database import EPOCH, Database, chunks, instant
+from otpy.cron.claims import Claim, End, Verdicts
+from otpy.cron.database import EPOCH, Database, instant
 from otpy.cron.default_ledger import DefaultDatabase
 from otpy.cron.deploy import Deployment
-from otpy.cron.entry import (
-    Planned,
-    log_doubts,
-    read_crontab,
-    rescheduled,
-)
+from otpy.cron.entry import log_doubts
 from otpy.cron.jobs import Jobs
 from otpy.cron.ledger import MAX_STEP, Ledger, Turn
-from otpy.cron.options import CronOptions, QuietOptions, check_options
+from otpy.cron.options import CronOptions, Entries, QuietOptions, check_options, read_entries
 from otpy.cron.peers import ANSWER, Peers
 from otpy.cron.pruning import Pruning
+from otpy.cron.requests import Requests
 from otpy.cron.slot import Slot, SlotLost
-from otpy.cron.timetable import MAX_SLOTS, Timetable, missed_slots, next_runs
+from otpy.cron.stored_entries import StoredEntries
+from otpy.cron.timetable import Timetable
 from otpy.cron.urls import ledger_of
 from otpy.gen_server import GenServer
 from otpy.runtime._current import current
@@ -43,14 +37,12 @@ from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From
 from otpy.terms.errors import (
-    BadArgument,
     StoreError,
     StoreRefused,
 )
 from otpy.terms.names import text_of_pid
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.texts import shown
-from otpy.terms.values import is_mapping, is_whole
+from otpy.terms.values import is_mapping
 
 LOG = logger("otpy.cron")
 NAME = "otpy_cron"
@@ -69,12 +61,13 @@ LAST_ATTEMPTS_TIME = 5.0  # for which a process that stops tries to record the e
 SET_BACK = timedelta(seconds=1)  # by which a clock goes back before that is taken for a change
 
 LEAST_STEP = 10  # entries or slots of one transaction
-MAX_ROWS = 1_000_000  # of one request
 
 
 class Cron(GenServer["Scheduler"]):
     """Runs a crontab: ``(Cron, {"crontab": [...]})``.
 
+    - ``jobs``: the functions that entries of ``cron.add`` may name, each alone or with the options
+      of an ``Entry``: ``[remind, (report, {"max_attempts": 5})]``. A dict gives each a name.
     - ``ledger``: ``sqlite:///FILE``, ``postgresql://...`` or ``raft``. By default a file in
       ``~/.otpy/cron``, which all programs of the user share whose jobs come from the same folder.
     - ``schema``: the schema of the tables in PostgreSQL. By default the role's search path decides.
@@ -107,18 +100,18 @@ class Cron(GenServer["Scheduler"]):
         """
         check_may_start(cls, Cron, "Cron")
         options = check_options(arg)
-        planned = read_crontab(options["crontab"])
-        ledger = ledger_of(options, planned)
+        entries = read_entries(options)
+        ledger = ledger_of(options, entries.all)
         if isinstance(ledger, DefaultDatabase):
             ledger.make_folder()
-        return gen_server.start_link(cls, (options, planned), name=options.get("name", NAME))
+        return gen_server.start_link(cls, (options, entries), name=options.get("name", NAME))
 
     def init(self, arg: Any) -> Ok["Scheduler"]:
         process.flag(trap_exit=True)
         if is_mapping(arg):  # from ``gen_server.start``, past ``start_link``
             options = check_options(arg)
-            arg = options, read_crontab(options["crontab"])
-        log_doubts(arg[1].values())
+            arg = options, read_entries(options)
+        log_doubts(arg[1].crontab.values())
         state = Scheduler(*arg)
         state.begin()
         _listing.add(state.node, state)
@@ -135,10 +128,25 @@ class Cron(GenServer["Scheduler"]):
                 state.jobs.handle(message)
 
     def handle_call(self, request: Any, from_: From, state: "Scheduler") -> Reply["Scheduler"]:
-        return Reply(state.answer(request))
+        answer = state.requests.answer(request)
+        if isinstance(answer, StoreError):
+            state.wake()
+        return Reply(answer)
 
     def terminate(self, reason: Any, state: "Scheduler") -> None:
         state.end()
+
+
+@dataclass(frozen=True, slots=True)
+class Agenda:
+    """The reasons for a transaction, and the jobs of this node at its beginning."""
+
+    began: float  # by the node's clock
+    polls: bool  # whether it looks for waiting slots that others have written
+    renews: bool  # whether it renews the claims of this node
+    settles: bool  # whether open slots may need a decision even if no new one is due
+    ends: list[End]
+    claims: list[Claim]
 
 
 class Scheduler:
@@ -148,25 +156,27 @@ class Scheduler:
     follows at once if work is left. Jobs start only when their claims have been committed.
     """
 
-    def __init__(self, options: CronOptions, planned: dict[str, Planned]) -> None:
+    def __init__(self, options: CronOptions, entries: Entries) -> None:
         self.node = current().node
-        self.planned = planned
+        self.planned = planned = entries.crontab
         self.terms = {name: one.entry.terms for name, one in self.planned.items()}
         self.poll_time = options.get("poll", POLL_INTERVAL)
         self.shutdown = options.get("shutdown", SHUTDOWN_TIMEOUT)
         claim_time = options.get("claim_time", CLAIM_TIME)
         self.renewal = claim_time / 3
-        self.database: Database = ledger_of(options, planned)
+        self.database: Database = ledger_of(options, entries.all)
         holder, name = text_of_pid(process.self_pid()), str(options.get("name", NAME))
         self.ledger = Ledger(self.database, holder, claim_time)
         self.timetable = Timetable(planned)
-        self.deployment = Deployment(self.node, name, holder, self.timetable)
+        self.deployment = Deployment(self.node, name, holder, self.timetable, entries.jobs)
+        self.stored = StoredEntries(self.node, self.ledger, entries.jobs, planned, self.terms)
+        self.requests = Requests(self, planned)
         self.roster = self.deployment.roster
         self.peers = Peers(self.node, name, planned)
         keep = options.get("keep", KEEP_ROWS_TIME)
-        self.pruning = Pruning(self.node, name, self.database, keep, self.roster.known_entries)
+        self.pruning = Pruning(self.node, name, self.database, keep, self.roster)
         paused = self.timetable.paused
-        self.jobs = Jobs(self.node, options, planned, paused, self.ledger, self.record)
+        self.jobs = Jobs(self.node, options, planned, paused, self.stored, self.ledger, self.record)
         self.problem = Problem(self.node, LOG, "cron_ledger", name)
         self.is_open = False
         self.step = MAX_STEP  # smaller after a failure, which too much work may have caused
@@ -176,7 +186,6 @@ class Scheduler:
         self.may_wait = True  # whether a slot may wait for the end of a job
         self.now = EPOCH  # by the ledger's clock, at the last tick
         self.next_poll = self.next_renewal = float("-inf")
-        self.started = not self.deployment.reboots
         self.silent = False
         self.timer: Ref | None = None
         self.woken = False
@@ -226,6 +235,7 @@ class Scheduler:
         self.next_poll = self.next_renewal = float("-inf")
         self.step = max(LEAST_STEP, self.step // 2)
         self.deployment.forget()
+        self.stored.forget()
         text = f"{self.node.name}: cron cannot use its ledger, so no job starts: {error}"
         self.problem.report(text, ERROR if isinstance(error, StoreRefused) else WARNING)
 
@@ -245,6 +255,11 @@ class Scheduler:
         self.next_poll = self.next_renewal = float("-inf")
         self.wake()
 
+    def changed(self) -> None:
+        """Take up at once what a request has written to the ledger."""
+        self.next_poll = float("-inf")
+        self.wake()
+
     def record(self, end: End) -> None:
         """Have the end of a job written to the ledger."""
         self.ends.append(end)
@@ -262,7 +277,7 @@ class Scheduler:
 
     def next_due(self) -> datetime | None:
         """Return when the next slot is due, or may run, by the ledger's clock."""
-        times = (self.timetable.next_due(), self.next_delayed)
+        times = (self.timetable.next_due(), self.stored.next_due(), self.next_delayed)
         return min((at for at in times if at is not None), default=None)
 
     # Transactions.
@@ -282,6 +297,7 @@ class Scheduler:
             found = deployment.join(turn)
         deployment.joined(*found, instant(turn.now))
         self.next_poll = self.next_renewal = float("-inf")
+        self.stored.forget()
         self.committed()
         while deployment.has_joined and deployment.pending:
             with self.ledger.turn() as turn:
@@ -290,69 +306,85 @@ class Scheduler:
             self.committed()
 
     def turn(self) -> None:
-        """Do one transaction: record what has ended, and claim what is due."""
-        clock, now = self.node.clock.now(), self.database.now()
-        if now < self.now - SET_BACK:
-            LOG.warning("%s: the clock of cron was set back to %s", self.node.name, now)
-            self.timetable.set_back(now)
-        self.now = now
-        deployment, first = self.deployment, self.next_due()
-        polls, renews = clock >= self.next_poll, clock >= self.next_renewal
-        is_due = first is not None and first <= now
-        settles = polls or renews or is_due or bool(deployment.pending)
-        if not (settles or self.ends):
+        """Do one transaction, if there is a reason: record what has ended, claim what is due."""
+        self.follow_clock()
+        agenda = self.agenda()
+        if agenda is None:
             return
-        ends, claims = list(self.ends), self.jobs.claims()
-        settles = settles or self.may_wait or any(end.state == "waiting" for end in ends)
-        due: list[Due] = []
-        verdicts = None
         with self.ledger.turn() as turn:
-            if not deployment.follow(turn, renews or not self.started):
+            if not self.deployment.follow(turn, agenda.renews):
                 return
-            turn.finish_all(ends)
-            if renews:
-                turn.renew(claims, self.roster.has_old_nodes)
-                self.jobs.review(turn)
-            if deployment.pending:
-                deployment.write_pending(turn, self.step)
-            else:
-                due = self.timetable.due(instant(turn.now), self.step)
-            starts = not self.started and self.roster.start is not None
-            if starts:
-                due += [
-                    Due(one, f"start {self.roster.start}", None, True) for one in deployment.reboots
-                ]
-            if due:
-                turn.add(due)
-            if settles or due or deployment.pending:
-                room, surveys = self.jobs.room(), polls or renews
-                verdicts = turn.settle(claims, self.terms, room, polls=surveys, step=self.step)
-        # The transaction has succeeded.
-        del self.ends[: len(ends)]
-        self.started = self.started or starts
-        if due and not deployment.pending:
-            deployment.seen = turn.number("change")
-        for name, last in {one.name: one.at for one in due if one.at is not None}.items():
-            self.timetable.go_on(name, last)
-        if polls or renews:
-            self.next_poll = clock + self.poll_time
-            self.peers.check(self.roster.nodes)
-        if renews:
-            self.next_renewal = clock + self.renewal
-        if self.node.clock.now() - clock < QUICK_TURN:
-            self.step = min(2 * self.step, MAX_STEP)
-        self.silent = False
-        self.problem.clear(f"{self.node.name}: the ledger of cron answers again")
+            self.record_jobs(turn, agenda)
+            verdicts = self.claim_slots(turn, agenda)
+        self.tick_off(agenda)
         self.committed()
         if self.ledger.put_back_if_lapsed(turn):
             self.poll_now()
         elif verdicts is not None:
             self.carry_out(verdicts)
-            if not self.started and turn.now < self.ledger.trusts_at:  # dead nodes may delay it
-                at = instant(self.ledger.trusts_at)
-                self.next_delayed = min(self.next_delayed or at, at)
-            if len(verdicts.run) >= LEAST_STEP:
-                self.gathering_time = min(GATHERING_TIME, (self.node.clock.now() - clock) / 2)
+            self.plan_next_decision(turn, agenda, verdicts)
+
+    def follow_clock(self) -> None:
+        """Read the ledger's clock, and plan all entries anew if it was set back."""
+        before, self.now = self.now, self.database.now()
+        if self.now < before - SET_BACK:
+            LOG.warning("%s: the clock of cron was set back to %s", self.node.name, self.now)
+            self.timetable.set_back(self.now)
+            self.stored.was_set_back = True
+
+    def agenda(self) -> Agenda | None:
+        """Return what a transaction has to do now, or None if none is needed."""
+        began, first = self.node.clock.now(), self.next_due()
+        renews = began >= self.next_renewal
+        polls = renews or began >= self.next_poll
+        is_due = polls or bool(self.deployment.pending) or (first is not None and first <= self.now)
+        if not (is_due or self.ends):
+            return None
+        settles = is_due or self.may_wait or any(end.state == "waiting" for end in self.ends)
+        return Agenda(began, polls, renews, settles, list(self.ends), self.jobs.claims())
+
+    def record_jobs(self, turn: Turn, agenda: Agenda) -> None:
+        """Write the ends of jobs. From time to time, renew the others and update the problems."""
+        turn.finish_all(agenda.ends)
+        if agenda.renews:
+            turn.renew(agenda.claims, self.roster.has_old_nodes)
+            self.jobs.review(turn)
+            self.stored.review(turn, self.roster)
+
+    def claim_slots(self, turn: Turn, agenda: Agenda) -> Verdicts | None:
+        """Record the slots that are due, and decide about the open ones if anything has changed."""
+        added = [one.add_due(turn, self.step) for one in (self.deployment, self.stored)]
+        if not (agenda.settles or any(added)):
+            return None
+        room, load = self.jobs.room(), self.stored.load
+        return turn.settle(
+            agenda.claims, self.terms, room, polls=agenda.polls, step=self.step, load=load
+        )
+
+    def tick_off(self, agenda: Agenda) -> None:
+        """Note that the transaction has succeeded."""
+        del self.ends[: len(agenda.ends)]
+        if agenda.polls:
+            self.next_poll = agenda.began + self.poll_time
+            self.peers.check(self.roster.nodes)
+        if agenda.renews:
+            self.next_renewal = agenda.began + self.renewal
+        if self.node.clock.now() - agenda.began < QUICK_TURN:
+            self.step = min(2 * self.step, MAX_STEP)
+        self.silent = False
+        self.problem.clear(f"{self.node.name}: the ledger of cron answers again")
+
+    def plan_next_decision(self, turn: Turn, agenda: Agenda, verdicts: Verdicts) -> None:
+        """Note when the open slots need the next transaction."""
+        self.next_delayed, self.may_wait = verdicts.next_delayed, verdicts.others_open
+        # The start of the cluster is known when dead nodes can be told from living ones.
+        if not self.deployment.has_booted and turn.now < self.ledger.trusts_at:
+            at = instant(self.ledger.trusts_at)
+            self.next_delayed = min(self.next_delayed or at, at)
+        if len(verdicts.run) >= LEAST_STEP:
+            self.gathering_time = min(GATHERING_TIME, (self.node.clock.now() - agenda.began) / 2)
+        if agenda.polls:
+            self.stored.drop_idle(claim.name for claim in self.jobs.running)
 
     def committed(self) -> None:
         """Report what the transactions have ended without running it."""
@@ -367,7 +399,6 @@ class Scheduler:
 
     def carry_out(self, verdicts: Verdicts) -> None:
         """Do what the ledger's transaction has decided."""
-        self.next_delayed, self.may_wait = verdicts.next_delayed, verdicts.others_open
         for claim, reason in verdicts.lost:
             self.jobs.stop(claim, reason)
         for claim, holder in verdicts.taken_over.items():
@@ -376,7 +407,7 @@ class Scheduler:
             reason = f"{DIED} ({claim.id})"
             self.jobs.problems.failed(claim.name, reason, self.database.now(), claim.attempt - 1)
         for claim in verdicts.run:
-            self.jobs.run(claim, self.planned[claim.name])
+            self.jobs.run(claim)
 
     # Stopping.
 
@@ -419,94 +450,6 @@ class Scheduler:
         self.ends.clear()
         self.committed()
         return True
-
-    # Questions.
-
-    def answer(self, request: Any) -> Any:
-        """Answer a call of the functions in ``otpy.cron``, which raise a returned error."""
-        try:
-            match request:
-                case ("entries",):
-                    return {name: one.entry.expression for name, one in self.planned.items()}
-                case ("next", name, count):
-                    check_count("count", count, MAX_SLOTS)
-                    return next_runs(self.known(name), self.database.now(), count)
-                case ("explain", name):
-                    return explained(self.known(name))
-                case ("rows", name, most):
-                    check_count("most", most, MAX_ROWS)
-                    return self.ledger.rows(
-                        None if name is None else self.known(name).entry.name, most
-                    )
-                case ("request", name, slot):
-                    return self.request(name, [Due(name, slot, None)])
-                case ("backfill", name, since, until):
-                    return self.request(name, missed_slots(self.known(name), since, until))
-                case ("pause", name, paused):
-                    return self.change(name, lambda turn: turn.pause(name, paused))
-                case ("reschedule", name, expression, zone):
-                    entry = self.known(name).entry
-                    changed = rescheduled(entry, str(expression), zone)
-                    return self.change(name, lambda turn: turn.reschedule(name, changed.schedule))
-                case _:
-                    return BadArgument(f"cron has no request {shown(request)}")
-        except BadExpression as error:
-            return BadArgument(str(error))
-        except (StoreError, BadArgument) as error:
-            return error
-
-    def request(self, name: Any, slots: list[Due]) -> int:
-        """Ask for slots to be run, in steps; return how many are new."""
-        self.known(name)
-        return sum(
-            self.change(name, partial(Turn.request, due=part)) for part in chunks(slots, MAX_STEP)
-        )
-
-    def change(self, name: Any, change: Callable[[Turn], Any]) -> Any:
-        """Change what the ledger says of an entry, and poll it at once.
-
-        If the answer to the commit is lost, the change is made again, which does no harm.
-        """
-        self.known(name)
-        results: list[Any] = []
-        while True:
-            attempts = len(results)
-            try:
-                self.enter()
-                with self.ledger.turn() as turn:
-                    results.append(change(turn))
-                break
-            except StoreError as error:
-                self.failed(error)
-                self.wake()
-                if len(results) > attempts and len(results) == 1:
-                    continue
-                if results:
-                    error.add_note("The ledger may have stored the request; see cron.runs().")
-                raise
-        self.next_poll = float("-inf")
-        self.wake()
-        return results[0]
-
-    def known(self, name: Any) -> Planned:
-        """Return an entry. Raises ``BadArgument``."""
-        if not isinstance(name, str) or name not in self.planned:
-            names = get_close_matches(str(name), self.planned, 3, 0.3) or list(self.planned)[:3]
-            raise BadArgument(f"no entry {shown(name)}; expected one such as {', '.join(names)}")
-        return self.planned[name]
-
-
-def check_count(what: str, count: object, most: int) -> None:
-    """Raise ``BadArgument`` unless a request asks for a number of things up to ``most``."""
-    if not is_whole(count, 0) or count > most:
-        raise BadArgument(f"{what}={shown(count)}; expected an int from 0 to {most}")
-
-
-def explained(planned: Planned) -> str:
-    """Return in words when an entry runs."""
-    if planned.expression is None:
-        return "once per start of the cluster"
-    return f"{planned.expression.explain()}, {planned.entry.zone}"
 
 
 __all__ = ["Cron", "CronOptions", "Slot", "SlotLost"]

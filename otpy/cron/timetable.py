@@ -76,8 +76,7 @@ class Timetable:
         known = self._found.get(name)
         if known is not None and known[0] is planned and known[1] == slot:
             return known[2]
-        expression = planned.expression
-        following = None if expression is None else expression.next_after(slot, planned.zone)
+        following = planned.next_after(slot)
         self._found[name] = (planned, slot, following)
         return following
 

@@ -165,6 +165,8 @@ class Metrics:
     def _count(self, event: str, data: Data) -> None:
         """Count an event. An error is logged, because one that is raised would detach this."""
         try:
+            if event in ("cron_ran", "cron_skipped"):  # stored entries are too many for labels
+                data = {**data, "entry": data.get("job") or data["entry"]}
             if event in COUNTED:
                 name, keys = COUNTED[event]
                 self._add(name, *(data[key] for key in keys))

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 _lock = threading.RLock()
 _node: Node | None = None
+_borrowed: Node | None = None  # the default node, as long as only ``borrowed_node`` has returned it
 
 
 class _Guard:
@@ -44,12 +45,31 @@ def keep(guard: _Guard | None) -> _Guard | None:
 
 def default_node() -> Node:
     """Return the default node; start it on first use."""
-    global _node
+    global _node, _borrowed
     with _lock:
-        if _node is None or _node.state == "stopped":
+        if (
+            _node is None
+            or _node.state == "stopped"
+            or (_node is _borrowed and _node.is_forked_child)
+        ):
             _node = Node()
             _node.start()
+        _borrowed = None
         return _node
+
+
+def borrowed_node() -> Node:
+    """Return ``surrounding_node()``, for processes of otpy that hold nothing of the user's.
+
+    If the default node is used for nothing else, a forked child starts a new one.
+    """
+    global _borrowed
+    with _lock:
+        before, was_borrowed = _node, _node is _borrowed
+        node = surrounding_node()
+        if node is _node and (was_borrowed or node is not before):
+            _borrowed = node
+        return node
 
 
 def surrounding_node() -> Node:

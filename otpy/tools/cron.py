@@ -1,25 +1,30 @@
-"""The command ``otpy cron``, which lists, explains and runs the entries of a crontab.
+"""The command ``otpy cron``, which shows, runs and pauses the entries of a ledger.
 
-It reads the crontab of ``MODULE:NAME`` as ``otpy run`` does, but starts nothing. What is to run by
-hand it writes to the ledger, where a node that has the crontab finds it.
+It reads the crontab of ``MODULE:NAME`` as ``otpy run`` does, but starts nothing and connects to no
+node. It writes its changes to the ledger, where the nodes find them.
 """
 
 import argparse
 import secrets
 import sys
 import time
-from collections.abc import Iterable, Iterator
-from contextlib import closing
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from otpy import supervisor
 from otpy.application import Application
 from otpy.behaviours.child_spec import ChildSpec, child_spec
-from otpy.cron._machines.expressions import REBOOT, BadExpression, parse
+from otpy.cron._machines.expressions import REBOOT, BadExpression
+from otpy.cron._machines.intervals import Interval, read_times
+from otpy.cron.client import Connection
 from otpy.cron.default_ledger import DefaultDatabase
-from otpy.cron.entry import Planned, doubts_about, read_crontab, read_schedule
-from otpy.cron.ledger import Database, Due, EntryRow, Ledger, SlotRow, slot_id
+from otpy.cron.entry import Planned, doubts_about, read_schedule
+from otpy.cron.ledger import Database, Due, Ledger, SlotRow, slot_id
+from otpy.cron.options import read_entries
+from otpy.cron.overview import UNHEALTHY, EntryInfo, arguments_text, described, seconds_of
+from otpy.cron.requests import Requests
 from otpy.cron.scheduler import Cron, CronOptions
 from otpy.cron.timetable import missed_slots, next_runs
 from otpy.cron.urls import ledger_of
@@ -34,7 +39,16 @@ from otpy.tools.run.target import NoTarget, find
 
 SHOWN_RUNS = 5  # next runs that "explain" lists
 POLL_INTERVAL = 0.1  # seconds between two polls of a slot that runs
-TARGET = "the tree that `otpy run` takes: a list of children, a Supervisor class or a function"
+SHOWN_STORED = 100  # stored entries that "list" shows
+BARS = "▁▂▃▄▅▆▇█"
+TARGET = "the tree that `otpy run` takes, or the URL of a ledger"
+ENTRY_ACTIONS = {
+    "show": "an entry with its last runs, their durations and errors",
+    "run": "run an entry now, on a node that has it",
+    "pause": "plan no further runs of an entry",
+    "resume": "plan the runs of a paused entry again",
+    "remove": "remove a stored entry",
+}
 
 
 def add_command(commands: Any) -> None:
@@ -43,8 +57,9 @@ def add_command(commands: Any) -> None:
         "cron", help="the jobs of a crontab", description="The jobs of a crontab."
     )
     actions = parser.add_subparsers(dest="action", required=True)
-    listing = actions.add_parser("list", help="the entries with their next and last runs")
+    listing = actions.add_parser("list", help="the entries with their health and their runs")
     listing.add_argument("target", metavar="MODULE:NAME", help=TARGET)
+    listing.add_argument("--match", default="", help="only entries with this in their name")
     explain = actions.add_parser("explain", help="when an expression runs")
     explain.add_argument("expression", help='such as "0 9 * * 1-5"')
     explain.add_argument("--zone", default="UTC", help="such as Europe/Berlin (UTC)")
@@ -55,9 +70,11 @@ def add_command(commands: Any) -> None:
         choices=("either", "both"),
         help="whether both day fields must match, as in Oban and Quantum",
     )
-    run = actions.add_parser("run", help="run an entry now, on a node that has it")
-    run.add_argument("target", metavar="MODULE:NAME", help=TARGET)
-    run.add_argument("entry", metavar="ENTRY", help="its name, as `otpy cron list` shows it")
+    for action, text in ENTRY_ACTIONS.items():
+        one = actions.add_parser(action, help=text)
+        one.add_argument("target", metavar="MODULE:NAME", help=TARGET)
+        one.add_argument("entry", metavar="ENTRY", help="its name, as `otpy cron list` shows it")
+    run = actions.choices["run"]
     run.add_argument(
         "--slot", metavar="TIME", help="the planned slot that was left out at this time, in UTC"
     )
@@ -69,8 +86,13 @@ def run_command(options: argparse.Namespace) -> int:
         if options.action == "explain":
             return _explain(options.expression, options.zone, options.days)
         if options.action == "list":
-            return _list(options.target)
-        return _run(options.target, options.entry, options.slot)
+            return _list(options.target, options.match)
+        with _ledger_with(options.target, options.entry) as requests:
+            if options.action == "show":
+                return _show(requests, options.entry)
+            if options.action == "run":
+                return _run(requests, options.target, options.entry, options.slot)
+            return _change(requests, options.target, options.action, options.entry)
     except (NoTarget, BadArgument, BadExpression, StoreError) as error:
         _warn(str(error))
         return MISUSED
@@ -92,6 +114,8 @@ def _warn(text: str) -> None:
 
 def crontabs(target: str) -> list[CronOptions]:
     """Return the options of each ``Cron`` in a tree. Raises ``NoTarget`` if there is none."""
+    if "://" in target:
+        return [{"ledger": target}]
     tree = find(target)
     if not isinstance(tree, (type, list, tuple)):
         tree = tree()
@@ -125,6 +149,43 @@ def _in_child(spec: ChildSpec) -> Iterator[CronOptions]:
         yield from _in_tree(owner, *args[:1])
 
 
+@contextmanager
+def _opened(options: CronOptions) -> Generator[Requests, None, None]:
+    """Yield the requests to the ledger of a ``Cron``, which may not exist yet."""
+    entries = read_entries(options)
+    with closing(ledger_of(options, entries.all)) as database:
+        if database.needs_node:
+            raise NoTarget(
+                f"only the nodes of the cluster can read the ledger {options.get('ledger')!r}; "
+                "use the observer, or call cron.runs() or cron.run_now() on one of them"
+            )
+        crontab = entries.crontab if "crontab" in options or "jobs" in options else None
+        connection = Connection(database)
+        connection.is_open = True  # the command creates no tables
+        requests = Requests(connection, crontab)
+        if crontab and database.exists():
+            with requests.reading() as turn:
+                for name, row in turn.named_entries([*crontab]).items():
+                    crontab[name] = crontab[name].at(row.schedule)
+        yield requests
+
+
+@contextmanager
+def _ledger_with(target: str, name: str) -> Generator[Requests, None, None]:
+    """Yield the requests to the first ledger that has an entry. Raises ``NoTarget``."""
+    for options in crontabs(target):
+        with _opened(options) as requests:
+            if name in (requests.crontab or ()) or (_exists(requests) and requests.get(name)):
+                yield requests
+                return
+    shown = redacted(target)
+    raise NoTarget(f"{shown} has no entry {name!r}; see: otpy cron list {shown}")
+
+
+def _exists(requests: Requests) -> bool:
+    return requests.ledger.database.exists()
+
+
 # The actions.
 
 
@@ -133,8 +194,8 @@ def _explain(expression: str, zone: str, days: Any) -> int:
     if text.strip().lower() == REBOOT:
         _say("once per start of the cluster")
         return 0
-    read, place = parse(text, days), read_zone(named)
-    _say(f"{read.explain()}, {place}")
+    read, place = read_times(text, days), read_zone(named)
+    _say(read.explain() if isinstance(read, Interval) else f"{read.explain()}, {place}")
     for doubt in doubts_about(read, place):
         _warn(doubt)
     at = datetime.now(UTC)
@@ -147,92 +208,135 @@ def _explain(expression: str, zone: str, days: Any) -> int:
     return 0
 
 
-def _list(target: str) -> int:
-    table = [("ENTRY", "SCHEDULE", "NEXT RUN", "LAST RUN")]
+def _list(target: str, match: str) -> int:
+    table = [("ENTRY", "SCHEDULE", "HEALTH", "DURATIONS", "NEXT RUN", "LAST RUN")]
+    remarks: list[str] = []
     for options in crontabs(target):
-        planned = read_crontab(options["crontab"])
-        with closing(_database(options, planned)) as database:
+        with _opened(options) as requests:
+            database, crontab = requests.ledger.database, requests.crontab or {}
             now = database.now()
-            exists = database.exists()
-            rows, last = _stored(database) if exists else ({}, {})
-        if not exists:
-            _warn(f"no node has run this crontab{_where(database)}")
-        for name, entry in planned.items():
-            row = rows.get(name)
-            one = entry if row is None else entry.at(row.schedule)
-            coming = "paused" if row is not None and row.paused else _next(one, now)
-            table.append((name, _schedule(one), coming, _last(one, last)))
-            for doubt in doubts_about(one.expression, one.zone):
-                _warn(f"{name}: {doubt}")
-    cleaned = [[clean(cell) for cell in row] for row in table]
-    widths = [max(columns(row[column]) for row in cleaned) for column in range(3)]
-    for line in cleaned:
-        cells = [pad(cell, width) for cell, width in zip(line, [*widths, 0], strict=True)]
-        _say("  ".join(cells).rstrip())
+            if _exists(requests):
+                infos, total = requests.overview(match, SHOWN_STORED, len(crontab) or sys.maxsize)
+            else:
+                infos = [described(one, None, [], now) for one in crontab.values()]
+                infos, total = [one for one in infos if match in one.name], len(crontab)
+                remarks.append(f"no node has run this crontab{_where(database)}")
+        if total > len(infos) and not match:
+            remarks.append(
+                f"{len(infos):,} of {total:,} entries are shown; --match finds the others"
+            )
+        for one in infos:
+            chart, last = _chart(one.runs, now), _last(one)
+            table.append((one.name, _schedule(one), one.health, chart, _next(one), last))
+        for name, entry in crontab.items():
+            remarks += [f"{name}: {one}" for one in doubts_about(entry.expression, entry.zone)]
+    _say_table(table)
+    for remark in remarks:
+        _warn(remark)
     return 0
 
 
-def _stored(database: Database) -> tuple[dict[str, EntryRow], dict[str, SlotRow]]:
-    """Return the rows of the entries, and their last slots, by the entries' names."""
-    with Ledger(database).turn() as turn:
-        rows = {row.name: row for row in turn.entries()}
-        return rows, {row.name: row for row in turn.last_slots()}
+def _show(requests: Requests, name: str) -> int:
+    """Print an entry and its last runs. The exit code is 1 if it is not healthy."""
+    info = requests.get(name) if _exists(requests) else None
+    now = requests.ledger.database.now()
+    if info is None:
+        info = described(requests.known(name), None, [], now)
+    facts = [("entry", name), ("schedule", _schedule(info)), ("health", info.health)]
+    if info.job is not None:
+        facts.append(("job", f"{info.job}({arguments_text(info)})"))
+    _say_table([*facts, ("next run", _next(info)), ("durations", _chart(info.runs, now) or "none")])
+    table = [("BEGAN", "STATE", "ATTEMPT", "TOOK", "NODE", "REASON")]
+    for run in info.runs:
+        seconds = seconds_of(run, now)
+        took = "" if seconds is None else f"{seconds:,.{3 if seconds < 10 else 0}f} s"
+        node = (run.holder or "").partition("/")[0] if run.attempt else ""
+        table.append((_began(run, info), run.state, str(run.attempt), took, node, _reason(run)))
+    if info.runs:
+        _say("")
+        _say_table(table)
+    return int(info.health in UNHEALTHY)
 
 
-def _database(options: CronOptions, crontab: dict[str, Planned]) -> Database:
-    database = ledger_of(options, crontab)
-    if database.needs_node:
-        raise NoTarget(
-            f"only the nodes of the cluster can read the ledger {options.get('ledger')!r}; call "
-            "cron.runs() or cron.run_now() on one of them"
-        )
-    return database
+def _say_table(table: Sequence[Sequence[str]]) -> None:
+    cleaned = [[clean(cell) for cell in row] for row in table]
+    widths = [max(map(columns, column)) for column in zip(*cleaned, strict=True)]
+    for line in cleaned:
+        cells = [pad(cell, width) for cell, width in zip(line, [*widths[:-1], 0], strict=True)]
+        _say("  ".join(cells).rstrip())
 
 
-def _schedule(planned: Planned) -> str:
-    entry = planned.entry
-    text = " ".join(entry.expression.split())
-    return text if entry.zone == "UTC" else f"{text} {entry.zone}"
+def _chart(runs: Sequence[SlotRow], now: datetime) -> str:
+    """Return a bar for each run that has ended, the latest last; "x" stands for a failure."""
+    ended = [(run, seconds_of(run, now)) for run in reversed(runs) if run.finished is not None]
+    longest = max((seconds or 0.0 for run, seconds in ended if run.state == "done"), default=0.0)
+    bars = BARS if (sys.stdout.encoding or "").lower().startswith("utf") else "_-=#"
+    marks = {"skipped": ".", "failed": "x", "interrupted": "x"}
+    return "".join(
+        marks.get(run.state) or bars[round((seconds or 0.0) / (longest or 1.0) * (len(bars) - 1))]
+        for run, seconds in ended
+    )
 
 
-def _next(planned: Planned, now: datetime) -> str:
-    if planned.expression is None:
+def _schedule(info: EntryInfo) -> str:
+    text = " ".join(info.expression.split())
+    return text if info.zone == "UTC" else f"{text} {info.zone}"
+
+
+def _next(info: EntryInfo) -> str:
+    if info.paused:
+        return "paused"
+    if info.expression.strip().lower() == REBOOT:
         return "at the next start"
-    return "".join(map(_time, next_runs(planned, now, 1))) or "never"
+    return "never" if info.next_run is None else _time(info.next_run)
 
 
-def _last(planned: Planned, last: dict[str, SlotRow]) -> str:
-    row = last.get(planned.entry.name)
-    if row is None:
+def _last(info: EntryInfo) -> str:
+    if not info.runs:
         return "never"
-    at = row.started or row.at or row.finished
-    shown = "" if at is None else _time(at.astimezone(planned.zone))
-    reason = redacted(row.reason or "").partition("\n")[0]
-    return f"{shown} {row.state}" + (f": {reason}" if reason else "")
+    run = info.runs[0]
+    return f"{_began(run, info)} {run.state}" + (f": {_reason(run)}" if run.reason else "")
+
+
+def _began(run: SlotRow, info: EntryInfo) -> str:
+    at = run.started or run.at or run.finished
+    return "" if at is None else _time(at.astimezone(read_zone(info.zone)))
+
+
+def _reason(run: SlotRow) -> str:
+    return redacted(run.reason or "").partition("\n")[0]
 
 
 def _time(at: datetime) -> str:
     return at.strftime("%a %Y-%m-%d %H:%M:%S%z")
 
 
-def _run(target: str, name: str, slot: str | None) -> int:
-    found = [options for options in crontabs(target) if name in read_crontab(options["crontab"])]
-    if not found:
-        raise NoTarget(f"{target} has no entry {name!r}; see: otpy cron list {target}")
-    crontab = read_crontab(found[0]["crontab"])
-    planned = crontab[name]
+def _change(requests: Requests, target: str, action: str, name: str) -> int:
+    """Pause, resume or remove an entry."""
+    if not _exists(requests):
+        raise NoTarget(f"no node has run this crontab{_where(requests.ledger.database)}")
+    if action == "remove":
+        requests.remove(name)
+    else:
+        requests.pause(name, action == "pause")
+        info = requests.get(name)
+        if action == "pause" and not (info and info.paused):
+            raise NoTarget(f"no node has run {name!r} yet; start one: otpy run {redacted(target)}")
+    _say(f"{name} is {action}d")
+    return 0
+
+
+def _run(requests: Requests, target: str, name: str, slot: str | None) -> int:
+    planned, ledger = requests.known(name), requests.ledger
     due = Due(name, secrets.token_hex(8), None) if slot is None else _slot(planned, slot)
-    with closing(_database(found[0], crontab)) as database:
-        nodes: list[str] = []
-        if database.exists():
-            with Ledger(database).turn() as turn:
-                nodes = turn.nodes()
-                if nodes and not turn.request([due]):
-                    raise BadArgument(f"{name} has run at {due.slot}, or runs now")
-        if not nodes:
-            where = _where(database)
-            raise NoTarget(f"no node runs this crontab now{where}; start one: otpy run {target}")
-        return _await(Ledger(database), due)
+    if not (_exists(requests) and _nodes(ledger)):
+        start = "" if "://" in target else f": otpy run {target}"
+        raise NoTarget(f"no node runs this crontab now{_where(ledger.database)}; start one{start}")
+    if planned.arguments is not None and (job := requests.missing_job(name)) is not None:
+        raise NoTarget(job)
+    if not requests.change(lambda turn: turn.request([due])):
+        raise BadArgument(f"{name} has run at {due.slot}, or runs now")
+    return _await(ledger, due)
 
 
 def _where(database: Database) -> str:

@@ -71,7 +71,16 @@ def otpy(capsys):
 def test_list_shows_each_entry_before_the_ledger_exists(otpy, shop, tmp_path, target):
     code, (head, good, report, remark) = otpy("list", f"cron_shop:{target}")
     assert (code, remark) == (0, "otpy cron: no node has run this crontab")
-    assert head.split() == ["ENTRY", "SCHEDULE", "NEXT", "RUN", "LAST", "RUN"]
+    assert head.split() == [
+        "ENTRY",
+        "SCHEDULE",
+        "HEALTH",
+        "DURATIONS",
+        "NEXT",
+        "RUN",
+        "LAST",
+        "RUN",
+    ]
     assert good.startswith("cron_shop:good  0 0 29 2 *")
     assert "Tue 2028-02-29 00:00:00+0000  never" in good
     assert "0 9 * * 1-5 Europe/Berlin" in report

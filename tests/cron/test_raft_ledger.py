@@ -28,6 +28,14 @@ from tests.cron.test_cron import (  # noqa: F401 - fixtures, and tests of every 
     test_cron_29_pause_resume_and_backfill,
     test_cron_31_a_node_that_stops_writes_down_how_its_jobs_ended,
 )
+from tests.cron.test_stored_ledger import (  # noqa: F401 - tests of every ledger
+    test_a_program_without_cron_adds_entries_and_reads_their_runs,
+    test_a_stored_entry_is_paused_replaced_and_removed,
+    test_a_stored_entry_outlives_a_restart,
+    test_an_entry_whose_job_no_node_has_is_reported_and_waits,
+    test_entries_that_are_over_are_deleted_with_their_runs,
+    test_stored_entries_are_found_by_name,
+)
 
 
 @pytest.fixture

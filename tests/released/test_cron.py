@@ -5,6 +5,7 @@ import subprocess
 import sys
 from collections import Counter
 from contextlib import contextmanager
+from datetime import UTC, datetime
 
 import pytest
 
@@ -82,3 +83,34 @@ def test_a_canary_doubles_no_slot_and_leaves_no_schedule_behind(
         eventually(lambda: expression() == RARELY)
     assert set(slots().values()) == {1}
     assert [slot for slot in slots() if slot.startswith("boot")] == ["boot!start 1"]
+
+
+@pytest.mark.usefixtures("node")
+def test_stored_entries_run_beside_a_release_and_outlast_a_roll_back(
+    ledger,  # noqa: F811
+    tmp_path,
+    tmp_path_factory,
+    start_supervised,
+    stop_supervised,
+):
+    effects, runs = tmp_path / "effects", []
+    effects.touch()
+    options = {"jobs": {"note": lambda text: runs.append(text)}, "ledger": ledger, "poll": 0.1}
+
+    def ticks():
+        return effects.read_text().count("tick@")
+
+    cron.add("before", "note", at=datetime.now(UTC), args=["before"], ledger=ledger)
+    with released_node(home_of(LATEST, tmp_path_factory), ledger, effects) as expression:
+        assert expression() == RARELY
+        start_supervised((Cron, options), id="canary")
+        eventually(lambda: runs == ["before"])
+        stop_supervised("canary")
+        cron.add("meanwhile", "note", at=datetime.now(UTC), args=["meanwhile"], ledger=ledger)
+        cron.run_now("before", ledger=ledger)
+        seen = ticks()
+        eventually(lambda: ticks() >= seen + 2)
+        assert cron.get("meanwhile", ledger=ledger).health == "no job"
+        start_supervised((Cron, options), id="again")
+        eventually(lambda: sorted(runs) == ["before", "before", "meanwhile"])
+        assert expression() == RARELY

@@ -40,7 +40,8 @@ class Backlog:
 
     def remove(self, name: str) -> None:
         """Take an entry out of its line."""
-        self._lines.get(self.terms[name].queue, {}).pop(name, None)
+        for line in self._lines.values():
+            line.pop(name, None)
         self._delayed.pop(name, None)
 
     def next_ready(self, now: int) -> int | None:

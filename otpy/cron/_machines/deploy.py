@@ -24,10 +24,13 @@ class Crontab:
     schedules: Mapping[str, str]
     arrived: int
     seen: int
+    jobs: frozenset[str] = frozenset()  # that it declares for stored entries
 
     def is_related(self, other: "Crontab") -> bool:
-        """Return whether two crontabs have an entry in common."""
-        return not self.schedules.keys().isdisjoint(other.schedules)
+        """Return whether two crontabs have an entry or a declared job in common."""
+        return not (
+            self.schedules.keys().isdisjoint(other.schedules) and self.jobs.isdisjoint(other.jobs)
+        )
 
 
 def in_force(own: Crontab, running: Iterable[Crontab]) -> dict[str, str]:
@@ -49,7 +52,7 @@ def removed(old: Crontab, others: Collection[Crontab]) -> list[str]:
     if not any(
         one.arrived > max(old.arrived, old.seen - MEMORY)
         and one.seen > old.seen + MEMORY // 2
-        and (one.is_related(old) or not one.schedules)
+        and (one.is_related(old) or not (one.schedules or one.jobs))
         for one in others
     ):
         return []

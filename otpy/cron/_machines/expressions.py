@@ -367,11 +367,6 @@ def _parts(text: str) -> list[str]:
         raise BadExpression(f"{text[:30]!r}... is longer than {LONGEST_EXPRESSION} characters")
     if text.lstrip().startswith("@"):
         name = text.strip().lower()
-        if name.startswith("@every"):
-            raise BadExpression(
-                f"{text!r}: an expression has no intervals; expected five fields, such as "
-                "'*/5 * * * *'"
-            )
         if name not in NICKNAMES:
             raise BadExpression(
                 f"{text!r}: expected {_nearest(name, [*NICKNAMES, REBOOT])}, or five fields"

@@ -37,7 +37,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta, tzinfo
 from typing import Literal
 
-from otpy.cron._machines.expressions import Expression
+from otpy.cron._machines.intervals import Times
 
 CatchUp = Literal["skip", "once", "all"]
 Overlap = Literal["skip", "queue", "allow", "replace"]
@@ -46,6 +46,8 @@ MAX_ROWS = 100  # slots that are left out with a row of their own, after one out
 FIRST_WINDOW = timedelta(seconds=60)  # the first window in which the latest slots are looked for
 MAX_NODE_DEATHS = 20  # nodes that may die while they run one slot, before it is given up
 DIED = "its node died"  # the reason of a slot whose claim has lapsed
+REMOVED_REASON = "its entry was removed"
+STILL_RUNNING = "was still running"  # after the slot that has kept another one out
 YEAR = 365 * 86_400.0  # seconds
 
 
@@ -71,9 +73,7 @@ class Plan:
     more: bool = False
 
 
-def plan(
-    expression: Expression, zone: tzinfo, last: datetime, now: datetime, policy: Policy
-) -> Plan:
+def plan(expression: Times, zone: tzinfo, last: datetime, now: datetime, policy: Policy) -> Plan:
     """Return what to do with the slots after ``last`` and not after ``now``."""
     late = max(last, now - timedelta(seconds=policy.grace))
     recent, _ = latest(expression, zone, late, now, int(policy.grace) + 1)
@@ -98,7 +98,7 @@ def plan_of(due: Sequence[datetime], now: datetime, policy: Policy, more: bool =
 
 
 def latest(
-    expression: Expression, zone: tzinfo, since: datetime, until: datetime, most: int
+    expression: Times, zone: tzinfo, since: datetime, until: datetime, most: int
 ) -> tuple[list[datetime], bool]:
     """Return the latest slots after ``since`` until ``until``, and whether there are earlier ones.
 
@@ -121,7 +121,7 @@ def latest(
 
 
 def _last_of(
-    expression: Expression, zone: tzinfo, since: datetime, until: datetime, most: int
+    expression: Times, zone: tzinfo, since: datetime, until: datetime, most: int
 ) -> list[datetime]:
     """Return the last ``most`` slots of a time that has more."""
     found: list[datetime] = []
@@ -177,6 +177,7 @@ class Terms:
     max_attempts: int = 1
     max_lateness: float | None = None  # seconds from the planned time to the latest start
     grace: float | None = None  # None if late slots must all run
+    is_removed: bool = False  # then no further attempt begins
 
     @property
     def skips_overdue(self) -> bool:
@@ -237,7 +238,7 @@ class _Decisions:
             if len(fresh) > 1 and (one.is_overdue or not one.kept) and one is not fresh[-1]:
                 self.add(one, "skip", f"it was still waiting when {fresh[-1].slot} was due")
             elif one.is_overdue and punctual:
-                self.add(one, "skip", f"{punctual[0].slot} was still running")
+                self.add(one, "skip", f"{punctual[0].slot} {STILL_RUNNING}")
             elif one.is_overdue and one.is_missed:
                 self.add(one, "skip", "missed")
             elif one.is_overdue:
@@ -247,8 +248,11 @@ class _Decisions:
         self.made.append(Decision(slot, verdict, reason))
 
     def decide(self, one: OpenSlot, terms: Terms) -> None:
-        if one.status == "lapsed" and terms.promise == "at_most_once":
+        if one.status == "lapsed" and (terms.promise == "at_most_once" or terms.is_removed):
             self.add(one, "interrupt", DIED)
+            return
+        if terms.is_removed:
+            self.add(one, "skip", REMOVED_REASON)
             return
         if one.status == "lapsed" and one.attempt >= terms.max_attempts + MAX_NODE_DEATHS:
             self.add(one, "fail", f"its node died in each of {one.attempt} attempts")
@@ -289,6 +293,6 @@ class _Decisions:
         is_behind = one.name in self.behind
         unkept = [it for it in running if not it.kept or (it.is_overdue and not is_behind)]
         if terms.overlap == "skip" and unkept:
-            self.add(one, "skip", f"{unkept[0].slot} was still running")
+            self.add(one, "skip", f"{unkept[0].slot} {STILL_RUNNING}")
             return True
         return False

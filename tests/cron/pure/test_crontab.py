@@ -98,7 +98,6 @@ REFUSED = [
     ("0 22-2 * * *", "runs backwards; write 22-23,0-2"),
     ("* * * FOO *", "month 'FOO': 'FOO' is not the name of a month; expected"),
     ("0 0 * * SUNDAY", "expected SUN"),
-    ("@every 5m", "has no intervals"),
     ("@dayly", "expected @daily"),
 ]
 

@@ -1,0 +1,232 @@
+"""The stored entries as one ``Cron`` sees them.
+
+A node keeps in memory only when the first entry of each job is due, and the entries that have open
+slots. It reads an entry again in each transaction that may start one of its slots, so a job gets
+the arguments that the ledger has then. Entries that are not due cost it nothing.
+"""
+
+from collections.abc import Collection, Container, Iterable, Mapping
+from dataclasses import replace
+from datetime import datetime, timedelta
+from difflib import get_close_matches
+from logging import ERROR
+
+from otpy.cron._machines.slots import Terms
+from otpy.cron.claims import Due
+from otpy.cron.database import chunks
+from otpy.cron.definition import Definition
+from otpy.cron.entry import Entry, Planned
+from otpy.cron.ledger import MAX_STEP, Ledger, Turn
+from otpy.cron.roster import Roster
+from otpy.cron.stored import COUNTER, StoredRow, StoredTable
+from otpy.cron.timetable import due_slots, time_of
+from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
+from otpy.runtime.problems import Problem
+from otpy.terms.errors import BadArgument
+
+LOG = logger("otpy.cron")
+NO_JOB, UNREADABLE = "cron_job_missing", "cron_entry_unreadable"
+RETRY_TIME = timedelta(seconds=60)  # after which an entry that cannot be read is tried again
+MAX_UNREADABLE = 20  # entries that a node reports
+
+
+class StoredEntries:
+    """``jobs`` are the declared jobs. ``terms`` is the crontab's, and is changed in place."""
+
+    def __init__(
+        self,
+        node: Node,
+        ledger: Ledger,
+        jobs: Mapping[str, Entry],
+        crontab: Container[str],
+        terms: dict[str, Terms],
+    ) -> None:
+        self.node = node
+        self.ledger = ledger
+        self.jobs = jobs
+        self.crontab = crontab
+        self.terms = terms
+        self.open: dict[str, Planned] = {}  # the entries that have open slots, or just had
+        self.job_of: dict[str, str] = {}  # for each of those
+        self.first_due: dict[str, datetime] = {}  # by job
+        self.version = 0  # of the counter, when ``first_due`` was read
+        self.was_set_back = False
+        self._read_in: tuple[Turn | None, set[str]] = (None, set())
+        self._reviewed: object = None  # the state of the ledger when the problems were updated
+        self._missing_jobs: set[str] = set()
+        self._unreadable: set[str] = set()
+
+    def forget(self) -> None:
+        """Drop the conclusions of a transaction that has failed."""
+        self.version, self._reviewed = -1, None
+
+    # Slots that become due.
+
+    def next_due(self) -> datetime | None:
+        """Return when the next entry is due, or one was."""
+        return min((at for job, at in self.first_due.items() if self._has_room(job)), default=None)
+
+    def _has_room(self, job: str) -> bool:
+        """Return False while so many slots wait for a job's queue that more would slow a turn."""
+        backlog = self.ledger.backlog
+        return backlog is None or backlog.length(self.jobs[job].queue) < MAX_STEP
+
+    def add_due(self, turn: Turn, most: int) -> bool:
+        """Record about ``most`` slots that are due; return whether there were any."""
+        if not self.jobs:
+            return False
+        table = StoredTable(turn)
+        if self.was_set_back:
+            table.set_back(self.jobs)
+            self.was_set_back, self.version = False, -1
+        if self.version != turn.number(COUNTER):
+            self.first_due, self.version = table.first_due(self.jobs), turn.number(COUNTER)
+        jobs = [
+            job for job, at in self.first_due.items() if at <= table.now and self._has_room(job)
+        ]
+        if not jobs:
+            return False
+        due: list[Due] = []
+        moved: list[StoredRow] = []
+        for row in sorted(table.due(jobs, max(1, most // len(jobs))), key=_latest_first):
+            slots, row = self._advance(turn, row, table.now)
+            due += slots
+            moved.append(row)
+            if len(due) >= most:
+                break
+        turn.add_slots(due)
+        table.move(moved)
+        self.first_due = table.first_due(self.jobs)
+        return bool(due)
+
+    def _advance(self, turn: Turn, row: StoredRow, now: datetime) -> tuple[list[Due], StoredRow]:
+        """Return the due slots of an entry, and its row after them."""
+        planned = self._take(turn, row)
+        if planned is None:
+            return [], row.due_at(now + RETRY_TIME, now)
+        due: list[Due] = []
+        following = planned.next_after(row.last)
+        if following is not None and time_of(planned, following) <= now:
+            due = due_slots(planned, row.last, (following, planned.next_after(following)), now)
+            row = replace(row, last=due[-1].at or following)
+            following = planned.next_after(row.last)
+        return due, row.due_at(following and time_of(planned, following), now)
+
+    # Entries with open slots.
+
+    def load(self, turn: Turn, names: Iterable[str], again: bool = False) -> None:
+        """Add the ``terms`` of about ``MAX_STEP`` entries, or with ``again`` read all anew."""
+        if not self.jobs:
+            return
+        have = self._fresh(turn) if again else self.terms
+        wanted = [name for name in names if name not in have and name not in self.crontab]
+        count = 0
+        for part in chunks([*dict.fromkeys(wanted)]):
+            rows = StoredTable(turn).get(part)
+            for name in part:
+                if name in rows and self._take(turn, rows[name]) is not None:
+                    count += 1
+                else:
+                    self._drop(name)
+            if count >= MAX_STEP and not again:
+                break
+
+    def _fresh(self, turn: Turn) -> set[str]:
+        """Return the entries that a transaction has read."""
+        if self._read_in[0] is not turn:
+            self._read_in = turn, set()
+        return self._read_in[1]
+
+    def _take(self, turn: Turn, row: StoredRow) -> Planned | None:
+        """Take up an entry; return None if this node cannot run it."""
+        name = row.name
+        if row.job not in self.jobs or (planned := self._read(row)) is None:
+            return None
+        if self.job_of.get(name, row.job) != row.job:  # its queue may be another one
+            self._drop(name)
+        self.open[name], self.job_of[name] = planned, row.job
+        terms = planned.entry.terms
+        self.terms[name] = replace(terms, is_removed=True) if row.is_removed else terms
+        self._fresh(turn).add(name)
+        return planned
+
+    def _read(self, row: StoredRow) -> Planned | None:
+        try:
+            if row.name in self.crontab:
+                raise BadArgument("the crontab has an entry of the same name")
+            return Definition.read(row.text).planned(row.name, self.jobs[row.job])
+        except ValueError as error:
+            if row.name in self._unreadable or len(self._unreadable) < MAX_UNREADABLE:
+                self._unreadable.add(row.name)
+                Problem(self.node, LOG, UNREADABLE, row.name).report(
+                    f"{self.node.name}: the stored entry {row.name!r} does not run, because "
+                    f"{error}. Replace it with cron.add, or call cron.remove({row.name!r})",
+                    ERROR,
+                )
+            return None
+
+    def _drop(self, name: str) -> None:
+        if name in self.open:
+            if self.ledger.backlog is not None:
+                self.ledger.backlog.remove(name)
+            del self.open[name], self.job_of[name], self.terms[name]
+
+    def drop_idle(self, running: Iterable[str]) -> None:
+        """Forget the entries that have no slot which waits or runs here."""
+        if self.open and self.ledger.backlog is not None:
+            for name in self.open.keys() - {*running, *self.ledger.backlog.names()}:
+                self._drop(name)
+
+    # Problems.
+
+    def without_further_runs(self, turn: Turn, names: Iterable[str]) -> set[str]:
+        """Return those of the stored entries among ``names`` that are paused, over or gone."""
+        stored = [name for name in names if name not in self.crontab and name not in self.open]
+        rows = StoredTable(turn).get(stored[-MAX_STEP:])
+        return {one for one in stored[-MAX_STEP:] if one not in rows or not rows[one].is_active}
+
+    def failed_lately(self, turn: Turn) -> list[str]:
+        """Return active entries of this node's jobs that have failed lately."""
+        if not (self.jobs and turn.number(COUNTER)):
+            return []
+        rows = StoredTable(turn).get(turn.failed_lately()).values()
+        return [row.name for row in rows if row.is_active and row.job in self.jobs]
+
+    def review(self, turn: Turn, roster: Roster) -> None:
+        """Update the problems, if entries or nodes have changed."""
+        state = turn.number(COUNTER), turn.number("nodes")
+        if state == self._reviewed or not (state[0] or self._missing_jobs or self._unreadable):
+            return
+        self._reviewed = state
+        table, declared = StoredTable(turn), roster.known_jobs()
+        rows = table.get(self._unreadable)
+        for name in list(self._unreadable):
+            row = rows.get(name)
+            if row is None or not row.is_active or row.job not in self.jobs or self._read(row):
+                self._unreadable.remove(name)
+                Problem(self.node, LOG, UNREADABLE, name).clear()
+        waiting = [name for name in turn.names_in("waiting", MAX_STEP) if name not in self.terms]
+        orphans = [*table.get(waiting).values(), *table.of_other_jobs(declared)]
+        missing = {row.job: row.name for row in orphans if row.job not in declared}
+        for job, name in missing.items():
+            text = f"{self.node.name}: {no_such_job(name, job, declared)}"
+            Problem(self.node, LOG, NO_JOB, job).report(text, after=self.ledger.claim_time)
+        for job in self._missing_jobs - missing.keys():
+            Problem(self.node, LOG, NO_JOB, job).clear()
+        self._missing_jobs = {*missing}
+
+
+def _latest_first(row: StoredRow) -> float:
+    """Rank the entries that have missed nothing first, because the others have many slots."""
+    return -row.last.timestamp()
+
+
+def no_such_job(name: str, job: str, declared: Collection[str]) -> str:
+    """Return the text about an entry whose job no running node has."""
+    near = get_close_matches(job, declared, 1)
+    return (
+        f"the stored entry {name!r} waits, because no running node has its job {job!r}"
+        + (f" (one has {near[0]!r})" if near else "")
+        + f'. Declare the job in the option "jobs" of Cron, or call cron.remove({name!r})'
+    )

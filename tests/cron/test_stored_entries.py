@@ -1,0 +1,356 @@
+"""Intervals, single runs and stored entries, in virtual time."""
+
+import sys
+from collections import Counter
+from datetime import timedelta
+
+import pytest
+
+from otpy import cron, process
+from otpy.cron import Entry, MemoryLedger
+from otpy.cron.client import IDLE_TIME, Clients
+from otpy.cron.ledger import MAX_STEP, STORED
+from otpy.cron.scheduler import Scheduler
+from otpy.sys import get_state
+from otpy.terms.errors import BadArgument, StoreError
+from tests.cron.test_large_work import distance, longest_pause  # noqa: F401 - a fixture
+from tests.cron.virtual import HOUR, MINUTE, Ran, World, at
+from tests.work import counted
+
+pytestmark = pytest.mark.usefixtures("quiet_log")
+NODES = ("a@sim", "b@sim")
+SLOW = {"poll": 10 * MINUTE, "claim_time": HOUR}  # less to simulate
+
+
+def world_with(job, nodes=NODES[:1], declared=None, **options):
+    world = World()
+    for node in nodes:
+        world.start([], node, jobs={"job": (job, declared or {})}, **options)
+    return world
+
+
+def states(world, name):
+    return [(row.state, row.reason) for row in reversed(world.ask("runs", name))]
+
+
+@pytest.mark.parametrize("form", ["tuple", "every", "text"])
+def test_an_interval_of_a_crontab_runs_once_in_the_cluster(form):
+    job, world, every = Ran(), World(), timedelta(minutes=90)
+    entry = {
+        "tuple": (every, job),
+        "every": Entry(job=job, every=every),
+        "text": ("@every 90m", job),
+    }
+    for node in NODES:
+        world.start([entry[form]], node, **SLOW)
+        world.let_pass(HOUR)
+    world.let_pass(3 * HOUR)
+    assert job.slots == ["01-01T01:30:00Z", "01-01T03:00:00Z", "01-01T04:30:00Z"]
+
+
+def test_a_stored_interval_counts_from_its_addition_even_if_that_is_repeated():
+    job = Ran()
+    world = world_with(job, NODES, **SLOW)
+    for _ in range(4):
+        world.ask("add", "report", "job", every=timedelta(minutes=90))
+        world.let_pass(HOUR)
+    assert job.slots == ["01-01T01:30:30Z", "01-01T03:00:30Z"]
+    assert world.ask("explain", "report") == "every 1 hour 30 minutes from 2026-01-01T00:00:30Z"
+    world.ask("reschedule", "report", timedelta(minutes=10))
+    world.let_pass(15 * MINUTE)
+    assert job.slots[2:] == ["01-01T04:10:30Z"]
+
+
+def test_a_single_run_is_on_time_and_not_repeated():
+    job, when = Ran(), at("2026-01-01T09:00:00")
+    world = world_with(job, NODES, **SLOW)
+    for _ in range(2):
+        world.ask("add", "once", "job", at=when - timedelta(seconds=0.5))
+        world.let_pass(12 * HOUR)
+    assert [(slot, time) for _, slot, _, time in job.runs] == [
+        ("once@2026-01-01T09:00:00Z", pytest.approx(when.timestamp(), abs=0.01))
+    ]
+
+
+@pytest.mark.parametrize(("catch_up", "count"), [("skip", 0), ("once", 1), ("all", 5)])
+def test_missed_slots_are_caught_up(catch_up, count):
+    job, world = Ran(), World()
+    world.ask("add", "hourly", "job", "@hourly", catch_up=catch_up, ledger=world.ledger)
+    world.until("2026-01-01T05:30:00")
+    world.start([], jobs={"job": job})
+    world.let_pass(5.0)
+    assert len(job.runs) == count
+    assert len(world.noted("skipped")) == 5 - count
+
+
+@pytest.mark.parametrize(
+    ("promise", "attempts", "state"),
+    [("at_most_once", [1], "interrupted"), ("at_least_once", [1, 2], "done")],
+)
+def test_the_promise_holds_when_the_node_dies(promise, attempts, state):
+    job = Ran(5.0)
+    world = world_with(job, declared={"promise": promise})
+    world.ask("add", "once", "job", at=world.now)
+    world.let_pass(2.0)
+    world.start([], "b@sim", jobs={"job": (job, {"promise": promise})})
+    world.kill("a@sim")
+    world.let_pass(MINUTE)
+    assert [attempt for _, _, attempt, _ in job.runs] == attempts
+    assert world.ask("last_run", "once", node="b@sim").state == state
+
+
+def test_the_options_of_an_entry_replace_those_of_its_job():
+    def job():
+        raise ValueError
+
+    world = world_with(job, declared={"max_attempts": 2, "backoff": lambda attempt: 1.0})
+    world.ask("add", "declared", "job", at=world.now)
+    world.ask("add", "own", "job", at=world.now, max_attempts=4, backoff=timedelta(seconds=2))
+    world.let_pass(MINUTE)
+    assert [world.ask("last_run", name).attempt for name in ("declared", "own")] == [2, 4]
+    assert world.ask("get", "own").health == "failing"
+    assert world.problems() == {}  # they have no further runs
+
+
+def test_a_failing_entry_is_a_problem_after_a_restart_and_until_it_is_removed():
+    def job():
+        raise ValueError
+
+    world = world_with(job)
+    world.ask("add", "bad", "job", "* * * * *")
+    world.until("2026-01-01T00:02:10")
+    world.stop()
+    world.start([], jobs={"job": job})
+    world.let_pass(10.0)
+    assert "the job bad has failed" in world.problems()["cron_job_failing"]
+    world.ask("remove", "bad")
+    world.let_pass(10.0)
+    assert world.problems() == {}
+
+
+def test_jitter_and_overlap_apply():
+    job = Ran(150.0)
+    world = world_with(job, declared={"jitter": 20.0})
+    world.ask("add", "slow", "job", "* * * * *")
+    world.until("2026-01-01T00:03:25")
+    ((_, _, _, began),) = job.runs
+    assert 0.0 < began - at("2026-01-01T00:01:00").timestamp() <= 21.0
+    assert world.ask("get", "slow").health == "hanging"
+
+
+def test_a_waiting_slot_gets_the_latest_arguments_or_is_removed():
+    got = []
+
+    def job(text):
+        got.append(text)
+        process.sleep(10.0)
+
+    world = world_with(job, queues={"default": 1})
+    when = world.now - timedelta(seconds=1)
+    for name in ("first", "changed", "removed", "moved", "back"):
+        world.ask("add", name, "job", at=when, args=[name])
+        world.let_pass(0.1)
+    other = {"node": "b@sim", "ledger": world.ledger}
+    world.ask("add", "changed", "job", at=when, args=["anew"], **other)
+    world.ask("add", "moved", "job", at=when + timedelta(seconds=40), args=["later"], **other)
+    world.ask("remove", "removed", **other)
+    world.ask("remove", "back", **other)
+    world.ask("add", "back", "job", at=when, args=["again"], **other)
+    world.let_pass(MINUTE)
+    assert got == ["first", "anew", "again", "later"]
+    assert states(world, "removed") == [("skipped", "its entry was removed")]
+    assert states(world, "moved") == [("skipped", "its entry got another schedule"), ("done", None)]
+
+
+def test_an_entry_that_is_removed_while_it_runs_gets_no_further_attempt():
+    def job():
+        process.sleep(5.0)
+        raise ValueError
+
+    world = world_with(job, declared={"max_attempts": 5})
+    world.ask("add", "once", "job", at=world.now)
+    world.let_pass(2.0)
+    world.ask("remove", "once")
+    world.let_pass(MINUTE)
+    row = world.ask("last_run", "once")
+    assert (row.attempt, row.state, row.reason) == (1, "skipped", "its entry was removed")
+
+
+def test_each_node_runs_only_the_jobs_that_it_has():
+    one, two, world = Ran(), Ran(), World()
+    world.start([], "a@sim", jobs={"one": one})
+    world.start([], "b@sim", jobs={"two": two})
+    for name in ("one", "two"):
+        world.ask("add", name, name, every=10)
+    world.let_pass(35.0)
+    assert [[run[0] for run in job.runs] for job in (one, two)] == [["a@sim"] * 3, ["b@sim"] * 3]
+    assert world.problems() == {}
+    world.stop("b@sim")
+    world.let_pass(30.0)
+    assert "its job 'two'" in world.problems()["cron_job_missing"]
+    world.ask("pause", "two")
+    world.let_pass(10.0)
+    assert world.problems() == {}
+
+
+def test_a_waiting_slot_whose_job_has_gone_is_reported():
+    world = world_with(Ran(), NODES)
+    world.ask("add", "once", "job", at=world.now)
+    world.let_pass(5.0)
+    for node in NODES:
+        world.stop(node)
+    world.ask("run_now", "once", ledger=world.ledger)
+    world.start([])
+    world.let_pass(30.0)
+    assert "'once' waits" in world.problems()["cron_job_missing"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "why"),
+    [
+        ("{", "[", "its row in the ledger is damaged"),
+        ("entry 1", "entry 2", "a later version of otpy has written it"),
+        ('"args":[]', '"args":[{"this.s":"x"}]', "cannot be read"),
+        ('"options":{}', '"options":{"zone":"Mars/Base"}', "Mars/Base"),
+    ],
+)
+def test_an_unreadable_row_imports_nothing_and_holds_up_no_other(old, new, why):
+    job = Ran()
+    world = world_with(job)
+    for name in ("bad", "good"):
+        world.ask("add", name, "job", every=10)
+
+    def damage():
+        with world.ledger.transaction() as made:
+            sql = "UPDATE otpy_cron_entry SET given = REPLACE(given, ?, ?) WHERE name = ?"
+            assert made.change(sql, old, new, f"{STORED}bad")
+
+    world.sim.run(damage)
+    world.let_pass(35.0)
+    assert {slot.partition("@")[0] for _, slot, _, _ in job.runs} == {"good"}
+    assert why in world.problems()["cron_entry_unreadable"]
+    assert world.ask("get", "bad").health == "unreadable"
+    assert "this" not in sys.modules
+    world.ask("add", "bad", "job", every=10)
+    world.let_pass(15.0)
+    assert (world.problems(), world.ask("get", "bad").health) == ({}, "ok")
+
+
+def test_arguments_that_no_longer_fit_fail_the_slot():
+    world = world_with(lambda user_id, text: None)
+    world.ask("add", "old", "job", at=world.now, args=[42])
+    world.let_pass(2.0)
+    ((state, reason),) = states(world, "old")
+    assert state == "failed"
+    assert "do not fit the job's parameters (user_id, text): missing" in reason
+
+
+def test_a_name_belongs_to_the_crontab_or_to_a_stored_entry():
+    job, other, world = Ran(), Ran(), World()
+    world.ask("add", "taken", "job", every=10, ledger=world.ledger)
+    world.start([("0 9 * * *", other, {"name": "taken"})], jobs={"job": job})
+    world.let_pass(15.0)
+    assert job.runs == other.runs == []
+    assert "the crontab has an entry of the same name" in world.problems()["cron_entry_unreadable"]
+    with pytest.raises(BadArgument, match="a crontab has that name"):
+        world.ask("add", "taken", "job", every=10, ledger=world.ledger)
+    assert world.ask("remove", "taken")
+    with pytest.raises(BadArgument, match="belongs to a crontab"):
+        world.ask("remove", "taken")
+
+
+def test_an_entry_goes_on_when_the_clock_is_set_back(monkeypatch):
+    job, now = Ran(), MemoryLedger.now
+    with monkeypatch.context() as patch:
+        patch.setattr(MemoryLedger, "now", lambda self: now(self) + timedelta(days=365))
+        world = world_with(job)
+        world.ask("add", "job", "job", "* * * * *")
+        world.let_pass(5.0)
+    world.let_pass(MINUTE)
+    assert job.slots == ["01-01T00:01:00Z"]
+
+
+def test_a_program_has_one_connection_and_its_callers_share_a_failure(monkeypatch):
+    world, errors, tries = World(), [], []
+    names = world.sim.nodes["a@sim"].own(Clients).names
+
+    def away(self):
+        tries.append(self)
+        process.sleep(5.0)
+        raise StoreError("no answer in time")
+
+    def call():
+        with pytest.raises(StoreError) as raised:
+            cron.runs(ledger=world.ledger)
+        errors.append(str(raised.value))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(MemoryLedger, "open", away)
+        world.sim.run(lambda: [process.spawn(call) for _ in range(20)])
+        world.let_pass(6.0)
+    assert (errors, len(tries), len(names)) == (["no answer in time"] * 20, 1, 1)
+    assert world.ask("runs", ledger=world.ledger) == []
+    world.let_pass(2 * IDLE_TIME)
+    assert not names
+    assert world.ask("runs", ledger=world.ledger) == []
+
+
+def fill(world, count):
+    """Copy the row of the entry "model"."""
+
+    def copy():
+        with world.ledger.transaction() as made:
+            made.change(
+                "WITH RECURSIVE copy(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM copy WHERE n < ?) "
+                "INSERT INTO otpy_cron_entry SELECT name || n, given, schedule, last, paused, "
+                "change FROM otpy_cron_entry, copy WHERE name = ?",
+                count - 1,
+                f"{STORED}model",
+            )
+
+    world.sim.run(copy)
+
+
+def test_100_000_entries_that_are_not_due_cost_nothing(distance, monkeypatch):  # noqa: F811
+    lines, tick = Counter(), Scheduler.tick
+
+    def counted_tick(self):
+        with counted() as work:
+            tick(self)
+        lines["python"] += work.steps
+
+    def cost(count):
+        job, world = Ran(), World()
+        world.ask("add", "model", "job", "0 9 * * *", ledger=world.ledger)
+        fill(world, count)
+        distance.steps = lines["python"] = 0
+        world.start([], jobs={"job": job, "other": print})
+        for number in range(5):
+            world.ask("add", f"steady {number}", "job", every=5)
+            world.let_pass(4.0)
+        assert job.runs
+        return distance.steps, lines["python"]
+
+    monkeypatch.setattr(Scheduler, "tick", counted_tick)
+    monkeypatch.setattr("tests.cron.test_large_work.ROUND_TRIP", 0.0)
+    (few_sql, few_python), (many_sql, many_python) = cost(2), cost(100_000)
+    assert many_sql <= 1.1 * few_sql
+    assert many_python <= 1.1 * few_python
+
+
+def test_thousands_that_are_due_at_once_run_in_steps_beside_other_jobs(distance):  # noqa: F811
+    job, steady, world = Ran(), Ran(), World()
+    world.ask("add", "model", "job", at=at("2026-01-01T00:00:40"), ledger=world.ledger)
+    world.ask("add", "steady", "steady", every=1, ledger=world.ledger)
+    fill(world, 3000)
+    distance.changes.clear()
+    jobs = {"job": job, "steady": (steady, {"queue": "steady"})}
+    world.start([], jobs=jobs)
+    world.let_pass(10.5)
+    assert len(world.ask("runs", None, 10_000)) - len(job.runs) < 2.2 * MAX_STEP
+    world.let_pass(20.0)
+    assert len(job.runs) == len({run[1] for run in job.runs}) == 3000
+    assert max(distance.changes) < 4 * MAX_STEP
+    assert longest_pause(steady) < 1.5
+    state = world.sim.run(get_state, "otpy_cron")
+    assert len(state.terms) <= 1
