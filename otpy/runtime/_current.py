@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from greenlet import GreenletExit, getcurrent, greenlet
 
 from otpy.terms.awaitables import CO_ASYNC_GENERATOR, CO_COROUTINE
-from otpy.terms.errors import NodeForked, NodeStopped, ProcessExit, WouldBlockLoop
+from otpy.terms.errors import Interruption, NodeForked, NodeStopped, ProcessExit, WouldBlockLoop
 
 if TYPE_CHECKING:
     import asyncio
@@ -123,6 +123,8 @@ def ends_caller(error: BaseException) -> bool:
             return False
         case GreenletExit():
             return True  # greenlet discards the stack
+        case Interruption():
+            return True
         case KeyboardInterrupt() | SystemExit():  # a signal handler may have raised it
             ours = THREAD.sched is not None and isinstance(error, SystemExit)  # in a simulation
             return threading.current_thread() is threading.main_thread() and not ours

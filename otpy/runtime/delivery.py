@@ -6,6 +6,7 @@ from itertools import repeat
 from typing import TYPE_CHECKING, Any
 
 from otpy.runtime._current import THREAD, shares_thread
+from otpy.runtime.marks import uninterrupted
 from otpy.runtime.process_state import RUNNING, Effects, From, Process, Timed, absent, with_reason
 from otpy.runtime.scheduler import put_to_all
 from otpy.runtime.spawning import spawn_here
@@ -141,6 +142,7 @@ class Delivery:
         finally:
             THREAD.pending_signals = None
 
+    @uninterrupted
     def send_pending(self, pending: PendingSignals) -> None:
         """Send the queued signals, and those that follow from them, until the queue is empty."""
         while pending:

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from otpy.runtime._current import ends_caller
 from otpy.runtime.handlers import Aside
 from otpy.runtime.logger import logger
+from otpy.runtime.marks import uninterrupted
 from otpy.terms.plain import error_name, plain_data
 
 Handler = Callable[[str, dict[str, Any]], None]
@@ -198,6 +199,7 @@ class Events:
         if handlers:
             self.aside.call(lambda: self._call(table, handlers, event, data))
 
+    @uninterrupted
     def _call(
         self, table: Table, handlers: list[tuple[str, Handler]], event: str, data: dict[str, Any]
     ) -> None:

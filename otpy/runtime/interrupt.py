@@ -35,10 +35,10 @@ from traceback import FrameSummary, StackSummary
 from types import CodeType, FrameType
 from typing import TYPE_CHECKING, Any, Protocol
 
-from otpy.runtime.marks import begins_process, expects_exit
+from otpy.runtime.marks import begins_process, expects_exit, uninterrupted
 from otpy.runtime.reports import function_name, server_class, user_function
 from otpy.runtime.source_lines import OTPY
-from otpy.terms.errors import ProcessExit
+from otpy.terms.errors import Interruption, ProcessExit
 
 if TYPE_CHECKING:
     from otpy.runtime.process_state import Process
@@ -49,12 +49,34 @@ if TYPE_CHECKING:
 #
 # A frame is the user's own if its code belongs neither to otpy nor to the standard library nor to
 # an installed package. The package that the process itself comes from is an exception, because
-# applications get installed, too. A process may be ended in such a frame if every otpy frame on the
-# stack expects the process to exit. A transition, a report or a telemetry event does not, because
-# it would be left half done.
+# applications get installed, too.
+#
+# A process may be ended in any user code that otpy calls for it. otpy is prepared for that, because
+# such code may raise any exception, and gets ``ProcessExit`` from each otpy function once the
+# process is dead. There are two exceptions:
+#
+# - Functions with the mark ``uninterrupted``, such as the delivery of signals, reports and calls of
+#   handlers. They would be left half done, or would take the exception for a fault of the handler.
+# - Special methods such as ``__eq__`` and ``__repr__``, which Python may call in the middle of any
+#   change of otpy's data, unless their caller has the mark ``expects_exit``.
 
 INSTALLED = (f"{os.sep}site-packages{os.sep}", f"{os.sep}dist-packages{os.sep}")
 LIBRARY = ("<frozen ", os.path.dirname(os.__file__) + os.sep)
+# The installed packages that otpy calls for its own purposes.
+DEPENDENCIES = frozenset(
+    (
+        *("django", "dns", "greenlet", "msgspec", "numpy", "opentelemetry", "prometheus_client"),
+        *("psycopg", "pykka", "pymysql", "pytest", "redis", "starlette", "tenacity", "uvicorn"),
+        "zmq",
+    )
+)
+# The special methods that otpy calls on purpose, as it calls any other function of the user.
+CALLED_ON_PURPOSE = frozenset(
+    (
+        *("__call__", "__new__", "__init__", "__post_init__", "__iter__", "__next__"),
+        *("__enter__", "__exit__", "__aenter__", "__aexit__", "__anext__", "__await__"),
+    )
+)
 
 current_frames = sys._current_frames  # pyright: ignore[reportPrivateUsage]  # documented
 # No exception is raised where a function begins within one of these, because they release resources
@@ -138,17 +160,53 @@ def is_own(frame: FrameType, package: str) -> bool:
     return not path.startswith(LIBRARY)
 
 
+def _calls_from_otpy(frames: Iterable[FrameType]) -> Iterator[tuple[FrameType, FrameType | None]]:
+    """Yield otpy's frames, from the innermost to the one that begins the process.
+
+    Each comes with the frame that it has called, directly or through the standard library. That is
+    None if it is otpy's own.
+    """
+    called: FrameType | None = None
+    for frame in frames:
+        path = frame.f_code.co_filename
+        if path.startswith(OTPY):
+            yield frame, called
+            if begins_process.is_on(frame):
+                return
+            called = None
+        elif not path.startswith(LIBRARY) or any(part in path for part in INSTALLED):
+            called = frame
+
+
 def may_end(frames: Iterable[FrameType]) -> bool:
-    """Return whether this whole stack runs a process, and every otpy frame expects its exit."""
-    dispatched = False
-    for outer in frames:
-        if not outer.f_code.co_filename.startswith(OTPY):
-            continue
-        if begins_process.is_on(outer):
-            dispatched = True
-        elif not expects_exit.is_on(outer):
+    """Return whether this stack, the innermost frame first, runs the work of a process."""
+    for frame, called in _calls_from_otpy(frames):
+        if begins_process.is_on(frame):
+            return True
+        if uninterrupted.is_on(frame):
             return False
-    return dispatched
+        if called is not None and _is_implicit(called.f_code) and not expects_exit.is_on(frame):
+            return False
+    return False
+
+
+def _is_implicit(code: CodeType) -> bool:
+    name = code.co_name
+    return name.startswith("__") and name.endswith("__") and name not in CALLED_ON_PURPOSE
+
+
+def own_package(frames: Iterable[FrameType], package: str) -> str:
+    """Return the user's package on a stack, given the package of the process.
+
+    A process of otpy's, such as an agent, works for the package whose function it has called.
+    """
+    if package != "otpy":
+        return package
+    for _, called in _calls_from_otpy(frames):
+        if called is not None:
+            found = str(called.f_globals.get("__name__")).partition(".")[0]
+            package = package if found in DEPENDENCIES else found
+    return package
 
 
 def callback_of(frames: list[FrameType], cls: type | None, fn: Any) -> str | None:
@@ -206,14 +264,14 @@ class NoInterrupter:
         """Do nothing."""
 
 
-def exit_class(reason: Any) -> type[ProcessExit]:
-    """Return a subclass of ``ProcessExit`` that is created without arguments."""
+def exit_class(reason: Any) -> type[Interruption]:
+    """Return a subclass of ``Interruption``, shown as ``ProcessExit``, that takes no arguments."""
 
-    def init(self: ProcessExit) -> None:
-        ProcessExit.__init__(self, reason)
+    def init(self: Interruption) -> None:
+        Interruption.__init__(self, reason)
 
     members = {"__init__": init, "__module__": ProcessExit.__module__}
-    return type(ProcessExit.__name__, (ProcessExit,), members)
+    return type(ProcessExit.__name__, (Interruption,), members)
 
 
 class AsyncExcInterrupter:
@@ -236,11 +294,11 @@ class AsyncExcInterrupter:
         frames = frames_of(self.target.thread)
         if not frames or not _stands_safe(frames):
             return False
-        if not is_own(frames[0], package) or not may_end(frames):
+        if not is_own(frames[0], own_package(frames, package)) or not may_end(frames):
             return False
         return self._set_if_still(turn, frames[0], exit_class(reason))
 
-    def _set_if_still(self, turn: int, frame: FrameType, error: type[ProcessExit]) -> bool:
+    def _set_if_still(self, turn: int, frame: FrameType, error: type[Interruption]) -> bool:
         """Set ``error`` if the thread is still at the same instruction, in a single C call.
 
         No bytecode runs within ``next``, so this thread keeps the GIL and the other cannot move.
@@ -324,7 +382,9 @@ if sys.version_info >= (3, 12):
             """Watch the user's functions that are on the stack now."""
             assert self._tool is not None
             events = MONITORING.events
-            for frame in frames_of(self.target.thread):
+            frames = frames_of(self.target.thread)
+            package = own_package(frames, package)
+            for frame in frames:
                 code = frame.f_code
                 if code not in self._codes and is_own(frame, package):
                     self._codes.append(code)
@@ -363,7 +423,7 @@ if sys.version_info >= (3, 12):
             """Raise the exception if the current thread is the target; any thread may get here."""
             if self._is_meant(frame) and self._aim is not None:
                 self._raised = True
-                raise ProcessExit(self._aim[2])
+                raise exit_class(self._aim[2])
 
         def cancel(self) -> None:
             """Stop watching and release the tool id."""

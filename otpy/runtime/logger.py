@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from otpy.runtime.handlers import Aside
+from otpy.runtime.marks import uninterrupted
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.secrets import redacted
 from otpy.terms.texts import is_printable, shown, shows_secret, text_of, traceback_of
@@ -100,6 +101,7 @@ class Logger:
         """Log at any level."""
         self._log(level, message, args, **options)
 
+    @uninterrupted
     def _log(
         self,
         level: int,

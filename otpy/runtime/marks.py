@@ -2,8 +2,7 @@
 
 A rule that listed functions by name would break silently when one is renamed or moved. So each
 function is marked where it is defined. A mark records the function's code object and returns the
-function itself, so calls cost nothing. The rule then checks whether a frame runs a marked function,
-or a module of a marked package.
+function itself, so calls cost nothing. The rule then checks whether a frame runs a marked function.
 
 Code objects with the same content are equal, even across files, so marks compare identities.
 """
@@ -23,29 +22,23 @@ class Mark:
     def __init__(self) -> None:
         # The reference to the code object keeps its id from being reused.
         self.functions: dict[int, CodeType] = {}
-        self.packages: dict[str, None] = {}
 
     def __call__(self, function: F) -> F:
         code: CodeType = getattr(function, "__code__")  # noqa: B009 - not every callable has it
         self.functions[id(code)] = code
         return function
 
-    def package(self, name: str) -> None:
-        """Mark every function of a package. Its ``__init__`` calls this with ``__name__``."""
-        self.packages[f"{name}."] = None
-
     def is_on(self, frame: FrameType) -> bool:
         """Return whether the frame runs a marked function."""
-        if id(frame.f_code) in self.functions:
-            return True
-        module = stable_module(str(frame.f_globals.get("__name__") or ""))
-        return any(map(module.startswith, self.packages))
+        return id(frame.f_code) in self.functions
 
 
-# The function calls a process's code and handles a ``ProcessExit`` that is raised there.
-expects_exit = Mark()
-# A process's code on a thread begins with a call of the function, which also expects an exit.
+# The function runs a process's code. Whatever user code runs within it may be interrupted.
 begins_process = Mark()
+# The user code that runs within the function is not the process's work, and is never interrupted.
+uninterrupted = Mark()
+# The special methods that the function calls, such as ``__eq__``, may be interrupted, too.
+expects_exit = Mark()
 # The function is the scheduler's loop: its callers are not part of the process that runs.
 runs_processes = Mark()
 # The function may use files in a simulation.

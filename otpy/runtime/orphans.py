@@ -8,8 +8,8 @@ for ``orphan_grace`` seconds is reported once, with its stack: as a warning on t
 An orphan that continues to compute is interrupted once: ``ProcessExit`` is raised in its own code.
 This is an unusual measure (``interrupt.py`` says why), so these limits apply:
 
-- Only a thread that belongs to the process alone is interrupted. A borrowed or shared thread never
-  is: the main thread, a web worker's, the pool's, a scheduler's or an event loop's.
+- Only a thread that otpy has started, and that works for this process alone, is interrupted. The
+  main thread, a web worker's, an event loop's and one that runs ``process.blocking`` never are.
 - The thread's CPU clock must still advance, because a blocked thread does no harm and would not
   notice the exception.
 - A class with ``interrupt="never"`` is exempt.

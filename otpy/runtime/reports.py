@@ -10,6 +10,7 @@ from types import MethodType
 from typing import TYPE_CHECKING, Any
 
 from otpy.runtime.logger import ASIDE, logger
+from otpy.runtime.marks import uninterrupted
 from otpy.runtime.source_lines import Steps, places, steps_of
 from otpy.terms.errors import CallExit, ProcessExit
 from otpy.terms.pid import Pid
@@ -327,6 +328,7 @@ def ends_as_asked(proc: "Process", error: BaseException) -> bool:
     return isinstance(error, OSError) and proc.leaving is not None and proc.server is None
 
 
+@uninterrupted
 def outcome(proc: "Process", error: BaseException | None) -> Any:
     """Return the exit reason of a body; report an exception that was no exit. Never raises."""
     if error is None:

@@ -21,6 +21,7 @@ import msgspec
 from otpy.runtime._current import TASK_PROCESS, THREAD, current, current_or_none, running_loop
 from otpy.runtime.arguments import check_function, checked_pid
 from otpy.runtime.logger import logger
+from otpy.runtime.marks import uninterrupted
 from otpy.runtime.process_state import Process, is_task
 from otpy.runtime.reports import with_report
 from otpy.runtime.scheduler import GreenProcess
@@ -102,6 +103,7 @@ def close(proc: "Process", owned: OwnedResource) -> None:
             stand_in.end("normal")
 
 
+@uninterrupted
 def close_here(proc: "Process", owned: OwnedResource) -> None:
     """Close one resource as the current process; report a failure."""
     try:

@@ -24,7 +24,7 @@ from greenlet import GreenletExit, getcurrent, greenlet
 
 from otpy.runtime._current import THREAD
 from otpy.runtime.logger import logger
-from otpy.runtime.marks import begins_process, expects_exit, runs_processes
+from otpy.runtime.marks import begins_process, runs_processes
 from otpy.runtime.ports import Clock
 from otpy.runtime.process_state import (
     ANY,
@@ -186,7 +186,6 @@ class GreenProcess(Process):
         if not self.alive:
             self.raise_dead()
 
-    @expects_exit
     def serve(self, server: BehaviourLoop) -> None:
         mailbox, now = self.mailbox, self.node.clock.now
         while self.alive:
@@ -419,7 +418,6 @@ class Scheduler:
             self.heap[everything] = kept
 
     @runs_processes
-    @expects_exit
     def _loop(self) -> None:
         ready, free, here = self.ready, self.free, THREAD
         me: Any = getcurrent()
@@ -483,7 +481,6 @@ class Scheduler:
         finally:
             error = None  # its traceback refers to this frame, and so to all that the process had
 
-    @expects_exit
     def _serve(self, proc: GreenProcess) -> bool:
         """Let a behaviour handle its mailbox; return whether the process lives on."""
         server = proc.server

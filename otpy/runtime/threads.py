@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pykka
 
 from otpy.runtime._current import TASK_PROCESS, THREAD
-from otpy.runtime.marks import begins_process, expects_exit
+from otpy.runtime.marks import begins_process
 from otpy.runtime.process_state import (
     ANY,
     RUNNING,
@@ -345,7 +345,6 @@ class ThreadProcess(Parking):
         self.forget_body()
         self.node.body_ended(self)
 
-    @expects_exit
     def serve(self, server: BehaviourLoop) -> None:
         while self.alive:
             if self.leaving is not None:  # ``leave`` checks it, too; this saves a call per item
@@ -357,7 +356,6 @@ class ThreadProcess(Parking):
             else:
                 self.wait_idle(server)
 
-    @expects_exit
     def wait_idle(self, server: BehaviourLoop) -> None:
         """Wait for an item; if the behaviour's idle time-out expires first, let it handle that."""
         clock = self.node.clock
@@ -382,7 +380,6 @@ class ThreadActor(pykka.ThreadingActor):
         """Start the thread; the actor does not enter ``pykka.ActorRegistry``."""
         self._start_actor_loop()
 
-    @expects_exit
     def _actor_loop(self) -> None:
         self.proc.thread = threading.current_thread()
         # The thread asks for itself, because asking for a thread that ends may crash the program.
@@ -459,9 +456,10 @@ class PooledProcess(ThreadProcess):
                 when = node.clock.now() + NO_THREAD_RETRY
                 node.timers.arm(when, node.new_ref(), None, action=self._employ)
 
+    @begins_process
     def _work(self) -> None:
         """Handle items until the mailbox is empty or the process has ended."""
-        self.thread = threading.current_thread()
+        self.thread, self.cpu_clock = threading.current_thread(), own_cpu_clock()
         THREAD.proc = self
         error: BaseException | None = None
         try:

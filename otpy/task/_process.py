@@ -12,6 +12,7 @@ from otpy.behaviours.child_spec import ChildSpec, of_class
 from otpy.runtime._current import current
 from otpy.runtime.arguments import check_function
 from otpy.runtime.logger import logger
+from otpy.runtime.marks import expects_exit
 from otpy.runtime.process_state import Alias, Monitor, Process, TaskAlias
 from otpy.runtime.reports import (
     MAX_TEXT,
@@ -126,6 +127,7 @@ class Body:
         """Return the kind of process that runs the function."""
         return kind_of(self.__wrapped__, green)
 
+    @expects_exit
     def __call__(self) -> Any:
         """Run a sync function; for an async one return the coroutine to await."""
         if self.is_async:

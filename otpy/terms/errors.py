@@ -94,6 +94,14 @@ class ProcessExit(BaseException):
         return f"{type(self).__name__}({shown(self.reason)})"
 
 
+class Interruption(ProcessExit):
+    """The ``ProcessExit`` that otpy raises in code which computes for too long.
+
+    A green process is still alive at that moment, so the class tells it from an exit that the code
+    has raised itself.
+    """
+
+
 class OtpyError(Exception):
     """The base class of otpy's ordinary exceptions. All of them can be copied and pickled."""
 

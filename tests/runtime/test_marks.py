@@ -1,15 +1,22 @@
-"""Each place where otpy calls code of users lets an exit come up, wherever its functions stand.
+"""User code that runs as the work of a process may be interrupted, wherever otpy calls it.
 
-Rules about stacks know otpy's functions by marks. A function that loses its mark, or a new one
-without it, makes the code that it calls impossible to interrupt, which these tests see.
+The lists of behaviours, loops, kinds of processes and dependencies come from the code, so a new one
+fails here until it has a place.
 """
 
+import ast
+import importlib
+import logging
+import pkgutil
 import sys
+from collections import deque
 from collections.abc import Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
+import pykka
 import pytest
 
 import otpy
@@ -23,31 +30,68 @@ from otpy import (
     Reply,
     agent,
     application,
+    consumer_supervisor,
     cron,
+    dynamic_supervisor,
     erpc,
+    ets,
     gen_server,
+    gen_stage,
     gen_statem,
     process,
+    pykka_child,
+    ra,
+    registry,
     rpc,
     self_pid,
+    supervisor,
     task,
     task_supervisor,
+    timer,
 )
 from otpy import sys as otpy_sys
+from otpy.behaviours._callback_module import CallbackModule
+from otpy.behaviours._loop import BehaviourLoop
 from otpy.beam import _functions as beam_functions
-from otpy.gen_statem._loop import StatemLoop
+from otpy.election import Memory, MemoryServer
 from otpy.runtime import marks
-from otpy.runtime.interrupt import may_end, outwards
-from otpy.testing import Simulation
+from otpy.runtime._current import current, ends_caller
+from otpy.runtime.interrupt import DEPENDENCIES, is_own, may_end, outwards, own_package
+from otpy.runtime.process_state import Process
+from otpy.runtime.tasks import TaskProcess
+from otpy.terms.errors import Interruption
+from otpy.testing import Simulation, eventually
 
-SEEN: set[int] = set()  # the ids of all code that stood on a stack below
+OBJECTS: set[type] = set()  # the classes of the objects whose methods stood on a stack below
+ANSWERS: list[bool] = []
 
 
 def ends(*_: Any) -> bool:
-    """Look whether an exit may come up here."""
+    """Return whether the caller may be interrupted."""
     stack = list(outwards(sys._getframe()))
-    SEEN.update(id(frame.f_code) for frame in stack)
-    return may_end(stack)
+    OBJECTS.update(type(frame.f_locals.get("self")) for frame in stack)
+    OBJECTS.add(type(current()))
+    ANSWERS.append(may_end(stack))
+    return ANSWERS[-1]
+
+
+def answers(begin: Callable[[], Any]) -> list[bool]:
+    """Return the results of ``ends`` in code that another process runs after ``begin``."""
+    ANSWERS.clear()
+    begin()
+    return eventually(lambda: list(ANSWERS))
+
+
+def subclasses(base: type) -> set[type]:
+    """Return the subclasses that otpy has, in any of its modules."""
+    for module in pkgutil.walk_packages(otpy.__path__, "otpy."):
+        if not module.name.endswith("__main__"):
+            with suppress(ModuleNotFoundError):  # it needs an extra
+                importlib.import_module(module.name)
+    found = [base]
+    for one in found:
+        found += one.__subclasses__()
+    return {one for one in found[1:] if one.__module__.startswith("otpy.")}
 
 
 class Server(GenServer[Any], green=True):
@@ -135,7 +179,81 @@ def of_cron_job(**options: Any) -> bool:
         gen_server.stop(scheduler)
 
 
+def of_class(base: type, first: Callable[[], Any], **options: Any) -> list[bool]:
+    """Start a subclass of a behaviour whose ``init`` returns ``first()``."""
+
+    def init(self: Any, _: Any) -> Any:
+        ends()
+        return first()
+
+    made = type("Made", (base,), {"init": init}, **options)
+    return answers(lambda: made.start_link(None))
+
+
+class Counter(ra.Machine[int]):
+    def init(self, config: Any) -> int:
+        return 0
+
+    def apply(self, meta: Any, command: Any, state: int) -> Any:
+        return state, ends()
+
+
+def of_raft() -> list[bool]:
+    ra.start(ra.MemoryStore())
+    ra.start_cluster("marks", Counter, [here()])
+    return [ra.process_command("marks", 1).reply, ra.consistent_query("marks", ends).value]
+
+
+def start_child(_: Any = None) -> Any:
+    ends()
+    return agent.start_link(dict)
+
+
+CHILD = otpy.ChildSpec(id="child", start=(start_child, ()), restart="temporary")
+
+
+def of_consumer_supervisor() -> list[bool]:
+    def flags() -> Any:
+        return consumer_supervisor.init(CHILD, subscribe_to=[gen_stage.from_enumerable([1])])
+
+    of_class(otpy.ConsumerSupervisor, flags)
+    return eventually(lambda: ANSWERS[1:])
+
+
+def of_registry() -> list[bool]:
+    registry.start_link(keys="duplicate", name="marks")
+    registry.register("marks", "key", None)
+    return answers(lambda: registry.dispatch("marks", "key", ends))
+
+
+def of_presence() -> list[bool]:
+    class Users(otpy.Presence[Any]):
+        def handle_diff(self, diff: Any, state: Any) -> None: ...
+
+    return of_class(Users, lambda: Ok(0))
+
+
+def of_table() -> bool:
+    table = ets.new("marks")
+    ets.insert(table, (1,))
+    return ets.foldl(ends, False, table)
+
+
+def events() -> Any:
+    yield ends()
+
+
+class Actor(pykka.ThreadingActor):
+    def on_start(self) -> None:
+        ends()
+
+
+def in_task(function: Callable[[], Any]) -> Callable[[], Any]:
+    return lambda: task.await_(task.async_(function), 60)
+
+
 def here() -> str:
+
     return self_pid().node
 
 
@@ -158,6 +276,22 @@ PLACES: dict[str, Callable[[], Any]] = {
     "a cron job": of_cron_job,
     "a cron job in an async hook": lambda: of_cron_job(around=AsyncExitStack),
     "a published function": of_function_of_a_beam,
+    "a leader": lambda: of_class(otpy.Leader, lambda: Ok(0), election=Memory("a", MemoryServer())),
+    "a stage": lambda: of_class(otpy.GenStage, lambda: gen_stage.Producer(0)),
+    "a generator of events": lambda: list(gen_stage.stream([gen_stage.from_enumerable(events())])),
+    "a tracker": of_presence,
+    "a supervisor": lambda: of_class(
+        otpy.Supervisor, lambda: supervisor.init([CHILD], strategy="one_for_one")
+    ),
+    "a dynamic supervisor": lambda: of_class(otpy.DynamicSupervisor, dynamic_supervisor.init),
+    "a consumer supervisor": of_consumer_supervisor,
+    "a Raft machine": of_raft,
+    "a timer's function": lambda: answers(lambda: timer.apply_after(0, ends)),
+    "a dispatch of a registry": in_task(of_registry),
+    "a fold of a table": in_task(of_table),
+    "a Pykka actor": lambda: answers(
+        lambda: supervisor.start_link([pykka_child(Actor)], strategy="one_for_one")
+    ),
 }
 
 
@@ -171,12 +305,82 @@ def test_an_exit_may_come_up_in(node: Node, place: str) -> None:
 
 
 @pytest.mark.otpy_leaves_processes
-def test_each_marked_function_stands_on_such_a_stack(node: Node) -> None:
-    SEEN.clear()
+def test_each_behaviour_and_each_kind_of_process_has_a_place(node: Node) -> None:
+    OBJECTS.clear()
     for place in PLACES.values():
         place()
-    marked = {**marks.expects_exit.functions, **marks.begins_process.functions}
-    assert [code.co_qualname for key, code in marked.items() if key not in SEEN] == []
+    public = {getattr(otpy, name) for name in otpy.__all__ if name[0].isupper()}
+    wanted = {one for one in subclasses(CallbackModule) if one in public and "init" in vars(one)}
+    wanted -= {otpy.Cron, otpy.TaskSupervisor}  # their ``init`` is not for users to override
+    wanted |= subclasses(BehaviourLoop)
+    wanted |= {one for one in subclasses(Process) if not issubclass(one, TaskProcess)}
+    assert {one for one in wanted if not any(issubclass(seen, one) for seen in OBJECTS)} == set()
+
+
+class Key:
+    """A value whose special methods call ``ends``."""
+
+    def __hash__(self) -> int:
+        return int(ends())
+
+
+class Noting(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        ends()
+
+
+def logs() -> None:
+    handler = Noting()
+    logging.getLogger("otpy.marks").addHandler(handler)
+    otpy.runtime.logger.logger("otpy.marks").warning("text")
+    logging.getLogger("otpy.marks").removeHandler(handler)
+
+
+def emits() -> None:
+    events = current().node.events
+    events.attach("marks", "marks", ends)
+    events.emit("marks")
+
+
+SPARED: dict[str, Callable[[], Any]] = {
+    "a log handler": logs,
+    "a telemetry handler": emits,
+    "the closing of a resource": lambda: process.own(SimpleNamespace(close=ends)),
+    "the hash of a key": lambda: ets.insert(ets.new("marks"), (Key(),)),
+    "what follows from a signal": lambda: current().node.delivery.send_pending(deque([(0, ends)])),
+}
+
+
+@pytest.mark.parametrize("place", SPARED)
+def test_no_exit_comes_up_in(node: Node, place: str) -> None:
+    assert set(answers(lambda: process.spawn(SPARED[place]))) == {False}
+
+
+def test_code_that_contains_a_users_faults_lets_an_interruption_pass(node: Node) -> None:
+    assert ends_caller(Interruption("green_limit"))
+    assert not ends_caller(otpy.ProcessExit("a fault"))
+
+
+@pytest.mark.otpy_leaves_processes
+@pytest.mark.parametrize(("package", "is_users"), [("shop", True), ("psycopg", False)])
+def test_an_installed_package_is_the_users_if_an_agent_calls_it(node, package, is_users):
+    names: dict[str, Any] = {"__name__": f"{package}.orders", "sys": sys, "outwards": outwards}
+    source = "def stack(_): return list(outwards(sys._getframe()))"
+    exec(compile(source, f"/venv/site-packages/{package}/orders.py", "exec"), names)
+    stack = agent.get(agent.start(dict), names["stack"])
+    assert is_own(stack[0], own_package(stack, "otpy")) == is_users
+
+
+def test_each_package_that_otpy_imports_is_known_as_a_dependency() -> None:
+    imported: set[str] = set()
+    for file in Path(otpy.__file__).parent.rglob("*.py"):
+        for statement in ast.walk(ast.parse(file.read_text())):
+            if isinstance(statement, ast.Import):
+                imported.update(alias.name for alias in statement.names)
+            elif isinstance(statement, ast.ImportFrom) and statement.module:
+                imported.add(statement.module)
+    packages = {name.partition(".")[0] for name in imported}
+    assert packages - sys.stdlib_module_names - {"otpy", "annotationlib"} <= DEPENDENCIES
 
 
 def test_a_marked_function_may_be_renamed_and_moved() -> None:
@@ -217,11 +421,5 @@ def test_a_simulation_lets_otpy_use_the_files_that_were_asked_for(
 
 def test_each_loop_of_a_behaviour_marks_where_it_handles_a_message():
     """``otpy top`` finds the message of a running callback in that frame."""
-    loops = {
-        GenServer._otpy_loop,
-        otpy.Leader._otpy_loop,
-        otpy.GenStage._otpy_loop,
-        otpy.Presence._otpy_loop,
-        StatemLoop,
-    }
+    loops = {one for one in subclasses(BehaviourLoop) if "handle" in vars(one)}
     assert {id(loop.handle.__code__) for loop in loops} == marks.handles_message.functions.keys()

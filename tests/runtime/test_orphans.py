@@ -8,7 +8,17 @@ from typing import Any
 
 import pytest
 
-from otpy import BadArgument, GenServer, Node, Ok, Pid, gen_server, process
+from otpy import (
+    BadArgument,
+    ChildSpec,
+    GenServer,
+    Node,
+    Ok,
+    Pid,
+    dynamic_supervisor,
+    gen_server,
+    process,
+)
 from otpy.runtime import orphans
 from otpy.runtime.threads import ThreadProcess
 from otpy.testing import eventually
@@ -120,7 +130,7 @@ def test_an_orphan_whose_cpu_clock_stands_still_is_left_alone(
         assert gone(node, still)
 
 
-def test_a_pooled_thread_is_never_interrupted(done: threading.Event) -> None:
+def test_a_thread_that_runs_a_blocking_call_is_never_interrupted(done: threading.Event) -> None:
     begun, ended = threading.Event(), threading.Event()
     up: list[BaseException] = []
 
@@ -208,6 +218,19 @@ def test_a_server_is_interrupted_in_its_callback_unless_its_class_forbids_it(
         assert spared in node.orphans
         done.set()
         assert gone(node, spared)
+
+
+def test_a_killed_supervisor_is_interrupted_in_a_start_function() -> None:
+    begun = threading.Event()
+    child = ChildSpec(id="spins", start=(lambda: begun.set() or spin(), ()))
+    with impatient() as (node, hit):
+        parent = dynamic_supervisor.start_link()
+        process.unlink(parent)
+        process.spawn(dynamic_supervisor.start_child, parent, child)
+        assert begun.wait(10)
+        process.exit(parent, "kill")
+        assert gone(node, parent)
+        assert eventually(lambda: hit) == [parent]
 
 
 def test_interrupt_is_once_or_never() -> None:
