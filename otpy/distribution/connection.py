@@ -37,6 +37,7 @@ EXPLAINED = {
     "net_tick_timeout": ": no sign of life from it",
 }
 FIRST_RETRY, LAST_RETRY = 0.01, 1.0  # seconds between attempts, before the jitter
+ACCEPT_TIME = 0.25  # seconds after which a host that is silent frees its place for a handshake
 QUICK_RETRIES = 5  # attempts before tenacity is loaded: they take a third of a second
 
 
@@ -106,6 +107,7 @@ class Connection:
         self.waiting_size = 0  # their bytes
         self.callers: list[Callable[[bool], None]] = []  # callbacks that wait for a session
         self.backoff = Backoff()
+        self.dialed = False  # true from the first attempt on
         self.retrying = False  # true while the next attempt is scheduled
         self.complained = False  # true if a failure has been logged since the last session
         self.listed = False  # true if the discovery had the node when the last session began
@@ -123,10 +125,26 @@ class Connection:
 
     # Opening.
 
+    def dial(self) -> None:
+        """Open this node's link as ``open`` does, when few enough handshakes are under way."""
+        if not self._may_open():
+            return
+        queue = self.mesh.handshakes
+        is_awaited = self.in_id is not None or self.callers or self.waiting
+        if is_awaited or queue.admits(self.name, not self.dialed):
+            self.open()
+        elif self.name in queue.postponed:
+            self.mesh.membership.changed()
+
+    def _may_open(self) -> bool:
+        return self.link is None and not self.retrying and self.mesh.may_open(self.name)
+
     def open(self) -> None:
         """Open this node's link, unless it is open or the next attempt is scheduled."""
-        if self.link is not None or self.retrying or not self.mesh.may_open(self.name):
+        if not self._may_open():
             return
+        self.dialed = True
+        self.mesh.handshakes.began(self.name)
         entry = None if self.in_id is not None else self.mesh.discovery.get(self.name)
         if entry is not None:
             self.address = entry.address  # the node may have restarted on another port
@@ -140,6 +158,7 @@ class Connection:
             handshake.hello(self.node.creation, address, self.name, mesh.hidden, mesh.inspects)
         )
         self.wire.later(self.timings.connect_timeout, lambda: self._expire(link))
+        self.wire.later(ACCEPT_TIME, lambda: self._make_room(link))
 
     def open_now(self) -> None:
         """Open the link without waiting for the next attempt, with the shortest delays after it."""
@@ -159,6 +178,12 @@ class Connection:
         until = self.clock.now() + self.timings.mentioned_timeout
         self.mentioned_until = max(self.mentioned_until, until)
 
+    def _make_room(self, link: Link) -> None:
+        """Let other handshakes begin if the host is silent, because this one costs nothing."""
+        if self.link is link and not link.accepted:
+            self.mesh.handshakes.release(self.name)
+            self.mesh.dial_queued()
+
     def _expire(self, link: Link) -> None:
         if self.link is link and (self.session is None or not self.session.up):
             self.end("no answer")
@@ -175,7 +200,7 @@ class Connection:
             return
         self.retrying = False
         if self._is_sought() and self.mesh.may_dial(self.name):
-            self.open()
+            self.dial()
         else:
             self.fail_waiting()
             if self.listed and self.mesh.discovery.get(self.name) is None:
@@ -369,6 +394,8 @@ class Connection:
         mesh.connected[self.name] = self
         self.node.connections.peer_up(creation, self.hidden, self.inspects)
         self._notify(True)
+        mesh.attempt_ended(self.name)
+        mesh.dial_queued()
 
     # Ending.
 
@@ -410,6 +437,9 @@ class Connection:
         if not self.mesh.stopped and not self.retrying and not self.mesh.is_blocked(self.name):
             self.retrying = True
             self.wire.later(self.backoff.next(self.node.entropy), self._retry)
+        self.mesh.attempt_ended(self.name)
+        self.mesh.membership.link_closed(self)
+        self.wire.later(0.0, self.mesh.dial_queued)
 
     def _forget_in(self) -> None:
         if self.in_id is not None:

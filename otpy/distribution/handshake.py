@@ -7,6 +7,9 @@
 | A     | acknowledgment | the session id of the H that it answers, start, bits               |
 | M     | members        | names and addresses of the connected nodes                         |
 | V     | reachable      | the nodes it can reach: ``_machines/overlapping_partitions.py``    |
+| N     | known members  | their digests; the answer is an M if the peer may know others      |
+| S     | summary of a V | the digest of the reachable nodes: ``_machines/digests.py``        |
+| L     | list wanted    | nothing; asks for the V of the last S                              |
 | Q     | question       | a number; asks for the nodes that the peer is connected to         |
 | W     | answer to Q    | that number, whether hidden, visible and hidden connections        |
 | R     | refusal        | the reason why an H was refused                                    |
@@ -32,15 +35,18 @@ from otpy.terms.pid import Creation
 
 T = TypeVar("T")
 NAMED_FIELDS = "values 2"  # it reads version 2 of the encoding: ``codec/format.py``
+DIGESTS = "digests"  # it reads the frames N, S and L
 UNDERSTOOD = (
     "zones",  # times with their fold and the key or name of their zone
     NAMED_FIELDS,
     READS_GAPS,
     PROVES,
+    DIGESTS,
 )
 INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
 Members = list[tuple[str, str]]
 Reachable = list[str]
+Known = list[int]
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True):
@@ -125,14 +131,24 @@ def goodbye(me: Creation | None) -> bytes:
     return b"B" if me is None else b"B" + msgspec.msgpack.encode(Goodbye(me.started, me.bits))
 
 
-def members(known: Members) -> bytes:
+def members(named: Members) -> bytes:
     """The M frame."""
-    return b"M" + msgspec.msgpack.encode(known)
+    return b"M" + msgspec.msgpack.encode(named)
 
 
-def reachable(known: Reachable | None) -> bytes:
-    """The V frame; ``known`` is None for a node that drains."""
-    return b"V" if known is None else b"V" + msgspec.msgpack.encode(known)
+def reachable(names: Reachable | None) -> bytes:
+    """The V frame; ``names`` is None for a node that drains."""
+    return b"V" if names is None else b"V" + msgspec.msgpack.encode(names)
+
+
+def known(digests: Known) -> bytes:
+    """The N frame."""
+    return b"N" + msgspec.msgpack.encode(digests)
+
+
+def summary(digest: int) -> bytes:
+    """The S frame."""
+    return b"S" + msgspec.msgpack.encode(digest)
 
 
 class Answer(msgspec.Struct, frozen=True, array_like=True):
@@ -155,7 +171,7 @@ def answer(number: int, view: NodeView) -> bytes:
     return b"W" + msgspec.msgpack.encode(words)
 
 
-_KINDS: tuple[Any, ...] = (Ack, Goodbye, Members, Reachable, Answer, int)
+_KINDS: tuple[Any, ...] = (Ack, Goodbye, Members, Reachable, Known, Answer, int)
 _DECODERS: dict[Any, Any] = {kind: msgspec.msgpack.Decoder(kind) for kind in _KINDS}
 
 

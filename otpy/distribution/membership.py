@@ -7,7 +7,11 @@
 |       |                           |                                   | partitions               |
 | Q, W  | question and answer       | ``node.view`` is called           | gathers them: ``Views``  |
 
-M and V are sent only on visible connections and name only nodes with visible connections.
+If every node sent these lists to every peer, the traffic would grow with the cube of the cluster's
+size. So a peer that understands digests gets one instead: N for an M, and S for a V. A list
+follows only if the two nodes differ (``_machines/digests.py``).
+
+All but Q and W are sent only on visible connections and name only nodes with visible connections.
 Everything runs on the I/O thread.
 """
 
@@ -18,6 +22,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from otpy.distribution import handshake
+from otpy.distribution._machines.dialing import tcp
+from otpy.distribution._machines.digests import Digests, Report, digest_of
 from otpy.distribution._machines.overlapping_partitions import OverlappingPartitions, Reconnect
 from otpy.distribution.connection import Connection
 from otpy.distribution.transport import Transport
@@ -32,6 +38,7 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.mesh")
 GATHER_TIME = 0.05  # seconds in which changes are gathered before a V frame
+QUESTION_INTERVAL = 0.2  # seconds between two rounds of questions for unknown views
 OVERLAPPING = "overlapping_partitions"  # the reason with which such a session is ended
 
 
@@ -49,7 +56,11 @@ class Membership:
         self.settle = settle
         self.overlaps = OverlappingPartitions(settle or 0.0)
         self.views = Views(mesh.wire, mesh.connected, mesh.hidden)
-        self.report_due = False
+        self.digests = Digests()
+        self.announced: list[str] | None = None  # the reachable nodes, as the peers know them
+        self.reported: dict[str, bytes] = {}  # the last V or S frame in each peer's session
+        self.early: dict[str, list[tuple[bytes, bytes]]] = {}  # frames that wait for a session
+        self.report_due = self.questions_due = False
         self.leaving = False
 
     def start(self) -> None:
@@ -61,7 +72,7 @@ class Membership:
     def leave(self) -> None:
         """Notify all peers that the node drains, so they ignore its missing connections."""
         self.leaving = True
-        self._changed()
+        self.changed()
 
     def is_excluded(self, name: str) -> bool:
         """Return whether this node stays disconnected from another one on purpose."""
@@ -75,12 +86,20 @@ class Membership:
         Both nodes know by now whether the connection is hidden.
         """
         if not connection.hidden:
-            self._send_members(connection)
+            self._offer_members(connection)
             self._rejoin(self.overlaps.up(incarnation))
+        for kind, data in self.early.pop(connection.name, ()):
+            self._handle(connection, kind, data)
+
+    def link_closed(self, connection: Connection) -> None:
+        """Handle the end of a session, or of an attempt at one."""
+        self.early.pop(connection.name, None)
 
     def went_down(self, connection: Connection) -> None:
         """Handle the end of a session."""
         self.views.went_down(connection)
+        self.digests.forget(connection.name)
+        self.reported.pop(connection.name, None)
         self._rejoin(self.overlaps.down(connection.name))
 
     def on_frame(self, connection: Connection, kind: bytes, data: bytes) -> None:
@@ -88,11 +107,24 @@ class Membership:
 
         An unreadable frame is logged.
         """
+        if kind in (b"N", b"S", b"V") and connection.name not in self.connected:
+            # The session has begun for the peer a moment earlier than for this node.
+            self.early.setdefault(connection.name, []).append((kind, data))
+        else:
+            self._handle(connection, kind, data)
+
+    def _handle(self, connection: Connection, kind: bytes, data: bytes) -> None:
         wrong: str | None = None
         if kind == b"M":
             wrong = self._on_members(data)
         elif kind == b"V":
             wrong = self._on_reachable(connection, data)
+        elif kind == b"N":
+            wrong = self._on_known(connection, data)
+        elif kind == b"S":
+            wrong = self._on_summary(connection, data)
+        elif kind == b"L":
+            connection.control(handshake.reachable(self.announced))
         elif kind == b"Q":
             wrong = self.views.on_question(connection, data)
         elif kind == b"W":
@@ -104,7 +136,18 @@ class Membership:
 
     def _send_members_to_all(self) -> None:
         self.wire.later(self.mesh.timings.members_interval, self._send_members_to_all)
-        for connection in self._visible():
+        visible = self._visible()
+        frame = handshake.known([self._digest(visible)])
+        for connection in visible:
+            if handshake.DIGESTS in connection.understood:
+                connection.control(frame)
+            else:
+                self._send_members(connection)
+
+    def _offer_members(self, connection: Connection) -> None:
+        if handshake.DIGESTS in connection.understood:
+            connection.control(handshake.known(self._known(connection)))
+        else:
             self._send_members(connection)
 
     def _visible(self) -> list[Connection]:
@@ -117,6 +160,25 @@ class Membership:
         if others:
             connection.control(handshake.members(others))
 
+    def _known(self, peer: Connection) -> list[int]:
+        """Return the digests of the connected nodes, without and with those being dialed."""
+        connected = [*(one for one in self._visible() if one is not peer), peer]
+        queue, connections = self.mesh.handshakes, self.mesh.connections
+        dialed = [connections[name] for name in queue.under_way | queue.first if name != peer.name]
+        return [self._digest(connected), self._digest([*connected, *dialed])]
+
+    def _digest(self, others: list[Connection]) -> int:
+        me = f"{self.node.name} {tcp(self.mesh.announced, self.mesh.port)}"
+        return digest_of({me, *(f"{other.name} {other.address}" for other in others)})
+
+    def _on_known(self, connection: Connection, data: bytes) -> str | None:
+        known = handshake.read(data, handshake.Known)
+        if isinstance(known, str):
+            return known
+        if set(known).isdisjoint(self._known(connection)):
+            self._send_members(connection)
+        return None
+
     def _on_members(self, data: bytes) -> str | None:
         members = handshake.read(data, handshake.Members)
         if isinstance(members, str):
@@ -127,37 +189,74 @@ class Membership:
 
     # Overlapping partitions.
 
-    def _changed(self) -> None:
+    def changed(self) -> None:
+        """Report the reachable nodes soon, because they may have changed."""
         if self.settle is not None and not self.report_due:
             self.report_due = True
             self.wire.later(GATHER_TIME, self._send_reachable)
 
     def _send_reachable(self) -> None:
         self.report_due = False
-        frame = handshake.reachable(None if self.leaving else self.overlaps.reachable())
+        reachable = sorted({*self.overlaps.reachable(), *self.mesh.handshakes.postponed})
+        reports = self.digests.announce([self.node.name, *reachable])
+        self.announced = None if self.leaving else reachable
+        short = whole = handshake.reachable(self.announced)
+        if self.digests.own is not None and not self.leaving:
+            short = handshake.summary(self.digests.own)
         for connection in self._visible():
-            connection.control(frame)
+            frame = short if handshake.DIGESTS in connection.understood else whole
+            if self.reported.get(connection.name) != frame:
+                self.reported[connection.name] = frame
+                connection.control(frame)
+        self._take(reports)
 
     def _on_reachable(self, connection: Connection, data: bytes) -> str | None:
         reported = handshake.read(data, handshake.Reachable) if data else None
         if isinstance(reported, str):
             return reported
-        if self.settle is not None:
-            self._rejoin(self.overlaps.on_report(connection.name, reported), changed=False)
+        if self.settle is None:
+            return None
+        if reported is None:
+            self.digests.forget(connection.name)
+            self._rejoin(self.overlaps.on_report(connection.name, None), changed=False)
+        else:
+            self._take(self.digests.on_list(connection.name, reported))
         return None
+
+    def _on_summary(self, connection: Connection, data: bytes) -> str | None:
+        digest = handshake.read(data, int)
+        if isinstance(digest, str):
+            return digest
+        if self.settle is not None:
+            self._take(self.digests.on_digest(connection.name, digest))
+        return None
+
+    def _take(self, reports: list[Report]) -> None:
+        for peer, view in reports:
+            self._rejoin(self.overlaps.on_report(peer, view), changed=False)
+        if self.digests.unknown and not self.questions_due:
+            self.questions_due = True
+            self.wire.later(QUESTION_INTERVAL, self._ask_for_lists)
+
+    def _ask_for_lists(self) -> None:
+        self.questions_due = False
+        for name in self.digests.questions():
+            self.connected[name].control(b"L")
+        self._take([])
 
     def _rejoin(self, rejoined: list[Reconnect], changed: bool = True) -> None:
         for rejoin in rejoined:
             self.mesh.seek(rejoin.peer, None)
         if changed or rejoined:
-            self._changed()
+            self.changed()
 
     def _check_overlaps(self, every: float) -> None:
         self.wire.later(every, lambda: self._check_overlaps(every))
         heard = {
             connection.name: connection.session.heard
             for connection in self._visible()
-            if connection.session
+            # A peer whose latest view is unknown may have repaired its pair.
+            if connection.session and connection.name not in self.digests.unknown
         }
         overlaps = self.overlaps
         voters = self.node.connections.raft_voters() if overlaps.broken or overlaps.excluded else []

@@ -283,6 +283,11 @@ class MemoryLink:
         self.lost = False  # true once the connection is broken
         self.last = self.last_back = 0.0  # arrival time of the latest frame in each direction
 
+    @property
+    def accepted(self) -> bool:
+        """True if a node listens at the address, and no cut is in the way."""
+        return self.far is not None
+
     def control(self, data: bytes) -> None:
         """Send one control frame."""
         far = self.far

@@ -9,6 +9,7 @@ It decides which nodes to connect to. ``connection.py`` does the rest for each o
 | it drained, or this node drains                                 | ``_machines/dialing.py``  |
 | ``auto_connect`` forbids it                                     | ``_machines/dialing.py``  |
 | one of the two is hidden, and nothing waits for a session       | ``Connection``            |
+| too many handshakes are under way, and nothing waits            | ``HandshakeQueue``        |
 """
 
 import os
@@ -17,6 +18,7 @@ from collections.abc import Callable
 
 from otpy.distribution import handshake
 from otpy.distribution._machines.dialing import AutoConnect, AutoConnecting, Dialing, Entry
+from otpy.distribution._machines.handshake_queue import HandshakeQueue
 from otpy.distribution.codec import Buffer
 from otpy.distribution.connection import Connection
 from otpy.distribution.membership import Membership
@@ -77,6 +79,7 @@ class Mesh:
         self.discovery = discovery
         self.dialing = Dialing(node.name, dial_again=timings.dial_again)
         self.auto = AutoConnecting(auto_connect)
+        self.handshakes = HandshakeQueue(timings.handshakes)
         self.tick = tick
         self.timings = timings
         self.hidden = hidden
@@ -306,6 +309,7 @@ class Mesh:
     def forget(self, name: str) -> None:
         """Remove a node that does not come back: each command that inspects nodes is a new one."""
         self.connections.pop(name, None)
+        self.attempt_ended(name)
         self.dialing.forget(name)
 
     def _found(self, entries: list[Entry]) -> None:
@@ -315,7 +319,7 @@ class Mesh:
         for entry in self.dialing.wanted(entries, self.connected, self.node.clock.now()):
             connection = self._connection(entry.name, entry.address)
             if self.auto.may(entry.name):
-                connection.open()
+                connection.dial()
 
     def seek(self, name: str, address: str | None) -> None:
         """Connect to a node that another node has named.
@@ -336,7 +340,22 @@ class Mesh:
         if address is None:
             connection.open_now()
         else:
-            connection.open()
+            connection.dial()
+
+    def dial_queued(self) -> None:
+        """Dial the nodes that wait in the queue of handshakes, as far as there are places."""
+        while (name := self.handshakes.next()) is not None:
+            connection = self.connections[name]
+            if self.auto.may(name):
+                connection.open()
+            if connection.link is None:
+                self.attempt_ended(name)
+
+    def attempt_ended(self, name: str) -> None:
+        """Take a node out of the queue of handshakes, with or without a session."""
+        if name in self.handshakes.postponed:
+            self.membership.changed()
+        self.handshakes.ended(name)
 
     # For the routing.
 

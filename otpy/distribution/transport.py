@@ -41,6 +41,11 @@ class Link(Protocol):
         ...
 
     @property
+    def accepted(self) -> bool:
+        """True once the other host has accepted the connection, before any handshake."""
+        ...
+
+    @property
     def outbox(self) -> "Outbox":
         """The queue of signals, sent once the session is up. Call ``Transport.push`` after use."""
         ...
@@ -119,6 +124,7 @@ class Timings(DataClass, frozen=True, kw_only=True):
 
     connect_timeout: float = 5.0  # seconds that signals and callers wait for a session
     handshake_timeout: float = 3.0  # seconds that the handshake of a new link may take
+    handshakes: int = 8  # links that a node opens at a time, unless something waits for them
     mentioned_timeout: float = 300.0  # seconds for which a node that only a peer named is dialed
     members_interval: float = 30.0  # seconds between two reports of the connected nodes to peers
     dial_again: float = DIAL_AGAIN  # seconds between attempts to dial a node that drained

@@ -65,6 +65,7 @@ LOG = logger("otpy.mesh")
 ONE = (1).to_bytes(8, sys.byteorder)  # the number that a write adds to an eventfd
 # Seconds until a full connection is tried again, in case its event was missed.
 RETRY_INTERVAL = 0.01
+HANDSHAKE_RETRY_INTERVAL = 0.25  # the same for a connection whose handshake is under way
 FRAMES_PER_TURN = 4  # frames sent on one link before other links have their turn
 PIPE_FRAMES = 16  # frames that libzmq buffers on a link; no other frame can overtake these
 PIPE_PIECES = 4  # how many of these may be pieces of large messages
@@ -181,6 +182,8 @@ class ZeroLink:
         self.outbox = Outbox(lock)
         self.stuck: bytes | None = None
         self.ready = self.retrying = self.refused = self.polled = self.used = False
+        self.controls: deque[bytes] = deque()  # control frames that the socket has not taken yet
+        self.controls_due = self.accepted = False
         self.open = True
         self.lock: Any = threading.RLock()  # held while the socket is used
         self.way = wire.ways.setdefault(address, Way())
@@ -198,9 +201,7 @@ class ZeroLink:
             made.append(self.socket)
             self.socket.ipv6 = "[" in self.address or self.way.ipv6
             self.fd: int = self.socket.getsockopt(zmq.FD)
-            self.monitor: zmq.Socket[bytes] = self.socket.get_monitor_socket(
-                WATCHED | FOUND if self.named else WATCHED
-            )
+            self.monitor: zmq.Socket[bytes] = self.socket.get_monitor_socket(WATCHED | FOUND)
             made.append(self.monitor)
             self.monitor_fd = int(self.monitor.getsockopt(zmq.FD))
             self.socket.connect(self.address)
@@ -240,15 +241,31 @@ class ZeroLink:
         return True
 
     def control(self, data: bytes) -> None:
-        """Send one control frame now."""
+        """Send one control frame, as soon as the socket takes it."""
+        self.controls.append(data)
+        self.send_controls()
+
+    def send_controls(self) -> None:
+        """Send the waiting control frames, in their order.
+
+        The socket takes none before its handshake is over, and ``Wire.read_link`` is called then.
+        Polling for that moment would take the processor from the handshakes themselves.
+        """
         try:
             with self.lock:
-                if not self.open:
-                    return
-                self.socket.send(data, zmq.NOBLOCK)
-                self._check_input()
+                while self.controls and self.open:
+                    self.socket.send(self.controls[0], zmq.NOBLOCK)
+                    self.controls.popleft()
+                    self._check_input()
         except zmq.Again:
-            self.wire.later(0.005, lambda: self.control(data))
+            if not self.controls_due:
+                self.controls_due = True
+                pause = RETRY_INTERVAL if self.ready else HANDSHAKE_RETRY_INTERVAL
+                self.wire.later(pause, self._controls_again)
+
+    def _controls_again(self) -> None:
+        self.controls_due = False
+        self.send_controls()
 
     def release(self) -> None:
         """Allow the outbox to be sent, because the session is up."""
@@ -703,6 +720,8 @@ class Wire:
             if data is None:
                 break
             self.handler.on_reply(link, data)
+        if link.controls:
+            link.send_controls()
         if link.stuck is not None:
             link.push()  # the event may mean that the connection is no longer full
         elif link.ready:
@@ -714,6 +733,7 @@ class Wire:
             event, _ = _event(monitor)
             if event & FOUND:
                 link.found = True
+                link.accepted |= event == zmq.EVENT_CONNECTED
             else:
                 self._failed(link, event)
 

@@ -11,8 +11,6 @@ from collections.abc import Callable
 from types import CodeType, FrameType
 from typing import Any, TypeVar
 
-from otpy.terms.released_names import stable_module
-
 F = TypeVar("F", bound=Callable[..., Any])
 
 

@@ -250,7 +250,7 @@ def test_glob_20_a_node_that_takes_no_part_breaks_no_pair(
     """It tells nobody whom it sees: one that has it off, or does not connect by itself."""
     cluster.start("ab").start("c", **options)
     peers = cluster.meshes["b"].membership.overlaps.peers
-    eventually(lambda: peers[A].reachable == {B: None, C: None})
+    eventually(lambda: peers[A].reachable == dict.fromkeys((A, B, C)))
     eventually(lambda: not cluster.meshes["c"].membership.report_due)
     with cluster.nodes["c"].attached():
         assert node.ping(B) == "pong"  # behind whatever it told

@@ -20,6 +20,7 @@ from otpy.distribution._machines.session import PROTOCOL
 from otpy.distribution.directory import Directory
 from otpy.distribution.start import MeshOptions, open_mesh
 from otpy.distribution.transport import Timings
+from otpy.distribution.zeromq import ZeroLink
 from otpy.terms.errors import AddressInUse, NodeNameTaken, NotSendable
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import DownSignal, ExitSignal, Signal, SpawnedSignal
@@ -379,3 +380,14 @@ def test_one_who_waits_for_a_node_that_has_gone_is_told_soon(join: Join) -> None
     began = time.monotonic()
     assert not a.router.connect(B, 4.0)
     assert time.monotonic() - began < 3.0
+
+
+def test_a_link_does_not_poll_its_socket_during_the_handshake(join: Join, monkeypatch) -> None:
+    attempts = []
+    send = ZeroLink.send_controls
+    monkeypatch.setattr(ZeroLink, "send_controls", lambda link: attempts.append(1) or send(link))
+    a = join(A, discovery=[], timings=Timings(connect_timeout=0.5))
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        a.router.join(B, f"tcp://127.0.0.1:{silent.getsockname()[1]}")
+        assert not a.router.connect(B)
+    assert 0 < len(attempts) < 20

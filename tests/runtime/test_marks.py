@@ -50,9 +50,9 @@ from otpy import (
     timer,
 )
 from otpy import sys as otpy_sys
+from otpy.beam import _functions as beam_functions
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._loop import BehaviourLoop
-from otpy.beam import _functions as beam_functions
 from otpy.election import Memory, MemoryServer
 from otpy.runtime import marks
 from otpy.runtime._current import current, ends_caller

@@ -31,7 +31,7 @@ before that one reports it. So
 | the same, and Raft needs that peer    | none; ``spared`` has the pair                        |
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
 
@@ -57,7 +57,7 @@ class Peer(msgspec.Struct):
     """A connected node; ``reachable`` is None until the node reports, and when it is leaving."""
 
     incarnation: Creation
-    reachable: dict[str, None] | None = None
+    reachable: Collection[str] | None = None
 
 
 class OverlappingPartitions(msgspec.Struct):
@@ -88,10 +88,13 @@ class OverlappingPartitions(msgspec.Struct):
         self.peers.pop(peer, None)
         return self._rejoin()
 
-    def on_report(self, peer: str, reachable: Iterable[str] | None) -> list[Reconnect]:
-        """Handle a peer's report of its reachable nodes; None if it does not take part."""
+    def on_report(self, peer: str, reachable: Collection[str] | None) -> list[Reconnect]:
+        """Handle a peer's report of its reachable nodes; None if it does not take part.
+
+        The report is kept, not copied, so that peers which agree can share one.
+        """
         if peer in self.peers:
-            self.peers[peer].reachable = None if reachable is None else dict.fromkeys(reachable)
+            self.peers[peer].reachable = reachable
         return self._rejoin()
 
     def _rejoin(self) -> list[Reconnect]:
@@ -153,13 +156,17 @@ class OverlappingPartitions(msgspec.Struct):
 
     def _pairs(self) -> list[Pair]:
         """Return the broken pairs of peers, each with the peer that started first in front."""
-        reporters = [
-            (name, peer) for name, peer in self.peers.items() if peer.reachable is not None
-        ]
-        reporters.sort(key=lambda item: item[1].incarnation)
+        by_start = sorted(self.peers.items(), key=lambda item: item[1].incarnation)
+        reports = {name: peer.reachable for name, peer in by_start if peer.reachable is not None}
+        distinct = {id(report): report for report in reports.values()}
+        lacking = {
+            key: [name for name in reports if name not in report]
+            for key, report in distinct.items()
+        }
         return [
             (first, second)
-            for place, (first, one) in enumerate(reporters)
-            for second, other in reporters[place + 1 :]
-            if second not in (one.reachable or ()) and first not in (other.reachable or ())
+            for first, report in reports.items()
+            for second in lacking[id(report)]
+            if self.peers[first].incarnation < self.peers[second].incarnation
+            and first not in reports[second]
         ]
