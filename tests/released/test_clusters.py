@@ -198,3 +198,17 @@ def test_nodes_meet_though_one_of_them_says_more_than_the_other_knows(
     a.ask("greet_with_more")
     assert a.ask("reconnect", b.name)
     b.ask("sees", [a.name])
+
+
+@pytest.mark.parametrize("middle", ["current", LATEST])
+def test_an_overlapping_partition_is_ended_among_nodes_of_both_versions(
+    start_members: Callable[[], Start], middle: Version
+) -> None:
+    start = start_members()
+    versions = {"a": "current", "b": middle, "c": LATEST if middle == "current" else "current"}
+    a, b, c = (start({"net_ticktime": 3.0}, **{name: one})[0] for name, one in versions.items())
+    b.ask("sees", [a.name, c.name])
+    a.ask("cut", [c.name])
+    b.ask("sees", [a.name])
+    a.ask("heal", [c.name])
+    c.ask("sees", [a.name, b.name])

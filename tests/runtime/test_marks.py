@@ -221,9 +221,9 @@ def of_consumer_supervisor() -> list[bool]:
 
 
 def of_registry() -> list[bool]:
-    registry.start_link(keys="duplicate", name="marks")
-    registry.register("marks", "key", None)
-    return answers(lambda: registry.dispatch("marks", "key", ends))
+    registry.start_link(keys="duplicate", name="keys")
+    registry.register("keys", "key", None)
+    return answers(lambda: registry.dispatch("keys", "key", ends))
 
 
 def of_presence() -> list[bool]:
