@@ -56,8 +56,10 @@ from otpy.behaviours._loop import BehaviourLoop
 from otpy.election import Memory, MemoryServer
 from otpy.runtime import marks
 from otpy.runtime._current import current, ends_caller
+from otpy.runtime.actor_refs import ReplyReceiver
 from otpy.runtime.interrupt import DEPENDENCIES, is_own, may_end, outwards, own_package
 from otpy.runtime.process_state import Process
+from otpy.runtime.scheduler import SimulatedThreadProcess
 from otpy.runtime.tasks import TaskProcess
 from otpy.terms.errors import Interruption
 from otpy.testing import Simulation, eventually
@@ -314,6 +316,7 @@ def test_each_behaviour_and_each_kind_of_process_has_a_place(node: Node) -> None
     wanted -= {otpy.Cron, otpy.TaskSupervisor}  # their ``init`` is not for users to override
     wanted |= subclasses(BehaviourLoop)
     wanted |= {one for one in subclasses(Process) if not issubclass(one, TaskProcess)}
+    wanted -= {ReplyReceiver, SimulatedThreadProcess}  # they run no code on a real node
     assert {one for one in wanted if not any(issubclass(seen, one) for seen in OBJECTS)} == set()
 
 
