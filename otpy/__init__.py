@@ -107,7 +107,10 @@ _HOMES: dict[str, str] = {
     **dict.fromkeys(("start_mesh", "start_node"), "otpy.cluster.start"),
     **dict.fromkeys(("ClusterReady", "cluster_ready"), "otpy.cluster.ready"),
     **dict.fromkeys(
-        ("Consul", "Etcd", "KubernetesLease", "Leader", "LeaderChanged", "Pg", "Postgres"),
+        (
+            *("Consul", "Etcd", "KubernetesLease", "Leader", "LeaderChanged", "MySQL", "Pg"),
+            *("Postgres", "Redis"),
+        ),
         "otpy.election",
     ),
     "Cron": "otpy.cron",
@@ -180,8 +183,10 @@ if TYPE_CHECKING:
     from otpy.election import KubernetesLease as KubernetesLease
     from otpy.election import Leader as Leader
     from otpy.election import LeaderChanged as LeaderChanged
+    from otpy.election import MySQL as MySQL
     from otpy.election import Pg as Pg
     from otpy.election import Postgres as Postgres
+    from otpy.election import Redis as Redis
     from otpy.gen_server import GenServer as GenServer
     from otpy.gen_server import Request as Request
     from otpy.gen_stage import GenStage as GenStage
@@ -325,6 +330,7 @@ __all__ = [
     "LeaderChanged",
     "LocalDirectory",
     "MaybeHandled",
+    "MySQL",
     "NameFree",
     "NameTaken",
     "Next",
@@ -355,6 +361,7 @@ __all__ = [
     "PubSub",
     "QuorumError",
     "ReceiveTimeout",
+    "Redis",
     "Ref",
     "RemoteError",
     "RemoteTimeout",

@@ -56,6 +56,7 @@ from otpy import (
 from otpy.distribution.codec import decode, encode
 from otpy.runtime import _current
 from otpy.simulation import faults
+from otpy.testing import suites
 
 OTPY = """
 AddressInUse Agent AlreadyRegistered AlreadyStarted Application ApplicationError ApplicationSpec At
@@ -74,6 +75,7 @@ pg presence process pubsub pykka_child ra registry rpc seconds self_pid start_me
 supervisor sys task task_supervisor telemetry timer
 ConsumerSupervisor GenStage NoTable beam consumer_supervisor counters ets formerly gen_stage phash2
 Backoff MaybeHandled NotHandled
+MySQL Redis
 """
 MODULES = [
     (
@@ -307,7 +309,7 @@ MODULES = [
         election,
         """
         BeamGlobal Consul Election Etcd KubernetesLease Leader LeaderChanged Lease Memory
-        MemoryServer Pg Postgres StoreElection call leader resign
+        MemoryServer MySQL Pg Postgres Redis StoreElection call leader resign
         """,
     ),
     (
@@ -318,6 +320,7 @@ MODULES = [
         last_run next_runs pause reschedule resume run_now runs
         """,
     ),
+    (suites, "ElectionSuite LedgerSuite StoreServer"),
     (horde, "Horde dynamic_supervisor registry"),
     (beam, "Atom Beam Tls charlist elixir global_ pg struct tagged to_bytes"),
     (

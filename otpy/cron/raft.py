@@ -1,6 +1,6 @@
 """A ledger in a Raft cluster of the program's own nodes: no database is needed.
 
-Each process that uses the ledger has a copy in memory, an SQLite database. A transaction first gets
+Each process that uses the ledger has a copy in memory (``row_copy.py``). A transaction first gets
 the changes that the copy has missed, and in the end sends the rows that it has changed
 (``cron/_machines/raft_ledger.py``). So all members store the same rows, whatever version of SQLite
 a node has.
@@ -14,23 +14,16 @@ from typing import Any
 
 from otpy import process, ra
 from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes, whole
-from otpy.cron.database import SCHEMA, Database, check_format, stored_format
+from otpy.cron.database import Database, check_format, stored_format
+from otpy.cron.row_copy import changed_rows, new_copy, no_tables_of_jobs, remove_rows, write_rows
 from otpy.cron.sqlite import SqliteTransaction
 from otpy.ra._requests import store_errors
 from otpy.runtime._current import current
-from otpy.runtime.marks import may_use_files
 from otpy.runtime.ports import Clock
-from otpy.terms.errors import StoreError, StoreRefused
+from otpy.terms.errors import StoreError
 
 CLUSTER = "cron"
 LOCK_PAUSE = 0.01  # seconds between two attempts to get the lock
-KEYS = {  # the columns that identify a row
-    "otpy_cron_entry": ("name",),
-    "otpy_cron_slot": ("name", "slot"),
-    "otpy_cron_node": ("holder",),
-    "otpy_cron_number": ("name",),
-}
-LOGGED = "CREATE TEMP TABLE changed (owner TEXT, key1 TEXT, key2 TEXT)"
 
 
 class RaftDatabase(Database):
@@ -58,16 +51,13 @@ class RaftDatabase(Database):
     @contextmanager
     def transaction(self, exclusive: bool = True) -> Generator[SqliteTransaction, None, None]:
         if not exclusive:
-            raise StoreRefused(
-                "slot.transaction() needs a ledger in SQLite or PostgreSQL, because a Raft ledger "
-                "has no tables of yours"
-            )
+            raise no_tables_of_jobs("Raft")
         copy = self._begin()
         changes: Changes = {}
         try:
             copy.execute("BEGIN")
             yield SqliteTransaction(copy)
-            changes = _changes(copy)
+            changes = changed_rows(copy)
             answer = self._command("commit", changes)
             self._may_hold_lock = False
             if answer != "committed":
@@ -105,7 +95,7 @@ class RaftDatabase(Database):
         self._clock, self._ahead = node.clock, time - node.clock.now()
         copy = self._connected()
         for changes in missed:
-            _write(copy, changes)
+            write_rows(copy, changes)
         self._version += len(missed)
         return copy
 
@@ -121,21 +111,18 @@ class RaftDatabase(Database):
             ).value
         copy, self._version = self._connected(), -1
         if copied is None:
-            for table in KEYS:
-                copy.execute(f"DELETE FROM {table}")
+            remove_rows(copy)
             copied = {}
         changes: Changes = dict.fromkeys(copied.keys() - rows.keys())
-        _write(copy, changes | {key: row for key, row in rows.items() if copied.get(key) != row})
+        changes |= {key: row for key, row in rows.items() if copied.get(key) != row}
+        write_rows(copy, changes)
         self._version = version
         found: Changes = rows
         return found
 
-    @may_use_files
     def _connected(self) -> sqlite3.Connection:
         if self._copy is None:
-            self._copy = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
-            for statement in (*SCHEMA, LOGGED, *_triggers()):
-                self._copy.execute(statement)
+            self._copy = new_copy()
         return self._copy
 
     def _command(self, what: str, value: Any) -> Any:
@@ -172,43 +159,3 @@ class RaftDatabase(Database):
         self._version = -1
         if copy is not None:
             copy.close()
-
-
-def _triggers() -> Generator[str, None, None]:
-    """Yield the triggers that note which rows a transaction has changed."""
-    for table, columns in KEYS.items():
-        for event, row in (("INSERT", "NEW"), ("UPDATE", "NEW"), ("DELETE", "OLD")):
-            keys = [f"{row}.{column}" for column in columns]
-            values = ", ".join([f"'{table}'", *keys, "NULL"][:3])
-            yield (
-                f"CREATE TEMP TRIGGER {table}_{event} AFTER {event} ON main.{table} "
-                f"BEGIN INSERT INTO changed VALUES ({values}); END"
-            )
-
-
-def _changes(copy: sqlite3.Connection) -> Changes:
-    """Return the rows that the transaction has changed."""
-    changes: Changes = {}
-    for table, *values in copy.execute("SELECT DISTINCT * FROM changed").fetchall():
-        columns = KEYS[table]
-        keys = values[: len(columns)]
-        where = " AND ".join(f"{column} = ?" for column in columns)
-        changes[table, *keys] = copy.execute(
-            f"SELECT * FROM {table} WHERE {where}", keys
-        ).fetchone()
-    copy.execute("DELETE FROM changed")
-    return changes
-
-
-def _write(copy: sqlite3.Connection, changes: Changes) -> None:
-    """Write changes of other nodes into the copy."""
-    copy.execute("BEGIN")
-    for (table, *keys), row in changes.items():
-        if row is None:
-            where = " AND ".join(f"{column} = ?" for column in KEYS[table])
-            copy.execute(f"DELETE FROM {table} WHERE {where}", keys)
-        else:
-            places = ", ".join("?" * len(row))
-            copy.execute(f"INSERT OR REPLACE INTO {table} VALUES ({places})", row)
-    copy.execute("DELETE FROM changed")
-    copy.execute("COMMIT")

@@ -11,13 +11,15 @@ from otpy.cron.default_ledger import DefaultDatabase
 from otpy.cron.entry import Planned, unquoted
 from otpy.cron.ledger import Database
 from otpy.cron.sqlite import SqliteDatabase
+from otpy.election._mysql_url import is_mysql_url
+from otpy.election._redis_url import is_redis_url
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown_address
 
 CONNINFO = re.compile(r"[a-z_]+\s*=")  # libpq's other form, such as "host=db dbname=shop"
 EXPECTED = (
-    "sqlite:///FILE, such as sqlite:///jobs.db, postgresql://USER@HOST/DATABASE, raft, or "
-    "raft://CLUSTER"
+    "sqlite:///FILE, such as sqlite:///jobs.db, postgresql://USER@HOST/DATABASE, "
+    "mysql://USER@HOST/DATABASE, redis://HOST, raft, or raft://CLUSTER"
 )
 
 
@@ -50,6 +52,14 @@ def open_database(ledger: object) -> Database:
         from otpy.cron.postgres import PostgresDatabase
 
         return PostgresDatabase(url)
+    elif is_mysql_url(url):
+        from otpy.cron.mysql import MySQLDatabase
+
+        return MySQLDatabase(url)
+    elif is_redis_url(url):
+        from otpy.cron.redis import RedisDatabase
+
+        return RedisDatabase(url)
     elif scheme.lower() == "raft" and bool(found) == bool(rest) and not _has_password(rest):
         from otpy.cron.raft import CLUSTER, RaftDatabase
 

@@ -10,8 +10,10 @@ from otpy.election.consul import Consul
 from otpy.election.etcd import Etcd
 from otpy.election.kubernetes import KubernetesLease
 from otpy.election.memory import Memory, MemoryServer
+from otpy.election.mysql import MySQL
 from otpy.election.names import Pg
 from otpy.election.postgres import Postgres
+from otpy.election.redis import Redis
 from otpy.election.store import StoreElection
 
 __all__ = [
@@ -25,8 +27,10 @@ __all__ = [
     "Lease",
     "Memory",
     "MemoryServer",
+    "MySQL",
     "Pg",
     "Postgres",
+    "Redis",
     "StoreElection",
     "call",
     "leader",

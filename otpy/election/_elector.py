@@ -254,7 +254,7 @@ class Elector:
         self.follows = False  # whether the log says that another process leads
         self.silent = False  # whether the latest request has failed
         self.may_hold = False  # whether a request without an answer may have left the key to it
-        self.token: int | None = None  # of its latest term
+        self.token: int | None = None  # of the latest term that it knows of
         # A URL that was given in place of the name must not get into events and metrics.
         self.label = redacted(str(name_text(self.name)))
         self.problem = Problem(self.node, LOG, "election_store", self.label, owner=leader)
@@ -407,6 +407,7 @@ class Elector:
                     self.follows = True
                     LOG.info("%s follows in %r", self.node.name, self.name)
                 taken: Taken[Any] = cast("Any", result)
+                self.check_token(taken.token)
                 candidate.refused(taken.again, taken.session, now)
             case "holder", Holder() | None:
                 self.observed(result)
@@ -480,9 +481,11 @@ class Elector:
                     self.surrendered(term, why)
 
     def check_token(self, token: int | None) -> None:
-        """Warn if a new term has a smaller token than this candidate's term before it."""
+        """Warn if a term, of any candidate, has a smaller token than the one seen before it."""
+        if token is None:
+            return
         earlier, self.token = self.token, token
-        if earlier is not None and token is not None and token < earlier:
+        if earlier is not None and token < earlier:
             LOG.warning(
                 "%s: the token of %r has gone back from %d to %d, so its store has lost data; "
                 "whatever keeps the greatest token will refuse this leader until it is reset",

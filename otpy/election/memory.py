@@ -128,7 +128,7 @@ class MemoryStore(Store[int]):
         sent = self.now()
         key = self.server.take(self.name, self.candidate, self.ttl)
         if key.candidate != self.candidate:
-            return Taken(max(0.0, key.until - self.server.now()))
+            return Taken(max(0.0, key.until - self.server.now()), token=key.token)
         return Acquired(sent, key.token, key.token)
 
     def renew(self, session: int, timeout: float) -> float | Lost:

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Final, LiteralString
 
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
+    LONGEST_NAME,
     TTL,
     Acquired,
     Holder,
@@ -34,6 +35,7 @@ from otpy.election.store import (
     Taken,
     Watch,
     check_ttl,
+    missing_driver,
 )
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
@@ -47,7 +49,6 @@ Rows = list[list[Any]]
 
 LOG = logger("otpy.election")
 SCHEME = r"(?i)postgres(ql)?(\+\w+)?://"  # SQLAlchemy names the driver behind a "+"
-LONGEST_NAME = 1000  # bytes; an index and a notice take no more than a few thousand
 LONGEST_TIMEOUT = 2**31 - 1  # milliseconds that the server accepts
 
 LONGEST_SCHEMA = 63  # bytes; the server cuts a longer name
@@ -341,7 +342,7 @@ class PostgresStore(Store[int]):
             if taken:
                 ((token,),) = taken
                 return Acquired(sent, token, token)
-            return Taken(max(0.0, holder[0][2]) if holder else 0.0)
+            return Taken(max(0.0, holder[0][2]), token=holder[0][1]) if holder else Taken(0.0)
 
     def renew(self, session: int, timeout: float) -> float | Lost:
         sent = self.now()
@@ -476,10 +477,7 @@ def database_of(conninfo: str) -> "Database":
     try:
         from otpy.election._postgres_connection import Database
     except ImportError as error:
-        raise StoreRefused(
-            f"PostgreSQL needs psycopg ({error}); "
-            "install it with: pip install 'otpy-actors[postgres]'"
-        ) from error
+        raise missing_driver("PostgreSQL", "psycopg", "postgres", error) from error
     return Database(conninfo)
 
 

@@ -21,10 +21,11 @@ Rules for a ``Store``:
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass, fields
+from datetime import timedelta
 from typing import Any, ClassVar, Generic, Literal, TypeVar
 
 from otpy import process
-from otpy.terms.errors import BadArgument
+from otpy.terms.errors import BadArgument, StoreRefused
 from otpy.terms.names import pid_of_text
 from otpy.terms.pid import Pid
 from otpy.terms.secrets import redacted, redacted_address
@@ -34,6 +35,7 @@ from otpy.terms.values import is_seconds, is_tuple
 S = TypeVar("S")
 Now = Callable[[], float]  # seconds of a clock that also advances while the machine is suspended
 TTL = 5.0  # seconds
+LONGEST_NAME = 1000  # bytes; an index and a notice take no more than a few thousand
 POLL_INTERVAL = 0.1  # seconds between two polls of the holder that this node knows
 
 
@@ -55,11 +57,13 @@ class Acquired(Generic[S]):
 class Taken(Generic[S]):
     """Another candidate is the holder. ``acquire`` must be called again within ``again`` seconds.
 
-    That is when the key may be free, or when the session must be kept alive.
+    That is when the key may be free, or when the session must be kept alive. With ``token``,
+    the holder's, a follower can notice that tokens have gone back.
     """
 
     again: float
     session: S | None = None
+    token: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,6 +190,28 @@ class StoreElection(ABC):
     @abstractmethod
     def watch(self, candidate: str, now: Now) -> Watch | None:
         """Return the wait for changes, or None if the store cannot notify anybody."""
+
+
+@dataclass(frozen=True, repr=False)
+class ServerElection(StoreElection):
+    """An election under a name that a database can store, whose ``ttl`` may be a ``timedelta``."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        what, ttl = type(self).__name__, getattr(self, "ttl", TTL)
+        if isinstance(ttl, timedelta):
+            object.__setattr__(self, "ttl", ttl := ttl.total_seconds())
+        if not self.name.isprintable() or len(self.name.encode()) > LONGEST_NAME:
+            expected = f"expected a printable name of at most {LONGEST_NAME} bytes"
+            raise BadArgument(f"{what}({shown(self.name):.80}): {expected}")
+        check_ttl(what, ttl, self.least_ttl, "a shorter one ends by itself on a busy machine")
+
+
+def missing_driver(store: str, driver: str, extra: str, error: ImportError) -> StoreRefused:
+    """Return the error for a store whose package is not installed."""
+    return StoreRefused(
+        f"{store} needs {driver} ({error}); install it with: pip install 'otpy-actors[{extra}]'"
+    )
 
 
 def check_ttl(what: str, ttl: object, least: float, why: str) -> None:

@@ -20,10 +20,18 @@ from tests.benchmarks.plan import Plan, alternate
 from tests.benchmarks.table import Figure, Reach, figures, judge
 from tests.benchmarks.worker import Worker, worker
 
-STORES = {"postgres": 1.0, "etcd": 2.0, "consul": 1.0, "kubernetes": 2.0}  # and the ttl, in seconds
+STORES = {  # and the ttl, in seconds
+    "postgres": 1.0,
+    "etcd": 2.0,
+    "consul": 1.0,
+    "kubernetes": 2.0,
+    "redis": 1.0,
+    "mariadb": 1.0,
+}
 # Seconds between two searches of a store for leases that are over. Only after a change of its own
 # leaders etcd lets them last longer: for a whole ttl and an election timeout from then on.
 SEARCHES = {"etcd": 0.5}
+WARM_UP = {"redis": 3.0}  # seconds in which a server that has just started elects nobody
 LONGEST_HAND_OVER = 0.1  # seconds from the end of a lease until the next one leads
 
 
@@ -45,6 +53,7 @@ def _server(name: str) -> Generator[Any, None, None]:
         # The ``Server`` of Kubernetes is a fake, and faster than the real one.
         server = getattr(module, "RealServer", module.Server)(Path(folder))
         try:
+            time.sleep(WARM_UP.get(name, 0.0))
             yield server
         finally:
             server.close()

@@ -43,10 +43,11 @@ def test_ids_are_read_from_a_name(name, ids):
 
 def test_every_core_behaviour_has_a_test_or_is_a_departure():
     files = [*ROOT.glob("tests/**/test_*.py"), *ROOT.glob("examples/**/test_*.py")]
+    files += ROOT.glob("otpy/testing/suites/*.py")
     names = [
         name
         for file in files
-        for name in re.findall(r"^(?:async )?def (test_\w+)", file.read_text("utf-8"), re.MULTILINE)
+        for name in re.findall(r"(?m)^ *(?:async )?def (test_\w+)", file.read_text("utf-8"))
     ]
     on_purpose, _ = departures()
     assert len(CORE) == 561

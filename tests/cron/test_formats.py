@@ -1,15 +1,10 @@
 """Ledgers that earlier versions wrote. ``tests/formats`` has a file of each format."""
 
 import shutil
-from contextlib import closing
 from pathlib import Path
-
-import pytest
 
 from otpy import cron
 from otpy.cron import Cron
-from otpy.cron.urls import open_database
-from otpy.terms.errors import StoreRefused
 
 FORMATS = Path(__file__).parents[1] / "formats"
 
@@ -30,12 +25,3 @@ def test_a_ledger_of_format_1_with_the_crontabs_of_its_nodes(tmp_path, start_sup
     start_supervised((Cron, {"crontab": entries, "ledger": f"sqlite:///{tmp_path}/cron.db"}))
     assert "'renamed' is new, but looks like 'report'" in caplog.text
     assert cron.last_run("kept").state == "done"
-
-
-def test_a_ledger_of_a_later_version_is_refused(ledger):
-    with closing(open_database(ledger)) as database:
-        database.open()
-        with database.transaction() as made:
-            assert made.change("UPDATE otpy_cron_number SET value = 2 WHERE name = 'format'")
-        with pytest.raises(StoreRefused, match=r"a later version of otpy .* \(format 2\)"):
-            database.open()

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from otpy import cron, gen_server, process, ra
+from otpy import gen_server, process, ra
 from otpy.cron import Cron, RaftLedger
 from otpy.cron._machines.raft_ledger import KEPT_TRANSACTIONS
 from otpy.cron.scheduler import LAST_SECOND
@@ -12,22 +12,9 @@ from otpy.cron.urls import open_database
 from otpy.ra._requests import store_errors
 from otpy.terms.errors import StoreError
 from otpy.testing import eventually
+from otpy.testing.suites import LedgerSuite
 from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
-from tests.cron.test_cron import (  # noqa: F401 - fixtures, and tests of every ledger
-    RARELY,
-    database,
-    ended,
-    next_slot,
-    start,
-    test_cron_10_the_slot_of_a_run,
-    test_cron_12_a_change_compares_state_and_attempt,
-    test_cron_12_a_row_says_who_ran_a_slot_and_how_it_ended,
-    test_cron_13_and_23_missed_slots_are_found_after_an_outage,
-    test_cron_22_the_last_row_of_an_entry_stays,
-    test_cron_26_overlap_is_decided_in_the_ledger,
-    test_cron_29_pause_resume_and_backfill,
-    test_cron_31_a_node_that_stops_writes_down_how_its_jobs_ended,
-)
+from tests.cron.test_cron import RARELY, database, ended, next_slot, start  # noqa: F401 - fixtures
 from tests.cron.test_stored_ledger import (  # noqa: F401 - tests of every ledger
     test_a_program_without_cron_adds_entries_and_reads_their_runs,
     test_a_stored_entry_is_paused_replaced_and_removed,
@@ -46,14 +33,8 @@ def ledger(node, start_supervised):
     return "raft"
 
 
-def test_the_transaction_of_a_slot_is_refused(start):  # noqa: F811
-    def job(slot):
-        with slot.transaction():
-            pass
-
-    start((RARELY, job, {"name": "job"}))
-    cron.run_now("job")
-    assert "needs a ledger in SQLite or PostgreSQL" in ended("job", "failed").reason
+class TestRaft(LedgerSuite):
+    has_transactions = False
 
 
 def put(database, value, fails=False):  # noqa: F811

@@ -31,7 +31,7 @@ def export(slot):
 def invoice(slot):
     mark = "?" if os.environ["LEDGER"].startswith("sqlite") else "%s"
     with slot.transaction() as connection:
-        connection.execute(f"INSERT INTO invoice VALUES ({mark})", (slot.id,))
+        connection.cursor().execute(f"INSERT INTO invoice VALUES ({mark})", (slot.id,))
 
 
 def report():
@@ -81,7 +81,7 @@ def children():
         raft = [
             ra.child_spec(os.environ["DATA"], clusters=[ra.ClusterSpec("cron", cron.RaftLedger, 3)])
         ]
-    else:
+    elif not ledger.startswith("redis"):
         retries = {"max_attempts": 1000, "backoff": 0.5}
         crontab.append(
             (each_second, invoice, {"name": "invoice", **every_slot, **again, **retries})

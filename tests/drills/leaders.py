@@ -4,6 +4,7 @@ import os
 import time
 
 from otpy import Consul, Etcd, KubernetesLease, Leader, Ok, Postgres, process, ra, self_pid
+from otpy.election import MySQL, Redis
 from otpy.testing import record
 
 TTL = 2
@@ -16,6 +17,10 @@ def election():
     match os.environ["STORE"]:
         case "postgres" | "pgbouncer":
             return Postgres("job", f"postgresql://postgres@{address}/postgres", ttl=TTL)
+        case "redis" | "valkey":
+            return Redis("job", f"redis://{address}", ttl=TTL)
+        case "mariadb" | "mysql":
+            return MySQL("job", f"mysql://root@{address}/jobs", ttl=TTL)
         case "etcd":
             return Etcd("job", address, ttl=TTL)
         case "consul":

@@ -17,9 +17,12 @@ import pytest
 from otpy import RemoteError
 from otpy.testing import eventually
 from tests.drills import cron_shop
+from tests.drills.stores import FAILING_OVER
+from tests.election.servers import module_of
 
 POSTGRES = ("postgres", "pgbouncer")
-LEDGERS = (*POSTGRES, "sqlite", "raft")
+SERVERS = (*POSTGRES, "mariadb", "redis")
+LEDGERS = (*SERVERS, "sqlite", "raft")
 COMEBACK = 10.0  # seconds within which jobs run again
 PATIENT = 90.0  # seconds; for a busy machine
 LONG_JOBS = ("backup", "reindex")
@@ -41,7 +44,7 @@ def forms(ledgers=LEDGERS, short=()):
 
 
 @pytest.fixture
-def shop(request, drill):
+def shop(request, drill, tmp_path):
     """Return a function that starts the application, with options of the drill."""
     ledger, form = request.param
     with ExitStack() as stack:
@@ -54,6 +57,8 @@ def shop(request, drill):
 
             kind = PooledStore if ledger == "pgbouncer" else PostgresStore
             store = stack.enter_context(closing(kind()))
+        elif ledger in SERVERS:
+            store = stack.enter_context(closing(FAILING_OVER[ledger](module_of(ledger), tmp_path)))
         yield lambda **options: Shop(drill, ledger, form, store, **options)
 
 
@@ -61,7 +66,12 @@ class Shop:
     """The application, with the knowledge of which nodes the drill has harmed."""
 
     def __init__(self, drill, ledger, form, store, **options):
-        urls = {"sqlite": "sqlite:///{shared}/cron.db", "raft": "raft"}
+        urls = {
+            "sqlite": "sqlite:///{shared}/cron.db",
+            "raft": "raft",
+            "mariadb": "mysql://root@{store}/jobs",
+            "redis": "redis://{store}",
+        }
         env = {
             "LEDGER": urls.get(ledger, "postgresql://postgres@{store}/postgres"),
             "CLAIM_TIME": form.claim_time,
@@ -71,8 +81,9 @@ class Shop:
             "RELEASE": "{release}",
         }
         self.ledger, self.form, self.store = ledger, form, store
+        self.has_invoices = ledger not in ("raft", "redis")
         self.d = drill(cron_shop.children, env=env, store=store, timeout=PATIENT, **options)
-        if ledger != "raft":
+        if self.has_invoices:
             self.sql(cron_shop.INVOICES)
         self.harmed_pids, self.harmed_nodes = set(), set()
         self.comebacks = []
@@ -90,6 +101,16 @@ class Shop:
             return self.store.server.sql(statement)
         with self.connect() as connection:
             return connection.execute(statement).fetchall()
+
+    def is_locked(self):
+        """Return whether a node is inside a transaction of the ledger."""
+        if self.ledger == "redis":
+            return self.store.server.ask("HGET", "otpy:{cron}:state", "holder")
+        if self.ledger == "mariadb":
+            return not self.sql(
+                "SELECT 1 FROM otpy_cron_number WHERE name = 'format' FOR UPDATE SKIP LOCKED"
+            )
+        return self.sql("SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND granted")
 
     def ask(self, function, *args):
         """Return the result of a function on a node, as soon as the ledger answers."""
@@ -145,7 +166,7 @@ class Shop:
         for work in self.work.values():
             work.stop()
         (self.d.shared / "may-end").touch()
-        self.ask(cron_shop.pause, [*self.work, *["invoice"] * (self.ledger != "raft")])
+        self.ask(cron_shop.pause, [*self.work, *["invoice"] * self.has_invoices])
         rows = eventually(self.ended_rows, PATIENT)
         self.check_that_healthy_jobs_were_left_alone(rows)
         interrupted = {id_ for id_, _, state, *_ in rows if state == "interrupted"}
@@ -159,7 +180,7 @@ class Shop:
         self.check_long_jobs(interrupted)
         for pair in self.work["report"].count().overlaps:
             assert self.harmed_pids & {one.pid for one in pair}, f"{pair} overlap"
-        if self.ledger != "raft":
+        if self.has_invoices:
             invoices = Counter(slot for (slot,) in self.sql("SELECT slot FROM invoice"))
             assert invoices == Counter(slots_of("invoice", rows))
 
@@ -250,7 +271,7 @@ def test_one_host_is_killed_again_and_again(shop):
     app.audit()
 
 
-@forms([*POSTGRES, "raft"])
+@forms([*SERVERS, "raft"])
 def test_a_host_freezes(shop):
     app = shop()
     app.start_long_jobs()
@@ -259,21 +280,20 @@ def test_a_host_freezes(shop):
     app.audit()
 
 
-@forms(POSTGRES, short=["pgbouncer"])
+@forms(SERVERS, short=["pgbouncer"])
 def test_a_host_freezes_inside_a_transaction(shop):
     app = shop()
     app.start_long_jobs()
     app.harm("b")
-    locked = "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND granted"
     caught = []
 
     def stay_frozen_if_it_has_the_lock():
         # The other nodes hold the lock for milliseconds.
-        if all(app.sql(locked) and not time.sleep(0.1) for _ in range(4)):
+        if all(app.is_locked() and not time.sleep(0.1) for _ in range(4)):
             caught.append(app.a_while())
 
     def freeze_once():
-        if app.sql(locked):
+        if app.is_locked():
             app.d.freeze("b", stay_frozen_if_it_has_the_lock)
         return caught
 
@@ -324,7 +344,7 @@ def test_the_process_manager_restarts_a_node_whose_tree_gives_up(shop):
 # Operations on the ledger.
 
 
-@forms(POSTGRES, short=["postgres"])
+@forms(SERVERS, short=["postgres", "mariadb", "redis"])
 def test_the_database_restarts(shop):
     app = shop()
     app.start_long_jobs()
@@ -334,7 +354,7 @@ def test_the_database_restarts(shop):
     app.audit()
 
 
-@forms(POSTGRES)
+@forms(SERVERS)
 def test_the_nodes_start_while_the_database_is_down(shop):
     app = shop()
     with app.outage():
@@ -343,7 +363,7 @@ def test_the_nodes_start_while_the_database_is_down(shop):
     app.audit()
 
 
-@forms(POSTGRES)
+@forms(SERVERS)
 def test_the_database_fails_over(shop):
     app = shop()
     app.start_long_jobs()
@@ -354,7 +374,7 @@ def test_the_database_fails_over(shop):
 
 
 @pytest.mark.parametrize("delay", [0.02, 0.1])
-@forms(POSTGRES)
+@forms(SERVERS)
 def test_the_database_is_slow(shop, delay):
     app = shop()
     app.start_long_jobs()
@@ -362,7 +382,7 @@ def test_the_database_is_slow(shop, delay):
     app.audit()
 
 
-@forms(POSTGRES)
+@forms(SERVERS)
 def test_the_database_is_silent(shop):
     app = shop()
     app.start_long_jobs()
@@ -371,7 +391,7 @@ def test_the_database_is_silent(shop):
     app.audit()
 
 
-@forms(POSTGRES)
+@forms(SERVERS)
 def test_one_host_loses_the_database(shop):
     app = shop()
     app.start_long_jobs()

@@ -14,28 +14,14 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from otpy.testing import DrillStore, eventually
+from otpy.testing import eventually
 from tests.drills import leaders
+from tests.drills.stores import FAILING_OVER, ServerStore
 
 BACK_WITHIN = 10.0  # seconds
 WAIT = 60.0  # seconds after which a drill gives up
-OUTSIDE = ["postgres", "etcd", "consul", "kubernetes"]
-
-
-class ServerStore(DrillStore):
-    """One of the servers of ``tests.election.servers``, and the port that leads to it."""
-
-    def __init__(self, server, port):
-        self.server, self.port = server, port
-
-    def address(self):
-        return "127.0.0.1", self.port
-
-    def stop(self):
-        self.server.kill()
-
-    def start(self):
-        self.server.start()
+OUTSIDE = ["postgres", "etcd", "consul", "kubernetes", "redis", "mariadb"]
+OTHERS = ["pgbouncer", "kube-apiserver", "valkey", "mysql"]
 
 
 def skip_if(missing):
@@ -52,6 +38,8 @@ def open_store(name, directory, stack):
         return stack.enter_context(
             closing(importlib.import_module("tests.drills.postgres").PostgresStore())
         ), {}
+    if name in FAILING_OVER:
+        return stack.enter_context(closing(FAILING_OVER[name](servers, directory))), {}
     if name == "kube-apiserver":
         skip_if(servers.REAL_MISSING)
         server = stack.enter_context(closing(servers.RealServer(directory)))
@@ -195,10 +183,10 @@ OF_STORES = ["restart_store_at_once", "kill_leader_with_store", "silence_store",
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("store", [*OUTSIDE, "pgbouncer", "kube-apiserver", "raft"])
+@pytest.mark.parametrize("store", [*OUTSIDE, *OTHERS, "raft"])
 def test_one_leads_at_a_time_through_every_operation(rehearse, store):
     names = [*OF_NODES, "stop_store", *(OF_STORES if store != "raft" else ())]
-    if store == "postgres":
+    if store == "postgres" or store in FAILING_OVER:
         names.append("fail_over_store")
     rehearse(store, *(getattr(Election, name) for name in names))
 

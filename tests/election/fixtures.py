@@ -25,7 +25,7 @@ MAKERS = {
 }
 
 
-STORES = ["etcd", "consul", "postgres", "kubernetes"]
+STORES = ["etcd", "consul", "postgres", "kubernetes", "redis", "mariadb"]
 
 
 @pytest.fixture(scope="module")

@@ -17,18 +17,7 @@ from otpy import (
     start_node,
 )
 from otpy.testing import eventually
-from tests.election.test_stores import (  # noqa: F401 - collected here with the fixtures below
-    test_a_key_deleted_by_hand_is_lost_at_the_next_renewal,
-    test_a_released_key_goes_to_the_next_with_a_greater_token,
-    test_a_renewed_key_is_kept,
-    test_a_repeated_request_does_no_harm,
-    test_a_server_that_never_answers_costs_one_deadline,
-    test_a_silent_holder_is_replaced_after_its_ttl,
-    test_a_watch_sees_a_release_and_nothing_else,
-    test_elec_02_the_store_shows_who_holds_the_key,
-    test_one_winner_in_every_race,
-    test_tokens_grow_over_a_crash_of_the_server,
-)
+from otpy.testing.suites import ElectionSuite
 
 COOKIE = "the cookie of the tests, long enough"
 
@@ -53,6 +42,7 @@ class OnNode:
 class Server:
     """A node with a cluster of one member; its data survives ``kill``."""
 
+    least_ttl = 1.0
     silent = 1.1
 
     def __init__(self, folder):
@@ -78,6 +68,9 @@ class Server:
     def resume(self):
         with self.node.attached():
             ra.restart_server("elections")
+
+    def election(self, name, ttl):
+        return Election(self, name)
 
     def delete_key(self, name):
         with self.node.attached():
@@ -109,6 +102,10 @@ def server(tmp_path_factory):
 @pytest.fixture
 def election(server, request):
     return Election(server, request.node.name)
+
+
+class TestRaft(ElectionSuite):
+    pass
 
 
 def test_a_watch_notices_a_release_between_two_waits(election):

@@ -11,3 +11,17 @@ is None:
 - ``silent`` is the longest time in ttls after which the server replaces a silent holder;
 - ``delete_key(name)`` frees the key as an operator would, without the holder's help.
 """
+
+import importlib
+
+import pytest
+
+ORACLE = pytest.param("mysql", marks=pytest.mark.long)
+
+
+def module_of(name):
+    """Return the module of a server, or skip the test if it cannot run here."""
+    module = importlib.import_module(f"{__name__}.{name}")
+    if module.MISSING is not None:
+        pytest.skip(module.MISSING)
+    return module

@@ -1,0 +1,244 @@
+"""A ledger in MySQL or MariaDB: for several hosts.
+
+Whether a slot is due is judged by the server's clock. A transaction begins by locking one row, so
+the lock ends with it. While it lasts, ``wait_timeout`` is short: the server closes the connection
+of a client that falls silent, and so frees its locks.
+"""
+
+import math
+import threading
+import time
+from collections.abc import Generator
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+
+from otpy.cron.database import (
+    STATE_FORMAT,
+    TABLES,
+    Database,
+    Row,
+    check_format,
+    span,
+    stored_format,
+)
+from otpy.cron.mysql_dialect import tables, translated
+from otpy.election.mysql import NO_RIGHT, NOW, code_of, primary_of
+from otpy.runtime.logger import logger
+from otpy.terms.errors import StoreRefused
+from otpy.terms.values import INFINITE
+
+if TYPE_CHECKING:
+    from otpy.election._mysql_connection import Connection, Result
+
+LOG = logger("otpy.cron")
+
+# Seconds. A node that waits for the lock outlasts a silent holder.
+IDLE_TIMEOUT = 3  # for which the server waits for the holder of the ledger's locks
+CHECK_INTERVAL = 0.5  # for which a server is taken for the primary without a check
+HEARTBEAT_INTERVAL = 1.0  # between two signs of life in a job's transaction
+
+MAX_UNSENT = 1 << 20  # characters of statements that wait for the next round trip
+LIMITS = "SET SESSION wait_timeout = {0}, net_read_timeout = {0}, net_write_timeout = {0}"
+BEGIN = (
+    LIMITS.format(IDLE_TIMEOUT),
+    "SET TRANSACTION ISOLATION LEVEL READ COMMITTED",
+    "START TRANSACTION",
+)
+COMMIT = ("COMMIT", LIMITS.format("DEFAULT"))
+COUNT_TABLES = f"""SELECT COUNT(*) FROM information_schema.tables
+WHERE table_schema = DATABASE() AND table_name IN {TABLES}"""
+GRANTS = "".join(f"GRANT SELECT, INSERT, UPDATE, DELETE ON {one} TO ...;\n" for one in TABLES)
+CONNECTION_ENDED = (1053, 1927, 4031)  # numbers of errors
+
+
+class MySQLTransaction:
+    """A transaction. Each round trip has a deadline of its own."""
+
+    def __init__(self, connection: "Connection", timeout: float) -> None:
+        self.connection, self.timeout = connection, timeout
+        self.unsent: list[str] = []
+
+    def rows(self, sql: str, *values: Any) -> list[Row]:
+        """Return the rows of a query."""
+        self.unsent.append(self.connection.bound(translated(sql), values))
+        return self.send().rows
+
+    def change(self, sql: str, *values: Any) -> int:
+        """Make a change, and return the number of rows."""
+        self.unsent.append(self.connection.bound(translated(sql), values))
+        return self.send().count
+
+    def write(self, sql: str, *values: Any) -> None:
+        """Make a change with the next round trip."""
+        self.unsent.append(self.connection.bound(translated(sql), values))
+        if sum(map(len, self.unsent)) > MAX_UNSENT:
+            self.send()
+
+    def send(self) -> "Result":
+        """Run the statements that wait; return the result of the last one."""
+        message, self.unsent = ";\n".join(self.unsent), []
+        return self.connection.ask(message, time.monotonic() + self.timeout)[-1]
+
+
+class JobTransaction(MySQLTransaction):
+    """The transaction of a job. While the job's program runs, it does not count as idle."""
+
+    def __init__(self, connection: "Connection", timeout: float, idle_limit: float) -> None:
+        super().__init__(connection, timeout)
+        self.unsent = [f"SET SESSION wait_timeout = {math.ceil(idle_limit)}", "START TRANSACTION"]
+        self._stopped = threading.Event()
+        self._heartbeat = threading.Thread(
+            target=self._beat, args=(idle_limit,), name="otpy-cron-heartbeat", daemon=True
+        )
+
+    def begin(self) -> None:
+        """Begin the transaction, whose statements may take any time."""
+        self.send()
+        self.connection.limit(None)
+        self._heartbeat.start()
+
+    def end_heartbeat(self) -> None:
+        """Let the server end the transaction soon if this program falls silent."""
+        if self._heartbeat.is_alive():
+            self._stopped.set()
+            self._heartbeat.join()
+            self.unsent.insert(0, f"SET SESSION wait_timeout = {IDLE_TIMEOUT}")
+
+    def send(self) -> "Result":
+        self.end_heartbeat()  # what the ledger writes locks the row of the slot, and others wait
+        statements, self.unsent = self.unsent, []
+        until = time.monotonic() + self.timeout
+        return [self.connection.ask(one, until) for one in statements][-1][-1]
+
+    def _beat(self, idle_limit: float) -> None:
+        while not self._stopped.wait(HEARTBEAT_INTERVAL) and self.connection.open:
+            self.connection.keep_alive(time.monotonic() + idle_limit)
+
+
+class MySQLDatabase(Database):
+    """A database of MySQL or MariaDB. Raises ``BadArgument`` for a bad URL."""
+
+    has_snapshots = True
+
+    def __init__(self, url: str) -> None:
+        self.url = url
+        self._primary = primary_of(url)
+        self._ahead: float | None = None  # seconds from the monotonic clock to the server's
+        self._checked_at = -INFINITE  # when the server last told the time
+        self._is_checked = False  # whether what only deserves a warning has been looked at
+
+    def open(self) -> None:
+        server: str = self._connected().get_server_info()  # type: ignore[no-untyped-call,unused-ignore]
+        schema = tables("mariadb" in server.lower())
+        try:
+            if not self.exists():
+                for statement in schema:
+                    self._ask(statement)
+                LOG.info("cron has created its tables in MySQL")
+            with self.turn() as made:
+                for table in TABLES:  # these change nothing, but need every right
+                    column = "holder" if table == "otpy_cron_node" else "name"
+                    made.write(f"INSERT INTO {table} SELECT * FROM {table} WHERE FALSE")
+                    made.write(f"UPDATE {table} SET {column} = {column} WHERE FALSE")
+                    made.write(f"DELETE FROM {table} WHERE FALSE")
+                check_format(stored_format(made))
+        except StoreRefused as error:
+            if code_of(error) not in NO_RIGHT:
+                raise
+            script = "".join(f"{statement};\n" for statement in schema) + GRANTS
+            raise StoreRefused(f"{error}. Its owner must run:\n{script}") from None
+        if not self._is_checked:
+            for risk in self._primary.risks(time.monotonic() + self.request_timeout):
+                where = self._primary.dialer.where
+                LOG.warning("cron may repeat or lose slots, because of %s: %s", where, risk)
+            self._is_checked = True
+
+    def exists(self) -> bool:
+        return bool(self._ask(COUNT_TABLES) == [(len(TABLES),)])
+
+    @contextmanager
+    def transaction(self, exclusive: bool = True) -> Generator[MySQLTransaction, None, None]:
+        if not exclusive:
+            with self._of_job() as of_job:
+                yield of_job
+            return
+        with self.turn() as made:
+            made.send()
+            yield made
+
+    @contextmanager
+    def turn(self) -> Generator[MySQLTransaction, None, None]:
+        with self.reading() as made:
+            made.write(STATE_FORMAT)  # this locks its row, also if the table was emptied
+            yield made
+
+    @contextmanager
+    def reading(self) -> Generator[MySQLTransaction, None, None]:
+        import pymysql
+
+        made = MySQLTransaction(self._connected(), self.request_timeout)
+        made.unsent += BEGIN
+        try:
+            yield made
+            made.unsent += COMMIT
+            made.send()
+        except BaseException as error:
+            failure = self._primary.error(error) if isinstance(error, pymysql.Error) else None
+            self.close()
+            if failure is None:
+                raise
+            raise failure from error
+
+    @contextmanager
+    def _of_job(self) -> Generator[JobTransaction, None, None]:
+        """Return a transaction on a connection of its own, and raise PyMySQL's errors."""
+        import pymysql
+
+        primary = primary_of(self.url, for_jobs=True)
+        connection = primary.dialer.connected(time.monotonic() + self.request_timeout)
+        made = JobTransaction(connection, self.request_timeout, self.idle_limit)
+        self.is_lost = False
+        try:
+            try:
+                made.begin()
+            except pymysql.Error as error:
+                raise primary.error(error) from error
+            try:
+                yield made
+                made.change("COMMIT")
+            except pymysql.Error as error:
+                self.is_lost = connection.is_lost or error.args[0] in CONNECTION_ENDED
+                raise
+        finally:
+            made.end_heartbeat()
+            primary.dialer.close()  # the server rolls back what is not committed
+
+    @property
+    def may_conflict(self) -> bool:
+        return True  # at repeatable read, MariaDB refuses to change a row that is newer
+
+    def _ask(self, statement: str) -> list[Row]:
+        return self._primary.ask(statement, {}, time.monotonic() + self.request_timeout)[0].rows
+
+    def _connected(self) -> "Connection":
+        """Return a connection to a server that takes writes, and compare the clocks."""
+        dialer = self._primary.dialer
+        if dialer.connection is None or time.monotonic() > self._checked_at + CHECK_INTERVAL:
+            ((server,),) = self._ask(f"SELECT {NOW}")
+            self._checked_at = time.monotonic()
+            self._ahead = server / span(1.0) - self._checked_at
+        return dialer.connected(time.monotonic() + self.request_timeout)
+
+    def now(self) -> datetime:
+        if self._ahead is None:
+            self._connected()
+        return datetime.fromtimestamp(time.monotonic() + (self._ahead or 0.0), UTC)
+
+    def again(self) -> "MySQLDatabase":
+        other = MySQLDatabase(self.url)
+        other._ahead = self._ahead
+        return other
+
+    def close(self) -> None:
+        self._primary.dialer.close()

@@ -1,0 +1,83 @@
+"""A copy of the ledger in memory, for stores that keep rows but run no SQL: Raft and Redis.
+
+The copy is an SQLite database, in which triggers note the rows that a transaction changes.
+"""
+
+import sqlite3
+from collections.abc import Generator
+
+from otpy.cron._machines.raft_ledger import Changes
+from otpy.cron.database import SCHEMA
+from otpy.runtime.marks import may_use_files
+from otpy.terms.errors import StoreRefused
+
+KEYS = {  # the columns that identify a row
+    "otpy_cron_entry": ("name",),
+    "otpy_cron_slot": ("name", "slot"),
+    "otpy_cron_node": ("holder",),
+    "otpy_cron_number": ("name",),
+}
+LOGGED = "CREATE TEMP TABLE changed (owner TEXT, key1 TEXT, key2 TEXT)"
+
+
+@may_use_files
+def new_copy() -> sqlite3.Connection:
+    """Return a copy without rows."""
+    copy = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
+    for statement in (*SCHEMA, LOGGED, *_triggers()):
+        copy.execute(statement)
+    return copy
+
+
+def remove_rows(copy: sqlite3.Connection) -> None:
+    """Empty a copy."""
+    for table in (*KEYS, "changed"):
+        copy.execute(f"DELETE FROM {table}")
+
+
+def no_tables_of_jobs(store: str) -> StoreRefused:
+    """Return the error for ``slot.transaction()``."""
+    return StoreRefused(
+        "slot.transaction() needs a ledger in SQLite, PostgreSQL or MySQL, because a "
+        f"{store} ledger has no tables of yours"
+    )
+
+
+def _triggers() -> Generator[str, None, None]:
+    """Yield the triggers that note which rows a transaction has changed."""
+    for table, columns in KEYS.items():
+        for event, row in (("INSERT", "NEW"), ("UPDATE", "NEW"), ("DELETE", "OLD")):
+            keys = [f"{row}.{column}" for column in columns]
+            values = ", ".join([f"'{table}'", *keys, "NULL"][:3])
+            yield (
+                f"CREATE TEMP TRIGGER {table}_{event} AFTER {event} ON main.{table} "
+                f"BEGIN INSERT INTO changed VALUES ({values}); END"
+            )
+
+
+def changed_rows(copy: sqlite3.Connection) -> Changes:
+    """Return the rows that the transaction has changed."""
+    changes: Changes = {}
+    for table, *values in copy.execute("SELECT DISTINCT * FROM changed").fetchall():
+        columns = KEYS[table]
+        keys = values[: len(columns)]
+        where = " AND ".join(f"{column} = ?" for column in columns)
+        changes[table, *keys] = copy.execute(
+            f"SELECT * FROM {table} WHERE {where}", keys
+        ).fetchone()
+    copy.execute("DELETE FROM changed")
+    return changes
+
+
+def write_rows(copy: sqlite3.Connection, changes: Changes) -> None:
+    """Write changes of other nodes into the copy."""
+    copy.execute("BEGIN")
+    for (table, *keys), row in changes.items():
+        if row is None:
+            where = " AND ".join(f"{column} = ?" for column in KEYS[table])
+            copy.execute(f"DELETE FROM {table} WHERE {where}", keys)
+        else:
+            places = ", ".join("?" * len(row))
+            copy.execute(f"INSERT OR REPLACE INTO {table} VALUES ({places})", row)
+    copy.execute("DELETE FROM changed")
+    copy.execute("COMMIT")

@@ -1,0 +1,92 @@
+"""URLs of Redis and Valkey, as redis-py, Django's cache and Celery write them."""
+
+import re
+from dataclasses import dataclass, field
+
+from otpy.election._server_url import Host, ServerUrl, Tls, Verification, parsed
+from otpy.terms.errors import BadArgument
+from otpy.terms.secrets import trimmed
+
+PORT, SENTINEL_PORT = 6379, 26379
+SCHEME = r"(?i)((redis|valkey)(s|cache)?(\+(sentinel|socket|unix))?|sentinels?|unix|socket)://"
+EXAMPLE = "redis://:PASSWORD@HOST:6379/0"
+TLS_FILES = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile")
+KNOWN = ", ".join(
+    ["db", "master_name", "sentinel_password", *TLS_FILES, "ssl_cert_reqs", "ssl_check_hostname"]
+)
+# Options of other clients. otpy has its own time-outs, and one connection for each process.
+IGNORED = (
+    *("client_class", "client_name", "decode_responses", "health_check_interval", "protocol"),
+    *("max_connections", "retry_on_timeout", "socket_connect_timeout", "socket_keepalive"),
+    *("socket_timeout", "timeout"),
+)
+
+
+@dataclass(slots=True)
+class RedisUrl:
+    """A server, or its sentinels. An empty ``master`` stands for the only one that they watch."""
+
+    hosts: list[Host]
+    user: str
+    password: str = field(repr=False)
+    db: int
+    tls: Tls | None
+    has_sentinels: bool
+    master: str
+    sentinel_user: str
+    sentinel_password: str = field(repr=False)
+
+
+def is_redis_url(text: str) -> bool:
+    """Return whether a text has one of the schemes of Redis."""
+    return re.match(SCHEME, trimmed(text)) is not None
+
+
+def redis_url(url: object) -> RedisUrl:
+    """Return what a URL says. Raises ``BadArgument``."""
+    return parsed(url, _parse, EXAMPLE)
+
+
+def _parse(text: str) -> RedisUrl:
+    texts = re.split(r"\s*[;,]\s*(?=[\w+]+://)", text)  # Celery's and Django's lists of servers
+    if not all(map(is_redis_url, texts)):
+        raise BadArgument("the scheme is none of redis, rediss, valkey, sentinel and unix")
+    url, *others = map(ServerUrl.of, texts)
+    for other in others:
+        url.options = other.options | url.options
+    options, has_sentinels = url.options, "sentinel" in url.scheme
+    if url.scheme.endswith(("unix", "socket")):
+        if url.authority or not url.path:
+            raise BadArgument("a socket needs an absolute path, as in unix:///run/redis.sock")
+        hosts, parts = [(url.path, 0)], list[str]()
+    else:
+        port = SENTINEL_PORT if has_sentinels else PORT
+        hosts = [host for one in (url, *others) for host in one.hosts(port)]
+        parts = [part for part in url.path.split("/") if part]
+    master = options.pop("master_name", "")
+    if master and not has_sentinels:
+        raise BadArgument("master_name= needs the scheme sentinel")
+    if has_sentinels and parts and not parts[0].isdecimal():
+        master = parts.pop(0)
+    db = options.pop("db", None) or options.pop("virtual_host", None) or "/".join(parts) or "0"
+    if not db.isdecimal():
+        raise BadArgument("the database is not a number")
+    sentinel = options.pop("sentinel_username", ""), options.pop("sentinel_password", "")
+    tls = _tls(url)
+    url.check_rest(IGNORED, KNOWN)
+    return RedisUrl(hosts, url.user, url.password, int(db), tls, has_sentinels, master, *sentinel)
+
+
+def _tls(url: ServerUrl) -> Tls | None:
+    is_secure = url.flag("ssl") or url.scheme.startswith(("rediss", "valkeys", "sentinels"))
+    if not is_secure:
+        if any(name.startswith("ssl_") for name in url.options):
+            raise BadArgument("options of TLS need the scheme rediss")
+        return None
+    required = url.options.pop("ssl_cert_reqs", "required").lower().removeprefix("cert_")
+    if required not in ("required", "optional", "none"):
+        raise BadArgument("ssl_cert_reqs is none of required, optional and none")
+    verification: Verification = "identity"
+    if url.flag("ssl_check_hostname") is False:
+        verification = "authority"
+    return Tls(url, TLS_FILES, "none" if required == "none" else verification)

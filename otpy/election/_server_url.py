@@ -1,0 +1,112 @@
+"""The URL of a Redis or MySQL server, taken apart. No error shows its password."""
+
+import re
+import ssl
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, field
+from typing import Literal, TypeVar
+from urllib.parse import unquote
+
+from otpy.election._credentials import TlsFiles
+from otpy.terms.errors import BadArgument
+from otpy.terms.secrets import trimmed, without
+from otpy.terms.texts import shown_address
+
+T = TypeVar("T")
+Host = tuple[str, int]  # a name, an address or the path of a socket, and a port
+Verification = Literal["identity", "authority", "none"]
+
+URL = r"(?s)(?P<scheme>[\w+.-]+)://(?P<authority>[^/?]*)(?P<path>[^?]*)(?:\?(?P<query>.*))?"
+HOST = r"(?:\[(?P<literal>[^\]]+)\]|(?P<name>[^:]*))(?::(?P<port>[0-9]*))?"
+ENCODE = "; in a URL, write a password as urllib.parse.quote(password, safe='') returns it"
+FLAGS = {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}
+
+
+@dataclass(slots=True)
+class ServerUrl:
+    """The parts of a URL, decoded. The names of options are in lower case, with underscores."""
+
+    scheme: str
+    user: str
+    password: str = field(repr=False)
+    authority: str  # the hosts, not yet decoded
+    path: str
+    options: dict[str, str] = field(repr=False)
+
+    @classmethod
+    def of(cls, text: str) -> "ServerUrl":
+        """Take a URL apart. Raises ``BadArgument``."""
+        found = re.fullmatch(URL, text)
+        if found is None:
+            raise BadArgument("this is not a URL")
+        credentials, _, authority = found["authority"].rpartition("@")
+        if authority and "@" in found["path"]:
+            raise BadArgument("the path has an '@'")
+        user, _, password = credentials.partition(":")
+        pairs = (pair.partition("=") for pair in (found["query"] or "").split("&") if pair)
+        options = {name.lower().replace("-", "_"): unquote(value) for name, _, value in pairs}
+        user = options.pop("username", None) or options.pop("user", None) or unquote(user)
+        password = options.pop("password", None) or unquote(password)
+        scheme = found["scheme"].lower()
+        return cls(scheme, user, password, authority, unquote(found["path"]), options)
+
+    def hosts(self, default_port: int) -> list[Host]:
+        """Return the hosts, which commas separate. Raises ``BadArgument``."""
+        hosts: list[Host] = []
+        for one in self.authority.split(","):
+            found = re.fullmatch(HOST, one.strip())
+            if found is None or not 0 < (port := int(found["port"] or default_port)) < 65536:
+                raise BadArgument("the port is not a number from 1 to 65535")
+            hosts.append((unquote(found["literal"] or found["name"]) or "localhost", port))
+        return hosts
+
+    def flag(self, name: str) -> bool | None:
+        """Remove an option that is true or false, and return it. Raises ``BadArgument``."""
+        value = self.options.pop(name, None)
+        if value is not None and value.lower() not in FLAGS:
+            raise BadArgument(f"{name}={value} is neither true nor false")
+        return None if value is None else FLAGS[value.lower()]
+
+    def check_rest(self, ignored: Collection[str], known: str) -> None:
+        """Raise ``BadArgument`` for an option that is left: it may be a mistyped one of TLS."""
+        for name in self.options:
+            if name not in ignored:
+                raise BadArgument(f"the option {name!r} is not one of {known}")
+
+
+def parsed(url: object, parse: Callable[[str], T], example: str) -> T:
+    """Return ``parse(url)``. Raises ``BadArgument`` with the URL, but without its password."""
+    if not isinstance(url, str):
+        raise BadArgument(f"{shown_address(url)}: expected a str such as {example}")
+    text = trimmed(url).strip("'\"")
+    try:
+        return parse(text)
+    except BadArgument as error:
+        why = without(str(error), text)
+    hint = ENCODE if re.search(r"://.*[/?].*@", text) else ""
+    raise BadArgument(f"{shown_address(text)}: {why}; expected a URL such as {example}{hint}")
+
+
+class Tls:
+    """The TLS settings of a server. Raises ``BadArgument`` if a file cannot be used."""
+
+    def __init__(
+        self, url: ServerUrl, names: tuple[str, str, str], verification: Verification
+    ) -> None:
+        ca, cert, key = (url.options.pop(name, None) or None for name in names)
+        self.verification = verification
+        self._files = TlsFiles(ca, cert, key, names)
+        self._has_files = bool(ca or cert or key)
+        if self._has_files:
+            self._files.context()
+
+    def context(self) -> ssl.SSLContext:
+        """Return the settings, with the files as they are now."""
+        if self.verification == "none" and not self._has_files:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # it takes long to load authorities
+        else:
+            context = self._files.context()
+        context.check_hostname = self.verification == "identity"
+        if self.verification == "none":
+            context.verify_mode = ssl.CERT_NONE
+        return context

@@ -1,0 +1,207 @@
+"""Elections that Redis or Valkey decides: ``Redis("warmer", "redis://host")``.
+
+Each election is a hash, ``otpy:election:NAME``, which one script reads and changes. These rules
+make it safe, although Redis may lose what it has answered:
+
+- The hash has no expiry, so the volatile policies never evict it. Only the server's clock judges
+  whether a term is over.
+- A token is greater than the one in the hash, than any that the candidate has seen, and at least
+  the server's time in microseconds. So tokens grow when the data is lost, too.
+- If a term may have been forgotten, nobody is elected for one ttl. That is so if the hash was
+  written by another run of the server (a restart or a failover), if it is missing although the
+  candidate has seen it, and if it is missing and the server has just started.
+"""
+
+import time
+from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any, Final
+
+from otpy.election._redis_url import redis_url
+from otpy.election.store import (
+    TTL,
+    Acquired,
+    Holder,
+    Lost,
+    Now,
+    ServerElection,
+    Store,
+    Taken,
+    Watch,
+    missing_driver,
+)
+from otpy.runtime.logger import logger
+from otpy.terms.errors import StoreRefused
+
+if TYPE_CHECKING:
+    from otpy.election._redis_connection import Connection, Primary
+
+LOG = logger("otpy.election")
+PREFIX = "otpy:election:"  # of the key, and of the channel
+MICROSECONDS = 1_000_000
+
+# Returns whether the request was granted, the holder, the token, and the time until a take-over.
+SCRIPT: Final = """
+local key, what, candidate, server = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
+local ttl, given, uptime = tonumber(ARGV[4]), tonumber(ARGV[5]), tonumber(ARGV[6])
+local clock = redis.call('TIME')
+local now = clock[1] * 1000000 + clock[2]
+local row = redis.call('HMGET', key, 'format', 'candidate', 'token', 'until', 'server', 'blocked')
+if (tonumber(row[1]) or 1) > 1 then
+    return redis.error_reply('ERR a later version of otpy has made ' .. key)
+end
+local token, ends, blocked = tonumber(row[3]) or 0, tonumber(row[4]) or 0, tonumber(row[6]) or 0
+local holder = ends > now and row[2] or ''
+local granted = 0
+local function set(...) redis.call('HSET', key, ...) end
+local function text(number) return string.format('%.0f', number) end
+if what == 'acquire' then
+    if row[5] ~= server then
+        blocked = now + ttl - ((row[5] or given > 0) and 0 or uptime)
+        set('format', 1, 'server', server, 'blocked', text(blocked))
+    end
+    if blocked <= now and (holder == '' or holder == candidate) then
+        granted, holder, token = 1, candidate, math.max(token + 1, given + 1, now)
+        set('candidate', candidate, 'token', text(token), 'until', text(now + ttl))
+    end
+elseif what == 'renew' and token == given and ends > now then
+    granted = 1
+    set('until', text(now + ttl))
+elseif what == 'release' and token == given and ends > 0 then
+    set('until', 0)
+    redis.pcall('PUBLISH', key, candidate)
+end
+return {granted, holder, token, math.max(0, ends - now, blocked - now)}
+"""
+
+
+@dataclass(frozen=True, repr=False)
+class Redis(ServerElection):
+    """An election in Redis or Valkey: ``Redis("warmer", "redis://:password@host:6379/0")``.
+
+    ``url`` is written as for redis-py, Django's cache or Celery:
+
+    - ``rediss://`` for TLS, with the options ``ssl_ca_certs``, ``ssl_certfile``, ``ssl_keyfile``,
+      ``ssl_cert_reqs`` and ``ssl_check_hostname``;
+    - ``unix:///run/redis.sock?db=1`` or ``redis+socket://`` for a socket;
+    - ``sentinel://:password@a:26379;sentinel://b:26379`` or ``redis+sentinel://a,b/MASTER/0`` for
+      Sentinel, with the options ``master_name`` and ``sentinel_password``.
+
+    Redis Cluster is not supported. This needs redis-py: ``pip install 'otpy-actors[redis]'``.
+    """
+
+    url: str = field(repr=False)  # it may have a password
+    ttl: float | timedelta = TTL
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        primary_of(self.url)
+
+    def store(self, candidate: str, now: Now) -> "RedisStore":
+        return RedisStore(self, candidate, now)
+
+    def watch(self, candidate: str, now: Now) -> "RedisWatch":
+        return RedisWatch(self, candidate, now)
+
+
+class RedisStore(Store[int]):
+    """The requests of one candidate; its session is the token."""
+
+    def __init__(self, election: Redis, candidate: str, now: Now) -> None:
+        self.primary = primary_of(election.url)
+        self.name, self.ttl = election.name, election.seconds
+        self.candidate, self.now = candidate, now
+        self.seen = 0  # the greatest token
+        self._is_checked = False
+
+    def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
+        until = time.monotonic() + timeout
+        connection = self.primary.inspected(until)
+        if not self._is_checked:
+            for risk in self.primary.risks(connection, until):
+                where = self.primary.dialer.where
+                LOG.warning("two may lead in %r, because of %s: %s", self.name, where, risk)
+            self._is_checked = True
+        sent = self.now()
+        granted, holder, token, left = self.ask(connection, "acquire", self.seen, until)
+        self.seen = max(self.seen, token)
+        if granted:
+            return Acquired(sent, token, token)
+        return Taken(left / MICROSECONDS, token=token if holder else None)
+
+    def renew(self, session: int, timeout: float) -> float | Lost:
+        sent, until = self.now(), time.monotonic() + timeout
+        self.seen = max(self.seen, session)
+        granted, holder, *_ = self.ask(self.primary.connected(until), "renew", session, until)
+        return sent if granted else Lost("other_holder" if holder else "key_gone")
+
+    def release(self, session: int, timeout: float) -> None:
+        until = time.monotonic() + timeout
+        self.ask(self.primary.connected(until), "release", session, until)
+
+    def holder(self, timeout: float) -> Holder | None:
+        until = time.monotonic() + timeout
+        _, holder, token, _ = self.ask(self.primary.inspected(until), "holder", 0, until)
+        return Holder(holder, token) if holder else None
+
+    def server_count(self) -> int:
+        return self.primary.server_count
+
+    def ask(self, connection: "Connection", what: str, token: int, until: float) -> Any:
+        """Run the script."""
+        info = connection.info
+        uptime = max(0, int(info.get("uptime_in_seconds", 0)) - 1)  # it may be rounded up
+        times = round(self.ttl * MICROSECONDS), token, uptime * MICROSECONDS
+        arguments = what, self.candidate, info.get("run_id", ""), *times
+        return self.primary.ask(
+            connection, until, "EVAL", SCRIPT, 1, PREFIX + self.name, *arguments
+        )
+
+
+class RedisWatch(Watch):
+    """The wait for the message that another candidate has given the key back."""
+
+    def __init__(self, election: Redis, candidate: str, now: Now) -> None:
+        self.store = RedisStore(election, candidate, now)
+        self.primary = primary_of(election.url)
+        self._is_refused = False
+
+    def wait(self, seconds: float) -> bool:
+        until, store = time.monotonic() + seconds, self.store
+        if self.primary.dialer.connection is None:
+            self._subscribe(time.monotonic() + store.ttl)
+            try:
+                if store.holder(store.ttl) is None:  # it may have been given back before
+                    return True
+            finally:
+                store.primary.close()
+        while (connection := self.primary.dialer.connection) and time.monotonic() < until:
+            message = self.primary.ask(connection, until)
+            if message is not None and message[-1] != store.candidate:
+                return True
+        return False
+
+    def _subscribe(self, until: float) -> None:
+        connection = self.primary.connected(until)
+        if self._is_refused:
+            return
+        try:
+            self.primary.ask(connection, until, "SUBSCRIBE", PREFIX + self.store.name)
+        except StoreRefused as error:
+            self._is_refused = True
+            text = "%s: a key that is given back is noticed only when its time is up: %s"
+            LOG.warning(text, self.store.name, error)
+            raise
+
+
+def primary_of(url: object) -> "Primary":
+    """Return the connections to a server, not yet open. Raises ``BadArgument``.
+
+    Raises ``StoreRefused`` if redis-py is missing.
+    """
+    parts = redis_url(url)
+    try:
+        from otpy.election._redis_connection import Primary
+    except ImportError as error:
+        raise missing_driver("Redis", "redis-py", "redis", error) from error
+    return Primary(parts)

@@ -1,0 +1,234 @@
+"""The suite for stores of elections. ``election/store.py`` has the rules that it checks."""
+
+import secrets
+import threading
+import time
+from abc import ABC, abstractmethod
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+from otpy.election.store import Acquired, Holder, Lost, Store, StoreElection, Taken
+from otpy.runtime.ports import SystemClock
+from otpy.terms.errors import StoreError
+
+now = SystemClock.boottime
+TIMEOUT = 5.0  # seconds of one request
+SPARE_TIME = 20.0  # seconds that a busy machine may add to a wait
+RACERS, RACES = 4, 10
+
+
+class StoreServer(ABC):
+    """The server of a store under test. A test is skipped if it needs a method that is missing."""
+
+    least_ttl = 1.0  # the shortest ttl that the store accepts, in seconds
+    silent = 1.0  # the longest time after which it replaces a silent holder, in ttls
+
+    @abstractmethod
+    def election(self, name: str, ttl: float) -> StoreElection:
+        """Return an election on this server, as a user would write it."""
+
+    def delete_key(self, name: str) -> None:
+        """Free the key of an election as an operator would, without the holder's help."""
+        pytest.skip("the server has no delete_key")
+
+    def kill(self) -> None:
+        """End the server as ``kill -9`` does."""
+        pytest.skip("the server has no kill")
+
+    def start(self) -> None:
+        """Start the server again, with its data and its address; return when it answers."""
+        pytest.skip("the server has no start")
+
+    def pause(self) -> None:
+        """Make the server silent, as SIGSTOP does."""
+        pytest.skip("the server has no pause")
+
+    def resume(self) -> None:
+        """Undo ``pause``."""
+        pytest.skip("the server has no resume")
+
+
+def wait_until_held(store: Store[Any], seconds: float, session: Any = None) -> Acquired[Any]:
+    """Ask as the elector does, until the store gives the key; return the answer."""
+    until = now() + seconds + SPARE_TIME
+    while True:
+        answer: Acquired[Any] | Taken[Any]
+        try:
+            answer = store.acquire(session, 1.0)
+        except StoreError:
+            answer = Taken(0.1, session)
+        if isinstance(answer, Acquired):
+            return answer
+        assert now() < until, f"nobody was elected within {seconds + SPARE_TIME} s"
+        session = answer.session
+        time.sleep(min(0.05, answer.again))
+
+
+def token_of(held: Acquired[Any] | Holder | None) -> int:
+    """Return the token of a term, which must be an int."""
+    assert held is not None
+    assert type(held.token) is int
+    return held.token
+
+
+class ElectionSuite:
+    """The tests of a ``StoreElection``. They need the fixture ``server``, a ``StoreServer``."""
+
+    @pytest.fixture
+    def election(self, server: StoreServer) -> StoreElection:
+        """An election that no other test uses."""
+        return server.election(f"job-{secrets.token_hex(8)}", server.least_ttl)
+
+    @pytest.fixture
+    def one(self, election: StoreElection) -> Store[Any]:
+        """The requests of a candidate."""
+        return election.store("one", now)
+
+    @pytest.fixture
+    def two(self, election: StoreElection) -> Store[Any]:
+        """The requests of another candidate."""
+        return election.store("two", now)
+
+    @pytest.fixture
+    def expiry(self, election: StoreElection, server: StoreServer) -> float:
+        """The seconds within which a silent holder is replaced."""
+        return election.seconds * server.silent
+
+    def test_elec_02_the_store_shows_who_holds_the_key(
+        self, one: Store[Any], two: Store[Any]
+    ) -> None:
+        before = now()
+        held = wait_until_held(one, 0.0)
+        assert before <= held.sent <= now()
+        taken = two.acquire(None, TIMEOUT)
+        assert isinstance(taken, Taken)
+        assert taken.again > 0
+        assert taken.token in (None, held.token)
+        for asking in (one, two):
+            assert asking.holder(TIMEOUT) == Holder("one", token_of(held))
+        before = now()
+        sent = one.renew(held.session, TIMEOUT)
+        assert isinstance(sent, float)
+        assert before <= sent <= now()
+
+    def test_a_released_key_goes_to_the_next_with_a_greater_token(
+        self, one: Store[Any], two: Store[Any], expiry: float
+    ) -> None:
+        held = wait_until_held(one, 0.0)
+        waits = two.acquire(None, TIMEOUT)
+        one.release(held.session, TIMEOUT)
+        one.release(held.session, TIMEOUT)  # its answer may be lost, so it is repeated
+        successor = wait_until_held(two, expiry, waits.session)
+        assert token_of(successor) > token_of(held)
+        one.release(held.session, TIMEOUT)
+        assert isinstance(two.renew(successor.session, TIMEOUT), float)
+        two.release(successor.session, TIMEOUT)
+        assert two.holder(TIMEOUT) is None
+
+    def test_a_silent_holder_is_replaced_after_its_ttl(
+        self, election: StoreElection, one: Store[Any], two: Store[Any], expiry: float
+    ) -> None:
+        held = wait_until_held(one, 0.0)
+        successor = wait_until_held(two, expiry)
+        assert now() > held.sent + election.seconds * 0.98, "two holders at once"
+        assert token_of(successor) > token_of(held)
+        assert isinstance(one.renew(held.session, TIMEOUT), Lost)
+        one.release(held.session, TIMEOUT)
+        assert isinstance(two.renew(successor.session, TIMEOUT), float), "a late release took it"
+
+    def test_a_renewed_key_is_kept(
+        self, election: StoreElection, one: Store[Any], two: Store[Any]
+    ) -> None:
+        held = wait_until_held(one, 0.0)
+        until, session = now() + 2.5 * election.seconds, None
+        while now() < until:
+            assert isinstance(one.renew(held.session, TIMEOUT), float)
+            answer = two.acquire(session, TIMEOUT)
+            assert isinstance(answer, Taken)
+            session = answer.session
+            time.sleep(election.seconds / 5)
+        assert token_of(one.holder(TIMEOUT)) == held.token
+
+    def test_a_key_deleted_by_hand_is_lost_at_the_next_renewal(
+        self,
+        election: StoreElection,
+        server: StoreServer,
+        one: Store[Any],
+        two: Store[Any],
+        expiry: float,
+    ) -> None:
+        held = wait_until_held(one, 0.0)
+        server.delete_key(election.name)
+        assert isinstance(one.renew(held.session, TIMEOUT), Lost)
+        assert token_of(wait_until_held(two, expiry)) > token_of(held)
+
+    def test_a_repeated_request_does_no_harm(
+        self, election: StoreElection, one: Store[Any], expiry: float
+    ) -> None:
+        first = wait_until_held(one, 0.0)
+        # The answer was lost, so the candidate does not know its session.
+        again = wait_until_held(election.store("one", now), expiry)
+        assert token_of(again) >= token_of(first)
+        assert isinstance(one.renew(again.session, TIMEOUT), float)
+
+    def test_one_winner_in_every_race(self, election: StoreElection, one: Store[Any]) -> None:
+        start = threading.Barrier(RACERS)
+
+        def race(number: int) -> Acquired[Any] | None:
+            store = election.store(f"c{number}", now)
+            start.wait()
+            answer = store.acquire(None, TIMEOUT)
+            if isinstance(answer, Acquired):
+                return answer
+            if answer.session is not None:
+                store.release(answer.session, TIMEOUT)
+            return None
+
+        won, tokens = wait_until_held(one, 0.0), list[int]()
+        for _ in range(RACES):
+            one.release(won.session, TIMEOUT)
+            with ThreadPoolExecutor(RACERS) as threads:
+                (won,) = filter(None, threads.map(race, range(RACERS)))
+            tokens.append(token_of(won))
+        assert tokens == sorted(set(tokens))
+
+    def test_a_watch_sees_a_release(self, election: StoreElection, one: Store[Any]) -> None:
+        watch = election.watch("two", now)
+        if watch is None:
+            pytest.skip("this store cannot notify anybody")
+        held = wait_until_held(one, 0.0)
+        with ThreadPoolExecutor(1) as thread:
+            seen = thread.submit(lambda: (watch.wait(10.0), now()))
+            time.sleep(0.3)  # no event says that it waits; an earlier release is seen as well
+            one.release(held.session, TIMEOUT)
+            released = now()
+            has_changed, at = seen.result()
+        assert has_changed is True
+        assert at - released < 1.0
+
+    def test_tokens_grow_over_a_crash_of_the_server(
+        self, server: StoreServer, one: Store[Any], two: Store[Any], expiry: float
+    ) -> None:
+        held = wait_until_held(one, 0.0)
+        server.kill()
+        try:
+            with pytest.raises(StoreError):
+                one.renew(held.session, 1.0)
+        finally:
+            server.start()
+        assert token_of(wait_until_held(two, 3 * expiry)) > token_of(held)
+
+    def test_a_server_that_never_answers_costs_one_deadline(
+        self, server: StoreServer, one: Store[Any]
+    ) -> None:
+        held = wait_until_held(one, 0.0)
+        server.pause()
+        try:
+            before = now()
+            with pytest.raises(StoreError):
+                one.renew(held.session, 0.5)
+            assert now() - before < 2.0
+        finally:
+            server.resume()

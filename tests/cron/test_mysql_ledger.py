@@ -1,0 +1,131 @@
+"""What is special about a ledger in MySQL: silent clients, and the transaction of a slot."""
+
+import threading
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from otpy import StoreError, cron, process
+from otpy.cron.ledger import Due, Ledger, instant
+from otpy.cron.urls import open_database
+from otpy.testing import Proxy, assert_receive, eventually
+from tests.cron.test_cron import RARELY, database, ended, start  # noqa: F401 - fixtures
+from tests.election.servers import ORACLE, module_of
+
+pytestmark = pytest.mark.usefixtures("node")
+FORMAT = Path(__file__).parents[1] / "formats" / "otpy-cron-mysql-1.sql"
+
+
+@pytest.fixture(scope="module", params=["mariadb", ORACLE])
+def server(request, tmp_path_factory):
+    with closing(module_of(request.param).Server(tmp_path_factory.mktemp(request.param))) as made:
+        yield made
+
+
+@pytest.fixture
+def ledger(server):
+    return server.new_ledger()
+
+
+@pytest.fixture
+def sql(server, ledger):
+    return lambda statement: server.sql(statement, database=ledger.rpartition("/")[2])
+
+
+@pytest.fixture
+def behind_proxy(server, ledger):
+    with Proxy(("127.0.0.1", server.port)) as proxy:
+        url = ledger.replace(f":{server.port}", f":{proxy.port}")
+        with closing(open_database(url)) as made:
+            yield proxy, made
+
+
+def test_the_server_ends_the_turn_of_a_silent_node(database, behind_proxy):  # noqa: F811
+    proxy, silent = behind_proxy
+
+    def falls_silent():
+        with Ledger(silent).turn() as turn:
+            turn.add([Due("job", "never", instant(1))])
+            assert turn.slots()
+            proxy.silence()
+            with Ledger(database).turn() as other:
+                assert other.slots() == []
+            proxy.heal()
+
+    with pytest.raises(StoreError):
+        falls_silent()
+    assert Ledger(silent).rows() == []
+
+
+def test_the_transaction_of_a_slot_lasts_while_its_program_runs_and_no_longer(behind_proxy, sql):
+    import pymysql
+
+    proxy, of_job = behind_proxy
+    sql("CREATE TABLE effect (number INT)")
+    of_job.idle_limit = 2.0
+    unlocked = "SELECT 1 FROM effect FOR UPDATE"
+
+    def job(pause):
+        with of_job.transaction(exclusive=False) as made:
+            made.connection.cursor().execute("INSERT INTO effect VALUES (1)")
+            pause()
+
+    job(lambda: threading.Event().wait(3.0))
+    with pytest.raises(pymysql.Error):
+        job(lambda: (proxy.silence(), sql(unlocked), proxy.heal()))
+    assert of_job.is_lost
+    assert sql("SELECT number FROM effect") == [(1,)]
+
+
+def test_a_transaction_that_loses_its_connection_is_interrupted_and_runs_again(
+    start,  # noqa: F811
+    sql,
+    quiet_log,
+):
+    sql("CREATE TABLE effect (attempt INT)")
+
+    def job(slot):
+        with slot.transaction() as connection:
+            connection.cursor().execute("INSERT INTO effect VALUES (%s)", [slot.attempt])
+            if slot.attempt == 1:
+                sql(f"KILL {connection.thread_id()}")
+
+    start((RARELY, job, {"name": "job", "promise": "at_least_once"}))
+    cron.run_now("job")
+    assert ended("job").attempt == 2
+    assert sql("SELECT attempt FROM effect") == [(2,)]
+
+
+def test_the_transaction_of_a_slot_commits_after_renewals(start, sql):  # noqa: F811
+    me = process.self_pid()
+
+    def job(slot):
+        with slot.transaction() as connection:
+            connection.cursor().execute("SELECT * FROM otpy_cron_slot")  # takes the snapshot
+            process.send(me, process.self_pid())
+            process.receive(str)
+
+    start((RARELY, job, {"name": "job"}), claim_time=0.3)
+    cron.run_now("job")
+    waiting, alive = assert_receive(type(me), timeout=30.0), "SELECT * FROM otpy_cron_node"
+    for _ in range(2):
+        eventually(lambda before=sql(alive): sql(alive) != before)  # noqa: B008
+    process.send(waiting, "go on")
+    assert ended("job").attempt == 1
+
+
+def test_tables_that_were_dropped_are_made_again(start, sql, caplog):  # noqa: F811
+    start((RARELY, lambda: None, {"name": "job"}), poll=0.05)
+    sql("DROP TABLE otpy_cron_entry, otpy_cron_slot, otpy_cron_node, otpy_cron_number")
+    eventually(lambda: "the ledger of cron has lost rows" in caplog.text)
+    assert cron.run_now("job") == ended("job").id
+
+
+def test_a_ledger_of_format_1(ledger, sql, server):
+    is_mariadb = "MariaDB" in sql("SELECT VERSION()")[0][0]
+    for statement in FORMAT.read_text().split(";")[:-1]:
+        sql(statement if is_mariadb else statement.replace("nopad", "0900"))
+    with closing(open_database(ledger)) as opened:
+        opened.open()
+        assert [(row.id, row.state) for row in Ledger(opened).rows()] == [("job@1", "skipped")]

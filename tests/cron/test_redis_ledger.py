@@ -1,0 +1,134 @@
+"""What is special about a ledger in Redis: the copies, the lock, and the data that it loses."""
+
+import json
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+from otpy import StoreError, StoreRefused, cron
+from otpy.cron.ledger import Due, Ledger, instant
+from otpy.cron.redis import KEPT_DELETIONS, KEYS, PAGE_ROWS
+from otpy.cron.urls import open_database
+from otpy.testing import eventually
+from tests.cron.test_cron import RARELY, ended, start  # noqa: F401 - a fixture
+from tests.election.servers import module_of
+
+pytestmark = pytest.mark.usefixtures("node")
+FORMAT = Path(__file__).parents[1] / "formats" / "otpy-cron-redis-1.json"
+
+
+@pytest.fixture
+def server(tmp_path):
+    with closing(module_of("redis").Server(tmp_path, ["save ''"])) as made:
+        yield made
+
+
+@pytest.fixture
+def ledger(server):
+    return server.url
+
+
+@pytest.fixture
+def opened(ledger):
+    with ExitStack() as stack:
+        yield lambda: stack.enter_context(closing(open_database(ledger)))
+
+
+def put(database, *numbers):
+    with database.turn() as made:
+        for number in numbers:
+            made.write("INSERT INTO otpy_cron_number VALUES (?, 0)", str(number))
+
+
+def numbers(database):
+    with database.reading() as made:
+        return sorted(int(name) for (name,) in made.rows("SELECT name FROM otpy_cron_number"))
+
+
+def test_a_copy_gets_only_what_has_changed_however_large_the_ledger_is(server, opened):
+    writer, reader, many = opened(), opened(), range(2 * PAGE_ROWS + 1)
+    put(writer, *many)
+    assert numbers(reader) == [*many]
+    before = server.ask("INFO")["total_net_output_bytes"]
+    with writer.turn() as made:
+        made.write("DELETE FROM otpy_cron_number WHERE name = '0'")
+    assert numbers(reader) == [*many[1:]]
+    assert server.ask("INFO")["total_net_output_bytes"] - before < 10_000
+
+
+def test_a_copy_that_has_missed_too_many_deletions_is_made_anew(server, opened):
+    writer, reader = opened(), opened()
+    put(writer, *range(KEPT_DELETIONS + 2))
+    assert len(numbers(reader)) == KEPT_DELETIONS + 2
+    with writer.turn() as made:
+        made.write("DELETE FROM otpy_cron_number WHERE name <> '7'")
+    assert numbers(reader) == numbers(opened()) == [7]
+    assert server.ask("ZCARD", KEYS[2]) == KEPT_DELETIONS
+
+
+def test_a_copy_forgets_what_the_server_has_lost_in_a_restart(server, opened):
+    one, two = opened(), opened()
+    put(one, 1)
+    server.ask("SAVE")
+    put(one, 2)
+    server.kill()
+    server.start()
+    put(two, 3, 4)
+    assert numbers(one) == [1, 3, 4]
+
+
+@pytest.mark.parametrize("key", KEYS)
+def test_all_copies_agree_after_a_key_is_evicted(server, opened, key):
+    one, two = opened(), opened()
+    put(one, 1, 2)
+    assert numbers(two) == [1, 2]
+    with one.turn() as made:
+        made.write("DELETE FROM otpy_cron_number WHERE name = '1'")
+    server.ask("DEL", key)
+    put(two, 3)
+    assert numbers(one) == numbers(two) == ([3] if key == KEYS[0] else [2, 3])
+
+
+def test_a_transaction_whose_lock_another_has_taken_stores_nothing(server, opened):
+    slow, other = opened(), opened()
+
+    def too_slow():
+        with slow.turn() as made:
+            made.write("INSERT INTO otpy_cron_number VALUES ('1', 0)")
+            server.ask("HSET", KEYS[3], "until", 0)
+            put(other, 2)
+
+    with pytest.raises(StoreError, match="has lost its lock"):
+        too_slow()
+    assert numbers(slow) == numbers(other) == [2]
+
+
+def test_cron_goes_on_and_warns_when_the_server_restarts_empty(server, start, caplog):  # noqa: F811
+    start((RARELY, lambda: None, {"name": "job"}), poll=0.05)
+    assert "with appendonly no a restart loses" in caplog.text
+    server.lose_data()
+    eventually(lambda: "the ledger of cron has lost rows" in caplog.text)
+    assert cron.run_now("job") == ended("job").id
+
+
+def test_only_settings_that_lose_rows_are_warned_of(server, opened, caplog):
+    server.ask("CONFIG", "SET", "appendonly", "yes", "appendfsync", "always")
+    opened().open()
+    assert caplog.text == ""
+    server.ask("CONFIG", "SET", "appendfsync", "everysec")
+    opened().open()
+    assert "with appendfsync everysec a crash loses" in caplog.text
+
+
+def test_a_ledger_of_format_1_and_one_of_a_later_format(server, opened):
+    for key, fields in json.loads(FORMAT.read_text()).items():
+        is_hash = key in (KEYS[0], KEYS[3])
+        for name, value in fields.items():
+            server.ask(*(("HSET", key, name, value) if is_hash else ("ZADD", key, value, name)))
+    with Ledger(opened()).turn() as turn:
+        turn.add([Due("job", "2", instant(2))])
+        assert {row.slot: row.state for row in turn.slots()} == {"1": "skipped", "2": "waiting"}
+    server.ask("HSET", KEYS[3], "format", 2)
+    with pytest.raises(StoreRefused, match="a later version of otpy"):
+        opened().open()

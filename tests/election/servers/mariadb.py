@@ -1,0 +1,91 @@
+"""MariaDB."""
+
+import getpass
+import os
+import shutil
+import subprocess
+import time
+from contextlib import closing, suppress
+
+from otpy.election import MySQL
+from tests.election.servers.programs import Program
+from tests.ports import free_port
+
+try:
+    import pymysql
+except ImportError:
+    pymysql = None
+
+PROGRAM = shutil.which("mariadbd", path=f"{os.environ['PATH']}{os.pathsep}/usr/sbin")
+MISSING = None if pymysql and PROGRAM else "there is no PyMySQL, or no mariadbd (mariadb-server)"
+
+
+class Server(Program):
+    """It has users and rights only with ``accounts``, because they take seconds to install."""
+
+    program = PROGRAM
+    small = ("--innodb-log-file-size=4M", "--innodb-buffer-pool-size=32M", "--key-buffer-size=64K")
+    least_ttl = 1.0
+    silent = 1.0
+
+    def __init__(self, directory, *options, accounts=False):
+        self.port, self.accounts = free_port(), accounts
+        self.data = directory / f"mysql{self.port}"
+        self.socket = f"/tmp/otpy-mysql-{self.port}.sock"  # pytest's paths are too long for one
+        self.common = [f"--datadir={self.data}", f"--user={getpass.getuser()}", *self.small]
+        own = [f"--port={self.port}", "--bind-address=127.0.0.1", f"--socket={self.socket}"]
+        command = [self.program, "--no-defaults", *self.common, *own, *self.install(), *options]
+        super().__init__(command, self.data.with_suffix(".log"), self.answers)
+        self.sql("CREATE DATABASE jobs", database=None)
+
+    def install(self):
+        """Make the folder of the data; return further options of the server."""
+        self.data.mkdir()
+        if not self.accounts:  # a server that has never stopped cannot recover from a kill
+            command = [PROGRAM, "--no-defaults", *self.common, "--bootstrap"]
+            subprocess.run(command, check=True, capture_output=True, input=b"", timeout=200)
+            return ["--skip-grant-tables"]
+        options = ["--skip-test-db", "--auth-root-authentication-method=normal"]
+        command = ["mariadb-install-db", "--no-defaults", *self.common, *options]
+        subprocess.run(command, check=True, capture_output=True, timeout=200)
+        return []
+
+    def close(self):
+        self.kill()
+        for path in (self.socket, f"{self.socket}.lock"):
+            with suppress(FileNotFoundError):
+                os.unlink(path)
+        shutil.rmtree(self.data)
+
+    @property
+    def url(self):
+        return self.url_of("root", "jobs")
+
+    def url_of(self, user, database):
+        return f"mysql://{user}@127.0.0.1:{self.port}/{database}"
+
+    def sql(self, statement, *values, database="jobs"):
+        """Run a statement as an operator; return its rows."""
+        options = {"user": "root", "database": database, "autocommit": True, "ssl_disabled": True}
+        with closing(pymysql.connect(host="127.0.0.1", port=self.port, **options)) as connection:
+            cursor = connection.cursor()
+            cursor.execute(statement, values or None)
+            return list(cursor.fetchall())
+
+    def answers(self):
+        with suppress(pymysql.OperationalError):
+            return self.sql("SELECT 1", database=None)
+
+    def election(self, name, ttl):
+        return MySQL(name, self.url, ttl=ttl)
+
+    def delete_key(self, name):
+        self.sql("DELETE FROM otpy_elections WHERE name = %s", name)
+
+    def new_database(self):
+        name = f"cron{time.monotonic_ns()}"
+        self.sql(f"CREATE DATABASE {name}")
+        return name
+
+    def new_ledger(self):
+        return self.url_of("root", self.new_database())

@@ -1,0 +1,20 @@
+"""Oracle's MySQL, from the folder that ``OTPY_MYSQL`` names. It takes long to start."""
+
+import os
+import shutil
+import subprocess
+
+from tests.election.servers import mariadb
+
+PROGRAM = shutil.which("mysqld", path=os.environ.get("OTPY_MYSQL", ""))
+MISSING = None if mariadb.pymysql and PROGRAM else "OTPY_MYSQL names no folder with mysqld"
+
+
+class Server(mariadb.Server):
+    program = PROGRAM
+    small = ("--innodb-redo-log-capacity=8M", "--performance-schema=OFF")
+
+    def install(self):
+        command = [PROGRAM, "--no-defaults", *self.common, "--initialize-insecure"]
+        subprocess.run(command, check=True, capture_output=True, timeout=200)
+        return ["--mysqlx=OFF"]

@@ -1,0 +1,176 @@
+"""What is special about MySQL and MariaDB: their URLs, logins, rights and settings."""
+
+import re
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from otpy import BadArgument, MySQL, StoreError, StoreRefused
+from otpy.cron.urls import open_database
+from otpy.election._mysql_url import mysql_url
+from otpy.election.store import Taken
+from otpy.testing.suites._elections import now, wait_until_held
+from tests.election.servers import ORACLE, module_of
+from tests.election.servers.programs import certificate
+
+pytestmark = pytest.mark.usefixtures("node")
+FORMAT = Path(__file__).parents[1] / "formats" / "otpy-elections-mysql-1.sql"
+
+
+@pytest.fixture(scope="module", params=["mariadb", ORACLE])
+def server(request, tmp_path_factory):
+    """A server with users and TLS."""
+    folder = tmp_path_factory.mktemp(request.param)
+    pem = certificate(folder)
+    tls = [f"--ssl-{what}={pem}" for what in ("ca", "cert", "key")]
+    with closing(module_of(request.param).Server(folder, *tls, accounts=True)) as made:
+        made.pem = pem
+        yield made
+
+
+@pytest.fixture
+def database(server):
+    return server.new_database()
+
+
+@pytest.fixture
+def url(server, database):
+    return server.url_of("root", database)
+
+
+@pytest.fixture
+def user(server, database):
+    """A user who may enter the database, and nothing else."""
+    server.sql(f"CREATE USER {database} IDENTIFIED BY 'pä/ss@'")
+    server.sql(f"GRANT SHOW VIEW ON {database}.* TO {database}")
+    return server.url_of(f"{database}:p%C3%A4%2Fss@", database)
+
+
+def store(url, candidate="one"):
+    return MySQL("job", url, 1.0).store(candidate, now)
+
+
+@pytest.mark.parametrize(
+    ("url", "parts"),
+    [
+        ("mysql://me:p@ss@a/shop", {"hosts": [("a", 3306)], "password": "p@ss", "user": "me"}),
+        ("mariadb+pymysql://a:1,b/shop?charset=utf8", {"hosts": [("a", 1), ("b", 3306)]}),
+        ("db+mysql://me@/shop?unix_socket=/run/m.sock", {"hosts": [("/run/m.sock", 0)]}),
+        ("mysql2://me@%2Frun%2Fm.sock/shop\n", {"hosts": [("/run/m.sock", 3306)]}),
+        ("mysql+mysqldb://a/shop?ssl-mode=REQUIRED", {"needs_tls": True, "database": "shop"}),
+        ("mysql://a/shop?ssl_disabled=true", {"tls": None}),
+    ],
+)
+def test_urls_of_other_tools(url, parts):
+    assert {name: getattr(mysql_url(url), name) for name in parts} == parts
+
+
+@pytest.mark.parametrize(
+    ("url", "why"),
+    [
+        ("postgresql://me:hunter2@host/shop", "the scheme is neither mysql nor mariadb"),
+        ("mysql://me:hunter2@host", "the name of the database is missing"),
+        ("mysql://me:12/hunter2@host/shop", "urllib.parse.quote"),
+        ("mysql://me:hunter2@host/shop?ssl_mode=on", "none of DISABLED, PREFERRED"),
+        ("mysql://me:hunter2@host/shop?sslca=x", "'sslca' is not one of .*ssl_ca"),
+    ],
+)
+def test_a_bad_url_is_refused_without_its_password(url, why):
+    with pytest.raises(BadArgument, match=why) as raised:
+        MySQL("job", url)
+    assert "hunter2" not in f"{raised.value} {raised.value.__context__}"
+
+
+@pytest.mark.parametrize("use", [lambda url: MySQL("job", url), open_database])
+def test_a_missing_driver_is_named(monkeypatch, use):
+    monkeypatch.delitem(sys.modules, "otpy.election._mysql_connection", raising=False)
+    monkeypatch.setitem(sys.modules, "pymysql", None)
+    with pytest.raises(StoreRefused, match=r"pip install 'otpy-actors\[mysql\]'"):
+        use("mysql://host/shop")
+
+
+def test_a_wrong_password_or_database_is_refused(server, user):
+    for url in (user.replace("%C3%A4", "a"), server.url_of("root", "none")):
+        with pytest.raises(StoreRefused, match="check the URL"):
+            store(url).acquire(None, 5.0)
+
+
+@pytest.mark.parametrize(
+    "use", [lambda url: store(url).acquire(None, 5.0), lambda url: open_database(url).open()]
+)
+def test_a_missing_right_is_refused_with_the_statements_that_help(server, database, user, use):
+    with pytest.raises(StoreRefused, match="Its owner must run") as raised:
+        use(user)
+    for statement in re.findall(r"(?s)(\w.*?);", str(raised.value).partition("must run:")[2]):
+        server.sql(statement.replace("...", database), database=database)
+    use(user)
+
+
+def test_tls_and_a_socket(server, database, user):
+    assert store(f"mysql://root@/{database}?unix_socket={server.socket}").holder(5.0) is None
+    server.sql(f"GRANT SELECT ON {database}.* TO {database}")
+    assert store(f"{user}?ssl_mode=disabled").holder(5.0) is None
+    server.sql(f"ALTER USER {database} REQUIRE SSL")
+    by_name = user.replace("127.0.0.1", "localhost")
+    for good in (user, f"{user}?ssl_ca={server.pem}"):
+        assert store(good).holder(5.0) is None
+    assert store(f"{by_name}?ssl_ca={server.pem}&ssl_mode=VERIFY_CA").holder(5.0) is None
+    for bad in (f"{user}?ssl_mode=VERIFY_CA", f"{by_name}?ssl_ca={server.pem}"):
+        with pytest.raises(StoreRefused, match=r"certificate is not accepted .*ssl_ca="):
+            store(bad).holder(5.0)
+    server.sql(f"ALTER USER {database} REQUIRE X509")
+    assert store(f"{user}?ssl_cert={server.pem}").holder(5.0) is None
+    with pytest.raises(StoreRefused, match="denied"):
+        store(user).holder(5.0)
+
+
+def test_a_server_that_becomes_read_only_is_left(server, url):
+    one = store(url)
+    wait_until_held(one, 0.0)
+    server.sql("SET GLOBAL read_only = ON")
+    try:
+        for _ in ("the connection that was kept", "a new one"):
+            with pytest.raises(StoreError, match="it is read-only"):
+                one.holder(5.0)
+    finally:
+        server.sql("SET GLOBAL read_only = OFF")
+
+
+def test_a_setting_that_loses_commits_is_warned_of(server, url, caplog):
+    store(url).acquire(None, 5.0)
+    assert caplog.text == ""
+    server.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 2")
+    try:
+        store(url).acquire(None, 5.0)
+        open_database(url).open()
+    finally:
+        server.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 1")
+    assert caplog.text.count("with innodb_flush_log_at_trx_commit = 2 a crash may undo") == 2
+
+
+def test_tokens_of_format_1_go_on_even_if_the_table_is_lost(server, database, url):
+    for statement in FORMAT.read_text().split(";")[:-1]:
+        server.sql(statement, database=database)
+    one, two = store(url), store(url, "two")
+    held = wait_until_held(one, 0.0)
+    assert held.token == 4102444800000124  # ahead of the clock
+    assert isinstance(two.acquire(None, 5.0), Taken)
+    server.sql("DROP TABLE otpy_elections", database=database)
+    assert wait_until_held(two, 1.0).token == held.token + 1
+    assert now() >= held.sent + 1.0
+    server.sql("ALTER TABLE otpy_elections COMMENT = 'otpy elections 2'", database=database)
+    with pytest.raises(StoreRefused, match=r"a later version of otpy .*format 2"):
+        store(url).acquire(None, 5.0)
+
+
+def test_a_follower_waits_without_polling(server, url):
+    election = MySQL("job", url, 30.0)
+    wait_until_held(one := election.store("one", now), 0.0)
+    watch, asked = election.watch("two", now), []
+    ask = watch.store.primary.ask
+    watch.store.primary.ask = lambda *args: asked.append(args) or ask(*args)
+    assert not watch.wait(1.0)
+    assert len(asked) == 3
+    assert one.holder(5.0).candidate == "one"

@@ -1,0 +1,233 @@
+"""What is special about elections in Redis: its URLs, its logins, and the data that it loses."""
+
+import json
+import sys
+import time
+from contextlib import ExitStack, closing
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from otpy import BadArgument, Redis, StartError, StoreError, StoreRefused, gen_server
+from otpy.election._redis_url import redis_url
+from otpy.election.store import Acquired, Holder, Lost, Taken
+from otpy.testing import eventually
+from otpy.testing.suites._elections import now, wait_until_held
+from tests.election.fixtures import Recording
+from tests.election.servers import module_of
+from tests.election.servers.programs import certificate
+from tests.ports import free_port
+
+pytestmark = pytest.mark.usefixtures("node")
+FORMAT = Path(__file__).parents[1] / "formats" / "otpy-elections-redis-1.json"
+
+
+@pytest.fixture
+def running():
+    """Return a function that ends a server with the test."""
+    with ExitStack() as stack:
+        yield lambda server: stack.enter_context(closing(server))
+
+
+@pytest.fixture
+def new_server(tmp_path, running):
+    return lambda *args, **options: running(module_of("redis").Server(tmp_path, *args, **options))
+
+
+def store(url, candidate="one", ttl=1.0):
+    return Redis("job", url, ttl).store(candidate, now)
+
+
+@pytest.mark.parametrize(
+    ("url", "parts"),
+    [
+        ("redis://", {"hosts": [("localhost", 6379)], "db": 0, "tls": None}),
+        (' "REDIS://:p%2F@ss@[::1]:7/3"\n', {"hosts": [("::1", 7)], "password": "p/@ss", "db": 3}),
+        ("valkey://me:pw@a?db=2&socket_timeout=5", {"user": "me", "password": "pw", "db": 2}),
+        ("redis://a:1/4,redis://b:2/4", {"hosts": [("a", 1), ("b", 2)], "db": 4}),
+        ("unix://:pw@/run/r.sock?db=1", {"hosts": [("/run/r.sock", 0)], "password": "pw", "db": 1}),
+        ("redis+socket:///run/r.sock?virtual_host=5", {"hosts": [("/run/r.sock", 0)], "db": 5}),
+        (
+            "sentinel://:pw@a/1;sentinel://b:7?master_name=m",
+            {"hosts": [("a", 26379), ("b", 7)], "master": "m", "db": 1, "password": "pw"},
+        ),
+        ("redis+sentinel://a,b/m/2", {"master": "m", "db": 2, "has_sentinels": True}),
+    ],
+)
+def test_urls_of_other_tools(url, parts):
+    assert {name: getattr(redis_url(url), name) for name in parts} == parts
+
+
+@pytest.mark.parametrize(
+    ("url", "why"),
+    [
+        (None, "None: expected a str such as redis://"),
+        ("amqp://me:hunter2@host", "the scheme is none of redis"),
+        ("redis://:hunter2@host:99999", "the port is not a number"),
+        ("redis://:hunter2@host/jobs", "the database is not a number"),
+        ("redis://:12/hunter2@host", "urllib.parse.quote"),
+        ("redis://:12?hunter2@host", "urllib.parse.quote"),
+        ("rediss://:hunter2@host?ssl_ca_cert=x", "'ssl_ca_cert' is not one of .*ssl_ca_certs"),
+        ("rediss://:hunter2@host?ssl_ca_certs=/none", "there is no such file"),
+        ("redis://host?ssl_cert_reqs=none&password=hunter2", "need the scheme rediss"),
+    ],
+)
+def test_a_bad_url_is_refused_without_its_password(url, why):
+    with pytest.raises(BadArgument, match=why) as raised:
+        Redis("job", url)
+    assert "hunter2" not in f"{raised.value} {raised.value.__context__}"
+
+
+def test_the_ttl_may_be_a_timedelta_and_the_url_is_not_shown():
+    election = Redis("job", "redis://:hunter2@host", timedelta(seconds=3))
+    assert repr(election) == "Redis(name='job', ttl=3.0)"
+
+
+def test_a_missing_driver_is_named(monkeypatch):
+    monkeypatch.delitem(sys.modules, "otpy.election._redis_connection", raising=False)
+    monkeypatch.setitem(sys.modules, "redis", None)
+    with pytest.raises(StoreRefused, match=r"pip install 'otpy-actors\[redis\]'"):
+        Redis("job", "redis://host")
+
+
+def test_logins_and_rights(new_server, caplog):
+    server = new_server(password="hunter2")
+    place = f"127.0.0.1:{server.port}"
+    for url in (f"redis://{place}", f"redis://:wrong@{place}"):
+        with pytest.raises(StartError, match="check the user and the password"):
+            gen_server.start(type("Job", (Recording,), {}, election=Redis("job", url)), "one")
+    with pytest.raises(StoreRefused, match="DB index"):
+        store(f"{server.url}/99").holder(5.0)
+    server.ask("ACL", "SETUSER", "app", "on", ">pw", "+info")
+    url = f"redis://app:pw@{place}/1"
+    with pytest.raises(StoreRefused, match="ACL SETUSER") as raised:
+        store(url).acquire(None, 5.0)
+    server.ask("ACL", "SETUSER", "app", *str(raised.value).partition("SETUSER ... ")[2].split())
+    wait_until_held(store(url), 0.0)
+    server.ask("ACL", "SETUSER", "app", "resetchannels")
+    with pytest.raises(StoreRefused):
+        Redis("job", url).watch("two", now).wait(0.0)
+    assert "noticed only when its time is up" in caplog.text
+
+
+def test_tls_and_a_socket(new_server, tmp_path):
+    pem, port, path = certificate(tmp_path), free_port(), f"/tmp/otpy-redis-{free_port()}.sock"
+    files = [f"tls-{what}-file {pem}" for what in ("cert", "key", "ca-cert")]
+    new_server([f"tls-port {port}", *files, f"unixsocket {path}"])
+    url, own = f"rediss://127.0.0.1:{port}", f"ssl_certfile={pem}"
+    try:
+        for good in (f"{own}&ssl_ca_certs={pem}", f"{own}&ssl_cert_reqs=CERT_NONE"):
+            assert store(f"{url}?{good}").holder(5.0) is None
+        assert store(f"unix://{path}").holder(5.0) is None
+    finally:
+        Path(path).unlink()
+    with pytest.raises(StoreRefused, match=r"certificate is not accepted .*ssl_ca_certs="):
+        store(f"{url}?{own}").holder(5.0)
+    with pytest.raises(StoreRefused, match="certificate is not accepted"):
+        store(f"rediss://localhost:{port}?{own}&ssl_ca_certs={pem}").holder(5.0)
+    with pytest.raises(StoreError):  # the server wants the client's certificate
+        store(f"{url}?ssl_ca_certs={pem}").holder(5.0)
+
+
+def test_a_server_that_has_lost_a_term_elects_nobody_while_it_may_last(new_server):
+    server = new_server(["save ''"])
+    follower = store(server.url, "follower")
+    held = wait_until_held(store(server.url), 0.0)
+    assert follower.acquire(None, 5.0).token == held.token
+    server.ask("FLUSHALL")
+    held = check_successor(follower, held)
+    server.lose_data()
+    held = check_successor(store(server.url, "newcomer"), held)
+    server.ask("SAVE")
+    later = wait_until_held(store(server.url, "unsaved"), 1.0)
+    server.kill()
+    server.start()
+    check_successor(store(server.url, "newcomer"), later)
+
+
+def check_successor(candidate, held):
+    successor = wait_until_held(candidate, 1.0)
+    assert now() >= held.sent + 1.0
+    assert successor.token > held.token
+    return successor
+
+
+def test_tokens_grow_when_the_data_is_lost_and_the_clock_is_behind(new_server):
+    server = new_server()
+    one = store(server.url)
+    wait_until_held(one, 0.0)
+    server.ask("HSET", "otpy:election:job", "token", future := 2**52)
+    assert wait_until_held(one, 0.0).token == future + 1
+    server.delete_key("job")
+    assert one.renew(future + 1, 5.0) == Lost("key_gone")
+    assert wait_until_held(one, 1.0).token == future + 2
+
+
+def test_settings_that_lose_keys_are_warned_of(new_server, caplog):
+    server = new_server(["maxmemory 50mb", "maxmemory-policy volatile-lru"])
+    store(server.url).acquire(None, 5.0)
+    assert caplog.text == ""
+    server.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
+    one = store(server.url)
+    for _ in range(2):
+        one.acquire(None, 5.0)
+    assert caplog.text.count("with maxmemory-policy allkeys-lru it may evict") == 1
+
+
+def test_a_cluster_and_a_later_format_are_refused(new_server):
+    with pytest.raises(StoreRefused, match="Redis Cluster is not supported"):
+        store(new_server(["cluster-enabled yes", f"cluster-port {free_port()}"]).url).holder(5.0)
+    server = new_server()
+    server.ask("HSET", "otpy:election:job", "format", 2)
+    with pytest.raises(StoreRefused, match="a later version of otpy"):
+        store(server.url).holder(5.0)
+
+
+def test_an_election_of_format_1(new_server):
+    server, sample = new_server(), json.loads(FORMAT.read_text())
+    server.ask("HSET", "otpy:election:job", *(one for pair in sample.items() for one in pair))
+    assert store(server.url).holder(5.0) == Holder(sample["candidate"], int(sample["token"]))
+
+
+def test_the_leader_follows_a_failover_by_sentinel(new_server, running, tmp_path, caplog):
+    old = new_server(password="hunter2")
+    new = running(old.replica(tmp_path))
+    sentinel = running(old.sentinel(tmp_path))
+    dead = running(old.sentinel(tmp_path))
+    dead.kill()
+    url = f"sentinel://:hunter2@127.0.0.1:{dead.port};sentinel://127.0.0.1:{sentinel.port}"
+    one, two = store(url, ttl=60.0), store(f"{url}?master_name=jobs", "two", ttl=60.0)
+    short = wait_until_held(store(url), 0.0)
+    held = one.acquire(short.session, 5.0)
+    assert isinstance(held, Acquired)
+    assert "min-replicas-to-write 0" in caplog.text
+
+    def fails_over():
+        try:
+            return sentinel.ask("SENTINEL", "FAILOVER", "jobs")
+        except Exception as error:  # noqa: BLE001 - it does not know the replica yet
+            raise AssertionError(error) from None
+
+    eventually(fails_over)
+    eventually(lambda: two.holder(5.0) and two.primary.dialer.hosts == [("127.0.0.1", new.port)])
+    assert isinstance(two.acquire(None, 5.0), Taken)
+    before = new.ask("HGET", "otpy:election:job", "until")
+    assert isinstance(one.renew(held.session, 5.0), float)
+    assert new.ask("HGET", "otpy:election:job", "until") > before
+    with pytest.raises(StoreRefused, match="knows no master 'other'; expected one of jobs"):
+        store(f"{url}?master_name=other").holder(5.0)
+    with pytest.raises(StoreRefused, match="this is a sentinel"):
+        store(f"redis://127.0.0.1:{sentinel.port}").holder(5.0)
+    sentinel.pause()
+    began = time.monotonic()
+    assert isinstance(one.renew(held.session, 2.0), float)
+    assert time.monotonic() - began < 2.0
+
+
+def test_a_replica_is_passed_over(new_server, running, tmp_path):
+    primary = new_server()
+    replica = running(primary.replica(tmp_path))
+    with pytest.raises(StoreError, match="it is a replica"):
+        store(replica.url).holder(5.0)
+    assert store(f"{replica.url},{primary.url}").holder(5.0) is None

@@ -1,0 +1,7 @@
+CREATE TABLE otpy_elections (
+    name VARBINARY(1000) PRIMARY KEY,
+    candidate VARBINARY(1000) NOT NULL,
+    token BIGINT NOT NULL,
+    `until` BIGINT NOT NULL
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC COMMENT = 'otpy elections 1';
+INSERT INTO otpy_elections VALUES ('job', 'a@127.0.0.1/1798312190/7', 4102444800000123, 0);
