@@ -8,7 +8,6 @@ import re
 import socket
 import ssl
 import time
-from contextlib import suppress
 from typing import Any
 
 import redis
@@ -40,7 +39,7 @@ class Connection:
                 self._driver.send_command(*command)
             elif not self._driver.can_read(seconds_until(until)):
                 return None
-            return self._driver.read_response(disconnect_on_error=False)
+            return self._driver.read_response()
         except exceptions.TimeoutError:
             raise StoreError("no answer in time") from None
         except (exceptions.RedisError, OSError) as error:
@@ -107,6 +106,7 @@ class Primary:
     def __init__(self, url: RedisUrl) -> None:
         self.url = url
         self._master = url.master
+        self._sentinel_login = url.sentinel_user, url.sentinel_password
         self._sentinels: Dialer[Connection] | None = None
         if url.has_sentinels:
             self._sentinels = Dialer("Sentinel", url.hosts, self._greet_sentinel)
@@ -187,7 +187,13 @@ class Primary:
                 names = ", ".join(_masters(sentinel, until))
                 raise StoreRefused(f"it knows no master {self._master!r}; expected one of {names}")
         except StoreError as error:
-            raise type(error)(sentinels.failed(error)) from None
+            why, login = sentinels.failed(error), (self.url.user, self.url.password)
+            wants_login = isinstance(error.__cause__, exceptions.AuthenticationError)
+            if not (wants_login and any(login)) or any(self._sentinel_login):
+                raise type(error)(why) from None
+            self._sentinel_login = login  # it may have the password of the primary
+            self._follow(sentinels, until)
+            return
         hosts = [(found[0], int(found[1]))]
         if hosts != self.dialer.hosts:
             self.dialer.close()
@@ -217,13 +223,9 @@ class Primary:
         return connection
 
     def _greet_sentinel(self, plain: socket.socket, host: str, until: float) -> Connection:
-        url, connection = self.url, self._secured(plain, host)
+        connection = self._secured(plain, host)
         try:
-            if url.sentinel_password:
-                connection.log_in(url.sentinel_user, url.sentinel_password, until)
-            else:
-                with suppress(StoreRefused):  # it may need none, or say so at the first request
-                    connection.log_in(url.user, url.password, until)
+            connection.log_in(*self._sentinel_login, until)
         except BaseException:
             connection.close()
             raise

@@ -219,6 +219,8 @@ def test_the_leader_follows_a_failover_by_sentinel(new_server, running, tmp_path
         store(f"{url}?master_name=other").holder(5.0)
     with pytest.raises(StoreRefused, match="this is a sentinel"):
         store(f"redis://127.0.0.1:{sentinel.port}").holder(5.0)
+    guarded = running(new.sentinel(tmp_path, "hunter2"))
+    assert store(f"sentinel://:hunter2@127.0.0.1:{guarded.port}").holder(5.0).candidate == "one"
     sentinel.pause()
     began = time.monotonic()
     assert isinstance(one.renew(held.session, 2.0), float)

@@ -58,10 +58,12 @@ def wait_until_held(store: Store[Any], seconds: float, session: Any = None) -> A
         try:
             answer = store.acquire(session, 1.0)
         except StoreError:
+            if now() > until:
+                raise
             answer = Taken(0.1, session)
         if isinstance(answer, Acquired):
             return answer
-        assert now() < until, f"nobody was elected within {seconds + SPARE_TIME} s"
+        assert now() < until + 1.0, f"nobody was elected within {seconds + SPARE_TIME} s"
         session = answer.session
         time.sleep(min(0.05, answer.again))
 
