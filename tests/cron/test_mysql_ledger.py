@@ -11,6 +11,14 @@ from otpy.cron.ledger import Due, Ledger, instant
 from otpy.cron.urls import open_database
 from otpy.testing import Proxy, assert_receive, eventually
 from tests.cron.test_cron import RARELY, database, ended, start  # noqa: F401 - fixtures
+from tests.cron.test_stored_ledger import (  # noqa: F401 - tests of every ledger
+    test_a_program_without_cron_adds_entries_and_reads_their_runs,
+    test_a_stored_entry_is_paused_replaced_and_removed,
+    test_a_stored_entry_outlives_a_restart,
+    test_an_entry_whose_job_no_node_has_is_reported_and_waits,
+    test_entries_that_are_over_are_deleted_with_their_runs,
+    test_stored_entries_are_found_by_name,
+)
 from tests.election.servers import ORACLE, module_of
 
 pytestmark = pytest.mark.usefixtures("node")

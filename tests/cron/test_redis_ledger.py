@@ -11,7 +11,15 @@ from otpy.cron.ledger import Due, Ledger, instant
 from otpy.cron.redis import KEPT_DELETIONS, KEYS, PAGE_ROWS
 from otpy.cron.urls import open_database
 from otpy.testing import eventually
-from tests.cron.test_cron import RARELY, ended, start  # noqa: F401 - a fixture
+from tests.cron.test_cron import RARELY, database, ended, start  # noqa: F401 - fixtures
+from tests.cron.test_stored_ledger import (  # noqa: F401 - tests of every ledger
+    test_a_program_without_cron_adds_entries_and_reads_their_runs,
+    test_a_stored_entry_is_paused_replaced_and_removed,
+    test_a_stored_entry_outlives_a_restart,
+    test_an_entry_whose_job_no_node_has_is_reported_and_waits,
+    test_entries_that_are_over_are_deleted_with_their_runs,
+    test_stored_entries_are_found_by_name,
+)
 from tests.election.servers import module_of
 
 pytestmark = pytest.mark.usefixtures("node")
@@ -35,14 +43,14 @@ def opened(ledger):
         yield lambda: stack.enter_context(closing(open_database(ledger)))
 
 
-def put(database, *numbers):
-    with database.turn() as made:
+def put(copy, *numbers):
+    with copy.turn() as made:
         for number in numbers:
             made.write("INSERT INTO otpy_cron_number VALUES (?, 0)", str(number))
 
 
-def numbers(database):
-    with database.reading() as made:
+def numbers(copy):
+    with copy.reading() as made:
         return sorted(int(name) for (name,) in made.rows("SELECT name FROM otpy_cron_number"))
 
 

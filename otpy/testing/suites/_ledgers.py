@@ -231,7 +231,7 @@ class LedgerSuite:
         with Ledger(database).turn() as turn:
             turn.add([Due(name, "1", instant(1)) for name in ("gone", "known")])
             assert turn.abandon(1.0, ["known"]) == 1
-            states = {row.name: row.state for row in turn.last_slots()}
+            states = {row.name: row.state for row in turn.slots()}
         assert states == {"gone": "interrupted", "known": "waiting"}
 
     # ``Cron`` on the ledger.
@@ -306,6 +306,20 @@ class LedgerSuite:
         assert cron.backfill("job", since, since + timedelta(seconds=3)) == 3
         eventually(lambda: time_of(next_slot()) < resumed, WAIT)
         assert min(map(time_of, cron.runs())) == since.replace(microsecond=0) + timedelta(seconds=1)
+
+    def test_a_program_without_cron_stores_entries_and_reads_their_runs(
+        self, start: Start, ledger: Any
+    ) -> None:
+        past = datetime.now(UTC) - timedelta(hours=1)
+        cron.add("due", "job", at=past, ledger=ledger)
+        cron.add("later", "job", at=past + timedelta(days=1), args=["ü" * 9999], ledger=ledger)
+        start(jobs={"job": reporting()})
+        assert next_slot().name == "due"
+        rows_when("done")
+        found = {one.name: (one.args, len(one.runs)) for one in cron.find(ledger=ledger)}
+        assert found == {"due": ([], 1), "later": (["ü" * 9999], 0)}
+        assert cron.remove("later", ledger=ledger)
+        assert cron.get("later") is None
 
     def test_cron_31_a_node_that_stops_writes_down_how_its_jobs_ended(
         self, start: Start, stop_supervised: Start, database: Database
