@@ -1,0 +1,127 @@
+"""A singleton behind a web server's workers fails no request while they are all replaced."""
+
+import os
+import signal
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from http.client import HTTPConnection
+from itertools import count
+
+import pytest
+
+from otpy.testing import eventually
+from tests.asgi.test_web_workers import alone
+from tests.ports import free_port
+
+APP = """
+import os
+from otpy import GenServer, Global, Ok, Reply, aio, asgi, gen_server, process
+
+class Orders(GenServer):
+    @classmethod
+    def start_link(cls, arg):
+        return gen_server.start_link(cls, arg, name=Global("orders"))
+    def init(self, arg):
+        return Ok(None)
+    def handle_call(self, number, from_, state):
+        with open(os.environ["NOTES"], "a") as file:
+            file.write(f"{number}\\n")
+        process.sleep(0.002)  # as a call to another process would
+        return Reply(os.getpid())
+
+async def order(scope, receive, send):
+    if scope["type"] != "http":
+        raise RuntimeError("no lifespan")
+    holder = await aio.call(Global("orders"), int(scope["path"][1:]), 60.0, wait=True)
+    await send({"type": "http.response.start", "status": 200, "headers": []})
+    await send({"type": "http.response.body", "body": b"%d" % holder})
+
+app = asgi.Lifespan(order, [Orders], strategy="one_for_one", node="web")
+"""
+SERVERS = {
+    "uvicorn": "uvicorn served:app --workers 2 --port {} --timeout-worker-healthcheck 60",
+    "gunicorn": "gunicorn served:app -k uvicorn_worker.UvicornWorker -w 2 -b 127.0.0.1:{}",
+}
+
+
+class Clients:
+    """Clients that never pause, each with a new connection for each request."""
+
+    def __init__(self, port):
+        self.port = port
+        self.numbers = count()
+        self.answers = {}
+        self.holder = None
+        self.stopped = threading.Event()
+
+    def run(self):
+        while not self.stopped.is_set():
+            number = next(self.numbers)
+            status, body = self.answers[number] = self.get(number)
+            if status == 200:
+                self.holder = int(body)
+
+    def get(self, number):
+        # A worker that stops closes the connections that it has not read yet, and a load balancer
+        # tries again. If the request was handled after all, it is in the notes twice.
+        for _ in range(5):
+            try:
+                with closing(HTTPConnection("127.0.0.1", self.port, timeout=90)) as connection:
+                    connection.request("GET", f"/{number}")
+                    response = connection.getresponse()
+                    return response.status, response.read()
+            except ConnectionError as error:
+                failure = error
+        return None, failure
+
+
+def is_running(pid):
+    try:
+        os.kill(pid, 0)
+    except ProcessLookupError:
+        return False
+    return True
+
+
+@pytest.mark.parametrize(
+    ("clients", "deploys"), [(3, 1), pytest.param(50, 5, marks=pytest.mark.long, id="long")]
+)
+@pytest.mark.parametrize("name", SERVERS)
+def test_no_request_fails_or_is_doubled(name, clients, deploys, tmp_path):
+    (tmp_path / "served.py").write_text(APP)
+    log, traffic = tmp_path / "log", Clients(free_port())
+    command = [sys.executable, "-m", *SERVERS[name].format(traffic.port).split()]
+
+    def started():
+        return log.read_text().count("Application startup complete")
+
+    def deploy():
+        old, before = eventually(lambda: traffic.holder, 60.0), started()
+        server.send_signal(signal.SIGHUP)
+        eventually(lambda: started() == before + 2 and not is_running(old), 120.0)
+        eventually(lambda: traffic.holder != old, 60.0)
+
+    with (
+        log.open("w") as out,
+        subprocess.Popen(
+            command, env=alone(tmp_path), cwd=tmp_path, stdout=subprocess.DEVNULL, stderr=out
+        ) as server,
+    ):
+        try:
+            eventually(lambda: started() == 2, 120.0)
+            with ThreadPoolExecutor(clients) as pool:
+                running = [pool.submit(traffic.run) for _ in range(clients)]
+                try:
+                    for _ in range(deploys):
+                        deploy()
+                finally:
+                    traffic.stopped.set()
+            assert [one.result() for one in running] == [None] * clients
+        finally:
+            server.terminate()
+    failed = [answer for answer in traffic.answers.values() if answer[0] != 200]
+    assert failed == [], log.read_text()
+    assert sorted(map(int, (tmp_path / "notes").read_text().split())) == sorted(traffic.answers)

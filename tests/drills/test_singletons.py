@@ -1,0 +1,49 @@
+"""A ``Global`` name and a ``Leader`` through a deploy and an outage, while clients call them."""
+
+from contextlib import closing
+
+import pytest
+
+from otpy.testing import eventually
+from tests.election.servers import postgres
+
+pytestmark = pytest.mark.skipif(postgres.MISSING is not None, reason=str(postgres.MISSING))
+WAIT = 90.0  # seconds
+
+
+@pytest.mark.parametrize(
+    ("count", "seconds"), [(4, None), pytest.param(50, 30.0, marks=pytest.mark.long, id="long")]
+)
+def test_a_deploy_fails_no_call_and_an_outage_ends_no_node(drill, count, seconds):
+    from tests.drills import singletons
+    from tests.drills.postgres import PostgresStore
+
+    def written():
+        return [int(row[0]) for row in store.server.sql("SELECT number FROM orders")]
+
+    def until_every_node_reports_it():
+        eventually(lambda: all("times in a row" in d.logs(host) for host in d.hosts), WAIT)
+        assert "has failed" in " ".join(d.problems())
+
+    def start_clients():
+        return d.clients(singletons.order, count, timeout=WAIT)
+
+    with closing(PostgresStore()) as store:
+        store.server.sql(singletons.TABLE)
+        d = drill(singletons.children, env={"ADDRESS": "{store}"}, store=store, new_names=True)
+        orders = start_clients()
+        d.deploy(2)
+        d.settle()
+        orders.stop()
+        orders.count(written()).check()
+
+        orders, pids = start_clients(), [d.pid(host) for host in d.hosts]
+        d.restart_store(seconds or until_every_node_reports_it)
+        d.settle()
+        eventually(lambda: "restarting" not in d.otpy("tree").stdout, WAIT)
+        orders.stop()
+        tally = orders.count(written())
+        tally.check(failed=None)
+        assert [one.answer for one in tally.failed if "psycopg" not in one.answer] == []
+        assert [d.pid(host) for host in d.hosts] == pids
+        assert d.otpy("tree").stdout.count("singletons.Writer") >= 3

@@ -1,0 +1,30 @@
+"""A released node gives no proof that a request was not handled, and knows no ``backoff``."""
+
+import pytest
+
+from tests.released.members import ask_all
+from tests.released.released import RELEASES
+
+
+@pytest.fixture(scope="module", params=RELEASES)
+def pair(request, start_members):
+    members = start_members()({"imports": "mixed_calls"}, old=request.param, new="current")
+    ask_all(members, "sees", [member.name for member in members])
+    return members
+
+
+def test_a_call_that_waits_gets_the_answer_of_a_released_node(pair):
+    old, new = pair
+    old.ask("mixed_calls:start_server")
+    assert new.ask("mixed_calls:call_and_end", old.name) == ["hello", "MaybeHandled"]
+
+
+def test_a_released_caller_gets_the_plain_reason(pair):
+    old, new = pair
+    assert old.ask("mixed_calls:reason_of_a_queued_call", new.name) == "killed"
+
+
+def test_a_released_supervisor_starts_a_child_that_has_a_backoff(pair):
+    old, new = pair
+    old.ask("mixed_calls:start_supervisor")
+    assert new.ask("mixed_calls:start_child", old.name) == old.name
