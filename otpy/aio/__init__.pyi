@@ -183,6 +183,7 @@ class _horde:
 class _horde_dynamic_supervisor:
     def __init__(self) -> None:
         self.redistribute = _types.awaited(otpy.horde.dynamic_supervisor.redistribute)
+        self.restart_child = _types.awaited(otpy.horde.dynamic_supervisor.restart_child)
         self.set_members = _types.awaited(otpy.horde.dynamic_supervisor.set_members)
         self.start_child = _types.awaited(otpy.horde.dynamic_supervisor.start_child)
         self.start_link = _types.on_node(otpy.horde.dynamic_supervisor.start_link)

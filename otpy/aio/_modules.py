@@ -44,8 +44,8 @@ MEMBERS = {
     "global_": """add_member del_lock disconnect members re_register_name register_name
         remove_member set_lock start sync trans unregister_name""",
     "horde": "dynamic_supervisor registry",
-    "horde.dynamic_supervisor": """redistribute set_members start_child start_link stop
-        terminate_child wait_for_quorum""",
+    "horde.dynamic_supervisor": """redistribute restart_child set_members start_child start_link
+        stop terminate_child wait_for_quorum""",
     "horde.registry": "start_link stop",
     "node": "connect disconnect ping spawn spawn_link spawn_monitor start stop view",
     "partition_supervisor": "count_children resize start_link stop which_children",

@@ -39,12 +39,24 @@ class Replica:
         self.map = self.exchange.map
         self.lock = threading.RLock()
         self.watched: dict[Ref, Pid] = {}
+        self.expects = False
+        self.greeted: dict[str, Ref] = {}  # monitors that tell if a node has no replica
 
-    def start(self) -> None:
-        """Look for the peers, and begin to exchange vectors at intervals."""
+    def start(self, expects: bool = False) -> None:
+        """Look for the peers, and begin to exchange vectors at intervals.
+
+        With ``expects``, ``Exchange.is_synced`` also waits for the peers that are still unknown.
+        """
+        self.expects = expects
         for up in self.me.node.connections.watch(self.me):
             self.do(self.exchange.node_up(up.node))
         process.send_after(self.me.pid, TICK_MESSAGE, EXCHANGE_INTERVAL)
+
+    def discover(self) -> None:
+        """Look for peers again, because the greeting of a new one may still be on its way."""
+        for node in self.me.node.connections.visible():
+            if node not in self.exchange.peers:
+                self.do(self.exchange.node_up(node))
 
     def handle(self, message: Any) -> list[Key] | None:
         """Handle a message to the server; return the keys that may have changed.
@@ -64,6 +76,9 @@ class Replica:
                 pid = self.watched.pop(ref)
                 with self.lock:
                     self.exchange.lost(pid, not is_word(reason, NOCONNECTION), now)
+            case Down(ref, At(_, node), _) if self.greeted.get(node) == ref:
+                del self.greeted[node]
+                self.exchange.nobody_on(node)
             case NodeUp(node):
                 self.do(self.exchange.node_up(node))
             case NodeDown():
@@ -102,12 +117,24 @@ class Replica:
                     with self.lock:
                         greeting = self.exchange.greeting()
                     self._send(At(self.name, node), greeting)
+                    self._expect(node)
                 case Watch(pid):
+                    self._demonitor(pid.node)
                     self.watched[process.monitor(pid)] = pid
                 case Unwatch(pid):
                     for ref in [ref for ref, one in self.watched.items() if one == pid]:
                         del self.watched[ref]
                         process.demonitor(ref, flush=True)
+
+    def _expect(self, node: str) -> None:
+        if self.expects and node not in self.exchange.peers:
+            self._demonitor(node)
+            self.greeted[node] = process.monitor(At(self.name, node))
+            self.exchange.expect(node, self.me.node.clock.now())
+
+    def _demonitor(self, node: str) -> None:
+        if (ref := self.greeted.pop(node, None)) is not None:
+            process.demonitor(ref, flush=True)
 
     def _send(self, to: Pid | At, message: Message) -> None:
         convert, router = self.as_released, self.me.node.router

@@ -2,9 +2,9 @@
 
 from typing import TYPE_CHECKING, Any
 
+from otpy.behaviours.child_spec import ChildSpec
 from otpy.crdt._machines.replicated_map import Key
 from otpy.distribution.codec import DecodeError, decode
-from otpy.horde._machines.supervisor import Entry
 from otpy.runtime._current import current
 from otpy.terms.names import local_key
 from otpy.terms.plain import class_name, plain, reason_text
@@ -14,54 +14,32 @@ if TYPE_CHECKING:
     from otpy.horde._supervisor_server import Horde
 
 
-def taken_over(horde: "Horde", key: Key, entry: Entry) -> None:
+def taken_over(horde: "Horde", spec: ChildSpec, node: str, reason: str) -> None:
     """Emit ``child_moved``: a child of another node starts on this one."""
     here = current().node
-    owner, let_go = horde.children.taken_from.pop(key, (None, False))
-    seconds = None
-    if owner is None:
-        reason = "node_lost"
-    elif let_go:
-        reason = "redistributed" if owner in horde.members() else "stopped"
-    else:
-        reason = "node_lost"
-        _, since = horde.replica.exchange.away.get(owner, (None, None))
-        seconds = None if since is None else here.clock.now() - since
-    before = None if owner is None else owner.node
-    _emit("child_moved", horde, horde.children.spec(key, entry), before, here.name, reason, seconds)
+    away = horde.replica.exchange.away.items() if reason == "node_lost" else ()
+    seconds = next((here.clock.now() - since for pid, (_, since) in away if pid.node == node), None)
+    _emit("child_moved", horde, _class_text(spec), node, here.name, reason, seconds)
 
 
-def given_up_for(horde: "Horde", key: Key, entry: Entry, node: str) -> None:
+def given_up_for(horde: "Horde", spec: ChildSpec, node: str) -> None:
     """Emit ``child_moved``: this node stops its copy of a child, because another one runs it."""
-    _emit(
-        "child_moved",
-        horde,
-        horde.children.spec(key, entry),
-        current().node.name,
-        node,
-        "conflict",
-        None,
-    )
+    _emit("child_moved", horde, _class_text(spec), current().node.name, node, "conflict", None)
 
 
-def refused(horde: "Horde", key: Key, entry: Entry, reason: Any) -> None:
-    """Emit ``child_refused``: this node gives up a child."""
-    before = None if entry.pid is None else entry.pid.node
-    _emit(
-        "child_refused",
-        horde,
-        horde.children.spec(key, entry),
-        before,
-        current().node.name,
-        reason_text(reason),
-        None,
-    )
+def refused(horde: "Horde", key: Key, reason: Any) -> None:
+    """Emit ``child_refused``: a child on this node has exceeded ``max_restarts``."""
+    entry, pid = horde.children.entry(key), horde.children.last_pid.get(key)
+    if entry is not None:
+        child = child_text(horde.children.spec(key, entry))
+        before = None if pid is None else pid.node
+        _emit("child_refused", horde, child, before, current().node.name, reason_text(reason), None)
 
 
 def _emit(
     event: str,
     horde: "Horde",
-    spec: bytes,
+    child: str,
     from_node: str | None,
     to_node: str,
     reason: str,
@@ -70,7 +48,7 @@ def _emit(
     current().node.events.emit(
         event,
         supervisor=local_key(horde.options.name),
-        child=child_text(spec),
+        child=child,
         from_node=from_node,
         to_node=to_node,
         reason=reason,
@@ -81,7 +59,11 @@ def _emit(
 def child_text(spec: bytes) -> str:
     """Return the class of a child, or the module of its start function."""
     try:
-        code = decode(spec).code
+        return _class_text(decode(spec))
     except DecodeError as error:
         return f"unreadable: {error}"
+
+
+def _class_text(spec: ChildSpec) -> str:
+    code = spec.code
     return class_name(code[0]) if is_tuple(code) and code else str(plain(code))

@@ -47,6 +47,7 @@ CHANGED = ("$changed",)  # a message to the server: processes have written the t
 ENDED_AT_ONCE = 200  # ended processes whose keys are removed before other processes run
 DECISION_TIMEOUT = 5.0  # seconds that the user's rule for conflicts may take
 ABSENCE_TIMEOUT = 600.0  # seconds after which the names of a node that is out of reach are removed
+ABSENCE_CHECK_INTERVAL = 60.0  # seconds between two searches for such names
 
 
 class Registry:
@@ -87,6 +88,12 @@ class Registries:
             with suppress(CallExit):
                 gen_server.call(registry.pid, "sync")
 
+    def whereis(self, node: Node, registry: str, key: Key) -> Pid | None:
+        """Return the process within reach that has a key, which is in its stored form."""
+        found = self.table.get(registry)
+        row = None if found is None else found.names.rows.get(key)
+        return row[0] if row is not None and self.deaths.reaches(node, row[0]) else None
+
     def _holds(self, pid: Pid) -> bool:
         return any(pid in registry.names.held for registry in list(self.table.values()))
 
@@ -120,6 +127,7 @@ class State:
         self.unannounced: dict[Key, None] = {}  # keys whose process the listeners do not know
         self.gone: dict[str, float] = {}  # lost nodes, and since when
         self.returned = False  # True if a node came up that may have ended before
+        self.searched_at = float("-inf")
 
 
 class RegistryServer(InternalServer[State]):
@@ -202,6 +210,8 @@ class RegistryServer(InternalServer[State]):
                 state.gone[node] = now
                 return
             case (str("$tick"),):
+                if now - state.searched_at >= ABSENCE_CHECK_INTERVAL:
+                    self._find_absent(state, now)
                 lost = {node for node, since in state.gone.items() if now - since > ABSENCE_TIMEOUT}
             case _:
                 return
@@ -220,6 +230,14 @@ class RegistryServer(InternalServer[State]):
         if replica.exchange.is_first():
             with replica.lock:
                 state.registry.names.remove(gone)
+
+    def _find_absent(self, state: State, now: float) -> None:
+        """Note the nodes that have names and are out of reach, also if this one never met them."""
+        here = current().node
+        state.searched_at = now
+        for node in {pid.node for pid in list(state.registry.names.held)}:
+            if node != here.name and node not in here.connections.peers:
+                state.gone.setdefault(node, now)
 
     def _settle(self, state: State) -> None:
         """Remove the keys of ended processes, send what has changed, and notify listeners."""
@@ -243,7 +261,7 @@ class RegistryServer(InternalServer[State]):
         for event in events:
             if isinstance(event, Conflict):
                 about = (loaded_or_cause(event.key), loaded_or_cause(event.value))
-                if not _is_election(about[0]):
+                if not is_election(about[0]):
                     _end(event.pid, ("name_conflict", about, registry.name, event.winner))
             elif isinstance(event, Undecided):
                 self._ask(state, event)
@@ -290,14 +308,15 @@ class RegistryServer(InternalServer[State]):
                 process.send(pid, message)
 
 
-def _is_election(key: Any) -> bool:
+def is_election(key: Any) -> bool:
+    """Return whether a key is that of an election."""
     return is_tuple(key) and key[:1] == (ELECTION,)
 
 
 def _decide(resolve: Resolve, event: Undecided) -> None:
     key = loaded(event.key)
     first, second = ((pid, loaded(value)) for pid, value, _ in (event.first, event.second))
-    winner = first[0] if _is_election(key) else resolve(key, first, second)
+    winner = first[0] if is_election(key) else resolve(key, first, second)
     process.exit(("decided", winner if isinstance(winner, Pid) else shown(winner)))
 
 

@@ -1,8 +1,17 @@
 """The supervisor of one child of a horde.
 
 Each child has a runner of its own. So a slow or hanging start delays no other child, and a child
-that crashes too often is given up alone. The runner reports to the horde's server, its parent, what
-becomes of the child.
+that keeps failing pauses alone. The runner reports to the horde's server, its parent, what becomes
+of the child.
+
+| the child | the runner |
+|---|---|
+| fails in its first start | reports that, for the caller of ``start_child`` |
+| fails in a later start | tries again after a pause, with the same hand-off |
+| crashes | restarts it; after ``max_restarts`` only with pauses |
+| needs a name that is kept for a child that is away | waits |
+| needs a name that another child holds | lets the server end one of the two, and waits |
+| is to move | takes its hand-off, asks it to stop, and leaves the rest to ``_moves.py`` |
 """
 
 from collections import deque
@@ -21,33 +30,71 @@ from otpy.behaviours._children import (
 )
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Child, admit, is_demotion, wants_restart
-from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import Ok, Stop
+from otpy.crdt.values import loaded_or_cause
+from otpy.distribution.codec import decode_exact, encode_stored
 from otpy.dynamic_supervisor import ID
 from otpy.horde._registry_server import Registries
-from otpy.runtime._current import current
+from otpy.horde._tenure import TENURE, ChildName, Tenure, tenure_of
+from otpy.runtime._current import current, ends_caller
 from otpy.runtime.logger import logger
-from otpy.runtime.reports import shown_reason
+from otpy.runtime.reports import reason_of, shown_reason
+from otpy.terms.backoff import Backoff, backoff_of
 from otpy.terms.errors import CallExit, CallTimeout, ReceiveTimeout
 from otpy.terms.messages import Down, Exit
+from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
+from otpy.terms.plain import reason_text
 from otpy.terms.reasons import KILL, NORMAL
-from otpy.terms.values import is_hashable
+from otpy.terms.texts import shown
+from otpy.terms.values import is_hashable, is_tuple
 
 LOG = logger("otpy.supervisor")
-HANDED_OVER = "$handed_over"  # the key of a hand-off in the runner's process dictionary
-RETRY_PAUSE = 0.1  # seconds between attempts to start a child whose name another process holds
-ANSWER_TIMEOUT = 5.0  # seconds in which a child that is to move must have finished a callback
-Outcome = Literal["started", "restarting", "finished", "failed", "gave_up", "stays", "moved"]
+DEFAULT_BACKOFF = Backoff(0.25, 5.0, reset_after=10.0)
+NAME_PAUSES = Backoff(0.01, 0.5)  # between the checks of a child that waits for its name
+NAME_PATIENCE = 7  # checks, which take about a second; then the wait counts as a failure
+VERDICT_TIMEOUT = 5.0  # seconds in which the horde stops a temporary child's copy that has lost
+ANSWER_TIMEOUT = 5.0  # seconds in which a child must answer whether it may move
+AGAIN = ("$again",)
+Outcome = Literal[
+    "started",  # the pid, and the names
+    "waits",  # the cause, as text
+    "paused",  # the reason; the child has exceeded ``max_restarts``
+    "contests",  # the key of the child that holds the name
+    "finished",
+    "failed",  # the reason
+    "gave_up",  # the reason
+    "stays",
+    "leaves",  # a ``Leaving``
+]
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """A message of a runner to its parent. ``value`` is a pid, a reason or a hand-off."""
+    """A message of a runner to its parent."""
 
-    key: Any
+    tenure: Tenure
     outcome: Outcome
     value: Any = None
+
+
+@dataclass(frozen=True, slots=True)
+class Leaving:
+    """A child that was asked to stop. ``loop`` is set if that will have the hand-off."""
+
+    pid: Pid | None
+    data: bytes | None
+    loop: Any = None
+
+
+@dataclass(frozen=True, slots=True)
+class Rules:
+    """How the runners of a horde restart. ``backoff`` is the horde's option."""
+
+    max_restarts: int
+    max_seconds: float
+    backoff: Any
+    longest_stop: float | None  # seconds for a child to stop when the server has been killed
 
 
 @dataclass(slots=True)
@@ -55,16 +102,22 @@ class Running:
     """The state of a runner. ``again`` is True for a child that ran before, on any node."""
 
     parent: Pid
-    key: Any
+    tenure: Tenure
     child: Child
     again: bool
-    max_restarts: int
-    max_seconds: float
+    rules: Rules
+    pauses_at_once: bool  # False if the first ``max_restarts`` restarts need no pause
+    checks: int = 0  # of a name that it waits for
     recent: deque[float] = field(default_factory=deque[float])
+
+    @property
+    def key(self) -> Any:
+        """The child's key in the horde's map."""
+        return self.tenure.key
 
     def report(self, outcome: Outcome, value: Any = None) -> None:
         """Report to the parent what has become of the child."""
-        process.send(self.parent, Report(self.key, outcome, value))
+        process.send(self.parent, Report(self.tenure, outcome, value))
 
 
 class Runner(InternalServer[Running]):
@@ -78,15 +131,16 @@ class Runner(InternalServer[Running]):
     def children(self, state: Running) -> list[Child]:
         return [state.child]
 
-    def init(self, arg: dict[str, Any]) -> Any:
+    def init(self, arg: tuple[Pid, Tenure, bool, Rules]) -> Any:
         process.flag(trap_exit=True)
-        spec: ChildSpec = arg["spec"]
-        process.put(HANDED_OVER, arg["handed_over"])
+        parent, tenure, again, rules = arg
+        spec = tenure.spec
+        process.put(TENURE, tenure)
+        option = rules.backoff if spec.backoff is None else spec.backoff
         child = Child(spec.id if is_hashable(spec.id) else ID, spec.restart, spec=spec)
-        limits = arg["max_restarts"], arg["max_seconds"]
-        return Ok(
-            Running(arg["parent"], arg["key"], child, arg["again"], *limits), continue_="start"
-        )
+        child.backoff = backoff_of(option, DEFAULT_BACKOFF)
+        state = Running(parent, tenure, child, again, rules, option is not None)
+        return Ok(state, continue_="start")
 
     def handle_continue(self, continue_arg: Any, state: Running) -> Any:
         return self._start(state)
@@ -94,110 +148,249 @@ class Runner(InternalServer[Running]):
     def handle_info(self, message: Any, state: Running) -> Any:
         match message:
             case (str("$again"),):
-                if state.child.pid is not None:
-                    return None
-                state.report("restarting")
-                return self._start(state)
+                return self._again(state) if state.child.pid is None else None
             case (str("$move"), bool() as may_stay):
                 if may_stay and not self._may_move(state):
                     state.report("stays")
                     return None
-                handed_over = self._ask_child(state, "hand_off")
-                self._stop_child(state)
-                state.report("moved", handed_over)  # the successor starts now
-                return Stop(NORMAL)
+                return self._leave(state)
+            case (str("$finish"),):
+                return self._end(state, "finished")
             case Exit(Pid() as pid, reason) if pid == state.child.pid:
-                state.child.pid = None
-                note_end(state.child, reason)
-                if ended_badly(state.child, reason):
-                    report(state.child, "child_terminated", reason, "terminated")
-                if is_demotion(reason) and state.child.restart != "temporary":
-                    process.send_after(process.self_pid(), ("$again",), RETRY_PAUSE)
-                    return None
-                if wants_restart(state.child.restart, reason):
-                    return self._retry(state, reason)
-                state.report("finished")
-                return Stop(NORMAL)
+                return self._exited(state, reason)
             case Exit():
                 return None
             case _:
                 return super().handle_info(message, state)
 
-    def _start(self, state: Running) -> Any:
-        ok, value = start(state.child)
-        if ok and value[0] is not None:
-            state.child.pid = value[0]
-            state.again = True
-            process.delete(HANDED_OVER)
-            current().node.own(Registries).sync()  # so that names arrive before the pid does
-            state.report("started", value[0])
-            return None
-        if ok:
-            state.report("finished")
-            return Stop(NORMAL)
-        reason = failure_reason(value)
-        if not state.again:
-            state.report("failed", reason)
-            return Stop(NORMAL)
-        if isinstance(reason, tuple) and reason and reason[0] == "already_started":
-            # The other holder of the name is a copy that will be stopped, or will end.
-            process.send_after(process.self_pid(), ("$again",), RETRY_PAUSE)
-            return None
-        report(state.child, "start_error", reason, "failed to start")
-        return self._retry(state, reason)
+    def terminate(self, reason: Any, state: Running) -> None:
+        pid, longest = state.child.pid, state.rules.longest_stop
+        if pid is None:
+            return
+        if longest is not None and not process.alive(state.parent):
+            process.spawn(_kill_after, pid, longest)
+        for child, why in stop_children([state.child]):
+            report(child, "shutdown_error", why, "shut down abnormally")
 
-    def _retry(self, state: Running, reason: Any) -> Any:
-        now = current().node.clock.now()
-        if admit(state.recent, state.max_restarts, state.max_seconds, now):
-            process.send(process.self_pid(), ("$again",))
-            return None
-        report(state.child, "shutdown", "reached_max_restart_intensity", "was given up")
-        state.report("gave_up", reason)
+    def _end(self, state: Running, outcome: Outcome, value: Any = None) -> Any:
+        state.report(outcome, value)
         return Stop(NORMAL)
+
+    # Starting.
+
+    def _start(self, state: Running) -> Any:
+        tenure = state.tenure
+        tenure.starting, tenure.names, tenure.refused = True, (), None
+        ok, value = start(state.child)
+        tenure.starting = False
+        if ok and value[0] is not None:
+            return self._started(state, value[0])
+        reason = None if ok else failure_reason(value)
+        name: ChildName | None = tenure.refused
+        taken = is_tuple(reason) and reason[:1] == ("already_started",)
+        if state.again and (name is not None or taken):
+            return self._wait_for_name(state)
+        if name is not None and (holder := _holder(name)) is None:
+            return self._wait_for_name(state)  # the child that has the name is away
+        if ok:
+            return self._end(state, "finished")
+        if not state.again:
+            return self._end(
+                state, "failed", ("already_started", holder) if name and taken else reason
+            )
+        if state.child.failures == 0:
+            report(state.child, "start_error", reason, "failed to start")
+        return self._failed(state, reason, None)
+
+    def _started(self, state: Running, pid: Pid) -> None:
+        tenure = state.tenure
+        state.child.pid, state.again, state.checks, tenure.refused = pid, True, 0, None
+        if not _is_standby(pid):  # a standby runs its ``init`` later
+            tenure.data = tenure.handed_over = None
+        if tenure.names:
+            current().node.own(Registries).sync()  # so that the names arrive before the pid does
+        state.report("started", (pid, tenure.names))
+
+    def _again(self, state: Running) -> Any:
+        tenure = state.tenure
+        if (name := tenure.refused) is not None:
+            if _holder(name) is None:
+                if tenure.table.is_reserved(name.claim, tenure.key):
+                    return self._wait_for_name(state)
+            elif state.again:
+                return self._wait_for_name(state)
+        if tenure.data is not None:
+            tenure.handed_over = decode_exact(tenure.data)  # the failed start may have changed it
+        return self._start(state)
+
+    def _wait_for_name(self, state: Running, holder: Pid | None = None) -> None:
+        tenure, name = state.tenure, state.tenure.refused
+        state.checks += 1
+        if state.again and name is not None and (holder := holder or _holder(name)) is not None:
+            other = tenure.table.holder_of(name.claim, holder)
+            if other is not None and other != tenure.key:
+                state.report("contests", other)
+        if state.again and state.checks == NAME_PATIENCE:
+            which = "its name" if name is None else f"the name {shown(loaded_or_cause(name.key))}"
+            state.report("waits", f"{holder or 'another process'} has {which}")
+        pause = NAME_PAUSES.pause(state.checks, current().node.entropy.random())
+        process.send_after(process.self_pid(), AGAIN, pause)
+
+    # Failing.
+
+    def _exited(self, state: Running, reason: Any) -> Any:
+        child, tenure = state.child, state.tenure
+        self._note_exit(state, reason)
+        if not is_demotion(reason):
+            tenure.data = tenure.handed_over = None
+            if not wants_restart(child.restart, reason):
+                return self._end(state, "finished")
+            return self._failed(state, reason, current().node.clock.now() - child.since)
+        tenure.refused = _lost_name(tenure, reason)
+        if child.restart == "temporary":
+            # If the winner is a copy of this child, an end in the entry would end that, too.
+            process.send_after(process.self_pid(), ("$finish",), VERDICT_TIMEOUT)
+            if tenure.refused is not None:
+                other = tenure.table.holder_of(tenure.refused.claim, reason[3])
+                if other is not None and other != tenure.key:
+                    state.report("contests", other)
+            return None
+        return self._wait_for_name(state, None if tenure.refused is None else reason[3])
+
+    def _note_exit(self, state: Running, reason: Any) -> None:
+        note_end(state.child, reason)
+        if ended_badly(state.child, reason):
+            report(state.child, "child_terminated", reason, "terminated")
+        state.child.pid = None
+
+    def _failed(self, state: Running, reason: Any, ran: float | None) -> Any:
+        """Start again after a failed start, or a crash that ended a run of ``ran`` seconds."""
+        child, rules, node = state.child, state.rules, current().node
+        now, backoff = node.clock.now(), child.backoff
+        if backoff is not None and ran is not None and ran >= backoff.reset_after:
+            child.failures = 0
+        if backoff is None or not (state.pauses_at_once or child.failures or ran is None):
+            if admit(state.recent, rules.max_restarts, rules.max_seconds, now):
+                process.send(process.self_pid(), AGAIN)
+                return None
+            what = "was given up" if backoff is None else "was given up until after a pause"
+            report(child, "shutdown", "reached_max_restart_intensity", what)
+            if backoff is None:
+                return self._end(state, "gave_up", reason)
+            state.report("paused", reason)
+            child.failures = len(state.recent) - 1
+        until = child.pause(now, ran or 0.0, node.entropy.random()).until
+        child.restarting = False  # only supervisors with a strategy need it
+        state.report("waits", reason_text(reason))
+        process.send_after(process.self_pid(), AGAIN, until, abs=True)
+        return None
+
+    # Moving.
+
+    def _leave(self, state: Running) -> Any:
+        """Take the hand-off, and ask the child to stop. The server limits the time for that."""
+        child, pid = state.child, state.child.pid
+        if pid is None:
+            return self._end(state, "leaves", Leaving(None, state.tenure.data))
+        loop = _loop(pid)
+        if hasattr(loop, "handed_off"):  # it encodes its state itself when it stops
+            loop.hurry()
+            leaving = Leaving(pid, None, loop)
+        else:
+            leaving = Leaving(pid, state.tenure.data if _is_standby(pid) else _hand_off(pid, loop))
+        if leaving.data is None and not process.alive(pid):
+            reason = process.receive(Exit, where=lambda exit_: exit_.pid == pid).reason
+            self._note_exit(state, reason)
+            if not (is_demotion(reason) or wants_restart(child.restart, reason)):
+                return self._end(state, "finished")
+        elif child.spec.shutdown_timeout == 0.0:
+            process.exit(pid, KILL)
+        else:
+            process.shut_down(pid)
+        process.unlink(pid)
+        child.pid = None
+        return self._end(state, "leaves", leaving)
 
     def _may_move(self, state: Running) -> bool:
         """Return whether the child agrees to a redistribution. One that is busy for long stays."""
         pid = state.child.pid
-        if pid is None or self._function(pid, "may_move") is None:
-            return True
-        try:
-            return bool(self._ask_child(state, "may_move"))
-        finally:
-            try:
-                sys.resume(pid, ANSWER_TIMEOUT)
-            except (CallExit, CallTimeout):
-                pass  # it has ended, or hangs
-
-    def _ask_child(self, state: Running, name: str) -> Any:
-        """Suspend the child; return what a function of its class makes of its state, or None."""
-        pid = state.child.pid
-        function = None if pid is None else self._function(pid, name)
+        function = None if pid is None else _callback(_loop(pid), "may_move")
         if pid is None or function is None:
-            return None
+            return True
         try:
             sys.suspend(pid, ANSWER_TIMEOUT)
             answer = _within(ANSWER_TIMEOUT, function, sys.get_state(pid, ANSWER_TIMEOUT))
         except (CallExit, CallTimeout):
-            return None  # it has ended, or hangs
+            return False  # it has ended, or hangs
+        finally:
+            try:
+                sys.resume(pid, ANSWER_TIMEOUT)
+            except (CallExit, CallTimeout):
+                pass
         match answer:
             case (str("returned"), value):
-                return value
+                return bool(value)
             case _:
-                LOG.error("%r.%s failed: %s", pid, name, shown_reason(answer))
-                return None
+                LOG.error("%r.may_move failed: %s", pid, shown_reason(answer))
+                return False
 
-    def _function(self, pid: Pid, name: str) -> Callable[[Any], Any] | None:
-        proc = current().node.procs.get(pid)
-        return getattr(getattr(proc and proc.server, "module", None), name, None)
 
-    def _stop_child(self, state: Running) -> None:
-        if state.child.pid is not None:
-            for child, reason in stop_children([state.child]):
-                report(child, "shutdown_error", reason, "shut down abnormally")
-            state.child.pid = None
+def _loop(pid: Pid) -> Any:
+    proc = current().node.procs.get(pid)
+    return None if proc is None else proc.server
 
-    def terminate(self, reason: Any, state: Running) -> None:
-        self._stop_child(state)
+
+def _callback(loop: Any, name: str) -> Callable[[Any], Any] | None:
+    return getattr(getattr(loop, "module", None), name, None)
+
+
+def _is_standby(pid: Pid) -> bool:
+    return getattr(_loop(pid), "standby", None) is not None
+
+
+def _hand_off(pid: Pid, loop: Any) -> bytes | None:
+    """Suspend a child; return what its ``hand_off`` makes of its state, encoded."""
+    function = _callback(loop, "hand_off")
+    if function is None:
+        return None
+    try:
+        sys.suspend(pid, None)
+    except CallExit:
+        return None  # it has ended, and its runner reports why
+    try:
+        value = function(loop.get_state())
+        return None if value is None else encode_stored(value, "hand-off")
+    except BaseException as error:  # the child must move all the same
+        if ends_caller(error):
+            raise
+        text = "the hand-off of %r is lost, and its successor starts anew: %s"
+        LOG.error(text, pid, shown_reason(reason_of(error)))
+        return None
+
+
+def _holder(name: ChildName) -> Pid | None:
+    return current().node.own(Registries).whereis(current().node, name.registry, name.key)
+
+
+def _lost_name(tenure: Tenure, reason: Any) -> ChildName | None:
+    """Return the name under which the child was started, if it has lost that in a conflict."""
+    match reason:
+        case (_, (key, _), str() | type() as registry, Pid()):
+            for name in tenure.names:
+                same = name.registry == local_key(registry) and loaded_or_cause(name.key) == key
+                if same and name.via:
+                    return name
+            return None
+        case _:
+            return None
+
+
+def _kill_after(pid: Pid, seconds: float) -> None:
+    process.monitor(pid)
+    try:
+        process.receive(Down, timeout=seconds)
+    except ReceiveTimeout:
+        process.exit(pid, KILL)
 
 
 def _within(seconds: float, function: Callable[[Any], Any], state: Any) -> Any:
@@ -220,10 +413,6 @@ def _return(function: Callable[[Any], Any], state: Any) -> None:
 
 def handed_over(default: Any = None) -> Any:
     """Return what the predecessor of the current process handed over, or ``default``."""
-    me = current()
-    for one in me.ancestors:
-        proc = me.node.procs.get(one) if isinstance(one, Pid) else None
-        if proc is not None and proc.dictionary and HANDED_OVER in proc.dictionary:
-            value = proc.dictionary[HANDED_OVER]
-            return default if value is None else value
-    return default
+    tenure = tenure_of(current())
+    value = None if tenure is None else tenure.handed_over
+    return default if value is None else value

@@ -1,13 +1,18 @@
 """The dynamic supervisors of a horde on one node, and the server process of each of them.
 
-``horde/_machines/supervisor.py`` decides which children run here. Each of them has a runner
-(``_runner.py``), so the server itself never waits for a child, except when it stops.
+``_machines/supervisor.py`` decides which children run here. Each of them has a runner
+(``_runner.py``), so the server itself never waits for a child.
+
+A message only marks children as changed. When the server has caught up with its mailbox, it
+*settles* a batch of them: it compares, starts and stops, and sends all changes in one message. A
+server that stops goes on in the same way until its children have moved.
 """
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
+from itertools import islice
 from typing import Any, Literal
 from weakref import WeakValueDictionary
 
@@ -16,37 +21,46 @@ from otpy.behaviours._children import Trees
 from otpy.behaviours._internal_server import InternalServer, as_request, reply
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import NoReply, Ok, Reply
+from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT
 from otpy.crdt._machines.replicated_map import Key
-from otpy.crdt.replica import Replica
-from otpy.distribution.codec import DecodeError, decode, decode_exact, encode, encode_stored
-from otpy.horde import _events, _listing
-from otpy.horde._machines.supervisor import Children, Entry, Start, Stop, place
-from otpy.horde._runner import Report, Runner
+from otpy.crdt.replica import TICK_MESSAGE, Replica
+from otpy.distribution.codec import DecodeError, decode, decode_exact, encode
+from otpy.horde import _events, _listing, _moves
+from otpy.horde._child_names import ChildNames
+from otpy.horde._choosing import Choosing, Function, Question
+from otpy.horde._farewell import Farewell
+from otpy.horde._machines.entries import FINAL, Entry, name_epoch
+from otpy.horde._machines.liveness import CHILDREN_TIMEOUT, Liveness
+from otpy.horde._machines.supervisor import Children, Choose, Dropped, Gone, May, Start, Stop
+from otpy.horde._moves import Moves
+from otpy.horde._reports import Reports
+from otpy.horde._runner import Report, Rules, Runner
+from otpy.horde._tenure import ChildName, Tenure
 from otpy.horde._values import named_spec, released_entry
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
-from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import From, Process
-from otpy.runtime.unreadable import Unread
+from otpy.runtime.process_state import Call, From, Process
 from otpy.terms.defaults import NET_TICKTIME
 from otpy.terms.errors import NotRegistered, NotSendable, ReceiveTimeout, StartError
 from otpy.terms.messages import Down, Exit, NodeDown, NodeUp
 from otpy.terms.names import local_key
-from otpy.terms.pid import Pid, Ref
+from otpy.terms.pid import Pid
+from otpy.terms.plain import reason_text
 from otpy.terms.reasons import KILL
 from otpy.terms.texts import shown
 
 LOG = logger("otpy.supervisor")
-END_KEPT_TIME = 24 * 3600.0  # seconds for which a child's end is kept for a member out of reach
-FAREWELL_TIMEOUT = 1.0  # seconds that a supervisor that stops waits for another node to know it
-CHILDREN_TIMEOUT = 5.0  # seconds in which children must end without a quorum, or are killed
+SETTLED_AT_ONCE = 100  # children that are compared before the server reads its mailbox again
+LARGE_HAND_OFF = 2**20  # bytes: such a hand-off gets a message of its own
 MOVES_AT_ONCE = 10  # children that are moved at a time by an active redistribution
 MOVE_RETRY = 60.0  # seconds until a child that did not want to move is asked again
+TIMER_SLACK = 0.01  # seconds, so that a time has surely passed when its timer fires
 COMPARE = ("$compare",)
+SETTLE = ("$settle",)
+CHANGES = ("start_child", "restart_child", "terminate_child", "sync")  # refused during a stop
 NOT_READABLE = "not_readable"  # begins the reason if a node has not loaded a child's module
 Name = str | type
-Choose = Callable[[Any, list[str]], str]  # a child's specification, node names; returns one
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,9 +73,10 @@ class Options:
     max_children: int | None
     takeover_after: float
     redistribution: Literal["passive", "active"]
-    distribution: Literal["hash", "least_loaded"] | Choose
+    distribution: Literal["hash", "least_loaded"] | Function
     quorum: tuple[str, ...] | None = None
     net_ticktime: float = NET_TICKTIME
+    backoff: Any = None
 
 
 class Horde:
@@ -71,11 +86,15 @@ class Horde:
         self.options = options
         self.pid = me.pid
         self.replica = Replica(me, local_key(options.name), released_entry)
-        self.children = Children(self.replica.map, me.pid)
+        distribution = options.distribution if isinstance(options.distribution, str) else "function"
+        self.children = Children(self.replica.map, me.pid, distribution, options.max_children)
+        self.liveness = Liveness(
+            self.replica.exchange, options.takeover_after, options.quorum, options.net_ticktime
+        )
 
     def members(self) -> list[Pid]:
         """Return the servers within reach, this one included."""
-        return [self.pid, *(peer.pid for peer in list(self.replica.exchange.peers.values()))]
+        return self.liveness.members()
 
     def able(self) -> list[Pid]:
         """Return the servers that take children."""
@@ -102,17 +121,23 @@ class State:
     """The state of a server."""
 
     horde: Horde
-    unread: Unread[Key]  # the children that no node within reach can read
-    runners: dict[Pid, Key] = field(default_factory=dict[Pid, Key])
-    of_child: dict[Key, Pid] = field(default_factory=dict[Key, Pid])
-    started: dict[Key, None] = field(default_factory=dict[Key, None])  # no start is under way
+    rules: Rules
+    reports: Reports
+    moves: Moves
+    names: ChildNames
+    choosing: Choosing = field(default_factory=Choosing)
+    tenures: dict[Key, Tenure] = field(default_factory=dict[Key, Tenure], repr=False)
+    runners: dict[Pid, Tenure] = field(default_factory=dict[Pid, Tenure], repr=False)
+    changed: dict[Key, None] = field(default_factory=dict[Key, None])  # children to settle
+    compare_all: bool = False  # True if the members or the time may have changed what is wanted
+    settles: bool = False  # True while a ``SETTLE`` is in the mailbox
+    may: May = "keep"
+    early: dict[Key, tuple[Any, From]] = field(default_factory=dict[Key, tuple[Any, From]])
     starts: dict[Key, From] = field(default_factory=dict[Key, From])  # callers that wait
     ends: dict[Key, From] = field(default_factory=dict[Key, From])
-    staying: dict[Key, float] = field(default_factory=dict[Key, float])  # until when
     quorum_waiters: list[From] = field(default_factory=list[From])
-    without_quorum: float | None = None  # since when
-    held: bool = False  # True if the quorum did not let children start when it was checked last
-    unknown: dict[Pid, float] = field(default_factory=dict[Pid, float])  # owners never met
+    staying: dict[Key, float] = field(default_factory=dict[Key, float])  # until when
+    asked_with: list[Pid] = field(default_factory=list[Pid])  # the members at a redistribution
 
 
 class HordeServer(InternalServer[State]):
@@ -128,332 +153,481 @@ class HordeServer(InternalServer[State]):
         me = current()
         me.node.own(Trees).hook(me.node)
         horde = Horde(arg, me)
+        children = horde.children
         me.node.own(Hordes).table[local_key(arg.name)] = horde
         me.node.listings["horde"] = partial(_listing.hordes, me.node, me.node.own(Hordes))
-        horde.children.join()
-        horde.replica.start()
-        title = f"the horde {local_key(arg.name)}"
-        problem = Problem(me.node, LOG, "horde_children_wait", local_key(arg.name))
-        text = f"{title} has children that do not run, because no node can read them"
-        return Ok(State(horde, Unread(problem, text, logging.ERROR)))
+        children.join()
+        horde.liveness.announce((), me.node.clock.now())
+        horde.replica.start(expects=True)
+        longest_stop = None if arg.quorum is None else CHILDREN_TIMEOUT
+        rules = Rules(arg.max_restarts, arg.max_seconds, arg.backoff, longest_stop)
+        reports = Reports(local_key(arg.name), children)
+        moves = Moves(children, reports)
+        return Ok(State(horde, rules, reports, moves, ChildNames(me.node, children)))
 
     # Requests.
 
     def handle_call(self, request: Any, from_: From, state: State) -> Any:
         children = state.horde.children
         match as_request(request):
-            case (str("start_child"), Ref() as key, bytes() as spec, node, named):
-                able = state.horde.able()
-                if node is not None:
-                    able = [one for one in able if one.node == node]
-                if not _has_quorum(state.horde):
-                    return Reply((False, "quorum_not_met"))
-                owner = place(spec, able)
-                if owner is None:
-                    return Reply((False, ("no_alive_nodes" if node is None else "not_a_member")))
-                children.add(key, spec, owner, named)
-                state.starts[key] = from_
-                self._settle(state, [key])
-                return NoReply()
-            case (str("terminate_child"), Pid() as pid):
-                child = children.by_pid.get(pid)
-                if child is None or not children.terminate(child):
+            case (str("start_child"), key, bytes(), _, _):
+                state.early[key] = request, from_
+            case (str("terminate_child"), key):
+                if not children.terminate(key):
                     return Reply((False, "not_found"))
-                state.ends[child] = from_
-                self._settle(state, [child])
-                return NoReply()
+                state.ends[key] = from_
+                state.changed[key] = None
+            case (str("restart_child"), key):
+                if not children.revive(key):
+                    return Reply((False, _why_not_restarted(children.entry(key))))
+                state.starts[key] = from_
+                state.changed[key] = None
+            case (str("sync"),):
+                return Reply(None)
             case (str("wait_for_quorum"),):
                 state.quorum_waiters.append(from_)
-                self._settle(state, [])
-                return NoReply()
             case (str("set_members"), nodes):
                 children.set_members(nodes, current().node.clock.wall())
-                self._settle(state, None)
+                state.compare_all = True
+                self._settle(state)
                 return Reply(None)
             case (str("redistribute"),):
-                self._redistribute(state, len(state.of_child))
+                self._redistribute(state, None)
+                self._settle(state)
                 return Reply(None)
             case _:
                 return super().handle_call(request, from_, state)
+        self._settle_soon(state)
+        return NoReply()
 
     def handle_cast(self, request: Any, state: State) -> Any:
         match as_request(request):
-            case (str("abandon"), Ref() as key):  # its caller no longer waits
+            case (str("abandon"), key):  # its caller no longer waits
                 state.starts.pop(key, None)
-                state.horde.children.terminate(key)
-                self._settle(state, [key])
+                if state.early.pop(key, None) is None:
+                    state.horde.children.terminate(key)
+                    state.changed[key] = None
+                    self._settle_soon(state)
                 return None
             case _:
                 return super().handle_cast(request, state)
 
+    def _add(self, state: State) -> None:
+        """Add the requested children, once this node knows which ones exist."""
+        horde = state.horde
+        if not horde.replica.exchange.is_synced():
+            return
+        early, state.early = state.early, {}
+        for (_, key, spec, node, named), from_ in early.values():
+            owner = horde.children.best(
+                spec, [one for one in horde.able() if node in (None, one.node)]
+            )
+            if not horde.liveness.has_quorum():
+                reply(from_, (False, "quorum_not_met"))
+            elif owner is None:
+                reply(from_, (False, "no_alive_nodes" if node is None else "not_a_member"))
+            else:
+                horde.children.add(key, spec, owner, named, current().node.clock.wall())
+                state.starts[key] = from_
+                state.changed[key] = None
+
+    def _answer(self, state: State) -> None:
+        """Answer the callers whose result a second node knows, because this one may end next."""
+        children, exchange = state.horde.children, state.horde.replica.exchange
+        for waiting in (state.starts, state.ends):
+            for key in list(waiting):
+                if (found := children.entries.get(key)) is not None:
+                    version, entry = found
+                    ended = entry.state == "ended"
+                    if not (_has_result(children, key) if waiting is state.starts else ended):
+                        continue
+                    if version.replica == exchange.me and not exchange.seen_by_one(version.number):
+                        continue
+                result = _result(children, key) if waiting is state.starts else (True, None)
+                reply(waiting.pop(key), result)
+
     # Events.
 
     def handle_info(self, message: Any, state: State) -> Any:
-        horde = state.horde
-        keys: list[Key] | None
         match message:
-            case Report():
-                self._reported(state, message)
-                self._settle(state, [message.key])
-                return None
+            case Report(tenure):
+                if state.tenures.get(tenure.key) is tenure:
+                    self._reported(state, message)
             case Exit(Pid() as pid, _):
-                child = state.runners.pop(pid, None)
-                if child is not None:
-                    if state.of_child.get(child) == pid:
-                        del state.of_child[child]
-                        state.started.pop(child, None)
-                        horde.children.stopped(child)
-                    self._settle(state, [child])
+                tenure = state.runners.pop(pid, None)
+                if tenure is None or state.tenures.get(tenure.key) is not tenure:
+                    return None
+                if not state.moves.is_stopping(tenure.key):
+                    self._stopped(state, tenure.key)
+            case Down(ref) if ref in state.moves.stopping:
+                self._stopped(state, state.moves.stopping.pop(ref).tenure.key)
+            case Down(ref) if ref in state.choosing.batches:
+                self._chosen(state, message)
+            case (str("$settle"),):
+                state.settles = False
+                self._settle(state)
                 return None
-            case (str("$kill"), Pid() as pid):
-                self._kill(state, pid)
-                return None
+            case (str("$moves"),):
+                state.moves.check()
             case (str("$compare"),):
-                self._settle(state, None)
-                return None
+                state.compare_all = True
+            case (str("$kill"), Pid() as pid):
+                process.exit(pid, KILL)
             case _:
-                keys = horde.replica.handle(message)
-        if keys is None:
-            return super().handle_info(message, state)
-        horde.children.changed(keys)
-        if isinstance(message, Down):
-            process.send_after(horde.pid, COMPARE, _takeover_timeout(horde.options) + 0.01)
-        elif message == ("$tick",):
-            now = current().node.clock.now()
-            exchange = horde.replica.exchange
-            horde.children.forget(exchange.seen_by_all(now, END_KEPT_TIME), now)
-            if exchange.is_first():
-                for pid in exchange.ended:
-                    horde.children.forget_supervisor(pid)
-            self._read_again(state)
-            if horde.options.redistribution == "active":
-                self._redistribute(state, MOVES_AT_ONCE)
-        whole = isinstance(message, (Down, NodeUp, NodeDown)) or message == ("$tick",)
-        leaving = any(type(key) is tuple for key in keys)
-        self._settle(state, None if whole or leaving else keys)
+                keys = state.horde.replica.handle(message)
+                if keys is None:
+                    return super().handle_info(message, state)
+                self._replicated(state, message, keys)
+        self._settle_soon(state)
         return None
 
-    def _read_again(self, state: State) -> None:
-        """Report the children that no node can read, and accept those that this one can by now."""
-        children, unread = state.horde.children, state.unread
-        waiting = dict.fromkeys(children.waiting(state.horde.members()))
-        for key in [key for key in unread.causes if key not in waiting]:
-            unread.discard(key)
+    def _replicated(self, state: State, message: Any, keys: list[Key]) -> None:
+        horde = state.horde
+        horde.children.changed(keys)
+        of_children = [key for key in keys if type(key) is not tuple]
+        state.names.learn(of_children)
+        state.changed.update(dict.fromkeys(of_children))
+        if isinstance(message, (Down, NodeUp, NodeDown)) or len(of_children) < len(keys):
+            state.compare_all = True
+        if isinstance(message, Down):
+            process.send_after(horde.pid, COMPARE, horde.liveness.timeout + TIMER_SLACK)
+        elif message == TICK_MESSAGE:
+            self._tick(state)
 
-        def cause(key: Key) -> str | None:
-            try:
-                _read(children, key, children.entries[key][1])
-            except DecodeError as error:
-                return str(error)
-            return None
-
-        for key in waiting:
-            if key in unread:
+    def _tick(self, state: State) -> None:
+        horde, now = state.horde, current().node.clock.now()
+        children, exchange, members = horde.children, horde.replica.exchange, horde.members()
+        losses: list[float] = []
+        for pid in list(children.joined):
+            since = exchange.absent_since(pid, now)
+            if since is None:
                 continue
-            if (why := cause(key)) is None:
-                children.accept(key)
-            else:
-                unread.add(key, why)
-        for key in unread.retry(cause):
-            children.accept(key)
+            if exchange.ended_at(pid, now) is None and now - since < ABSENCE_TIMEOUT:
+                losses.append(since)
+            elif exchange.is_first() and pid not in children.owned:
+                children.forget_supervisor(pid)
+        children.forget(now, members, max(losses, default=None))
+        children.join()
+        state.names.check(state.tenures, members)
+        if horde.options.redistribution == "active":
+            self._redistribute(state, MOVES_AT_ONCE)
+        state.compare_all = True
+        self._settle(state)
+        # After settling, so that the others see first which children this node accepts.
+        state.reports.check(members, now, partial(_why_unreadable, children))
 
     def _reported(self, state: State, message: Report) -> None:
-        children, key = state.horde.children, message.key
+        horde, tenure, value = state.horde, message.tenure, message.value
+        children, key = horde.children, tenure.key
         entry = children.entry(key)
-        if key not in state.of_child or entry is None:
-            return
-        if message.outcome == "restarting":
-            state.started.pop(key, None)
-            return
-        if message.outcome == "started":
-            state.started[key] = None
-            children.started(key, message.value)
-            return
-        if message.outcome == "stays":
-            state.staying[key] = current().node.clock.now() + MOVE_RETRY
-            children.stays(key)
-            return
-        del state.of_child[key]  # its runner ends
-        state.started.pop(key, None)
+        state.changed[key] = None
         match message.outcome:
-            case "finished":
-                children.finished(key, encode(("ended", entry.pid)))
-            case "failed":
-                children.finished(key, _reason(message.value))
+            case "started":
+                self._started(state, key, *value)
+            case "waits":
+                if entry is not None and entry.state == "running":
+                    horde.replica.flush()  # the caller of ``start_child`` needs the pid
+                children.waits(key, value)
+            case "contests":
+                self._contest(state, key, value)
+            case "stays":
+                move = state.moves.pop(key)
+                if move is not None and move.why != "offer":
+                    state.moves.add(tenure, move.why)
+                else:
+                    state.staying[key] = current().node.clock.now() + MOVE_RETRY
+                    children.stays(key)
+            case "leaves":
+                if key not in state.moves.all or state.moves.leaves(key, value):
+                    self._stopped(state, key)
+            case "paused":
+                _events.refused(horde, key, value)
             case "gave_up":
-                _events.refused(state.horde, key, entry, message.value)
-                children.gave_up(key, _reason(message.value))
-            case "moved":
-                children.release(key, _handed_over(message.value))
+                self._forget(state, key)
+                _events.refused(horde, key, value)
+                children.gave_up(key, _reason(value), reason_text(value))
+            case "failed":
+                self._forget(state, key)
+                children.finished(key, _reason(value))
+            case "finished":
+                self._forget(state, key)
+                if entry is not None and entry.hand_off is not None:
+                    state.reports.lost(key, "its start was ignored", logging.WARNING)
+                children.finished(key, encode(("ended", entry and entry.pid)))
+
+    def _started(self, state: State, key: Key, pid: Pid, names: tuple[ChildName, ...]) -> None:
+        children = state.horde.children
+        children.started(key, pid, tuple(name.claim for name in names))
+        for other in children.replaced(key, [name.claim for name in names if name.via]):
+            if children.entries[other][1].hand_off is not None:
+                state.reports.lost(other, "it was given up, and a new child has taken its name")
+            children.terminate(other)
+            state.changed[other] = None
+
+    def _contest(self, state: State, key: Key, holder: Key) -> None:
+        loser = state.horde.children.contest(key, holder)
+        if loser is not None:
+            text = "has ended %s with any state, such as %s: another child has the same name"
+            state.reports.count(loser, text)
+            state.changed[loser] = None
+
+    def _forget(self, state: State, key: Key) -> None:
+        del state.tenures[key]
+        state.moves.pop(key)
+
+    def _stopped(self, state: State, key: Key) -> None:
+        """Record that a child has stopped, and pass it on if it was to move."""
+        horde, move = state.horde, state.moves.pop(key)
+        del state.tenures[key]
+        state.changed[key] = None
+        if move is None:
+            horde.children.stopped(key)
+            return
+        data = move.data
+        if move.why == "no_quorum":
+            kept = horde.children.hold(key, data)
+        else:
+            kept = horde.children.release(key, data, horde.members())
+        if data is not None and not kept:
+            state.reports.lost(key, "another node had taken it over", logging.WARNING)
+        if data is not None and len(data) >= LARGE_HAND_OFF:
+            horde.replica.flush(ask=True)
 
     # Comparing what is wanted with what runs.
 
-    def _settle(self, state: State, keys: Iterable[Key] | None) -> None:
-        """Do what the entries ask for, send the changes, and answer callers."""
-        horde = state.horde
-        children = horde.children
-        wanted = list(children.entries) if keys is None else list(keys)
-        now = current().node.clock.now()
-        may = _may(state, now)
-        held, state.held = state.held, may != "start"
-        if may == "stop":
-            wanted = list(children.local)
-        elif held and not state.held:
-            wanted = list(children.entries)
-        if may == "start" and state.quorum_waiters:
-            waiters, state.quorum_waiters = state.quorum_waiters, []
-            for waiter in waiters:
-                reply(waiter, (True, None))
-        effects = children.reconcile(
-            wanted, horde.members(), lambda one: _gone(state, one, now), may
-        )
-        for effect in effects:
+    def _settle_soon(self, state: State) -> None:
+        """Settle now, or after the messages that wait."""
+        if state.settles:
+            return
+        if current().mailbox:
+            self._settle_later(state)
+        else:
+            self._settle(state)
+
+    def _settle_later(self, state: State) -> None:
+        if not state.settles:
+            state.settles = True
+            process.send(state.horde.pid, SETTLE)
+
+    def _settle(self, state: State) -> None:
+        """Do what the entries of some changed children ask for, send changes, answer callers."""
+        horde, now = state.horde, current().node.clock.now()
+        children, members = horde.children, horde.members()
+        gone = cache(partial(horde.liveness.gone, now=now))
+        self._follow_quorum(state, now)
+        if state.compare_all:
+            self._compare_all(state, members, gone, now)
+        if state.early:
+            self._add(state)
+        keys = list(islice(state.changed, SETTLED_AT_ONCE))
+        if len(keys) == len(state.changed):
+            state.changed = {}  # a dict that was large stays slow
+        for key in keys:
+            state.changed.pop(key, None)
+        questions: list[Question] = []
+        for effect in children.reconcile(keys, members, gone, state.may):
             match effect:
                 case Start(key, entry):
                     self._start(state, key, entry)
                 case Stop(key, why):
                     self._stop(state, key, why)
-        horde.replica.flush(ask=bool(state.starts or state.ends))
+                case Choose(key, nodes):
+                    questions += self._question(state, key, nodes)
+                case Dropped(key):
+                    why = "it had been taken over before its hand-off arrived"
+                    state.reports.lost(key, why, logging.WARNING)
+        self._ask(state, questions)
+        state.moves.advance()
+        leaves = horde.pid in children.leaving
+        horde.replica.flush(ask=bool(state.starts or state.ends or children.unconfirmed or leaves))
         if state.starts or state.ends:
             self._answer(state)
-        listed = children.listed
-        if listed is not None and horde.pid.node not in listed and state.of_child:
-            self._redistribute(state, None)  # this node is no member any more
+        if state.changed:
+            self._settle_later(state)
+
+    def _follow_quorum(self, state: State, now: float) -> None:
+        horde = state.horde
+        children, liveness = horde.children, horde.liveness
+        had_quorum = liveness.without_quorum is None
+        before, state.may = state.may, liveness.may(now)
+        if liveness.without_quorum is not None:
+            children.fence = children.map.seen(horde.pid)
+            for seconds in (0.0, CHILDREN_TIMEOUT) if had_quorum else ():
+                seconds += liveness.takeover_after + TIMER_SLACK
+                process.send_after(horde.pid, COMPARE, seconds)
+        agreed, children.agreed = children.agreed, liveness.agreed()
+        if agreed != children.agreed:
+            state.changed.update(dict.fromkeys(children.unconfirmed))
+        if state.may == "stop" and before != "stop":
+            state.changed.update(dict.fromkeys(children.local))
+        if state.may == "start":
+            state.compare_all = state.compare_all or before != "start"
+            waiters, state.quorum_waiters = state.quorum_waiters, []
+            for waiter in waiters:
+                reply(waiter, (True, None))
+
+    def _compare_all(self, state: State, members: list[Pid], gone: Gone, now: float) -> None:
+        horde = state.horde
+        children, liveness = horde.children, horde.liveness
+        state.compare_all = False
+        liveness.announce((*children.joined, *filter(None, children.owned)), now)
+        state.changed.update(dict.fromkeys(children.unsettled(members, gone)))
+        if liveness.must_kill(now):
+            state.moves.kill_stopping()
+            for key, tenure in state.tenures.items():
+                if not state.moves.is_stopping(key):
+                    state.reports.killed(key, with_state=True)
+                    _moves.kill(tenure)
+        able = children.able(members)
+        if able and horde.pid not in able:  # this node is no member any more
+            self._move(state, [key for key, stops in children.local.items() if not stops], "move")
 
     def _start(self, state: State, key: Key, entry: Entry) -> None:
-        options, children = state.horde.options, state.horde.children
-        full = options.max_children is not None and len(state.of_child) >= options.max_children
-        if full and entry.epoch == 0:
+        horde = state.horde
+        children, room = horde.children, horde.options.max_children
+        if entry.is_new and room is not None and len(state.tenures) >= room:
             children.finished(key, _reason("max_children"))
             return
         try:
             spec, handed_over = _read(children, key, entry)
-            pid = gen_server.start_link(
-                Runner,
-                {
-                    "parent": state.horde.pid,
-                    "key": key,
-                    "spec": spec,
-                    "again": entry.epoch > 0,
-                    "handed_over": handed_over,
-                    "max_restarts": options.max_restarts,
-                    "max_seconds": options.max_seconds,
-                },
-            )
+            epoch = name_epoch(entry, horde.pid.node)
+            tenure = Tenure(key, spec, children, epoch, entry.data, handed_over)
+            pid = gen_server.start_link(Runner, (horde.pid, tenure, not entry.is_new, state.rules))
         except (DecodeError, StartError) as error:
-            if entry.epoch > 0:
-                LOG.info("%r leaves a child to other nodes: %s", current().name, error)
-                children.taken_from.pop(key, None)
-                children.decline(key)
+            if entry.is_new:
+                children.finished(key, _reason((NOT_READABLE, str(error), horde.pid.node)))
             else:
-                children.finished(key, _reason((NOT_READABLE, str(error), state.horde.pid.node)))
+                self._decline(state, key, error)
             return
-        if key not in children.named and (named := named_spec(spec)) is not None:
-            children.named[key] = named  # otpy 0.2 has added the child
-        if entry.epoch > 0:
-            _events.taken_over(state.horde, key, entry)
-        state.runners[pid] = key
-        state.of_child[key] = pid
+        tenure.runner = pid
+        state.runners[pid] = state.tenures[key] = tenure
+        if not entry.facts.born and (named := named_spec(spec)) is not None:
+            children.named.setdefault(key, named)  # otpy 0.2 has added the child
+        if entry.facts.moved is not None:
+            _events.taken_over(horde, spec, *entry.facts.moved)
+
+    def _decline(self, state: State, key: Key, error: Exception) -> None:
+        LOG.info("%r leaves a child to other nodes: %s", current().name, error)
+        state.horde.children.decline(key, state.horde.members())
 
     def _stop(self, state: State, key: Key, why: str) -> None:
         """Stop a child that is not to run here, for a reason of the machine's ``Stop``."""
-        pid = self._runner(state, key)
-        if pid is None:
-            return
-        entry = state.horde.children.entry(key)
-        if why == "owned_elsewhere" and entry is not None and entry.owner is not None:
-            _events.given_up_for(state.horde, key, entry, entry.owner.node)
-        process.shut_down(pid)
+        tenure, entry = state.tenures[key], state.horde.children.entry(key)
         if why == "no_quorum":
-            process.send_after(state.horde.pid, ("$kill", pid), CHILDREN_TIMEOUT)
+            state.moves.add(tenure, "no_quorum")
+            return
+        if why == "owned_elsewhere" and entry is not None and entry.owner is not None:
+            _events.given_up_for(state.horde, tenure.spec, entry.owner.node)
+            text = "has stopped its copy of %s with any state, such as %s: another node runs it"
+            state.reports.count(key, text)
+        if tenure.starting:
+            _moves.kill(tenure)  # it waits for the child's ``init``, which may never end
+        elif tenure.runner is not None:
+            process.shut_down(tenure.runner)
 
-    def _move(self, state: State, key: Key, may_stay: bool) -> None:
-        """Stop a child of this node, so that another one starts it, or ask it with ``may_stay``."""
-        state.horde.children.local[key] = True
-        pid = self._runner(state, key)
-        if pid is not None:
-            process.send(pid, ("$move", may_stay))
+    # Placing.
 
-    def _runner(self, state: State, key: Key) -> Pid | None:
-        """Return the runner of a child that is to stop, or None if it has not started yet."""
-        pid = state.of_child.get(key)
-        if pid is None:
-            state.horde.children.stopped(key)
-        elif key not in state.started:
-            process.exit(pid, KILL)  # it waits for the child's ``init``, which may never end
-            return None
-        return pid
-
-    def _kill(self, state: State, runner: Pid) -> None:
-        """Kill a child that has not ended in time, and its runner."""
-        key = state.runners.get(runner)
-        entry = None if key is None else state.horde.children.entry(key)
-        if key is not None:
-            process.exit(runner, KILL)
-            if entry is not None and entry.pid is not None and current().node.is_here(entry.pid):
-                process.exit(entry.pid, KILL)
+    def _move(self, state: State, keys: Iterable[Key], why: _moves.Why) -> None:
+        for key in keys:
+            state.horde.children.local[key] = True
+            state.moves.add(state.tenures[key], why)
 
     def _redistribute(self, state: State, most: int | None) -> None:
-        """Move children that belong on other nodes, at most so many at a time.
+        """Offer children the nodes on which they belong; to at most so many at a time."""
+        horde, now = state.horde, current().node.clock.now()
+        children, able = horde.children, sorted(horde.able())
+        if children.distribution != "function":
+            keys = children.misplaced(horde.members())
+        else:
+            if most is None or able != state.asked_with:  # the function may choose at random
+                state.asked_with = able
+                self._ask_again(state, able)
+            keys = [key for key in children.wanted_on if children.local.get(key) is False]
+        state.staying = {key: until for key, until in state.staying.items() if until > now}
+        keys = [key for key in keys if key not in state.staying]
+        self._move(state, keys[: most and max(0, most - len(state.moves.all))], "offer")
 
-        None stands for all, without asking them, because this node may have none.
-        """
-        children, now = state.horde.children, current().node.clock.now()
-        moving = sum(children.local.values())
-        keys = children.misplaced(state.horde.members())
-        if most is not None:
-            state.staying = {key: until for key, until in state.staying.items() if until > now}
-            keys = [key for key in keys if key not in state.staying][: max(0, most - moving)]
-        for key in keys:
-            self._move(state, key, may_stay=most is not None)
+    def _ask_again(self, state: State, able: list[Pid]) -> None:
+        children = state.horde.children
+        questions: list[Question] = []
+        for key in children.settled():
+            nodes = {children.me, *children.candidates(children.entries[key][1], able)}
+            questions += self._question(state, key, sorted(one.node for one in nodes))
+        self._ask(state, questions)
 
-    # Answering callers: a second node must know the result, because this one may end next.
+    def _question(self, state: State, key: Key, nodes: list[str]) -> list[Question]:
+        children = state.horde.children
+        if key in state.choosing.keys:
+            return []
+        try:
+            return [(key, decode_exact(children.spec(key, children.entries[key][1])), nodes)]
+        except DecodeError as error:
+            self._decline(state, key, error)
+            return []
 
-    def _answer(self, state: State) -> None:
-        children, exchange = state.horde.children, state.horde.replica.exchange
-        for waiting, wanted in ((state.starts, ("running", "ended")), (state.ends, ("ended",))):
-            for key in list(waiting):
-                found = children.entries.get(key)
-                if found is not None:
-                    version, entry = found
-                    own = version.replica == exchange.me
-                    if entry.state not in (*wanted, "given_up"):
-                        continue
-                    if own and not exchange.seen_by_one(version.number):
-                        continue
-                value = None if found is None else found[1]
-                reply(waiting.pop(key), _result(value) if waiting is state.starts else (True, None))
+    def _ask(self, state: State, questions: list[Question]) -> None:
+        function = state.horde.options.distribution
+        if questions and callable(function):
+            state.choosing.ask(function, questions)
+
+    def _chosen(self, state: State, down: Down) -> None:
+        horde = state.horde
+        children, members = horde.children, horde.members()
+        gone = cache(partial(horde.liveness.gone, now=current().node.clock.now()))
+        for key, node, why in state.choosing.answers(down):
+            if children.local.get(key) is False:
+                if node is not None and node != horde.pid.node:
+                    children.wanted_on[key] = node
+                    if horde.options.redistribution == "passive" and key not in state.staying:
+                        self._move(state, [key], "offer")
+            elif node is None:
+                state.reports.not_chosen[key] = why
+            elif children.chosen(key, node, members, gone):
+                state.changed[key] = None
+
+    # Stopping.
 
     def terminate(self, reason: Any, state: State) -> None:
         """Stop the children, and give each of them to the others as soon as it has stopped."""
-        children, replica = state.horde.children, state.horde.replica
+        horde, now = state.horde, current().node.clock.now
+        children = horde.children
+        farewell = Farewell(state.reports.title, children, horde.replica.exchange, state.moves)
         children.leave()
-        replica.flush()
-        for key in list(state.of_child):
-            self._move(state, key, may_stay=False)
-        while state.runners:
-            message = process.receive(Report, Exit)
-            if isinstance(message, Report):
-                self._reported(state, message)
-            else:
-                key = state.runners.pop(message.pid, None)
-                if key is not None and state.of_child.get(key) == message.pid:
-                    children.release(key, None)
-            replica.flush(ask=True)
-        self._await_one(state)
+        horde.replica.discover()
+        early, state.early = state.early, {}
+        for _, from_ in early.values():
+            reply(from_, (False, "shutting_down"))
+        must_move = [key for key, stops in children.local.items() if not stops]
+        self._move(state, [*must_move, *state.moves.all], "move")
+        state.compare_all = True
+        try:
+            self._settle(state)
+            while True:
+                busy = state.tenures or state.changed or state.choosing.keys or state.settles
+                left = None if busy else farewell.time_left(now())
+                if left is not None and left <= 0:
+                    return
+                self._serve(state, left)
+        finally:
+            state.reports.flush()
+            farewell.report()
 
-    def _await_one(self, state: State) -> None:
-        """Wait until another node has seen all changes, because this one may end now."""
-        exchange = state.horde.replica.exchange
-        now = current().node.clock.now
-        until = now() + FAREWELL_TIMEOUT
-        while not exchange.seen_by_one(exchange.map.vector.get(exchange.me, 0)):
-            try:
-                state.horde.replica.handle(
-                    process.receive(tuple, Down, timeout=max(0.0, until - now()))
-                )
-            except ReceiveTimeout:
-                return
+    def _serve(self, state: State, timeout: float | None) -> None:
+        """Handle one message while the server stops."""
+        try:
+            message = process.receive(where=_is_served, timeout=timeout)
+        except ReceiveTimeout:
+            return
+        if isinstance(message, Call):
+            reply(message.from_, (False, "shutting_down"))
+        else:
+            self.handle_info(message, state)
+
+
+def _is_served(message: Any) -> bool:
+    if isinstance(message, Call):
+        return any(as_request(message.request)[:1] == (word,) for word in CHANGES)
+    return isinstance(message, (Report, Exit, Down, tuple, NodeUp, NodeDown))
 
 
 def _read(children: Children, key: Key, entry: Entry) -> tuple[ChildSpec, Any]:
@@ -462,58 +636,34 @@ def _read(children: Children, key: Key, entry: Entry) -> tuple[ChildSpec, Any]:
     return spec, None if entry.data is None else decode_exact(entry.data)
 
 
-def _has_quorum(horde: Horde) -> bool:
-    """Return whether more than half of the quorum's nodes are within reach, or there is none."""
-    quorum = horde.options.quorum
-    return quorum is None or 2 * sum(one.node in quorum for one in horde.members()) > len(quorum)
+def _why_unreadable(children: Children, key: Key) -> str | None:
+    try:
+        _read(children, key, children.entries[key][1])
+    except DecodeError as error:
+        return str(error)
+    return None
 
 
-def _may(state: State, now: float) -> Literal["start", "keep", "stop"]:
-    """Return what the quorum allows at the moment."""
-    horde = state.horde
-    if horde.options.quorum is None:
-        return "start"
-    if _has_quorum(horde):
-        state.without_quorum = None
-        # Other nodes may have taken children over that were this node's before a split.
-        exchange = horde.replica.exchange
-        heard = (peer.latest.items() for peer in exchange.peers.values())
-        known = all(exchange.map.seen(one) >= number for vector in heard for one, number in vector)
-        return "start" if known else "keep"
-    if state.without_quorum is None:
-        state.without_quorum = now
-        process.send_after(horde.pid, COMPARE, horde.options.takeover_after)
-    return "stop" if now - state.without_quorum >= horde.options.takeover_after else "keep"
+def _why_not_restarted(entry: Entry | None) -> str:
+    if entry is None or entry.state in FINAL:
+        return "not_found"
+    return "running" if entry.state == "running" else "restarting"
 
 
-def _takeover_timeout(options: Options) -> float:
-    """Return for how long an owner must be out of reach before its children are taken over.
-
-    With a quorum, its node may notice the split later, by ``net_ticktime``, and then stops them.
-    """
-    if options.quorum is None:
-        return options.takeover_after
-    return options.net_ticktime + options.takeover_after + CHILDREN_TIMEOUT + FAREWELL_TIMEOUT
+def _has_result(children: Children, key: Key) -> bool:
+    """Return whether a child has started, though it may have crashed since, or has failed to."""
+    state = children.entries[key][1].state
+    paused = key in children.failing and key in children.last_pid
+    return paused or state in ("running", "given_up", "ended")
 
 
-def _gone(state: State, owner: Pid, now: float) -> bool:
-    """Return whether an owner has ended, or has been out of reach for too long."""
-    members, exchange = state.horde.members(), state.horde.replica.exchange
-    if owner in members:
-        return False
-    if owner in exchange.ended or any(one.node == owner.node for one in members):
-        return True
-    away = exchange.away.get(owner)
-    since = away[1] if away is not None else state.unknown.setdefault(owner, now)
-    return now - since >= _takeover_timeout(state.horde.options)
-
-
-def _result(entry: Entry | None) -> tuple[bool, Any]:
+def _result(children: Children, key: Key) -> tuple[bool, Any]:
     """Return the answer to ``start_child``."""
+    entry = children.entry(key)
     if entry is None:
         return False, "not_found"  # it was terminated meanwhile
-    if entry.state == "running":
-        return True, entry.pid
+    if entry.state not in ("given_up", "ended"):
+        return True, children.last_pid[key]
     try:
         outcome, value = ("ended", None) if entry.data is None else decode(entry.data)
     except DecodeError as error:
@@ -526,13 +676,3 @@ def _reason(reason: Any) -> bytes:
         return encode(("failed", reason), "reason")
     except NotSendable:
         return encode(("failed", shown(reason)))
-
-
-def _handed_over(value: Any) -> bytes | None:
-    if value is None:
-        return None
-    try:
-        return encode_stored(value, "hand-off")
-    except NotSendable as error:
-        LOG.error("a hand-off is lost, and the successor starts anew: %s", error)
-        return None

@@ -19,7 +19,7 @@ from otpy.distribution.codec import (
     encode_released,
     encode_stored,
 )
-from otpy.horde._machines.supervisor import read
+from otpy.horde._machines.entries import read
 from otpy.terms.errors import NotSendable
 
 
@@ -35,7 +35,7 @@ def named_spec(spec: ChildSpec) -> bytes | None:
     """Return a specification with the names of fields; None if ``stored_spec`` says as much."""
     own = (spec.id, spec.start)
     try:
-        if encode_stored(own) == encode_released(own):
+        if spec.backoff is None and encode_stored(own) == encode_released(own):
             return None
     except NotSendable:
         return None  # ``stored_spec`` has the names, or raises

@@ -8,30 +8,34 @@ one starts the child again, whatever its restart type is.
   happens, so a connection that breaks for a moment moves no child.
 - After a longer split both sides run all children. When the split heals, one of each remains. The
   horde stops the other; that is no restart, and no caller needs to do anything.
-- A child that crashes more than ``max_restarts`` times in ``max_seconds`` is given up, with one
-  report. No other child notices.
-- When a supervisor stops in order, each of its children moves as soon as it has stopped. A child
+- A child that cannot start again, or crashes more than ``max_restarts`` times in ``max_seconds``,
+  is restarted after growing pauses. No other child notices.
+- When a supervisor stops gracefully, each of its children moves as soon as it has stopped. A child
   whose class has ``hand_off(state)`` hands over what this returns: its successor's ``init`` gets it
   from ``handed_over()``.
+- The names that a child takes in a ``horde.registry`` when it starts are kept for it while it moves
+  or is out of reach. ``start_child`` waits for it, and does not start a second, empty one.
 - A node starts a child only if it can read all of its specification and hand-off. A child that no
   node can read waits with its hand-off, and is reported as the problem ``horde_children_wait``.
 
 ``start_child`` returns when two nodes know of the child, so the end of either loses nothing.
 """
 
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from otpy import gen_server, process
 from otpy.behaviours._children import ChildCount, ChildInfo, start_error
 from otpy.behaviours.child_spec import ChildSpec, keywords
+from otpy.crdt.values import stored_key
 from otpy.distribution.codec import DecodeError, decode
 from otpy.dynamic_supervisor import check_child, check_pid
-from otpy.horde._machines.supervisor import place
+from otpy.horde import registry
+from otpy.horde._choosing import Function as Choose
+from otpy.horde._machines.entries import FINAL, Entry, claim
 from otpy.horde._registry_server import Registries
 from otpy.horde._runner import handed_over
 from otpy.horde._supervisor_server import (
     NOT_READABLE,
-    Choose,
     Horde,
     HordeServer,
     Name,
@@ -43,16 +47,25 @@ from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.node import Node
 from otpy.supervisor import check_intensity
+from otpy.terms.backoff import BackoffOption, backoff_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS, NET_TICKTIME
 from otpy.terms.errors import BadArgument, CallTimeout, ChildError
-from otpy.terms.names import quorum_of
+from otpy.terms.names import Via, local_key, quorum_of
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 from otpy.terms.values import is_seconds, is_tuple, is_whole
 
 CALL_TIMEOUT = 30.0  # seconds
-RUN = ("assigned", "running")  # states of children that count as the load of a node
 Status = Literal["alive", "shutting_down", "dead"]
+
+
+class FailingChild(NamedTuple):
+    """A row of ``failing_children``. ``spec`` is None if this node cannot read it."""
+
+    id: Any
+    spec: ChildSpec | None
+    reason: str
+    given_up: bool
 
 
 class DynamicSupervisor:
@@ -75,14 +88,20 @@ def start_link(
     distribution: Literal["hash", "least_loaded"] | Choose = "hash",
     quorum: list[str] | tuple[str, ...] | None = None,
     net_ticktime: float = NET_TICKTIME,
+    backoff: BackoffOption = None,
 ) -> Pid:
     """Start this node's part of a dynamic supervisor, linked to the caller.
 
-    ``max_restarts`` counts for each child alone, ``max_children`` for each node. ``distribution``
-    chooses the node of a new child: "hash" always takes the same one for the same specification,
-    "least_loaded" the one with the fewest children, and a function gets the specification and the
-    names of the nodes, and returns one of them. With ``process_redistribution="active"`` children
-    move when a node joins on which "hash" places them.
+    Each child is restarted at once up to ``max_restarts`` times in ``max_seconds``. After that, and
+    after a failed start, it pauses for 0.25 to 5 s. ``backoff`` is as in a ``ChildSpec``, for the
+    children that do not have their own: with a policy every restart pauses, and with False none
+    does, and a child is given up after ``max_restarts``.
+
+    ``distribution`` chooses the node of a child at every start and move: "hash" always takes the
+    same one for the same specification, "least_loaded" the one with the fewest children, and a
+    function gets the specification and the names of the nodes, and returns one of them. No node
+    gets more than its ``max_children``; a child that must move waits until one has room. With
+    ``process_redistribution="active"`` children move when a node joins on which they belong.
 
     ``quorum`` is a list of node names. Then children run only on nodes that reach more than half of
     them. In a split the other side stops its children before they start here: that is
@@ -109,6 +128,7 @@ def start_link(
         raise BadArgument(f"quorum={shown(quorum)}; expected a list of node names")
     if not is_seconds(net_ticktime):
         raise BadArgument(f"net_ticktime={shown(net_ticktime)}; expected seconds")
+    backoff_of(backoff)
     options = Options(
         name,
         max_restarts,
@@ -119,6 +139,7 @@ def start_link(
         distribution,
         None if quorum is None else tuple(quorum),
         net_ticktime,
+        backoff,
     )
     return gen_server.start_link(HordeServer, options, name=name)
 
@@ -144,7 +165,9 @@ def start_child(
     ``child`` is as for ``dynamic_supervisor.start_child``, and must be a value that can be sent.
     ``node`` is the name of the node that starts it. A node that has not loaded the child's module
     is passed over, as in a rolling deploy. When this returns, this node resolves the names that the
-    child has registered in a ``horde.registry``.
+    child has registered in a ``horde.registry``. If another child has such a name and is away, this
+    waits for its return and raises ``AlreadyStarted``. A failing child without a hand-off is
+    replaced.
 
     Raises ``BadChildSpec``, ``NotSendable``, ``StartError`` (``AlreadyStarted`` if its name is
     taken), ``ChildError`` ("max_children", "not_a_member", "quorum_not_met", or "shutting_down" if
@@ -168,11 +191,16 @@ def start_child(
         unable.append(value[1][2])
         if all(one.node in unable for one in found.able()):
             break
+    return _started(me.node, ok, value)
+
+
+def _started(node: Node, ok: bool, value: Any) -> Pid | None:
+    """Return the pid in a server's answer, or raise its error."""
     if not ok:
         if isinstance(value, tuple) and value[1] != "max_children":
             raise start_error(value[1])
         raise ChildError(value if isinstance(value, str) else value[1])
-    me.node.own(Registries).sync()
+    node.own(Registries).sync()
     started: Pid | None = value
     return started
 
@@ -207,53 +235,119 @@ def _chosen(found: Horde, spec: ChildSpec, encoded: bytes, unable: list[str]) ->
     """Return the node that the distribution chooses, or None to leave it to the server."""
     distribution = found.options.distribution
     able = [one for one in found.able() if one.node not in unable]
-    if distribution == "hash":
-        chosen = place(encoded, able) if unable else None
+    if isinstance(distribution, str):
+        chosen = found.children.best(encoded, able) if unable else None
         return None if chosen is None else chosen.node
     nodes = [one.node for one in able]
-    if distribution == "least_loaded":
-        load = dict.fromkeys(nodes, 0)
-        for _, entry in list(found.children.entries.values()):
-            owner = entry.owner
-            if owner is not None and owner.node in load and entry.state in RUN:
-                load[owner.node] += 1
-        return min(nodes, key=lambda name: load[name], default=None)
     node: Any = distribution(spec, nodes)
     if node not in nodes:
         raise ChildError("not_a_member")
     return str(node)
 
 
-def terminate_child(horde: Name, pid: Pid, *, timeout: float | None = CALL_TIMEOUT) -> None:
-    """Stop a child for good, on whatever node it runs.
+def terminate_child(
+    horde: Name, pid: Pid | Via | FailingChild, *, timeout: float | None = CALL_TIMEOUT
+) -> None:
+    """Stop a child for good, on whatever node it runs, or remove one that does not run.
 
-    Raises ``ChildError`` ("not_found", or "shutting_down" if this node's supervisor stops), or
-    ``BadArgument`` for a value that is not a pid.
+    ``pid`` is the child's latest pid, the ``Via`` name with which it was started, or a row of
+    ``failing_children``. Raises ``ChildError`` ("not_found", or "shutting_down" if this node's
+    supervisor stops), or ``BadArgument`` for another value.
     """
     me = current_for_blocking("horde.dynamic_supervisor.terminate_child")
-    request = ("terminate_child", check_pid(pid))
-    ok, value = gen_server.call(_running(me.node, horde).pid, request, timeout=timeout)
+    found = _running(me.node, horde)
+    request = ("terminate_child", _key_of(found, pid, timeout))
+    ok, value = gen_server.call(found.pid, request, timeout=timeout)
     if not ok:
         raise ChildError(value)
+
+
+def restart_child(
+    horde: Name, child: Pid | Via | FailingChild, *, timeout: float | None = CALL_TIMEOUT
+) -> Pid | None:
+    """Start a child again that was given up, with any unused hand-off; return its pid.
+
+    ``child`` is as for ``terminate_child``. Raises ``StartError`` if it is given up again,
+    ``ChildError`` ("not_found", "running", "restarting" for a child that moves or pauses, or
+    "shutting_down"), ``CallTimeout`` and ``BadArgument``.
+    """
+    me = current_for_blocking("horde.dynamic_supervisor.restart_child")
+    found = _running(me.node, horde)
+    request = ("restart_child", _key_of(found, child, timeout))
+    return _started(me.node, *gen_server.call(found.pid, request, timeout=timeout))
+
+
+def _key_of(found: Horde, child: Pid | Via | FailingChild, timeout: float | None) -> Any:
+    """Return the key of a child in the map. Raises ``ChildError`` and ``BadArgument``."""
+    if isinstance(child, FailingChild):
+        return child.id
+    children = found.children
+    if not isinstance(child, Via):
+        check_pid(child)
+    for _ in range(2):
+        if not isinstance(child, Via):
+            key = children.by_pid.get(child)
+        elif (pid := gen_server.whereis(child)) is not None and pid in children.by_pid:
+            key = children.by_pid.get(pid)
+        else:
+            key = next(iter(children.claims.get(_claim_of(child), ())), None)
+        if key is not None:
+            return key
+        gen_server.call(found.pid, ("sync",), timeout)  # the server may not have read its entry yet
+    raise ChildError("not_found")
+
+
+def _claim_of(name: Via) -> bytes:
+    if name.module is not registry:
+        return b""
+    return claim(local_key(name.key[0]), stored_key(name.key[1]))
+
+
+def failing_children(horde: Name) -> list[FailingChild]:
+    """Return the children of all nodes that pause, wait for their names, or were given up.
+
+    This asks no other node.
+    """
+    children = find(current().node, horde).children
+    rows: list[FailingChild] = []
+    for key in list(children.failing):
+        entry = children.entry(key)
+        if entry is None or entry.state in FINAL:
+            continue
+        try:
+            spec: ChildSpec | None = decode(children.spec(key, entry))
+        except DecodeError:
+            spec = None
+        reason = entry.facts.failure or "it crashed too often"
+        rows.append(FailingChild(key, spec, reason, entry.state == "given_up"))
+    return rows
 
 
 def which_children(horde: Name) -> list[ChildInfo]:
     """Return a row for each child of all nodes; every id is "undefined". This asks no other node.
 
-    The pid is None for a child that is being started, or that was given up.
+    The pid is None for a child that is being started, pauses, or was given up. A child of a lost
+    node has its old pid until it runs again.
     """
     found = find(current().node, horde)
     rows: list[ChildInfo] = []
     for key, (_, entry) in list(found.children.entries.items()):
         if entry.state in ("ending", "ended"):
             continue
+        pid = entry.pid
+        if entry.state == "assigned" and entry.facts.failure is None and _was_lost(entry):
+            pid = found.children.last_pid.get(key)
         try:
             spec: ChildSpec = decode(found.children.spec(key, entry))
         except DecodeError:  # its module is not loaded here
-            rows.append(ChildInfo("undefined", entry.pid, "worker", "dynamic"))
+            rows.append(ChildInfo("undefined", pid, "worker", "dynamic"))
         else:
-            rows.append(ChildInfo("undefined", entry.pid, spec.type, spec.code))
+            rows.append(ChildInfo("undefined", pid, spec.type, spec.code))
     return rows
+
+
+def _was_lost(entry: Entry) -> bool:
+    return entry.facts.moved is not None and entry.facts.moved[1] == "node_lost"
 
 
 def count_children(horde: Name) -> ChildCount:
@@ -288,7 +382,7 @@ def set_members(horde: Name, nodes: list[str] | tuple[str, ...] | None) -> None:
     """Let only these nodes have children; None stands for all that run the supervisor.
 
     One call is enough, because all nodes learn it. They need not be up. The children of other nodes
-    move to the members in order, with their hand-offs. Raises ``BadArgument``.
+    move to the members, with their hand-offs. Raises ``BadArgument``.
     """
     me = current_for_blocking("horde.dynamic_supervisor.set_members")
     listed = None if nodes is None else quorum_of(nodes)
@@ -320,12 +414,15 @@ __all__ = [
     "ChildInfo",
     "ChildSpec",
     "DynamicSupervisor",
+    "FailingChild",
     "child_spec",
     "count_children",
+    "failing_children",
     "handed_over",
     "member_status",
     "members",
     "redistribute",
+    "restart_child",
     "set_members",
     "start_child",
     "start_link",

@@ -24,20 +24,23 @@ from otpy import gen_server, process
 from otpy.behaviours.child_spec import ChildSpec, keywords
 from otpy.crdt.values import loaded, stored, stored_key
 from otpy.distribution.codec import DecodeError
+from otpy.horde._machines.entries import claim
 from otpy.horde._registry_server import (
     Name,
     Registries,
     RegistryServer,
     Resolve,
     find,
+    is_election,
 )
 from otpy.horde._registry_server import Registry as _Table
+from otpy.horde._tenure import ChildName, tenure_of
 from otpy.registry._server import options as checked_options
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_function
 from otpy.runtime.node import Node
 from otpy.terms.errors import AlreadyRegistered, BadArgument, NotRegistered
-from otpy.terms.names import Via
+from otpy.terms.names import Via, local_key
 from otpy.terms.patterns import ANY, Clause, Var, clauses, selected, value_test
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
@@ -153,12 +156,42 @@ def register(registry: Name, key: Any, value: Any) -> Pid:
 
 
 def _register(
-    node: Node, registries: Registries, found: _Table, key: Any, value: Any, pid: Pid
+    node: Node,
+    registries: Registries,
+    found: _Table,
+    key: Any,
+    value: Any,
+    pid: Pid,
+    via: bool = False,
 ) -> Pid | None:
+    """Register a process; return the one that has the key, or None.
+
+    The keys that a child of a horde takes while it starts are its names. No other child gets them
+    while it is away.
+    """
     made, kept = stored_key(key), stored(value)
+    tenure = tenure_of(current())
+    if tenure is None or not tenure.starting or is_election(key):
+        return _put(node, registries, found, made, kept, pid, 0)
+    registry = local_key(found.name)
+    name = ChildName(registry, made, claim(registry, made), via)
+    if tenure.table.is_reserved(name.claim, tenure.key):
+        holder = registries.whereis(node, registry, made) or tenure.table.me
+    else:
+        holder = _put(node, registries, found, made, kept, pid, tenure.name_epoch)
+    if holder is not None:
+        tenure.refused = name
+    elif name not in tenure.names:
+        tenure.names += (name,)
+    return holder
+
+
+def _put(
+    node: Node, registries: Registries, found: _Table, key: Any, value: Any, pid: Pid, epoch: int
+) -> Pid | None:
     with found.replica.lock:
         holder = found.names.register(
-            made, pid, kept, lambda other: registries.deaths.reaches(node, other)
+            key, pid, value, lambda other: registries.deaths.reaches(node, other), epoch
         )
     found.changed(node)
     return holder
@@ -361,7 +394,7 @@ def register_name(name: tuple[Any, ...], pid: Pid) -> bool:
         raise BadArgument(f"register_name({shown(name)}, {shown(pid)}): expected a Pid")
     node = current().node
     registries, found = find(node, registry)
-    return _register(node, registries, found, key, value, pid) is None
+    return _register(node, registries, found, key, value, pid, via=True) is None
 
 
 def unregister_name(name: tuple[Any, ...]) -> None:

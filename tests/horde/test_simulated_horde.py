@@ -13,7 +13,8 @@ import pytest
 
 from otpy import CallTimeout, ChildError, StartError, process
 from otpy.crdt._machines.exchange import Exchange
-from otpy.horde import _registry_server, _supervisor_server, dynamic_supervisor, registry
+from otpy.horde import _registry_server, dynamic_supervisor, registry
+from otpy.horde._machines.liveness import Liveness
 from otpy.horde._machines.registry import Names
 from otpy.horde._machines.supervisor import Children
 from otpy.horde._supervisor_server import find
@@ -173,7 +174,7 @@ def no_vectors_are_exchanged(monkeypatch):
 
 
 def nobody_takes_over(monkeypatch):
-    monkeypatch.setattr(_supervisor_server, "_gone", lambda state, owner, now: False)
+    monkeypatch.setattr(Liveness, "gone", lambda self, pid, now: False)
 
 
 def duplicates_stay(monkeypatch):

@@ -16,6 +16,7 @@ one such answer is on its way to a peer at a time.
 | own events                       | send them to all peers                             |
 | peer lost                        | remember what it has seen: deletes are kept for it |
 | peer ended, or a newer one there | drop its number when no member needs it            |
+| peer lost for ``ABSENCE_TIMEOUT`` | the same; if it returns, it gets the whole map    |
 """
 
 from collections.abc import Iterable
@@ -31,6 +32,7 @@ MANY_KEYS = 1000  # keys: from here on only one replica sends them to a new one
 REQUEST_INTERVAL = 1.0  # seconds between two requests for the same changes
 VECTOR_INTERVAL = 10.0  # seconds between vectors to a peer while nothing changes
 ABSENCE_TIMEOUT = 600.0  # seconds for which deletes are kept for a member that is out of reach
+WRITTEN_OFF_TIME = 24 * 3600.0  # seconds for which the time of such a member's loss is remembered
 LAST_CHANGES_TIMEOUT = 10.0  # seconds after the end of a replica for its last changes to arrive
 
 
@@ -76,6 +78,10 @@ class Peer:
     new: bool = True  # until its first vector has been handled
     answer: Vector = field(default_factory=dict[Pid, int])  # the vector of the latest answer
     answer_due: float = 0.0  # until then the answer may be on its way
+    met_at: float = 0.0
+    first: Vector | None = None  # its first vector in this session
+    synced: bool = False  # True once this replica has seen all of ``first``
+    needs_whole: bool = False  # True if deletes may have been forgotten that it has not seen
 
 
 class Exchange:
@@ -87,7 +93,8 @@ class Exchange:
         self.peers: dict[str, Peer] = {}
         self.away: dict[Pid, tuple[Vector, float]] = {}  # what lost peers had seen, and since when
         self.ended: dict[Pid, float] = {}
-        self.unmet: dict[Pid, float] = {}  # replicas that only others have met, and since when
+        self.unmet: dict[Pid, float] = {}  # other absent replicas, and since when
+        self.unanswered: dict[str, float] = {}  # nodes that were greeted, and when
         self.asked: dict[Pid, int] = {}  # peers that wait for an answer about their event
         self.sent = 0  # the latest own event that the peers were sent
         self.recent: Vector = {}  # the vector at the last tick
@@ -141,12 +148,19 @@ class Exchange:
         for one, (seen, _) in self.away.items():
             if heard.vector.get(one, 0) > self.map.seen(one):
                 self.away[one] = (seen, now)  # it has written since, so it was only out of reach
+        for one in self.unmet.keys() & heard.vector.keys():
+            if heard.vector[one] > self.map.seen(one):
+                self.unmet[one] = now
         peer.latest = heard.vector
+        if peer.first is None:
+            peer.first = heard.vector
         for replica, number in peer.latest.items():
             peer.seen[replica] = max(number, peer.seen.get(replica, 0))
+        changed = [] if heard.changes is None else self.map.receive(heard.changes) or []
+        for other in self.peers.values():
+            other.synced = other.synced or (other.first is not None and self._has_seen(other.first))
         if heard.changes is None:
             return [], effects + self._answer(peer, now)
-        changed = self.map.receive(heard.changes) or []
         if heard.answer:
             effects += self._send_vector(peer, now)
             if self.map.seen(peer.pid) < heard.vector.get(peer.pid, 0):
@@ -165,11 +179,15 @@ class Exchange:
             if pid <= known.pid:
                 return []
             self.ended[known.pid] = now
+        written_off = self.is_written_off(pid, now) or pid in self.map.dropped
+        self.map.restore(pid)
+        self.unmet.pop(pid, None)
         seen = self.away.pop(pid, ({}, 0.0))[0]
         for one in [one for one in self.away if one.node == pid.node]:
             del self.away[one]  # an earlier incarnation
             self.ended[one] = now
-        peer = self.peers[pid.node] = Peer(pid, seen)
+        peer = self.peers[pid.node] = Peer(pid, seen, met_at=now, needs_whole=written_off)
+        self.unanswered.pop(pid.node, None)
         before: Effects = [] if known is None else [Unwatch(known.pid)]
         return [*before, Watch(pid), *self._send_vector(peer, now)]
 
@@ -184,6 +202,11 @@ class Exchange:
         lacking = any(number > self.map.seen(one) for one, number in peer.seen.items())
         if lacking and (peer.sent_vector != vector or now - peer.sent_at > REQUEST_INTERVAL):
             effects += self._send_vector(peer, now)
+        if peer.needs_whole:
+            whole = self.map.whole()
+            peer.new = peer.needs_whole = False
+            peer.answer, peer.answer_due = whole.vector, now + ANSWER_TIMEOUT
+            return [*effects, SendChanges(peer.pid, whole)]
         on_its_way = now < peer.answer_due and not _covers(peer.seen, peer.answer)
         old = vector if peer.new else self.settled  # newer events have only just been sent
         if on_its_way or _covers(peer.seen, old):
@@ -209,21 +232,52 @@ class Exchange:
             return True
         return any(peer.seen.get(self.me, 0) >= number for peer in self.peers.values())
 
-    def seen_by_all(self, now: float, kept: float) -> int:
-        """Return the latest own event that all members have seen.
+    def expect(self, node: str, now: float) -> None:
+        """Note that a node was greeted, whose replica will answer if there is one."""
+        if node not in self.peers:
+            self.unanswered.setdefault(node, now)
 
-        Members count that are away for less than ``kept`` seconds, and those that this replica
-        knows only from others.
+    def nobody_on(self, node: str) -> None:
+        """Note that a node that was greeted has no replica."""
+        self.unanswered.pop(node, None)
+
+    def is_synced(self) -> bool:
+        """Return whether this replica has what the others within reach had when it met them.
+
+        A node that does not answer is waited for only for ``ANSWER_TIMEOUT``.
         """
-        seen = [peer.seen.get(self.me, 0) for peer in self.peers.values()]
-        seen += [one.get(self.me, 0) for one, since in self.away.values() if now - since < kept]
-        for replica in self.map.vector:
-            if replica == self.me or replica in self.away or replica in self.ended:
-                continue
-            there = self._present(replica.node)
-            if there is None and now - self.unmet.setdefault(replica, now) < kept:
-                return 0
-        return min(seen, default=self.map.vector.get(self.me, 0))
+        return not self.unanswered and all(peer.synced for peer in list(self.peers.values()))
+
+    def is_behind(self) -> bool:
+        """Return whether a peer has seen an event that this replica has not."""
+        return not all(self._has_seen(peer.latest) for peer in self.peers.values())
+
+    def _has_seen(self, vector: Vector) -> bool:
+        return all(self.map.seen(one) >= number for one, number in vector.items())
+
+    def absent_since(self, replica: Pid, now: float) -> float | None:
+        """Return since when a replica has been out of reach and silent; None if it is here.
+
+        For a replica that this one has never met, the time begins with the first question.
+        """
+        if self._present(replica.node) == replica:
+            return None
+        away = self.away.get(replica)
+        return self.unmet.setdefault(replica, now) if away is None else away[1]
+
+    def is_written_off(self, replica: Pid, now: float) -> bool:
+        """Return whether a replica has been absent for so long that nobody waits for it."""
+        since = self.absent_since(replica, now)
+        return since is not None and now - since >= ABSENCE_TIMEOUT
+
+    def ended_at(self, replica: Pid, now: float) -> float | None:
+        """Return when a replica was found to have ended, or None if it may still run."""
+        there = self._present(replica.node)
+        if there == replica:
+            return None
+        if there is not None and replica < there:
+            return self.ended.setdefault(replica, now)
+        return self.ended.get(replica)
 
     def _present(self, node: str) -> Pid | None:
         """Return the replica that runs on a node within reach."""
@@ -242,6 +296,7 @@ class Exchange:
             ) or now - peer.sent_at > VECTOR_INTERVAL:
                 effects += self._send_vector(peer, now)
         self.settled, self.recent = self.recent, dict(vector)
+        self._stop_waiting(now)
         self._forget(now)
         if not self.map.early:
             self.early_at = now
@@ -253,7 +308,7 @@ class Exchange:
     def _forget(self, now: float) -> None:
         if any(self.map.deletes.values()):
             members = [self.map.vector, *(peer.seen for peer in self.peers.values())]
-            members += [seen for seen, since in self.away.values() if now - since < ABSENCE_TIMEOUT]
+            members += [seen for seen, _ in self.away.values()]
             self.map.forget(_least(self.map.vector, members))
         peers = self.peers.values()
         everyone = [peer.latest for peer in peers]
@@ -273,10 +328,28 @@ class Exchange:
                 del self.ended[replica]
 
     def _has_ended(self, replica: Pid, now: float) -> bool:
-        there = self._present(replica.node)
-        if replica not in self.ended and there is not None and replica < there:
-            self.ended[replica] = now
-        return now - self.ended.get(replica, now) > LAST_CHANGES_TIMEOUT
+        since = self.ended_at(replica, now)
+        if since is None:
+            return self.is_written_off(replica, now)
+        return now - since > LAST_CHANGES_TIMEOUT
+
+    def _stop_waiting(self, now: float) -> None:
+        """Stop waiting for the replicas that are silent for too long; names may never return."""
+        for node, since in list(self.unanswered.items()):
+            if now - since >= ANSWER_TIMEOUT:
+                del self.unanswered[node]
+        for pid, (_, since) in list(self.away.items()):
+            if now - since >= ABSENCE_TIMEOUT:
+                del self.away[pid]
+                self.unmet[pid] = since
+        for pid, since in list(self.unmet.items()):
+            if pid not in self.map.vector and now - since > WRITTEN_OFF_TIME:
+                del self.unmet[pid]
+        for peer in self.peers.values():
+            peer.synced = peer.synced or now - peer.met_at >= ANSWER_TIMEOUT
+            for one in [one for one in peer.seen if one not in peer.latest]:
+                if not self.map.seen(one):
+                    del peer.seen[one]
 
 
 def _covers(seen: Vector, wanted: Vector) -> bool:

@@ -199,9 +199,7 @@ class ReplicatedMap:
         if not lacking:
             return None
         if any(seen.get(one, 0) < number for one, number in self.floor.items()):
-            after = dict.fromkeys(self.vector, 0)
-            floor, dropped = dict(self.floor), dict(self.dropped)
-            return Changes(dict(self.vector), after, dict(self.entries), True, floor, dropped)
+            return self.whole()
         entries: dict[Key, Versions] = {}
         for one in lacking:
             log = self.logs.get(one)
@@ -209,6 +207,12 @@ class ReplicatedMap:
                 entries[key] = self.entries[key]
         after = {one: seen.get(one, 0) for one in lacking}
         return Changes(dict(self.vector), after, entries, dropped=dict(self.dropped))
+
+    def whole(self) -> Changes:
+        """Return the whole map, which also removes what any forgotten delete has removed here."""
+        after = dict.fromkeys(self.vector, 0)
+        floor, dropped = dict(self.floor), dict(self.dropped)
+        return Changes(dict(self.vector), after, dict(self.entries), True, floor, dropped)
 
     def receive(self, changes: Changes) -> list[Key] | None:
         """Apply changes, and those that waited for them; return the keys that they name.
@@ -329,6 +333,11 @@ class ReplicatedMap:
         self.floor.pop(replica, None)
         self._remember(replica, last)
         return True
+
+    def restore(self, replica: Pid) -> None:
+        """Take back the drop of a replica's number, because the replica was only out of reach."""
+        if replica in self.dropped:
+            self.vector[replica] = self.dropped.pop(replica)
 
     def _remember(self, replica: Pid, number: int) -> None:
         self.dropped[replica] = number

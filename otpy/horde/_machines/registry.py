@@ -3,7 +3,8 @@
 Each key has at most one row ``(pid, value, epoch)``. Rules:
 
 1. A key is free if it has no row, or if the process in its row has ended or is out of reach. A
-   process that takes over such a key gets a higher epoch.
+   process that takes over such a key gets a higher epoch. A child of a horde brings an epoch of
+   its own (``entries.name_epoch``).
 2. Of two concurrent rows the one with the higher epoch wins, then the one whose node has the higher
    hash with this key. No clock counts, so all nodes choose the same row. With a rule of the user
    the node of that row asks it, and until then each node keeps the row that it had.
@@ -111,15 +112,15 @@ class Names:
     # Processes of this node.
 
     def register(
-        self, key: Key, pid: Pid, value: Any, reachable: Callable[[Pid], bool]
+        self, key: Key, pid: Pid, value: Any, reachable: Callable[[Pid], bool], epoch: int = 0
     ) -> Pid | None:
-        """Register a process; return the process that has the key already, or None."""
+        """Register a process with at least this epoch; return the one that has the key, or None."""
         if key not in self.rows and key in self.map.entries:
             self._row_changed(key)  # it has just arrived, and was not read yet
         old = self.rows.get(key)
         if old is not None and reachable(old[0]):
             return old[0]
-        self._put(key, (pid, value, 0 if old is None else old[2] + 1))
+        self._put(key, (pid, value, epoch if old is None else max(epoch, old[2] + 1)))
         return None
 
     def unregister(self, key: Key, pid: Pid) -> bool:

@@ -1,67 +1,40 @@
-"""The children of a horde on one node, on top of a replicated map.
+"""Which children of a horde run on one node, and where the others go.
 
-Each child has one entry, under an id that it keeps for life. The entry says which supervisor owns
-the child, and in which state it is. Rules:
+Each child has one entry (``entries.py``), under a key that it keeps for life. The entry says which
+supervisor owns the child, and in which state it is. Rules:
 
 1. A supervisor runs exactly the children whose entries name it as their owner. It compares both
    after every change and at intervals, so a missed event costs a moment and never a child.
-2. If an owner has ended, or is out of reach for too long, the supervisor that is next in the
-   child's order takes the child over, with a higher epoch.
-3. Of two concurrent entries the one in a final state wins, then the higher epoch, then the order of
-   the owners. All nodes choose the same one, and the other owner stops its copy.
-4. An end is written into the entry, because a takeover that had not received it would win against a
-   deleted entry.
-5. A supervisor that cannot read a child *declines* it. The child stays free with its hand-off until
-   a supervisor takes it that has not declined it, or that can read it by now.
+2. One supervisor chooses the next owner, and raises the epoch: the one that has let the child go.
+   If that one has ended or has been out of reach for too long, the oldest one chooses. So two nodes
+   that disagree about the members do not both start the child.
+3. Every choice follows the distribution and ``max_children``. A child for which there is no place
+   stays free.
+4. A hand-off stays in the entry until the child has started with it.
+5. A supervisor that cannot read a child *declines* it, and is passed over until it can.
+6. With a quorum, a supervisor starts a child that has run before only when a majority has seen that
+   it owns the child. Two majorities have a node in common, so of two supervisors that both believe
+   to own a child, the later one learns of the other in time. It then leaves the child to the other.
+7. Of two children that need the same name, one is ended for good.
 
-| state    | meaning                                                            | final |
-|----------|--------------------------------------------------------------------|-------|
-| free     | the last owner has stopped the child, and another one must take it | no    |
-| assigned | the owner is to start the child                                    | no    |
-| running  | the child runs as ``pid``                                          | no    |
-| given_up | the child crashed too often, and stays stopped                     | no    |
-| ending   | the owner is to stop the child                                     | yes   |
-| ended    | the child does not run, and will not run again                     | yes   |
+A supervisor of otpy 0.2 takes each child without an owner in whose order it is the first. So the
+others leave these children to it.
 """
 
-from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from hashlib import blake2b
-from typing import Any, Literal
+from typing import Literal
 
-import msgspec
+from msgspec.structs import replace
 
-from otpy.crdt._machines.replicated_map import Key, ReplicatedMap, Version, latest
+from otpy.crdt._machines.replicated_map import Key, ReplicatedMap
+from otpy.horde._machines.entries import FINAL, Entry, Facts, place, score
+from otpy.horde._machines.table import LEAVING, MEMBERS, UNLIMITED, Keys, Table
 from otpy.terms.pid import Pid
-from otpy.terms.values import is_tuple
 
-State = Literal["free", "assigned", "running", "given_up", "ending", "ended"]
-STATES: tuple[State, ...] = ("free", "assigned", "running", "given_up", "ending", "ended")
-FINAL = ("ending", "ended")
-REMEMBERED_TIME = 60.0  # seconds
-LEAVING = "leaving"  # the first part of the keys that say whether a supervisor is about to stop
-MEMBERS = ("members", None)  # the key of the list of nodes that may have children
-
-
-class Entry(msgspec.Struct, frozen=True, gc=False):
-    """A child. ``data`` belongs to the state: a hand-off, or the reason of an end.
-
-    ``spec`` and ``data`` are encoded, so a node that cannot read them can still pass them on. Such
-    a node declines the child, and ``declined`` has the supervisors that did. In the map, the fields
-    may be followed by the specification with the names of its fields (``horde/_values.py``).
-    """
-
-    spec: bytes
-    epoch: int
-    owner: Pid | None
-    state: State
-    pid: Pid | None = None
-    data: bytes | None = None
-    declined: tuple[Pid, ...] = ()
-
-
-ENTRY_FIELDS = len(Entry.__struct_fields__)
+Distribution = Literal["hash", "least_loaded", "function"]
+May = Literal["start", "keep", "stop"]
+Gone = Callable[[Pid], bool]
 
 
 @dataclass(slots=True)
@@ -74,86 +47,109 @@ class Start:
 
 @dataclass(slots=True)
 class Stop:
-    """Stop a child, then call ``stopped``."""
+    """Stop a child, then call ``stopped``; without a quorum call ``hold`` with its hand-off."""
 
     key: Key
     why: Literal["terminated", "owned_elsewhere", "no_quorum"]
 
 
-Effect = Start | Stop
+@dataclass(slots=True)
+class Choose:
+    """Ask the user's distribution for one of the nodes, and call ``chosen``."""
+
+    key: Key
+    nodes: list[str]
 
 
-def read(value: Any) -> Entry | None:
-    """Return the entry that travelled as this tuple, or None if it is not valid."""
-    if not is_tuple(value):
-        return None
-    try:
-        entry = Entry(*value[:ENTRY_FIELDS])
-        good = (
-            type(entry.spec) is bytes
-            and type(entry.epoch) is int
-            and entry.state in STATES
-            and all(pid is None or type(pid) is Pid for pid in (entry.owner, entry.pid))
-            and (entry.data is None or type(entry.data) is bytes)
-            and is_tuple(entry.declined)
-            and all(type(pid) is Pid for pid in entry.declined)
-        )
-    except TypeError:
-        return None
-    return entry if good else None
+@dataclass(slots=True)
+class Dropped:
+    """Report that a hand-off came too late, because the child had started without it."""
+
+    key: Key
 
 
-def score(spec: bytes, node: str) -> bytes:
-    """Return the place of a node in a child's order of nodes; the highest comes first."""
-    return blake2b(spec + node.encode(), digest_size=8).digest()
+Effect = Start | Stop | Choose | Dropped
 
 
-def place(spec: bytes, members: Iterable[Pid]) -> Pid | None:
-    """Return the member on which a child belongs, or None if there is none."""
-    return max(members, key=lambda one: (score(spec, one.node), one), default=None)
+@dataclass(slots=True)
+class View:
+    """The supervisors at one moment. ``known`` also has those that are briefly out of reach."""
+
+    able: list[Pid]
+    known: list[Pid]
+    gone: Gone
 
 
-class Children:
-    """The machine of the supervisor ``me``."""
+class Children(Table):
+    """The machine of the supervisor ``me``, which has room for ``room`` children."""
 
-    def __init__(self, replicated: ReplicatedMap, me: Pid) -> None:
-        self.map = replicated
-        self.me = me
-        self.entries: dict[Key, tuple[Version, Entry]] = {}
-        self.named: dict[Key, bytes] = {}  # specifications with the names of their fields
-        self.by_pid: dict[Pid, Key] = {}
+    def __init__(
+        self,
+        replicated: ReplicatedMap,
+        me: Pid,
+        distribution: Distribution = "hash",
+        room: int | None = None,
+    ) -> None:
+        super().__init__(replicated, me)
+        self.distribution = distribution
+        self.room = UNLIMITED if room is None else room
         self.local: dict[Key, bool] = {}  # the children here; True for those that are to stop
-        self.taken_from: dict[
-            Key, tuple[Pid | None, bool]
-        ] = {}  # the last owner; True if it let them go
-        self.leaving: dict[Pid, None] = {}
-        self.listed: tuple[str, ...] | None = None  # the nodes that may have children; None for all
-        self.seen: deque[tuple[float, int]] = deque()
+        self.here: dict[Key, Entry] = {}  # the latest own entries of the children that run here
+        self.inherited: Keys = {}  # the children that have started here with a hand-off
+        self.wanted_on: dict[Key, str] = {}  # where the distribution wants children that move
+        self.agreed: int | None = None  # the latest own event that a majority has seen
+        self.fence = 0  # own events up to this one are from before the last loss of the quorum
+        self.unconfirmed: dict[Key, Pid | None] = {}  # with the owner that they were taken from
 
     # Requests.
 
-    def add(self, key: Key, spec: bytes, owner: Pid, named: bytes | None = None) -> None:
-        """Add a child, to be started by ``owner``."""
+    def add(
+        self, key: Key, spec: bytes, owner: Pid, named: bytes | None = None, time: float = 0.0
+    ) -> None:
+        """Add a child, to be started by ``owner``. ``time`` is that of the wall clock."""
+        old = self.entry(key)
+        self.named.pop(key, None)
+        self.buried.pop(key, None)
+        self._forget_pid(key)
         if named is not None:
             self.named[key] = named
-        self._put(key, Entry(spec, 0, owner, "assigned"))
+        epoch = 0 if old is None else old.epoch + 1
+        self._put(key, Entry(spec, epoch, owner, "assigned", facts=Facts(time)))
 
     def terminate(self, key: Key) -> bool:
         """End a child for good; return whether there is such a child."""
         entry = self.entry(key)
         if entry is None or entry.state in FINAL:
             return False
-        self._put(key, Entry(entry.spec, entry.epoch + 1, entry.owner, "ending"))
+        facts = Facts(entry.facts.born, entry.facts.ran)
+        if entry.state == "given_up":  # nothing runs, so its owner has nothing to do
+            self._put(key, Entry(b"", entry.epoch + 1, entry.owner, "ended", facts=facts))
+        else:
+            self._put(key, Entry(entry.spec, entry.epoch + 1, entry.owner, "ending", facts=facts))
+        return True
+
+    def revive(self, key: Key) -> bool:
+        """Let a child start again that was given up; return whether there is such a child."""
+        entry = self.entry(key)
+        if entry is None or entry.state != "given_up":
+            return False
+        facts = replace(entry.facts, failure=None, kept=None)
+        self._forget_pid(key)
+        self._put(
+            key, Entry(entry.spec, entry.epoch + 1, None, "free", None, entry.hand_off, (), facts)
+        )
         return True
 
     def join(self) -> None:
-        """Let all members know of this supervisor, so that they wait for it."""
-        self.map.put((LEAVING, self.me), False)
+        """Let all members know of this supervisor, unless they do."""
+        if self.me not in self.joined:
+            self.map.put((LEAVING, self.me), self.me in self.leaving or self.room)
+            self._read_supervisor(self.me)
 
     def leave(self) -> None:
         """Take no more children, because this supervisor is about to stop."""
         self.map.put((LEAVING, self.me), True)
-        self.leaving[self.me] = None
+        self._read_supervisor(self.me)
 
     def set_members(self, nodes: tuple[str, ...] | None, time: float) -> None:
         """Let only these nodes have children, or all of them; all supervisors will learn it.
@@ -163,61 +159,85 @@ class Children:
         self.map.put(MEMBERS, (nodes, time))
         self.listed = nodes
 
-    def able(self, members: Iterable[Pid]) -> list[Pid]:
-        """Return those of the supervisors within reach that take children."""
-        listed = self.listed
-        return [
-            one
-            for one in members
-            if one not in self.leaving and (listed is None or one.node in listed)
-        ]
-
-    def forget_supervisor(self, pid: Pid) -> None:
-        """Remove the key of a supervisor that has ended."""
-        self.map.delete((LEAVING, pid))
-        self.leaving.pop(pid, None)
-
     # What has happened to children of this node.
 
-    def started(self, key: Key, pid: Pid) -> None:
-        """Record the pid of a child that was started, or started again."""
+    def _mine(self, key: Key) -> Entry | None:
         entry = self.entry(key)
-        if entry is not None and entry.owner == self.me and entry.state not in FINAL:
-            declined = entry.declined
-            self._put(key, Entry(entry.spec, entry.epoch, self.me, "running", pid, None, declined))
+        mine = entry is not None and entry.owner == self.me and entry.state not in FINAL
+        return entry if mine else None
+
+    def started(self, key: Key, pid: Pid, names: tuple[bytes, ...] = ()) -> None:
+        """Record the pid and the names of a child that was started, or started again."""
+        if (entry := self._mine(key)) is not None:
+            facts = Facts(entry.facts.born, True, names)
+            self.here[key] = replace(entry, state="running", pid=pid, data=None, facts=facts)
+            self._put(key, self.here[key])
+
+    def waits(self, key: Key, failure: str) -> None:
+        """Record why a child does not run, which its runner will try to start again."""
+        self.here.pop(key, None)
+        entry = self._mine(key)
+        if entry is not None and (entry.state, entry.facts.failure) != ("assigned", failure):
+            facts = replace(entry.facts, failure=failure)
+            self._put(key, replace(entry, state="assigned", pid=None, facts=facts))
+
+    def secure(self, key: Key, data: bytes) -> None:
+        """Record the hand-off of a child that is slow to stop, because this node may end first."""
+        if (entry := self._mine(key)) is not None:
+            self._put(key, replace(entry, data=data))
 
     def finished(self, key: Key, data: bytes | None = None) -> None:
         """Record that a child has ended and is not restarted, or did not start."""
-        self.local.pop(key, None)
-        self._settle(key, "ended", data)
+        self.stopped(key)
+        if (entry := self._mine(key)) is not None:
+            self._end(key, entry, entry.epoch, data)
 
-    def gave_up(self, key: Key, data: bytes | None) -> None:
-        """Record that a child crashed too often."""
-        self.local.pop(key, None)
-        self._settle(key, "given_up", data)
+    def _end(self, key: Key, entry: Entry, epoch: int, data: bytes | None = None) -> None:
+        facts = Facts(entry.facts.born, entry.facts.ran)
+        self._put(key, Entry(b"", epoch, self.me, "ended", None, data, (), facts))
 
-    def release(self, key: Key, data: bytes | None) -> None:
-        """Record that a child was stopped to be started elsewhere, with ``data``."""
-        self.local.pop(key, None)
-        self._settle(key, "free", data)
+    def gave_up(self, key: Key, data: bytes | None, failure: str) -> None:
+        """Record that a child failed too often."""
+        self.stopped(key)
+        if (entry := self._mine(key)) is not None:
+            facts = replace(entry.facts, failure=failure, kept=entry.data)
+            self._put(key, replace(entry, state="given_up", pid=None, data=data, facts=facts))
 
-    def decline(self, key: Key) -> None:
-        """Leave a child to the others, because this node cannot read its specification."""
-        self.local.pop(key, None)
+    def release(self, key: Key, data: bytes | None, members: Iterable[Pid]) -> bool:
+        """Pass on a child that has stopped with the hand-off ``data``.
+
+        Returns False if another supervisor has taken the child over meanwhile.
+        """
+        wanted_on = self.wanted_on.get(key)
+        self.stopped(key)
+        entry = self._mine(key)
+        if entry is None:
+            return (entry := self.entry(key)) is None or entry.state in FINAL
+        why = "stopped" if self.me in self.leaving else "redistributed"
+        facts = replace(entry.facts, failure=None, moved=entry.facts.moved or (self.me.node, why))
+        others = [one for one in self.able(members) if one != self.me]
+        self._pass_on(key, replace(entry, data=data, facts=facts), others, wanted_on)
+        return True
+
+    def hold(self, key: Key, data: bytes | None) -> bool:
+        """Keep the hand-off of a child that has stopped without a quorum; returns as ``release``.
+
+        The epoch stays, so that a takeover on the other side wins.
+        """
+        self.stopped(key)
+        entry = self._mine(key)
+        if entry is None:
+            return (entry := self.entry(key)) is None or entry.state in FINAL
+        self._put(key, replace(entry, state="assigned", pid=None, data=data))
+        return True
+
+    def decline(self, key: Key, members: Iterable[Pid]) -> None:
+        """Leave a child to the others, because this node cannot read it."""
+        self.stopped(key)
         entry = self.entry(key)
-        if entry is not None and entry.owner == self.me and entry.state not in FINAL:
-            declined = (*entry.declined, self.me)
-            free = Entry(entry.spec, entry.epoch, None, "free", None, entry.data, declined)
-            self._put(key, free)
-
-    def waiting(self, members: Iterable[Pid]) -> list[Key]:
-        """Return the free children that this supervisor and all others have declined."""
-        able = self.able(members)
-        return [
-            key
-            for key, (_, entry) in self.entries.items()
-            if entry.state == "free" and self.me in entry.declined and _place(entry, able) is None
-        ]
+        if entry is not None and (entry.state == "free" or self._mine(key) is not None):
+            declined = (*(one for one in entry.declined if one in self.joined), self.me)
+            self._pass_on(key, replace(entry, declined=declined), self.able(members))
 
     def accept(self, key: Key) -> None:
         """Take back that this supervisor has declined a free child, because it can read it now."""
@@ -225,163 +245,281 @@ class Children:
         if entry is not None and entry.state == "free":
             declined = tuple(one for one in entry.declined if one != self.me)
             # With a higher epoch, it wins against what others have declined meanwhile.
-            self._put(key, msgspec.structs.replace(entry, epoch=entry.epoch + 1, declined=declined))
+            self._put(key, replace(entry, epoch=entry.epoch + 1, declined=declined))
 
     def stopped(self, key: Key) -> None:
         """Record that a child has been stopped, or that its process was lost."""
-        self.local.pop(key, None)
+        for table in (self.local, self.here, self.inherited, self.wanted_on):
+            table.pop(key, None)
 
-    def _settle(self, key: Key, state: State, data: bytes | None) -> None:
-        entry = self.entry(key)
-        if entry is not None and entry.owner == self.me and entry.state not in FINAL:
-            owner = None if state == "free" else self.me
-            declined = entry.declined
-            self._put(key, Entry(entry.spec, entry.epoch, owner, state, None, data, declined))
+    def stays(self, key: Key) -> None:
+        """Record that a child that was to move runs on."""
+        self.wanted_on.pop(key, None)
+        if key in self.local:
+            self.local[key] = False
+
+    # Two children with one name.
+
+    def contest(self, key: Key, holder: Key) -> Key | None:
+        """End a child of this node or the one that holds its name; return the loser.
+
+        The holder runs, so it loses only against an older child that brings a hand-off.
+        """
+        mine, other = self._mine(key), self.entry(holder)
+        if mine is None or other is None:
+            return None
+        older = not 0 < other.facts.born < mine.facts.born
+        loser = holder if mine.data is not None and older else key
+        return loser if self.terminate(loser) else None
+
+    def replaced(self, key: Key, names: Iterable[bytes]) -> list[Key]:
+        """Return the failing children whose names a child has taken with its start."""
+        return [
+            other
+            for name in names
+            for other in self.claims.get(name, ())
+            if other != key and not self.entries[other][1].keeps_names
+        ]
+
+    # Placing.
+
+    def candidates(self, entry: Entry, able: Iterable[Pid]) -> list[Pid]:
+        """Return those of the supervisors that have room for a child, and have not declined it."""
+        return [one for one in able if one not in entry.declined and self._spare(one) > 0]
+
+    def _spare(self, supervisor: Pid) -> float:
+        room = self.joined.get(supervisor)
+        if type(room) is not int:
+            room = self.room  # otpy 0.2 does not announce it
+        return float("inf") if room == UNLIMITED else room - self.load(supervisor)
+
+    def best(self, spec: bytes, supervisors: list[Pid]) -> Pid | None:
+        """Return the supervisor that a built-in distribution chooses, or None if there is none."""
+        if self.distribution != "least_loaded":
+            return place(spec, supervisors)
+        return max(
+            supervisors, key=lambda one: (-self.load(one), score(spec, one.node)), default=None
+        )
+
+    def _pass_on(self, key: Key, entry: Entry, able: list[Pid], node: str | None = None) -> None:
+        """Give a child to the best supervisor, or to the one on ``node``; else leave it free."""
+        candidates = self.candidates(entry, able)
+        if self.distribution == "function":
+            candidates = [one for one in candidates if one.node == node]
+        owner = self.best(entry.spec, candidates)
+        if owner is None:
+            self._put(key, replace(entry, owner=None, state="free", pid=None))
+        else:
+            self._assign(key, entry, owner)
+
+    def _assign(self, key: Key, entry: Entry, owner: Pid) -> None:
+        self._put(
+            key, replace(entry, epoch=entry.epoch + 1, owner=owner, state="assigned", pid=None)
+        )
+
+    def chosen(self, key: Key, node: str, members: Iterable[Pid], gone: Gone) -> bool:
+        """Give a free child to the node that the user's distribution has chosen, if that can be."""
+        entry, view = self.entry(key), self._view(members, gone)
+        if entry is None or entry.state != "free" or not self._decides(key, entry, view):
+            return False
+        for one in self.candidates(entry, view.able):
+            if one.node == node:
+                self._assign(key, self._with_origin(key, entry), one)
+                return True
+        return False
+
+    def misplaced(self, members: Iterable[Pid]) -> list[Key]:
+        """Return the children that run here and belong elsewhere by a built-in distribution."""
+        able = self.able(members)
+        spare = {one: self._spare(one) for one in able if one != self.me}
+        moving = sum(self.local.values())
+        load = {one: self.load(one) for one in spare}
+        load[self.me] = self.load(self.me) - moving
+        found: list[Key] = []
+        for key in self.settled():
+            entry = self.entries[key][1]
+            others = [one for one in spare if spare[one] > 0 and one not in entry.declined]
+            if self.distribution == "least_loaded":
+                to = min(others, key=load.__getitem__, default=None)
+                if to is not None and load[self.me] - load[to] < 2:
+                    continue
+            else:
+                to = place(entry.spec, [*others, self.me])
+            if to is not None and to != self.me:
+                found.append(key)
+                spare[to], load[to], load[self.me] = spare[to] - 1, load[to] + 1, load[self.me] - 1
+        return found
+
+    def settled(self) -> list[Key]:
+        """Return the children that run here and are not to stop."""
+        return [key for key in self.here if self.local.get(key) is False and self._mine(key)]
+
+    def homeless(self, members: Iterable[Pid]) -> list[Key]:
+        """Return the free children that no supervisor within reach can take."""
+        able = self.able(members)
+        free = self.owned.get(None, ())
+        return [key for key in free if not self.candidates(self.entries[key][1], able)]
 
     # Comparing.
 
-    def entry(self, key: Key) -> Entry | None:
-        """Return the entry that counts."""
-        found = self.entries.get(key)
-        return None if found is None else found[1]
-
-    def spec(self, key: Key, entry: Entry) -> bytes:
-        """Return the specification of a child, with the names of its fields if they are known."""
-        return self.named.get(key, entry.spec)
-
-    def changed(self, keys: Iterable[Key]) -> None:
-        """Read entries again that changes of other nodes have named."""
-        for key in keys:
-            if key == MEMBERS:
-                found = latest(self.map.versions(key))
-                self.listed = found[0] if found is not None and is_tuple(found[0]) else None
-            elif is_tuple(key) and len(key) == 2 and key[0] == LEAVING:
-                if any(one.value is True for one in self.map.versions(key)):
-                    self.leaving[key[1]] = None
-                else:
-                    self.leaving.pop(key[1], None)
-            else:
-                self._read(key)
-
-    def _read(self, key: Key) -> None:
-        old = self.entry(key)
-        found = [(one, entry) for one in self.map.versions(key) if (entry := read(one.value))]
-        new = max(found, key=lambda one: _rank(one[1]), default=None)
-        if old is not None and old.pid is not None and self.by_pid.get(old.pid) == key:
-            del self.by_pid[old.pid]
-        if new is None:
-            self.entries.pop(key, None)
-            self.named.pop(key, None)
-            return
-        for named in new[0].value[ENTRY_FIELDS:][:1]:  # it is missing if otpy 0.2 wrote the entry
-            if type(named) is bytes:
-                self.named[key] = named
-        self.entries[key] = new
-        if new[1].pid is not None:
-            self.by_pid[new[1].pid] = key
+    def unsettled(self, members: Iterable[Pid], gone: Gone) -> list[Key]:
+        """Return the children that may need work, although their entries have not changed."""
+        present, mine = set(members), self.owned.get(self.me, {})
+        keys = [key for key in mine if key not in self.local]
+        keys += [key for key in self.local if key not in mine]
+        for owner, owned in self.owned.items():
+            if owner is None or (owner not in present and gone(owner)):
+                keys += owned
+        return keys
 
     def reconcile(
-        self,
-        keys: Iterable[Key],
-        members: Iterable[Pid],
-        gone: Callable[[Pid], bool],
-        may: Literal["start", "keep", "stop"] = "start",
+        self, keys: Iterable[Key], members: Iterable[Pid], gone: Gone, may: May = "start"
     ) -> list[Effect]:
         """Compare entries with the children that run here; return what must be done.
 
         ``members`` are the supervisors within reach, this one included. ``gone`` returns whether an
-        owner has ended or has been out of reach for too long. ``may`` follows from the quorum, if
-        there is one: with "keep" no child starts here, and with "stop" all must end.
+        owner has ended or has been out of reach for too long. With ``may="keep"`` no child starts
+        here, and with "stop" all must end.
         """
-        able = self.able(members)
+        view = self._view(members, gone)
         effects: list[Effect] = []
         for key in keys:
+            taken_from = self.unconfirmed.pop(key, None)
             entry = self.entry(key)
-            if may == "stop":
-                if self.local.get(key) is False:
-                    self.local[key] = True
+            if entry is not None and entry.state not in ("given_up", "ended"):
+                if entry.owner != self.me and may == "start":
+                    taken_from = self._place(key, entry, view, effects)
+                self._own(key, taken_from, view, may, effects)
+            if self.local.get(key) is False:
+                entry = self.entry(key)
+                if entry is None or entry.state in FINAL:
+                    effects.append(Stop(key, "terminated"))
+                elif entry.owner != self.me:
+                    effects.append(Stop(key, "owned_elsewhere"))
+                elif may == "stop":
                     effects.append(Stop(key, "no_quorum"))
-                continue
-            if entry is not None and may == "start":
-                entry = self._owned(key, entry, able, gone)
-            mine = entry is not None and entry.owner == self.me
-            runs = mine and entry is not None and entry.state in ("assigned", "running")
-            if entry is not None and runs and key not in self.local:
-                if may != "start":
+                else:
                     continue
-                self.local[key] = False
-                effects.append(Start(key, entry))
-            elif not runs and self.local.get(key) is False:
                 self.local[key] = True
-                effects.append(Stop(key, "terminated" if mine else "owned_elsewhere"))
         return effects
 
-    def _owned(self, key: Key, entry: Entry, able: list[Pid], gone: Callable[[Pid], bool]) -> Entry:
-        """Take over a child that has no owner, if it belongs here; return its entry."""
-        lost = entry.owner is None or (entry.owner != self.me and gone(entry.owner))
-        if lost and entry.state not in ("given_up", "ended"):
-            if _place(entry, able) != self.me:
-                return entry
-            state: State = "ended" if entry.state == "ending" else "assigned"
-            data = entry.data if entry.state in ("free", "assigned") else None
-            last = self.entries[key][0].replica
-            before = entry.owner or (None if last in entry.declined else last)
-            self.taken_from[key] = before, not entry.owner
-            declined = entry.declined
-            entry = Entry(entry.spec, entry.epoch + 1, self.me, state, None, data, declined)
-            self._put(key, entry)
-        elif entry.owner == self.me:
-            if entry.state == "ending" and key not in self.local:
-                entry = Entry(entry.spec, entry.epoch, self.me, "ended")
-                self._put(key, entry)
-            elif len(self.map.versions(key)) > 1:
-                self._put(key, entry)  # the others have lost
-        return entry
+    def _view(self, members: Iterable[Pid], gone: Gone) -> View:
+        present = list(members)
+        away = [one for one in self.joined if one not in present and not gone(one)]
+        return View(self.able(present), self.able([*present, *away]), gone)
 
-    def misplaced(self, members: Iterable[Pid]) -> list[Key]:
-        """Return the children that run here and belong to another member."""
-        able = self.able(members)
-        return [
-            key
-            for key, stopping in self.local.items()
-            if not stopping
-            and (entry := self.entry(key)) is not None
-            and entry.state == "running"
-            and _place(entry, able) not in (self.me, None)
-        ]
+    def _decides(self, key: Key, entry: Entry, view: View) -> bool:
+        """Return whether this supervisor chooses the next owner of a child that has none."""
+        known = [one for one in view.known if one not in entry.declined]
+        if any(map(self.is_released, known)):
+            first = place(entry.spec, known)
+            if first is not None and self.is_released(first):
+                return False
+        author = self.entries[key][0].replica
+        asks = self.distribution == "function" and author in entry.declined
+        if entry.owner is None and not (asks or self.lacks_facts(key) or view.gone(author)):
+            return author == self.me
+        return self.me == min((one for one in known if not self.is_released(one)), default=None)
 
-    def stays(self, key: Key) -> None:
-        """Record that a child that was to move runs on."""
-        if key in self.local:
-            self.local[key] = False
+    def _with_origin(self, key: Key, entry: Entry) -> Entry:
+        """Return a free entry with the node that has let it go, which otpy 0.2 does not note."""
+        author = self.entries[key][0].replica
+        if entry.facts.moved is not None or not self.lacks_facts(key) or author in entry.declined:
+            return entry
+        why = "redistributed" if self.is_released(author) else "stopped"
+        return replace(entry, facts=replace(entry.facts, moved=(author.node, why)))
 
-    def forget(self, seen: int, now: float) -> None:
-        """Delete the entries of children that ended a while ago.
+    def _place(self, key: Key, entry: Entry, view: View, effects: list[Effect]) -> Pid | None:
+        """Find an owner for a child that has none; return the lost one if a majority must agree."""
+        lost = entry.owner
+        if (lost is not None and not view.gone(lost)) or not self._decides(key, entry, view):
+            return None
+        if entry.state == "ending":
+            self._end(key, entry, entry.epoch + 1)
+            return None
+        if lost is None:
+            entry = self._with_origin(key, entry)
+        else:
+            moved = entry.facts.moved or (lost.node, "node_lost")
+            entry = replace(entry, facts=replace(entry.facts, failure=None, moved=moved))
+            if self.agreed is not None:
+                self._assign(key, entry, self.me)
+                return lost
+        self._offer(key, entry, view, effects)
+        return None
 
-        ``seen`` is the latest own event that all members have seen. The entries stay for
-        ``REMEMBERED_TIME`` seconds more, for members that this node does not even know.
-        """
-        self.seen.append((now, seen))
-        if self.seen[0][0] > now - REMEMBERED_TIME:
+    def _offer(self, key: Key, entry: Entry, view: View, effects: list[Effect]) -> None:
+        candidates = self.candidates(entry, view.able)
+        if entry.owner is not None:
+            self._pass_on(key, replace(entry, epoch=entry.epoch + 1), view.able)
+        elif candidates and self.distribution != "function":
+            self._pass_on(key, entry, view.able)
+        if candidates and self.distribution == "function":
+            effects.append(Choose(key, [one.node for one in candidates]))
+
+    def _own(
+        self, key: Key, taken_from: Pid | None, view: View, may: May, effects: list[Effect]
+    ) -> None:
+        """Do what the entry of a child asks of its owner, if that is this supervisor."""
+        entry = self.entries[key][1]
+        if entry.owner != self.me or entry.state == "ended":
             return
-        upto = self.seen.popleft()[1]
-        for key, (version, entry) in list(self.entries.items()):
-            if entry.state == "ended" and version.replica == self.me and version.number <= upto:
-                self.map.delete(key)
-                self._read(key)
+        if key in self.local:
+            self._assert(key, entry, effects)
+        elif entry.state == "ending":
+            self._end(key, entry, entry.epoch)
+        elif not self._is_confirmed(key, entry, taken_from, view, may):
+            return
+        elif taken_from is not None or self.me not in view.able or self._is_over(entry):
+            self._offer(key, entry, view, effects)
+            if taken_from is not None:
+                self._own(key, None, view, may, effects)
+        elif may == "start" and (entry.is_new or not 0 <= self.room <= len(self.local)):
+            late = [one.hand_off for one in self.losers(key) if one.hand_off is not None]
+            if late and entry.data is None:  # it was taken over while its hand-off was on the way
+                entry = replace(entry, data=late[0])
+                self._put(key, entry)
+            self.local[key] = False
+            if entry.data is not None:
+                self.inherited[key] = None
+            effects.append(Start(key, entry))
 
-    def _put(self, key: Key, entry: Entry) -> None:
-        named = (self.named[key],) if key in self.named else ()
-        self.map.put(key, (*msgspec.structs.astuple(entry), *named))
-        self._read(key)
+    def _is_over(self, entry: Entry) -> bool:
+        """Return whether a child that has run before exceeds the ``max_children`` of this node."""
+        return not entry.is_new and self._spare(self.me) < 0
 
+    def _assert(self, key: Key, entry: Entry, effects: list[Effect]) -> None:
+        """Write the entry of a child that runs here again, if others have written it, too."""
+        losers = self.losers(key)
+        if entry.state in FINAL:
+            return
+        if key not in self.inherited and any(one.hand_off is not None for one in losers):
+            effects.append(Dropped(key))
+        here = self.here.get(key)
+        if here is not None and entry.pid != here.pid:  # it was taken away and given back
+            self._put(key, replace(here, epoch=entry.epoch))
+        elif losers:
+            self._put(key, entry)
 
-def _place(entry: Entry, able: list[Pid]) -> Pid | None:
-    """Return the member on which a child belongs, among those that have not declined it."""
-    return place(entry.spec, [one for one in able if one not in entry.declined])
-
-
-def _rank(entry: Entry) -> tuple[bool, int, bytes, int, bool]:
-    owner = entry.owner
-    order = b"" if owner is None else score(entry.spec, owner.node)
-    return entry.state in FINAL, entry.epoch, order, STATES.index(entry.state), entry.pid is None
+    def _is_confirmed(
+        self, key: Key, entry: Entry, taken_from: Pid | None, view: View, may: May
+    ) -> bool:
+        """Return whether no other supervisor can run a child; ask the majority if one could."""
+        if self.agreed is None or (entry.is_new and taken_from is None):
+            return True
+        if may == "start":
+            rivals = [one for one in self.losers(key) if one.owner not in (None, self.me)]
+            if rivals and rivals[0].owner is not None:
+                data = entry.data or rivals[0].hand_off
+                self._assign(key, replace(entry, data=data), rivals[0].owner)
+                return False
+            if taken_from is not None and not view.gone(taken_from):
+                self._assign(key, entry, taken_from)
+                return False
+            version = self.entries[key][0]
+            if version.replica != self.me or version.number <= self.fence:
+                self._put(key, entry)
+            if self.entries[key][0].number <= self.agreed:
+                return True
+        self.unconfirmed[key] = taken_from
+        return False

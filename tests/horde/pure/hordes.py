@@ -8,7 +8,10 @@ starts and stops nothing.
 from collections import Counter
 
 from otpy.crdt._machines.messages import read
-from otpy.horde._machines.supervisor import FINAL, REMEMBERED_TIME, Children, Start, Stop, place
+from otpy.horde._machines.entries import FINAL, place
+from otpy.horde._machines.liveness import Liveness
+from otpy.horde._machines.supervisor import Children, Start, Stop
+from otpy.horde._machines.table import REMEMBERED_TIME
 from tests.crdt.pure.replicas import Network
 
 GRACE = 5.0
@@ -24,20 +27,20 @@ class Supervisor:
         self.children = make(self.exchange.map, self.me)
         self.children.join()
         self.runs = Counter()
-        self.strange = {}
+        self.liveness = Liveness(self.exchange, GRACE, None, 0.0)
 
     def members(self):
         return [self.me, *(peer.pid for peer in self.exchange.peers.values())]
 
     def gone(self, owner):
-        now = self.network.now
-        if owner in self.members():
-            return False
-        if owner in self.exchange.ended or any(one.node == owner.node for one in self.members()):
-            return True
-        away = self.exchange.away.get(owner)
-        since = away[1] if away is not None else self.strange.setdefault(owner, now)
-        return now - since > GRACE
+        return self.liveness.gone(owner, self.network.now)
+
+    def forget(self):
+        """Forget ended children after ten seconds."""
+        faster, now = REMEMBERED_TIME / 10, self.network.now
+        absent = [self.exchange.absent_since(pid, now) for pid in self.children.joined]
+        lost_at = max((since * faster for since in absent if since is not None), default=None)
+        self.children.forget(now * faster, self.members(), lost_at)
 
     def compare(self, keys=None):
         keys = list(self.children.entries) if keys is None else keys
@@ -95,8 +98,7 @@ class Horde(Network):
     def tick(self):
         super().tick()
         for supervisor in self.supervisors.values():
-            seen = supervisor.exchange.seen_by_all(self.now, 1e9)
-            supervisor.children.forget(seen, self.now * REMEMBERED_TIME / 10)  # after ten seconds
+            supervisor.forget()
             supervisor.compare()
 
     def finish_starts(self):

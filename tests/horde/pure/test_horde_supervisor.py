@@ -5,8 +5,9 @@ from collections import Counter
 
 import pytest
 
-from otpy.horde._machines import supervisor as horde_supervisor
-from otpy.horde._machines.supervisor import Children, place, read
+from otpy.horde._machines import table
+from otpy.horde._machines.entries import place, read
+from otpy.horde._machines.supervisor import Children
 from otpy.terms.pid import Pid
 from tests.horde.pure.hordes import Horde
 
@@ -83,7 +84,7 @@ def _without_ends(entry):
 # ``first`` is the seed that shows it at present, soon.
 @pytest.mark.parametrize(("rank", "first"), [(_only_the_epoch, 40), (_without_ends, 27)])
 def test_a_wrong_order_of_entries_is_found(monkeypatch, rank, first):
-    monkeypatch.setattr(horde_supervisor, "_rank", rank)
+    monkeypatch.setattr(table, "_rank", rank)
     for seed in range(first, first + 600):
         try:
             play(seed)

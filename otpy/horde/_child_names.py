@@ -1,0 +1,79 @@
+"""Keeps the names in the entries of running children equal to those in the registries.
+
+An entry has the names that its child took when it started, and they stay reserved while the child
+is away. A running child may give one up. The entries of otpy 0.2 have no names at all, so each
+newer node looks them up for itself.
+"""
+
+from collections.abc import Iterable
+
+from otpy.crdt._machines.replicated_map import Key
+from otpy.horde._machines.entries import claim
+from otpy.horde._machines.supervisor import Children
+from otpy.horde._registry_server import Registries
+from otpy.horde._tenure import Tenure
+from otpy.runtime.node import Node
+from otpy.terms.pid import Pid
+
+
+class ChildNames:
+    """The names of the children of one server, whose process calls all methods."""
+
+    def __init__(self, node: Node, children: Children) -> None:
+        self.node = node
+        self.children = children
+        self.registries = node.own(Registries)
+        self.writes = 0  # of the registries at the last check
+        self.suspects: dict[Key, None] = {}  # children that lacked a name at the last check
+
+    def learn(self, keys: Iterable[Key]) -> None:
+        """Look up the names of those of the children whose entries come from otpy 0.2."""
+        children = self.children
+        for key in keys:
+            pid = children.last_pid.get(key)
+            if pid is not None and children.lacks_facts(key) and (names := self._held_by(pid)):
+                children.learn_names(key, names)
+
+    def _held_by(self, pid: Pid) -> tuple[bytes, ...]:
+        names: list[bytes] = []
+        for name, registry in list(self.registries.table.items()):
+            with registry.replica.lock:
+                keys = registry.names.keys_of(pid)
+            names += [claim(name, key) for key in keys]
+        return tuple(names)
+
+    def check(self, tenures: dict[Key, Tenure], members: list[Pid]) -> None:
+        """Update the names, once per second. A name counts as given up at the second check."""
+        tables = list(self.registries.table.values())
+        writes = sum(sum(list(one.replica.map.vector.values())) for one in tables)
+        if writes == self.writes and not self.suspects:
+            return
+        self.writes, before, self.suspects = writes, self.suspects, {}
+        self._check_own(tenures, before)
+        for owner in filter(self.children.is_released, members):
+            self._check_released(owner, before)
+
+    def _check_own(self, tenures: dict[Key, Tenure], suspects: dict[Key, None]) -> None:
+        children, node = self.children, self.node
+        for key in children.settled():
+            tenure, pid = tenures[key], children.here[key].pid
+            names = tenure.names
+            held = [one for one in names if self.registries.whereis(node, one.registry, one.key)]
+            if len(held) == len(names) or tenure.starting or pid is None or pid not in node.procs:
+                continue
+            if key in suspects:
+                tenure.names = tuple(held)
+                children.started(key, pid, tuple(one.claim for one in held))
+            else:
+                self.suspects[key] = None
+
+    def _check_released(self, owner: Pid, suspects: dict[Key, None]) -> None:
+        children = self.children
+        for key in list(children.owned.get(owner, ())):
+            entry = children.entries[key][1]
+            if entry.pid is None or (names := self._held_by(entry.pid)) == entry.facts.names:
+                continue
+            if names or key in suspects:
+                children.learn_names(key, names)
+            else:
+                self.suspects[key] = None

@@ -1,0 +1,75 @@
+"""The end of a horde's server: it waits until another node has its children, and logs any loss."""
+
+from otpy.crdt._machines.exchange import Exchange
+from otpy.horde._machines.supervisor import Children
+from otpy.horde._moves import Moves
+from otpy.horde._reports import LOG, counted
+
+FAREWELL_TIMEOUT = 1.0  # seconds to wait for another node, if no state is at stake
+STATE_TIMEOUT = 5.0  # seconds to wait for it otherwise
+RETURN_TIMEOUT = 3.0  # seconds to wait for a node that was just lost, if there is no other
+
+
+class Farewell:
+    """What a server that stops still has to wait for."""
+
+    def __init__(self, title: str, children: Children, exchange: Exchange, moves: Moves) -> None:
+        self.title = title
+        self.children = children
+        self.exchange = exchange
+        self.moves = moves
+        self.total = len(children.local)
+        self.stopped_at: float | None = None  # when the last child had stopped
+        self.has_states = False
+
+    def _states(self) -> int:
+        return sum(entry.hand_off is not None for _, entry in self.children.entries.values())
+
+    def _is_known(self, to_leaving: bool) -> bool:
+        """Return whether a peer has seen all own changes; one that stops counts only on request."""
+        exchange = self.exchange
+        latest = exchange.map.seen(exchange.me)
+        return any(
+            peer.seen.get(exchange.me, 0) >= latest
+            for peer in exchange.peers.values()
+            if to_leaving or peer.pid not in self.children.leaving
+        )
+
+    def time_left(self, now: float) -> float:
+        """Return for how long the server must go on, now that its children have stopped."""
+        if self.stopped_at is None:
+            self.stopped_at, self.has_states = now, self._states() > 0
+        exchange, waited = self.exchange, now - self.stopped_at
+        peers = [peer.pid for peer in exchange.peers.values()]
+        limit = STATE_TIMEOUT if self.has_states else FAREWELL_TIMEOUT
+        if any(pid not in self.children.leaving for pid in peers):
+            return 0.0 if self._is_known(to_leaving=False) else limit - waited
+        if exchange.unanswered and self.children.owned:
+            return limit - waited
+        if peers:
+            return 0.0 if self._is_known(to_leaving=True) else limit - waited
+        just_lost = any(self.stopped_at - at < STATE_TIMEOUT for _, at in exchange.away.values())
+        return RETURN_TIMEOUT - waited if just_lost and self.has_states else 0.0
+
+    def report(self) -> None:
+        """Log what is lost with this server. It may have been killed."""
+        left = [move for move in self.moves.all.values() if not move.secured]
+        left = [move for move in left if move.tenure.data is None]
+        if left:
+            LOG.error(
+                "%s ran out of time while it stopped: %d of its %s have moved, and %d start "
+                "elsewhere without their state",
+                self.title,
+                self.total - len(left),
+                counted(self.total),
+                len(left),
+            )
+            return
+        states = 0 if self._is_known(to_leaving=False) else self._states()
+        if not states:
+            return
+        if self.children.able(peer.pid for peer in self.exchange.peers.values()):
+            text = "%s has stopped before another node confirmed the hand-offs of %s"
+        else:
+            text = "%s has stopped with the hand-offs of %s, and no other node goes on with them"
+        LOG.warning(text, self.title, counted(states))
