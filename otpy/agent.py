@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from otpy import gen_server
-from otpy.behaviours._callback_module import FunctionClass
+from otpy.behaviours._callback_module import FunctionClass, name_of
 from otpy.behaviours._internal_server import refuse
 from otpy.behaviours._published import PublishedFunctions
 from otpy.behaviours.child_spec import ChildSpec, of_class
@@ -40,9 +40,11 @@ class Agent(FunctionClass):
     """Elixir's ``use Agent``: a class whose ``start_link(arg)`` starts an agent as a child.
 
     Class options as for GenServer: ``restart`` ("permanent" unless given), ``shutdown``, ``id``,
-    ``green``. ``first(arg)`` runs in the agent and returns its first state. ``(Agent, fn)`` is a
-    child whose first state is ``fn()``.
+    ``green``, ``name``, ``hide_state``. ``first(arg)`` runs in the agent and returns its first
+    state. ``(Agent, fn)`` is a child whose first state is ``fn()``.
     """
+
+    _otpy_takes_name = True
 
     @classmethod
     def first(cls, arg: Any, /) -> Any:
@@ -51,10 +53,14 @@ class Agent(FunctionClass):
 
     @classmethod
     def start_link(cls, arg: Any, /) -> Pid:
-        """Start the agent without a name; override to give it one."""
+        """Start the agent, linked to the caller."""
         if cls is Agent:
             return start_link(arg)
-        return start_link(cls.first, arg, green=cls.green)
+        current_for_blocking("agent.start_link")
+        module, planned = plan("start_link", cls.first, (arg,), cls.green)
+        if cls._otpy_hides_state:
+            module = HidingGreenAgentServer if cls.green else HidingAgentServer
+        return gen_server.start_link(module, planned, name=name_of(cls, arg))
 
     @classmethod
     def child_spec(cls, arg: Any, /) -> ChildSpec:
@@ -117,6 +123,14 @@ class AgentServer(GenServer[Any]):
                 return NoReply(found[0](state, *found[1]))
             case _:
                 return super().handle_cast(request, state)
+
+
+class HidingAgentServer(AgentServer, hide_state=True):
+    """An agent whose state reports do not show."""
+
+
+class HidingGreenAgentServer(HidingAgentServer, green=True):
+    """The same on the user scheduler."""
 
 
 class GreenAgentServer(AgentServer, green=True):

@@ -11,7 +11,7 @@ from typing import Any, Literal
 from msgspec.structs import replace
 
 from otpy import dynamic_supervisor, gen_server, process
-from otpy.behaviours._callback_module import SupervisorClass
+from otpy.behaviours._callback_module import SupervisorClass, name_of
 from otpy.behaviours._children import LOG, ChildCount, ChildInfo, become_supervisor
 from otpy.behaviours._internal_server import as_request
 from otpy.behaviours._machines.supervision import Dynamic
@@ -84,7 +84,7 @@ class ConsumerSupervisor(SupervisorClass, kernel=True):
 
     @classmethod
     def start_link(cls, arg: Any, /) -> Pid:
-        """Start the supervisor without a name; override this to give it one."""
+        """Start the supervisor, linked to the caller."""
         return start_link(cls, arg)
 
     @classmethod
@@ -201,7 +201,7 @@ def start_link(module: type[ConsumerSupervisor], arg: Any, *, name: Any = None) 
             ("not_a_consumer_supervisor", module), f"{shown(module)} is no ConsumerSupervisor class"
         )
     driver = _GreenConsumerDriver if module._otpy_kind == "green" else _ConsumerDriver
-    return gen_server.start_link(driver, (module, arg), name=name)
+    return gen_server.start_link(driver, (module, arg), name=name_of(module, arg, name))
 
 
 __all__ = [

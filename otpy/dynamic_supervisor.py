@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from msgspec.structs import replace
 
 from otpy import gen_server, process
-from otpy.behaviours._callback_module import SupervisorClass
+from otpy.behaviours._callback_module import SupervisorClass, name_of
 from otpy.behaviours._children import (
     LOG,
     ChildCount,
@@ -121,10 +121,7 @@ class DynamicSupervisor(SupervisorClass, kernel=True):
 
         @classmethod
         def start_link(cls, arg: Any = None, /) -> Pid:
-            """Start the supervisor; ``DynamicSupervisor`` itself takes a dict of options, or None.
-
-            A subclass starts without a name; override this to give it one.
-            """
+            """Start the supervisor; ``DynamicSupervisor`` itself takes a dict of options."""
             if cls is DynamicSupervisor:
                 return start_link(**_options(arg))
             return start_link(cls, arg)
@@ -317,6 +314,7 @@ def start_link(
     if module is not None:
         _check_class(module, flags)
         green = green or module._otpy_kind == "green"
+        name = name_of(module, arg, name)
     start_arg = (module, flags if module is None else arg)
     return gen_server.start_link(_GreenDriver if green else Driver, start_arg, name=name)
 

@@ -6,9 +6,15 @@ reply raises ``CallExit`` where Elixir exits.
 
 from collections.abc import Awaitable, Iterable
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, Unpack, overload
 
-from otpy.behaviours._callback_module import CallbackModule, CodeChangeRefused, successor
+from otpy.behaviours._callback_module import (
+    CallbackModule,
+    ClassOptions,
+    CodeChangeRefused,
+    successor,
+)
+from otpy.behaviours._causes import taken_cause
 from otpy.behaviours._handover import call_name
 from otpy.behaviours._requests import (
     KINDS,
@@ -31,6 +37,7 @@ from otpy.behaviours._requests import (
 )
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours._start import TIMED_OUT, await_reply, enter_loop, forget_call, start_and_wait
+from otpy.behaviours._ticker import TICKING_CHILD, checked_interval
 from otpy.behaviours.results import CallResult, InitResult, Next, Ok, Stop
 from otpy.process import Dest
 from otpy.runtime._current import THREAD, current, current_for_blocking
@@ -67,6 +74,7 @@ from otpy.terms.plain import class_name, name_text, pid_text, plain
 from otpy.terms.reasons import NOPROC, NORMAL, is_word, same_reason
 from otpy.terms.signals import CallSignal, CancelCallSignal, CastSignal
 from otpy.terms.texts import shown
+from otpy.terms.values import UNSET, Duration
 
 S = TypeVar("S")
 R = TypeVar("R")
@@ -77,24 +85,50 @@ CALLBACKS = ("init", "handle_call", "handle_cast", "handle_info", "handle_contin
 class GenServer(CallbackModule, Generic[S]):
     """Base class of servers with a state type: ``class Counter(GenServer[int], green=True)``.
 
-    Class options: ``restart``, ``shutdown``, ``backoff``, ``significant`` and ``id`` for its
-    ``ChildSpec``; ``green`` to run on the node's user scheduler instead of a thread of its own;
-    ``interrupt="never"`` for a thread that must not be interrupted, even if it is still busy after
-    the process has ended. A class with any ``async def`` callback runs as a task on the node's
-    event loop.
+    Class options:
+
+    - ``name``: a str or class (local), ``Global(...)``, ``Via(...)``, or a function that returns
+      one of these for the start argument. Start functions use it unless they get another name.
+    - ``every``: the interval of ``handle_tick``, in seconds or as a ``timedelta``. It changes two
+      defaults: ``backoff`` is True, so a failing job does not make its supervisor give up, and
+      ``shutdown`` is "infinity". A supervisor lets a running job finish, and then calls
+      ``terminate``.
+    - ``restart``, ``shutdown``, ``backoff``, ``significant`` and ``id``: as in ``ChildSpec``.
+    - ``green``: run on the node's user scheduler instead of a thread of its own. A class with any
+      ``async def`` callback runs as a task on the node's event loop.
+    - ``hide_state``: keep the state and the start argument out of crash reports, ``sys.get_status``
+      and ``otpy inspect``.
+    - ``interrupt="never"``: do not interrupt the thread, even if it is still busy after the process
+      has ended.
     """
 
     _otpy_loop: ClassVar[type[Loop]] = Loop  # a behaviour built on this one may have another
     if not TYPE_CHECKING:
         loop = Loop  # its name in otpy 0.2, which a subclass is free to use
 
+    _otpy_own_options: ClassVar[tuple[str, ...]] = ("every", *CallbackModule._otpy_own_options)
+    _otpy_every: ClassVar[float | None] = None
+
+    def __init_subclass__(
+        cls, *, every: float | Duration | None = UNSET, **options: Unpack[ClassOptions]
+    ) -> None:
+        if every is not UNSET:
+            cls._otpy_every = None if every is None else checked_interval(cls, every)
+        if every is not UNSET and every is not None:
+            cls._otpy_child_options = {**TICKING_CHILD, **cls._otpy_child_options}
+            cls._otpy_ends_in_order = True  # so that a shutdown does not cut a job that waits
+        super().__init_subclass__(**options)
+
     @classmethod
     def _otpy_callbacks(cls) -> Iterable[str]:
-        return CALLBACKS
+        return CALLBACKS if cls._otpy_every is None else (*CALLBACKS, "handle_tick")
 
     def init(self, arg: Any, /) -> InitResult[S]:
-        """Return the initial state as ``Ok(state)``; or ``IGNORE`` or ``Stop(reason)``."""
-        raise NotImplementedError(f"{type(self).__name__} has no init")
+        """Return the initial state as ``Ok(state)``; or ``IGNORE`` or ``Stop(reason)``.
+
+        By default the state is ``arg``.
+        """
+        return Ok(arg)
 
     def handle_call(self, request: Any, from_: From, state: S, /) -> CallResult[S]:
         """Handle a call: return ``Reply``, ``NoReply`` (and call ``reply`` later) or ``Stop``."""
@@ -114,6 +148,15 @@ class GenServer(CallbackModule, Generic[S]):
         LOG.error("%s %s received unexpected message in handle_info: %r", name, _me(), message)
         ASIDE.wait()
         return None
+
+    def handle_tick(self, state: S, /) -> Next[S]:
+        """Do the periodic work of a class with ``every=``; the result is that of ``handle_info``.
+
+        It is called after ``init``, and then at that interval. Calls never overlap or pile up: the
+        ticks that fall within a long call are skipped. A standby has no ticks, and a ``Leader`` has
+        them only while it leads.
+        """
+        raise RuntimeError(f"{type(self).__qualname__} has every=, but no handle_tick(self, state)")
 
     def handle_continue(self, arg: Any, state: S, /) -> Next[S]:
         """Continue after a result with ``continue_=arg``, before any other message is handled."""
@@ -165,7 +208,7 @@ class GenServer(CallbackModule, Generic[S]):
 
     @classmethod
     def start_link(cls, arg: Any, /) -> Pid:
-        """Start the server without a name; override this to give it one."""
+        """Start the server, linked to the caller."""
         return start_link(cls, arg)
 
 
@@ -364,7 +407,9 @@ def call_exit(reason: Any, server: Any, request: Any, timeout: float | None) -> 
     """Return the error for a call that failed with ``reason``."""
     called = ("gen_server", "call", (server, request, timeout))
     if type(reason) is not Unhandled:
-        return CallExit(reason, called)
+        failed = CallExit(reason, called)
+        failed.__cause__ = taken_cause(reason)
+        return failed
     error = NotHandled(reason.reason, called)
     error.final = reason.final
     return error

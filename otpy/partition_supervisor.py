@@ -44,6 +44,8 @@ class PartitionSupervisor(SupervisorClass, kernel=True):
     ``partition_supervisor.start_link``.
     """
 
+    _otpy_takes_name = False  # its name is in its argument
+
     @classmethod
     def start_link(cls, arg: Mapping[str, Any], /) -> Pid:
         """Call ``partition_supervisor.start_link`` with the keywords in ``arg``."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, get_args
 from msgspec.structs import replace
 
 from otpy import gen_server, process
-from otpy.behaviours._callback_module import CodeChangeRefused, SupervisorClass
+from otpy.behaviours._callback_module import CodeChangeRefused, SupervisorClass, name_of
 from otpy.behaviours._children import (
     LOG,
     MANY_CHILDREN,
@@ -106,12 +106,10 @@ def init(
 ) -> Flags:
     """Check flags and children, and return them as the result for ``Supervisor.init``.
 
-    Raises ``BadFlags`` and ``BadChildSpec``.
+    The default ``strategy`` is "one_for_one". Raises ``BadFlags`` and ``BadChildSpec``.
     """
     if strategy is None:
-        raise BadFlags(
-            "missing_strategy", "expected strategy= to be given: " + ", ".join(STRATEGIES)
-        )
+        strategy = "one_for_one"
     if strategy not in STRATEGIES:
         raise wrong_flag("invalid_strategy", strategy, "one of " + ", ".join(STRATEGIES))
     check_intensity(max_restarts, max_seconds)
@@ -548,6 +546,7 @@ def start_link(
         _check_class(children, flags)
         green = green or children._otpy_kind == "green"
         start: Any = (children, arg)
+        name = name_of(children, arg, name)
     else:
         start = (None, init(children, **flags))
     return gen_server.start_link(_GreenDriver if green else Driver, start, name=name)

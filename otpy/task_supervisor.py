@@ -48,6 +48,8 @@ FULL_STREAM = (
 class TaskSupervisor(DynamicSupervisor):
     """A task supervisor as a child: ``(TaskSupervisor, {"name": "jobs", "max_children": 10})``."""
 
+    _otpy_takes_name = False  # its name is in its argument
+
     def init(self, arg: Flags, /) -> Flags:
         return arg
 

@@ -304,13 +304,31 @@ def find(name: str, places: list[Path]) -> ApplicationSpec:
     )
 
 
-def _in_file(name: str, file: Path) -> ApplicationSpec | None:
+@may_use_files
+def name_of_class(module: type[Application]) -> str | None:
+    """Return the name of the application that a ``pyproject.toml`` has with this ``mod``."""
+    for file in _upwards(Path.cwd()):
+        for name, table in _applications(file).items() if file.is_file() else ():
+            mod = table.get("mod") if is_mapping(table) else None
+            path = mod[0] if is_sequence(mod) and mod else mod
+            same_name = isinstance(path, str) and path.endswith(module.__name__)
+            if same_name and resolved(name, str(path)) is module:
+                return name
+    return None
+
+
+def _applications(file: Path) -> Mapping[str, Any]:
     try:
         table: object = tomllib.loads(file.read_text(encoding="utf-8"))
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise BadArgument(f"{file} is no TOML: {error}") from error
-    for key in ("tool", "otpy", "applications", name):
+    for key in ("tool", "otpy", "applications"):
         table = table.get(key) if is_mapping(table) else None
+    return table if is_mapping(table) else {}
+
+
+def _in_file(name: str, file: Path) -> ApplicationSpec | None:
+    table = _applications(file).get(name)
     if table is None:
         return None
     return from_table(name, table, f"{file} [tool.otpy.applications.{name}]")

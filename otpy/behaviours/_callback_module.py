@@ -4,7 +4,7 @@ A subclass owns its namespace. So whatever otpy keeps in these classes for itsel
 ``_otpy_``; the other names are the documented callbacks.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, ClassVar, Literal, Unpack, get_args
 
 from otpy.behaviours.child_spec import ChildOptions, ChildSpec, check, keyed, of_class
@@ -12,11 +12,23 @@ from otpy.runtime.arguments import check_flag
 from otpy.runtime.logger import logger
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import BadArgument, BadChildSpec, OtpyError
+from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of
+from otpy.terms.values import UNSET
 
-OPTIONS = ("green", "restart", "shutdown", "backoff", "significant", "id")
+OPTIONS = ("name", "hide_state", "green", "restart", "shutdown", "backoff", "significant", "id")
 Interrupt = Literal["once", "never"]
+
+
+class ClassOptions(ChildOptions, total=False):
+    """The class options that all behaviours have."""
+
+    name: str | type | Global | Via | Callable[[Any], Any] | None
+    hide_state: bool
+    green: bool
+    interrupt: Interrupt
+
 
 # ``sys.change_code``: another class takes over the state of a suspended process.
 
@@ -69,14 +81,44 @@ def _is_slip(letters: str) -> bool:
     return sorted(letters) in map(sorted, slips)
 
 
+def _check_name(cls: "type[ChildClass]", name: object) -> None:
+    if not cls._otpy_takes_name:  # pyright: ignore[reportPrivateUsage]
+        raise BadArgument(f"class {cls.__name__}: this kind of class takes no option name=")
+    if not (name is None or isinstance(name, (str, Global, Via)) or callable(name)):
+        raise BadArgument(
+            f"class {cls.__name__}: name={shown(name)}; expected a str, a class, Global(...), "
+            "Via(...), or a function of the start argument that returns one"
+        )
+
+
+def name_of(cls: Any, arg: Any, given: Any = None) -> Any:
+    """Return the name under which a class starts: ``given``, or else its class option."""
+    name = cls._otpy_name[0]
+    if given is not None or name is None:
+        return given
+    return name if isinstance(name, (str, type, Global, Via)) else name(arg)
+
+
 class ChildClass:
     """A class that can be a supervisor's child; its class options set the child specification."""
 
     _otpy_child_options: ClassVar[dict[str, Any]] = {}
     _otpy_own_options: ClassVar[tuple[str, ...]] = ()  # added by the behaviour, for the error text
 
-    def __init_subclass__(cls, **options: Unpack[ChildOptions]) -> None:
+    _otpy_takes_name: ClassVar[bool] = False
+    _otpy_name: ClassVar[tuple[Any]] = (None,)  # in a tuple, so that a function is no method
+    _otpy_hides_state: ClassVar[bool] = False
+
+    def __init_subclass__(
+        cls, *, name: Any = UNSET, hide_state: bool | None = None, **options: Unpack[ChildOptions]
+    ) -> None:
         super().__init_subclass__()
+        if name is not UNSET:
+            _check_name(cls, name)
+            cls._otpy_name = (name,)
+        if hide_state is not None:
+            check_flag(f"class {cls.__name__}: hide_state", hide_state)
+            cls._otpy_hides_state = hide_state
         unknown = sorted(set(options) - {*OPTIONS})
         if unknown:
             *most, last = (*cls._otpy_own_options, *OPTIONS)
@@ -94,7 +136,7 @@ class ChildClass:
 
     @classmethod
     def start_link(cls, arg: Any, /) -> Pid:
-        """Start the process without a name; override to give it one."""
+        """Start the process, linked to the caller."""
         raise NotImplementedError
 
     @classmethod
@@ -109,9 +151,14 @@ class FunctionClass(ChildClass):
     green: ClassVar[bool] = False
 
     def __init_subclass__(
-        cls, *, green: bool | None = None, **options: Unpack[ChildOptions]
+        cls,
+        *,
+        green: bool | None = None,
+        name: Any = UNSET,
+        hide_state: bool | None = None,
+        **options: Unpack[ChildOptions],
     ) -> None:
-        super().__init_subclass__(**options)
+        super().__init_subclass__(name=name, hide_state=hide_state, **options)
         if green is not None:
             check_flag(f"class {cls.__name__}: green", green)
             cls.green = green
@@ -126,6 +173,7 @@ class CallbackModule(ChildClass):
     _otpy_ends_in_order: ClassVar[bool] = False  # its parent's exit signal runs ``terminate``
     _otpy_interrupt: ClassVar[Interrupt] = "once"  # for a thread that outlives its process
     _otpy_own_options: ClassVar[tuple[str, ...]] = ("interrupt",)
+    _otpy_takes_name = True
 
     def __init_subclass__(
         cls,
@@ -133,9 +181,11 @@ class CallbackModule(ChildClass):
         green: bool | None = None,
         kernel: bool = False,
         interrupt: Interrupt | None = None,
+        name: Any = UNSET,
+        hide_state: bool | None = None,
         **options: Unpack[ChildOptions],
     ) -> None:
-        super().__init_subclass__(**options)
+        super().__init_subclass__(name=name, hide_state=hide_state, **options)
         if green is not None:
             check_flag(f"class {cls.__name__}: green", green)
         if interrupt is not None:

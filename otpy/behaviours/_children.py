@@ -9,6 +9,7 @@ from otpy import gen_server, process
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Child, Dynamic, Restarts, is_demotion
 from otpy.behaviours._start import await_end
+from otpy.behaviours._sys_protocol import HIDDEN
 from otpy.behaviours.child_spec import ChildSpec, Modules
 from otpy.behaviours.results import Ignore
 from otpy.process import Dest
@@ -100,7 +101,8 @@ def _log(
         me = current()
         spec: ChildSpec = child.spec
         function, args = spec.start
-        start = f"{function_name(function)}({arguments((*extra, *args))})"
+        hides = getattr(getattr(function, "__self__", None), "_otpy_hides_state", False) is True
+        start = f"{function_name(function)}({HIDDEN if hides else arguments((*extra, *args))})"
         pid: Any = ("restarting", child.pid) if child.pid and child.restarting else child.pid
         lines = [f"Child {shown(child.id)} of Supervisor {_shown_name(me)} {what}", *more]
         if pid is not None:

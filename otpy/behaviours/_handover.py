@@ -86,7 +86,7 @@ def call_waiting(
                 raise with_request(error, called) from None
             why = error.reason
         except MaybeHandled as error:
-            raise with_request(error, called) from None
+            raise with_request(error, called) from error.__cause__
         sleep_until(me, now, min(deadline, now() + pause))
         pause = min(2 * pause, LAST_PAUSE)
         if now() >= deadline:
@@ -121,7 +121,7 @@ def _attempt(
     except NotHandled:
         raise
     except CallExit as error:
-        raise maybe_handled(error) from None
+        raise maybe_handled(error) from error.__cause__
     finally:
         if departures is not None:
             departures.end(ticket)

@@ -17,6 +17,7 @@ from typing import Any, ClassVar, NoReturn
 
 from otpy.behaviours import _standby, _sys_protocol
 from otpy.behaviours._callback_module import CallbackModule
+from otpy.behaviours._causes import pass_on_cause
 from otpy.behaviours._machines.supervision import is_demotion
 from otpy.behaviours._sys_protocol import Debug
 from otpy.runtime._current import is_cancelled
@@ -49,7 +50,7 @@ from otpy.terms.messages import Exit, TypedEvent
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILLED, Crash, is_shutdown, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import is_tuple
+from otpy.terms.values import is_tuple, type_of
 
 LOGS = {
     "gen_server_terminate": logger("otpy.gen_server"),
@@ -103,7 +104,7 @@ def _log_termination(
     client = _client(item)
     lines = [f"{loop.title} {called(proc)} terminating", f"** {shown_reason(why)}"]
     if is_tuple(why) and len(why) == 2 and is_word(why[0], "bad_return_value"):
-        lines.append(expected(loop, item))
+        lines.append(expected(loop, item, why[1]))
     if item is not None:
         by = f" (from {client!r})" if client is not None else ""
         lines.append(f"Last message{by}: {shown(last, MAX_TEXT)}")
@@ -158,17 +159,17 @@ def _callback(item: Any) -> str | None:
             return "handle_event" if isinstance(item, TypedEvent) else "handle_info"
 
 
-def expected(loop: "BehaviourLoop", item: Any) -> str:
+def expected(loop: "BehaviourLoop", item: Any, result: Any) -> str:
     """Describe the results that the callback for ``item`` may return."""
     callback = _callback(item)
+    name = f"{type(loop.module).__qualname__}.{callback}"
+    if isinstance(item, Call) and result is None:
+        return f"{name} returned None, so no case matches this request or a return is missing"
     if isinstance(item, Call):
         results = f"Reply, {loop.results} or Stop"
     else:
         results = f"{loop.results}, Stop without a reply, or None"
-    return (
-        f"{type(loop.module).__qualname__}.{callback} may return {results}; a timeout= is "
-        "seconds of at least 0, or None"
-    )
+    return f"{name} may return {results}; a timeout= is seconds of at least 0, or None"
 
 
 def _message(item: Any) -> Any:
@@ -202,6 +203,7 @@ class BehaviourLoop:
         "suspended",
     )
     title = "GenServer"
+    secret = "state"  # the field of ``shown`` that ``hide_state`` hides
     label = "gen_server_terminate"
     results = "NoReply"  # that a callback may return besides Reply, Stop and None, for reports
 
@@ -304,9 +306,11 @@ class BehaviourLoop:
     def _init_failed(self, error: BaseException) -> NoReturn:
         if not self.proc.alive:
             raise ProcessExit(self.proc.reason)
+        reason = reason_of(error)
         if not isinstance(error, ProcessExit):
-            report_termination(self, reason_of(error), error, None)
-        raise ProcessExit(reason_of(error)) from None
+            report_termination(self, reason, error, None)
+            pass_on_cause(self.proc, reason, error)
+        raise ProcessExit(reason) from None
 
     def quit(self, reason: Any, start_error: Any) -> NoReturn:
         """End before the loop begins; release the name, and fail the start with ``start_error``."""
@@ -371,7 +375,12 @@ class BehaviourLoop:
 
     def bad_return(self, result: Any, item: Any) -> NoReturn:
         """End the process because a callback returned an invalid result."""
-        self.stop(("bad_return_value", result), item)
+        self.stop(("bad_return_value", self.unless_hidden(result)), item)
+
+    def unless_hidden(self, result: Any) -> Any:
+        """Return a callback's result for an exit reason; only its type if it may hold a secret."""
+        hides = self.module._otpy_hides_state and result is not None
+        return f"<hidden {type_of(result).__name__}>" if hides else result
 
     def crash(self, error: BaseException, item: Any) -> NoReturn:
         """End the process because a callback raised ``error``."""
@@ -436,6 +445,8 @@ class BehaviourLoop:
         stopped = is_word(reason, KILLED) and self.proc.node.state == "stopping"
         if not (is_shutdown(reason) or is_demotion(reason) or stopped):
             report_termination(self, reason, error, item)
+            if error is not None:
+                pass_on_cause(self.proc, reason, error)
         if then is not None:
             try:
                 then()

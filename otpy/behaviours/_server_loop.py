@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from otpy.behaviours import _standby, _sys_protocol
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._loop import NOW, BehaviourLoop, Continued
+from otpy.behaviours._ticker import Ticker
 from otpy.behaviours.results import (
     UNSET,
     CallResult,
@@ -56,7 +57,7 @@ ADAPTERS: list[Callable[["Loop", Any], None]] = []
 class Loop(BehaviourLoop):
     """The loop of one GenServer."""
 
-    __slots__ = ("continuations", "fitted", "handle_call", "handle_cast", "state")
+    __slots__ = ("continuations", "fitted", "handle_call", "handle_cast", "state", "ticker")
 
     def __init__(
         self,
@@ -68,6 +69,7 @@ class Loop(BehaviourLoop):
     ) -> None:
         BehaviourLoop.__init__(self, module, arg, parent, starter, name)  # faster than ``super()``
         self.state: Any = None
+        self.ticker: Ticker | None = None
         self.continuations: list[Any] | None = None  # while ``go_on`` runs: the next argument
 
     def run(self, module: CallbackModule) -> None:
@@ -83,6 +85,10 @@ class Loop(BehaviourLoop):
 
     def replace_state(self, state: Any) -> None:
         self.state = state
+        if self.module._otpy_every is None:  # ``sys.change_code`` may have changed the class
+            self.ticker = None
+        elif self.standby is None:
+            self.begin_ticks()
 
     def run_terminate(self, reason: Any) -> Any:
         return self.module.terminate(reason, self.state)
@@ -91,12 +97,32 @@ class Loop(BehaviourLoop):
         if isinstance(result, Ok) and (result.timeout is None or is_seconds(result.timeout)):
             self.state = result.state
             self.answer_starter(True, self.proc.pid)
+            self.begin_ticks()
             return self._after(result)
         if isinstance(result, Ignore):
             self.quit(NORMAL, result)
         if isinstance(result, Stop):
             self.quit(result.reason, result.reason)
-        self.quit(("bad_return_value", result), ("bad_return_value", result))
+        reason = ("bad_return_value", self.unless_hidden(result))
+        self.quit(reason, reason)
+
+    def begin_ticks(self) -> None:
+        """Begin to call ``handle_tick``, if the class has ``every=``."""
+        if self.module._otpy_every is not None and self.ticker is None:
+            self.ticker = Ticker(self.proc)
+
+    def tick(self, ticker: Ticker) -> Any:
+        """Call ``handle_tick``, and set the timer when it has returned."""
+        rest = self._run(lambda _, state: self.module.handle_tick(state), None, ticker)
+        return self.next_tick(ticker) if rest is None else self._ticked(rest, ticker)
+
+    async def _ticked(self, rest: Any, ticker: Ticker) -> None:
+        await rest
+        self.next_tick(ticker)
+
+    def next_tick(self, ticker: Ticker) -> None:
+        """Set the timer for the next tick."""
+        ticker.arm(self.module._otpy_every)
 
     @handles_message
     def handle(self, item: Any) -> Any:
@@ -133,6 +159,8 @@ class Loop(BehaviourLoop):
             return self._traced(item)
         if kind is Exit and self.of_parent(item):
             self.stop(item.reason, item)
+        if kind is Ticker:
+            return self.tick(item) if item is self.ticker else None
         message = item if self.fitted is None else self.fitted(item)
         return self._run(self.module.handle_info, message, item)
 

@@ -5,7 +5,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from otpy import process
-from otpy.behaviours._callback_module import CallbackModule
+from otpy.behaviours._callback_module import CallbackModule, name_of
+from otpy.behaviours._causes import taken_cause
 from otpy.behaviours._loop import BehaviourLoop
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.results import UNSET, Ignore
@@ -111,6 +112,7 @@ def begin_start(
 
     ``how``: "start", "start_link" or "start_monitor".
     """
+    name = name_of(module, arg, name)
     if isinstance(name, At) or not (name is None or isinstance(name, (str, type, Global, Via))):
         raise NotAName(
             f"name={shown(name)}; expected None, a str, a class, Global(...) or Via(...)"
@@ -186,7 +188,7 @@ def start_failed(
         case (str("already_started"), Pid() as holder):
             raise AlreadyStarted(holder)
         case _:
-            raise StartError(value, start_failure(value))
+            raise StartError(value, start_failure(value)) from taken_cause(value)
 
 
 def await_end(pid: Pid, seconds: float) -> None:

@@ -82,6 +82,8 @@ class Cron(GenServer["Scheduler"]):
     - ``shutdown``: the seconds for which jobs may go on when the process is shut down.
     """
 
+    _otpy_takes_name = False  # its name is in its argument
+
     @classmethod
     def child_spec(cls, arg: Any, /) -> ChildSpec:
         """Return the child specification for a supervisor."""

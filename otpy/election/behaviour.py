@@ -12,12 +12,13 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, Unpack, cast, overload
 
 from otpy import process
+from otpy.behaviours._callback_module import ClassOptions
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._handover import decline
 from otpy.behaviours._loop import NOW
 from otpy.behaviours._requests import Request, Untyped
 from otpy.behaviours._server_loop import Loop
-from otpy.behaviours.child_spec import ChildOptions
+from otpy.behaviours._ticker import Ticker
 from otpy.behaviours.results import UNSET, Next, NoReply
 from otpy.election import _elector
 from otpy.election._calls import call_leader
@@ -100,6 +101,15 @@ class LeaderLoop(Loop):
             return later
         return self._elected(item)
 
+    def begin_ticks(self) -> None:
+        """Begin to call ``handle_tick``, but only in a term."""
+        if self.lease is not None:
+            super().begin_ticks()
+
+    def tick(self, ticker: Ticker) -> Any:
+        """Skip a tick while the lease is not valid."""
+        return super().tick(ticker) if self.lease.valid() else self.next_tick(ticker)
+
     def _is_for_another(self, tag: int) -> bool:
         """Return whether a call is meant for the leader, and this process does not lead now."""
         proof = proof_of(tag)
@@ -117,6 +127,7 @@ class LeaderLoop(Loop):
         match item:
             case Leads(lease=lease):
                 self.lease = lease
+                self.begin_ticks()
                 return self._run(lambda _, state: self.module.elected(state, lease), item, item)
             case LostTerm():
                 try:
@@ -142,7 +153,7 @@ class LeaderLoop(Loop):
         """Call ``surrendered`` if a term has begun."""
         if self.lease is None:
             return
-        self.lease = None
+        self.lease = self.ticker = None
         result: Any = self.module.surrendered(self.state)
         if isinstance(result, NoReply):
             returned: NoReply[Any] = cast("Any", result)
@@ -211,9 +222,10 @@ class Leader(GenServer[S], Generic[S]):
         election: Election | None = None,
         candidate: bool | None = None,
         stall_limit: float | None = None,
-        **options: Unpack[ChildOptions],
+        every: float | Duration | None = UNSET,
+        **options: Unpack[ClassOptions],
     ) -> None:
-        super().__init_subclass__(**options)
+        super().__init_subclass__(every=every, **options)
         if election is not None:
             given: object = election
             if not isinstance(given, (StoreElection, Global)):

@@ -120,6 +120,10 @@ class GenStage(GenServer[S], Generic[S]):
             "handle_failed",
         )
 
+    def init(self, arg: Any, /) -> Any:
+        """Return the stage's role with its state: ``Producer``, ``Consumer`` or both."""
+        raise NotImplementedError(f"{type(self).__name__} has no init")
+
     def handle_demand(self, demand: int, state: S, /) -> Next[S]:
         """Emit up to ``demand`` events; remember the rest, and emit them later from any callback.
 

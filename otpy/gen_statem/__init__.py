@@ -11,13 +11,13 @@ from typing import Any, ClassVar, Generic, Literal, NoReturn, TypeVar, Unpack, g
 from otpy import gen_server
 from otpy.behaviours._callback_module import (
     CallbackModule,
+    ClassOptions,
     CodeChangeRefused,
     Interrupt,
     successor,
 )
 from otpy.behaviours._requests import Untyped, check_response, send_request, waits_as
 from otpy.behaviours._start import check_not_async, entered, start_and_wait
-from otpy.behaviours.child_spec import ChildOptions
 from otpy.behaviours.results import IGNORE, Ignore
 from otpy.gen_server import (
     Request,
@@ -114,7 +114,7 @@ class GenStatem(CallbackModule, Generic[S, D]):
         green: bool | None = None,
         kernel: bool = False,
         interrupt: Interrupt | None = None,
-        **options: Unpack[ChildOptions],
+        **options: Unpack[ClassOptions],
     ) -> None:
         if callback_mode is not None:
             if callback_mode not in MODES:
@@ -216,7 +216,7 @@ class GenStatem(CallbackModule, Generic[S, D]):
 
     @classmethod
     def start_link(cls, arg: Any, /) -> Pid:
-        """Start the machine without a name; override to give it one."""
+        """Start the machine, linked to the caller."""
         return start_link(cls, arg)
 
 

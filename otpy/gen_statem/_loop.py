@@ -35,9 +35,9 @@ from otpy.runtime.traces import handled
 from otpy.terms.errors import BadArgument, NotSendable
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import NORMAL
+from otpy.terms.reasons import NORMAL, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import type_of
+from otpy.terms.values import is_tuple, type_of
 
 CAST, INFO = types.Cast(), types.Info()
 
@@ -49,11 +49,15 @@ class TimeIsUp(msgspec.Struct, frozen=True, gc=False):
     number: int
 
 
+BAD_RESULTS = ("bad_return_from_state_function", "bad_state_enter_return_from_state_function")
+
+
 class StatemLoop(BehaviourLoop):
     """The loop of one state machine."""
 
     __slots__ = ("engine", "instances", "timers")
     title = "State machine"
+    secret = "data"
     label = "gen_statem_terminate"
 
     def __init__(
@@ -110,7 +114,14 @@ class StatemLoop(BehaviourLoop):
             self.quit(NORMAL, result)
         if isinstance(result, types.Stop):
             self.quit(result.reason, result.reason)
-        self.quit(("bad_return_from_init", result), ("bad_return_from_init", result))
+        reason = ("bad_return_from_init", self.unless_hidden(result))
+        self.quit(reason, reason)
+
+    def _without_data(self, reason: Any) -> Any:
+        """Return an exit reason, without an invalid result if that may hold hidden data."""
+        if is_tuple(reason) and len(reason) == 2 and is_word(reason[0], *BAD_RESULTS):
+            return (reason[0], self.unless_hidden(reason[1]))
+        return reason
 
     def enter(self, ok: types.Ok[Any, Any]) -> Any:
         """Begin with the state, data and actions of ``ok``."""
@@ -229,7 +240,7 @@ class StatemLoop(BehaviourLoop):
                     self.proc.node.timers.cancel(ref, self._now())
             elif isinstance(effect, Terminate):
                 assert self.engine is not None
-                self.stop(effect.reason, self.engine.current)
+                self.stop(self._without_data(effect.reason), self.engine.current)
             else:
                 assert_never(effect)
         return None

@@ -23,7 +23,7 @@ from otpy import gen_server, process, supervisor
 from otpy.behaviours._loop import NOW
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import ChildSpec, check_may_start, keywords, of_class
-from otpy.behaviours.results import InitResult, Next, Ok
+from otpy.behaviours.results import Next
 from otpy.crdt.values import cause_of, checked_scalar, loaded, loaded_or_cause, stored
 from otpy.distribution.codec import DecodeError
 from otpy.gen_server import GenServer
@@ -156,15 +156,13 @@ class Presence(GenServer[S], Generic[S]):
     its ``init``.
     """
 
+    _otpy_takes_name = False  # its name is in its argument
+
     _otpy_loop = PresenceLoop
 
     @classmethod
     def _otpy_callbacks(cls) -> Iterable[str]:
         return (*super()._otpy_callbacks(), "handle_diff")
-
-    def init(self, arg: Any, /) -> InitResult[S]:
-        """Return the initial state as ``Ok(state)``; by default the state is ``arg``."""
-        return Ok(arg)
 
     def handle_diff(self, diff: Diff, state: S, /) -> Next[S]:
         """Handle changes: ``{topic: (joins, leaves)}``, each a list of ``(key, meta)``.

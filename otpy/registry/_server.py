@@ -114,6 +114,8 @@ class PartitionServer(InternalServer[Partition], kernel=True):
 class Registry(Supervisor):
     """The supervisor of a registry. As a child: ``(Registry, {"keys": ..., "name": ...})``."""
 
+    _otpy_takes_name = False  # its name is in its argument
+
     def init(self, arg: dict[str, Any], /) -> Any:
         table = Table(arg)
         process.put(TABLE, table)

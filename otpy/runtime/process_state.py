@@ -353,6 +353,7 @@ class Process:
         "call_tag",
         "call_to",
         "callers",
+        "cause",
         "counted",
         "deadline",
         "deferred",
@@ -413,6 +414,7 @@ class Process:
         self.call_to: tuple[int, Pid | At] | None = None  # the latest call's tag and destination
         self.reply: tuple[bool, Any] | None = None
         self.aside: dict[int, tuple[bool, Any] | None] | None = None  # see ``Interrupted``
+        self.cause: tuple[Any, BaseException] | None = None  # see ``behaviours/_causes.py``
         self.born = node.clock.now()
         self.handled = 0  # messages that its behaviour has handled, added up once per dispatch
         self.counted = 0  # the value of ``handled`` at the last reading: see ``sampling.py``

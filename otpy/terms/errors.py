@@ -46,9 +46,10 @@ Exception
 from typing import Any
 
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import start_failure
+from otpy.terms.reasons import is_word, start_failure
 from otpy.terms.secrets import redacted
 from otpy.terms.texts import shown, text_of, unwound
+from otpy.terms.values import is_tuple
 
 
 def _why(reason: Any) -> str:
@@ -145,6 +146,26 @@ class Ignored(StartError):
         super().__init__("ignore", "init returned IGNORE: there is no process")
 
 
+def _explained(reason: Any) -> str:
+    """Return a sentence about an exit reason that is a mistake in a server's callback."""
+    if not (is_tuple(reason) and len(reason) == 2):
+        return ""
+    if is_word(reason[0], "bad_return_from_state_function"):
+        slip = ", so no case matches the event or a return is missing" if reason[1] is None else ""
+        return (
+            f": a callback of the state machine returned {shown(reason[1]):.80}{slip}; expected "
+            "NextState, KeepState, KeepStateAndData, RepeatState or Stop"
+        )
+    if not is_word(reason[0], "bad_return_value"):
+        return ""
+    if reason[1] is None:
+        return ": handle_call returned None, so no case matches the request or a return is missing"
+    return (
+        f": a callback of the server returned {shown(reason[1]):.80}, but handle_call must return "
+        "Reply(reply, state), NoReply or Stop, and the others NoReply(state), Stop or None"
+    )
+
+
 class CallExit(OtpyError):
     """A call ended without a reply: Erlang's ``exit({Reason, {Module, call, Args}})``.
 
@@ -168,7 +189,8 @@ class CallExit(OtpyError):
         if not self.request:
             return why
         module, function, args = self.request
-        return f"{why} in {module}.{function}({', '.join(shown(arg) for arg in args)})"
+        text = f"{why} in {module}.{function}({', '.join(shown(arg) for arg in args)})"
+        return text + _explained(cause)
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({shown(self.reason)}, {shown(self.request)})"

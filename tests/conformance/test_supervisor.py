@@ -178,10 +178,9 @@ def test_sup_14_wrong_flags_are_named(flag: str, value: Any, reason: str) -> Non
     assert wrong.value.reason == ("supervisor_data", (reason, value))
 
 
-def test_sup_16_the_strategy_must_be_given() -> None:
-    """Missing :strategy raises 'expected :strategy option to be given'."""
-    with pytest.raises(BadFlags, match="expected strategy= to be given"):
-        supervisor.init([])
+def test_sup_16_the_strategy_is_one_for_one_unless_given() -> None:
+    """Elixir raises 'expected :strategy option to be given'."""
+    assert supervisor.init([]).strategy == "one_for_one"
 
 
 def test_sup_17_a_child_that_is_none_is_refused_with_the_forms() -> None:

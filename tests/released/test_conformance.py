@@ -40,6 +40,8 @@ LEFT_OUT[FIRST] = [
     "test_timer.py::test_tmr_07_timers_never_fire_early[thread]",
     "test_timer.py::test_tmr_07_timers_never_fire_early[green]",
 ]
+for tests in LEFT_OUT.values():  # expects an error where the strategy now has a default
+    tests.append("test_supervisor.py::test_sup_16_the_strategy_must_be_given")
 
 
 @pytest.mark.long

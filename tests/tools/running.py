@@ -9,6 +9,7 @@ from pathlib import Path
 import otpy
 
 MODULE = '''
+from otpy import application
 import multiprocessing, os, re, signal, subprocess, sys, threading, time
 from otpy import (Application, GenServer, Global, NoReply, Ok, Reply, Supervisor, gen_server,
                   node, process, self_pid, supervisor)
@@ -138,6 +139,11 @@ class Slow(Worker):
 class Tree(Supervisor):
     def init(self, arg):
         return supervisor.init([(Worker, "in a tree")], strategy="one_for_one")
+
+class Configured(Application):
+    def start(self, how, arg):
+        tell("currency", application.get_env("web_shop", "currency"))
+        return supervisor.start_link([])
 
 class App(Application):
     def start(self, type, args):

@@ -52,7 +52,10 @@ def test_run_01_each_kind_of_target_runs_and_stops(run, name, child):
     ("target", "told"),
     [
         ("nowhere:x", "there is no module 'nowhere' in"),
-        ("shop:missing", "shop has no 'missing'; it has Tree, App, Job, PatientApp, Deep and "),
+        (
+            "shop:missing",
+            "shop has no 'missing'; it has Tree, Configured, App, Job, ",
+        ),
         ("shop:number", "shop:number is 3; expected a list of children"),
         ("shop:needs", "expected a list of children"),
         ("shop:makes_nothing", "shop:makes_nothing() returned 7; expected a list"),
@@ -506,3 +509,12 @@ def test_run_17_a_module_that_fails_to_import_is_one_record(run, tmp_path):
     record, last = program.lines
     assert "line 1, in <module>" in json.loads(record)["exception"]
     assert last == "otpy run: the module of bad:children raised (LookupError) no settings"
+
+
+@pytest.mark.parametrize("target", ["shop:Configured", "web_shop"])
+def test_an_application_gets_its_configuration_from_pyproject_toml(run, tmp_path, target):
+    table = '[tool.otpy.applications.web_shop]\nmod = "shop:Configured"\nenv.currency = "eur"\n'
+    (tmp_path / "pyproject.toml").write_text(table)
+    program = run(target)
+    program.until("currency eur", UP)
+    assert program.end(signal.SIGTERM) == 0

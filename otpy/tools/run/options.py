@@ -355,7 +355,7 @@ def parse(words: Sequence[str], environment: Mapping[str, str]) -> Options:
         metavar="MODULE:NAME",
         nargs="?",  # so that a misspelt option is reported first
         help="a list of children, a Supervisor or Application class, or a function without "
-        "arguments that returns one of these",
+        "arguments that returns one of these; or the name of an application in pyproject.toml",
     )
     for option in OPTIONS:
         parser.add_argument(

@@ -10,8 +10,10 @@ from typing import TYPE_CHECKING, Any
 
 from otpy import application, supervisor
 from otpy.application import Application, ApplicationSpec
+from otpy.application._spec import find as find_application
+from otpy.application._spec import name_of_class
 from otpy.supervisor import Supervisor
-from otpy.terms.errors import OtpyError
+from otpy.terms.errors import ApplicationError, OtpyError
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 
@@ -32,13 +34,33 @@ class NoTarget(OtpyError):
 def find(target: str) -> Any:
     """Return the tree, or the function that returns one, of ``MODULE:NAME``. Raises ``NoTarget``.
 
-    An exception that the module raises is not caught.
+    A name without a module is that of an application. An exception that the module raises is not
+    caught.
     """
+    if ":" not in target and (spec := _application(target)) is not None:
+        return spec
     module, name = _loaded(target)
     found = _part(module, name)
     if not _is_tree(found) and not _is_maker(found):
         raise NoTarget(f"{target} is {shown(found, 60)}; {EXPECTED}")
     return found
+
+
+def _application(name: str) -> ApplicationSpec | None:
+    """Return the application that ``pyproject.toml`` or an installed package has by this name."""
+    _look_here()
+    try:
+        return find_application(name, [])
+    except ApplicationError:
+        return None
+
+
+def _look_here() -> str:
+    """Let imports find the modules in the current directory, and return it."""
+    here = os.getcwd()
+    if here not in sys.path:
+        sys.path.insert(0, here)
+    return here
 
 
 def find_beam(text: str) -> "Beam":
@@ -63,9 +85,7 @@ def _loaded(target: str) -> tuple[ModuleType, str]:
         raise NoTarget(f"{module_name!r} is a file; give its module: {stem}:{name or 'NAME'}")
     if not module_name or not name:
         raise NoTarget(f"{target!r}: expected MODULE:NAME, as in worker:children")
-    here = os.getcwd()
-    if here not in sys.path:
-        sys.path.insert(0, here)
+    here = _look_here()
     try:
         module = importlib.import_module(module_name)
     except ModuleNotFoundError as error:
@@ -123,23 +143,36 @@ def start(target: Any, name: str, flags: dict[str, Any]) -> Pid | str:
     master process of its own, so the result is its name; if it ends by itself, the node stops.
     Raises what the start raises, and ``NoTarget`` if the function returned something else.
     """
+    if isinstance(target, ApplicationSpec):
+        _refuse(flags, target.name)
+        return _start_application(target)
     tree = target() if _is_maker(target) and not _is_tree(target) else target
     if not _is_tree(tree):
         raise NoTarget(f"{name}() returned {shown(tree, 60)}; {EXPECTED}")
     if isinstance(tree, type) and issubclass(tree, Application):
-        _refuse(flags, tree)
-        short = tree.__name__
-        application.load(ApplicationSpec(short, mod=(tree, None)))
-        application.start(short, "permanent")
-        return short
+        _refuse(flags, tree.__name__)
+        return _start_application(_spec_of(tree))
     if isinstance(tree, type):
-        _refuse(flags, tree)
+        _refuse(flags, tree.__name__)
         return supervisor.start_link(tree)
-    flags.setdefault("strategy", "one_for_one")
     return supervisor.start_link(list(tree), **flags)
 
 
-def _refuse(flags: dict[str, Any], tree: type) -> None:
+def _spec_of(module: type[Application]) -> ApplicationSpec:
+    """Return the specification of an application class, from ``pyproject.toml`` if it is there."""
+    name = name_of_class(module)
+    if name is None:
+        return ApplicationSpec(module.__name__, mod=(module, None))
+    return find_application(name, [])
+
+
+def _start_application(spec: ApplicationSpec) -> str:
+    application.load(spec)
+    application.ensure_all_started(spec.name, "permanent")
+    return spec.name
+
+
+def _refuse(flags: dict[str, Any], tree: str) -> None:
     if flags:
         options = ", ".join(f"--{flag.replace('_', '-')}" for flag in flags)
-        raise NoTarget(f"{options}: only for a list of children; {tree.__name__} sets it itself")
+        raise NoTarget(f"{options}: only for a list of children; {tree} sets it itself")
