@@ -28,6 +28,7 @@ class ClassOptions(ChildOptions, total=False):
     hide_state: bool
     green: bool
     interrupt: Interrupt
+    kernel: bool  # for otpy's own servers
 
 
 # ``sys.change_code``: another class takes over the state of a suspended process.

@@ -160,7 +160,7 @@ class Loop(BehaviourLoop):
         if kind is Exit and self.of_parent(item):
             self.stop(item.reason, item)
         if kind is Ticker:
-            return self.tick(item) if item is self.ticker else None
+            return self.tick(self.ticker) if self.ticker and item is self.ticker else None
         message = item if self.fitted is None else self.fitted(item)
         return self._run(self.module.handle_info, message, item)
 

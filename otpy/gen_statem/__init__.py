@@ -13,7 +13,6 @@ from otpy.behaviours._callback_module import (
     CallbackModule,
     ClassOptions,
     CodeChangeRefused,
-    Interrupt,
     successor,
 )
 from otpy.behaviours._requests import Untyped, check_response, send_request, waits_as
@@ -111,9 +110,6 @@ class GenStatem(CallbackModule, Generic[S, D]):
         *,
         callback_mode: Mode | None = None,
         state_enter: bool | None = None,
-        green: bool | None = None,
-        kernel: bool = False,
-        interrupt: Interrupt | None = None,
         **options: Unpack[ClassOptions],
     ) -> None:
         if callback_mode is not None:
@@ -126,7 +122,7 @@ class GenStatem(CallbackModule, Generic[S, D]):
         if state_enter is not None:
             check_flag(f"class {cls.__name__}: state_enter", state_enter)
             cls.state_enter = state_enter
-        super().__init_subclass__(green=green, kernel=kernel, interrupt=interrupt, **options)
+        super().__init_subclass__(**options)
 
     @classmethod
     def _otpy_callbacks(cls) -> Iterable[str]:

@@ -516,5 +516,5 @@ def test_an_application_gets_its_configuration_from_pyproject_toml(run, tmp_path
     table = '[tool.otpy.applications.web_shop]\nmod = "shop:Configured"\nenv.currency = "eur"\n'
     (tmp_path / "pyproject.toml").write_text(table)
     program = run(target)
-    program.until("currency eur", UP)
+    program.until("currency eur", f" runs {target}")
     assert program.end(signal.SIGTERM) == 0
