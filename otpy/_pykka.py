@@ -28,13 +28,14 @@ from otpy.behaviours.results import NoReply, Ok, Stop
 from otpy.gen_server import GenServer
 from otpy.runtime._current import current
 from otpy.runtime.actor_refs import actor_ref as actor_ref
-from otpy.runtime.actor_refs import sender, watch
+from otpy.runtime.actor_refs import send_to, watch
 from otpy.runtime.delivery import answer
+from otpy.runtime.mailbox import queue_length
 from otpy.runtime.process_state import From, Process
 from otpy.runtime.reports import reason_of
-from otpy.terms.errors import BadArgument, ProcessExit
+from otpy.terms.errors import BadArgument, CallExit, ProcessExit
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import NORMAL, Crash
+from otpy.terms.reasons import MAILBOX_FULL, NORMAL, Crash
 from otpy.terms.texts import shown
 
 
@@ -104,11 +105,23 @@ class Inbox:
             if over:
                 _fail(envelope)
                 return
-        me = sender()
-        if me is None:
-            self._proc.put(envelope)
+        proc = self._proc
+        if proc.limit is None:
+            send_to(proc, envelope)
+        elif isinstance(envelope.message, _ActorStop):
+            proc.put(envelope)
         else:
-            self._proc.node.delivery.put(me, self._proc, envelope)
+            proc.limit.on_lost = self._lost
+            send_to(proc, envelope)
+
+    def _lost(self, item: Any) -> None:
+        """Fail the future of an envelope that the limit of the mailbox has refused or dropped."""
+        with self._lock:
+            envelope = self._asked.pop(id(item), None)
+        if envelope is not None and envelope.reply_to is not None and self._proc.limit is not None:
+            called = ("pykka", "ask", (self._proc.pid, envelope.message))
+            error = CallExit((MAILBOX_FULL, self._proc.limit.size), called)
+            envelope.reply_to.set_exception((CallExit, error, None))
 
     def get(self) -> Envelope[Any]:
         """Return the envelope to handle. Raises ``Handled`` on the second call."""
@@ -119,7 +132,7 @@ class Inbox:
 
     def empty(self) -> bool:
         """Return whether the mailbox is empty."""
-        return not self._proc.mailbox
+        return not queue_length(self._proc)
 
     def answered(self, envelope: Envelope[Any]) -> None:
         """Forget an envelope whose future has its answer."""

@@ -21,6 +21,7 @@ from otpy.gen_server import GenServer
 from otpy.process import Dest
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag, check_function
+from otpy.runtime.limits import Overflow
 from otpy.runtime.logger import logger
 from otpy.runtime.reports import function_name
 from otpy.terms.atom import Atom
@@ -60,7 +61,10 @@ class Agent(FunctionClass):
         module, planned = plan("start_link", cls.first, (arg,), cls.green)
         if cls._otpy_hides_state:
             module = HidingGreenAgentServer if cls.green else HidingAgentServer
-        return gen_server.start_link(module, planned, name=name_of(cls, arg))
+        max_queue, overflow = cls._otpy_limit or (None, None)
+        return gen_server.start_link(
+            module, planned, name=name_of(cls, arg), max_queue=max_queue, overflow=overflow
+        )
 
     @classmethod
     def child_spec(cls, arg: Any, /) -> ChildSpec:
@@ -163,16 +167,20 @@ def start_link(
     name: Name = None,
     timeout: float | None = None,
     green: bool = False,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
 ) -> Pid:
     """Start an agent whose first state is ``fn(*args)``, linked to the caller.
 
     With ``green=True`` it runs on the user scheduler, else on a thread of its own. ``name``
-    and ``timeout`` (seconds) as in ``gen_server.start_link``. Raises ``AlreadyStarted``, or
+    and the other options are as in ``gen_server.start_link``. Raises ``AlreadyStarted``, or
     ``StartError`` with what ``fn`` raised. ``Agent.start_link``.
     """
     current_for_blocking("agent.start_link")
     module, arg = plan("start_link", fn, args, green)
-    return gen_server.start_link(module, arg, name=name, timeout=timeout)
+    return gen_server.start_link(
+        module, arg, name=name, timeout=timeout, max_queue=max_queue, overflow=overflow
+    )
 
 
 def start(
@@ -181,11 +189,15 @@ def start(
     name: Name = None,
     timeout: float | None = None,
     green: bool = False,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
 ) -> Pid:
     """Start an agent as ``start_link`` does, without a link. ``Agent.start``."""
     current_for_blocking("agent.start")
     module, arg = plan("start", fn, args, green)
-    return gen_server.start(module, arg, name=name, timeout=timeout)
+    return gen_server.start(
+        module, arg, name=name, timeout=timeout, max_queue=max_queue, overflow=overflow
+    )
 
 
 def get(agent: Dest, fn: Callable[..., T], *args: Any, timeout: float | None = 5.0) -> T:

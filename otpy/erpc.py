@@ -31,6 +31,7 @@ from otpy.behaviours._requests import (
 from otpy.process import demonitor
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_function, checked_node, listed
+from otpy.runtime.mailbox import end_position
 from otpy.runtime.marks import expects_exit
 from otpy.runtime.process_state import Process, SpawnRequest
 from otpy.runtime.reports import reason_of
@@ -184,7 +185,7 @@ def wait_call(
     """Make a ``call`` and wait for its outcome. Raises ``WouldBlockLoop`` in a coroutine."""
     me = current_for_blocking(what)
     deadline = deadline_of(me, timeout)
-    seen = len(me.mailbox)  # the answer can only arrive after the messages that are there
+    seen = end_position(me)  # the answer can only arrive after the messages that are there
     asked = PendingResponse(what, ask(what, me, node, fn, args, green), KINDS, delete=True)
     asked.seen = seen
     try:
@@ -214,7 +215,7 @@ def wait_multicall(
     outcomes: dict[Ref, Outcome] = {}
     pending = RequestIds()
     asked = PendingResponse(what, pending, KINDS, delete=True)
-    asked.seen = len(me.mailbox)
+    asked.seen = end_position(me)
     try:
         for name in names:
             request = ask(what, me, name, fn, args, green)

@@ -32,6 +32,7 @@ from otpy.behaviours._requests import (
     reqids_new,
     reqids_size,
     reqids_to_list,
+    request_until,
     send_request,
     wait_response,
 )
@@ -43,13 +44,13 @@ from otpy.process import Dest
 from otpy.runtime._current import THREAD, current, current_for_blocking
 from otpy.runtime.arguments import check_timeout, listed
 from otpy.runtime.delivery import answer
+from otpy.runtime.limits import Overflow, limit_options
 from otpy.runtime.logger import ASIDE, logger
+from otpy.runtime.mailbox import end_position, queue_length
 from otpy.runtime.names import where
 from otpy.runtime.process_state import (
-    ANY,
     NO_REPLY,
     REPLY,
-    RUNNING,
     Call,
     Cast,
     From,
@@ -96,6 +97,7 @@ class GenServer(CallbackModule, Generic[S]):
     - ``restart``, ``shutdown``, ``backoff``, ``significant`` and ``id``: as in ``ChildSpec``.
     - ``green``: run on the node's user scheduler instead of a thread of its own. A class with any
       ``async def`` callback runs as a task on the node's event loop.
+    - ``max_queue`` and ``overflow``: a limit of the mailbox, as in ``process.limit_mailbox``.
     - ``hide_state``: keep the state and the start argument out of crash reports, ``sys.get_status``
       and ``otpy inspect``.
     - ``interrupt="never"``: do not interrupt the thread, even if it is still busy after the process
@@ -220,40 +222,66 @@ def _me() -> str:
 
 
 def start_link(
-    module: type[GenServer[Any]], arg: Any, *, name: Any = None, timeout: float | None = None
+    module: type[GenServer[Any]],
+    arg: Any,
+    *,
+    name: Any = None,
+    timeout: float | None = None,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
 ) -> Pid:
     """Start a server linked to the caller; return its pid after ``init``.
 
     ``name``: None, a str or class (local), ``Global(name)`` or ``Via(module, key)``.
     Raises ``AlreadyStarted``, ``Ignored`` or ``StartError(reason)``. If ``init`` takes longer than
     ``timeout`` seconds, the process is killed and ``StartError("timeout")`` raised. In a coroutine
-    it raises ``WouldBlockLoop``.
+    it raises ``WouldBlockLoop``. ``max_queue`` and ``overflow`` limit the mailbox, and override the
+    class's options: see ``process.limit_mailbox``.
     """
-    return _start("start_link", module, arg, name, timeout)[0]
+    return _start("start_link", module, arg, name, timeout, max_queue, overflow)[0]
 
 
 def start(
-    module: type[GenServer[Any]], arg: Any, *, name: Any = None, timeout: float | None = None
+    module: type[GenServer[Any]],
+    arg: Any,
+    *,
+    name: Any = None,
+    timeout: float | None = None,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
 ) -> Pid:
     """Start a server as ``start_link`` does, without a link."""
-    return _start("start", module, arg, name, timeout)[0]
+    return _start("start", module, arg, name, timeout, max_queue, overflow)[0]
 
 
 def start_monitor(
-    module: type[GenServer[Any]], arg: Any, *, name: Any = None, timeout: float | None = None
+    module: type[GenServer[Any]],
+    arg: Any,
+    *,
+    name: Any = None,
+    timeout: float | None = None,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
 ) -> tuple[Pid, Ref]:
     """Start and monitor a server; return its pid and the monitor's reference."""
-    pid, ref = _start("start_monitor", module, arg, name, timeout)
+    pid, ref = _start("start_monitor", module, arg, name, timeout, max_queue, overflow)
     assert ref is not None
     return pid, ref
 
 
 def _start(
-    how: str, module: type[GenServer[Any]], arg: Any, name: Any, timeout: float | None
+    how: str,
+    module: type[GenServer[Any]],
+    arg: Any,
+    name: Any,
+    timeout: float | None,
+    max_queue: int | None,
+    overflow: Overflow | None,
 ) -> tuple[Pid, Ref | None]:
     me = current_for_blocking(f"gen_server.{how}")
     check_module(module)
-    return start_and_wait(me, how, module._otpy_loop, module, arg, name, timeout)
+    limit = limit_options(max_queue, overflow, module._otpy_limit)
+    return start_and_wait(me, how, module._otpy_loop, module, arg, name, timeout, limit)
 
 
 def check_module(module: object) -> None:
@@ -310,25 +338,23 @@ def call(server: Dest, request: Any, timeout: float | None = 5.0, wait: int = Fa
     tag = me.tag_for(pid, wait) if wait else next(node.numbers)
     me.reply = NO_REPLY
     me.call_tag = tag
+    deadline = None if timeout is None else node.clock.now() + timeout
+    if target is not None and target.limit is not None:
+        target = None
     if sched is not None and target is not None and target.sched is sched:
-        target.mailbox.append(Call(From(me.pid, tag, pid), request))  # type: ignore[arg-type]
-        if target.waiting == ANY:
-            target.waiting = RUNNING
-            sched.ready.append(target)  # type: ignore[arg-type]  # it is green: it has a sched
+        target.append(Call(From(me.pid, tag, target.pid), request))
     elif isinstance(target, LockedProcess) and isinstance(me, LockedProcess):
         if not put_from(me, target, Call(From(me.pid, tag, target.pid), request)):
             me.call_tag = 0
             raise unsent(NOPROC, server, request, timeout, wait)
     else:
         me.call_to = (tag, pid)
+        signal = CallSignal(me.pid, pid, me.pid.request(tag), "call", request)
         try:
-            node.delivery.send_signal(
-                me, CallSignal(me.pid, pid, me.pid.request(tag), "call", request)
-            )
+            node.delivery.send_signal(me, signal, deadline)
         except BaseException:
             me.call_tag = 0  # no answer will come, because the request was not sent
             raise
-    deadline = None if timeout is None else node.clock.now() + timeout
     while me.reply is None:
         try:
             me.park(REPLY, deadline)
@@ -359,8 +385,10 @@ def _traced_call(
         pid = resolve(me, server, request, timeout, wait) if type(server) is not Pid else server
         if pid == me.pid:
             raise unsent("calling_self", server, request, timeout, wait)
-        tag = me.ask(pid, "call", request, sending.to(pid), wait)
-        ok, value = await_reply(me, timeout, lambda: give_up(me, pid, tag))
+        deadline = deadline_of(me, timeout)
+        tag = me.ask(pid, "call", request, sending.to(pid), wait, deadline)
+        left = None if deadline is None else deadline - me.node.clock.now()
+        ok, value = await_reply(me, left, lambda: give_up(me, pid, tag))
         if ok:
             return value
         if value is TIMED_OUT:
@@ -382,7 +410,7 @@ def timed_out(
         server=pid_text(server) if type(server) is Pid else name_text(server),
         request=plain(request) if type(request) is str else class_name(type(request)),
         seconds=timeout,
-        queued=None if target is None else len(target.mailbox),
+        queued=None if target is None else queue_length(target),
         **{"class": None if kind is None else class_name(kind)},
     )
     return CallTimeout("timeout", ("gen_server", "call", (server, request, timeout)))
@@ -484,19 +512,17 @@ def cast(server: Dest, request: Any) -> None:
     if type(server) is Pid:
         target = node.procs.get(server)
         if target is not None:
-            if sched is not None and target.sched is sched:
-                target.mailbox.append(Cast(request))
-                if target.waiting == ANY:
-                    target.waiting = RUNNING
-                    sched.ready.append(target)  # type: ignore[arg-type]  # it is green
-                return
-            if isinstance(me, LockedProcess) and isinstance(target, LockedProcess):
+            if target.limit is not None:
+                target.limit.send(me, Cast(request))
+            elif sched is not None and target.sched is sched:
+                target.append(Cast(request))
+            elif isinstance(me, LockedProcess) and isinstance(target, LockedProcess):
                 put_from(me, target, Cast(request))
             else:
                 node.delivery.put(me, target, Cast(request))
         elif server.node != node.name and server.node != node.original_identity.node:
-            router = node.router
-            if sched is not None and router is not None and not node.connections.busy:
+            router, waits = node.router, node.connections.busy or node.delivery.credits
+            if sched is not None and router is not None and not waits:
                 router.stream(me.pid, server, True, request)
             else:
                 node.delivery.stream(me, server, True, request)
@@ -611,11 +637,11 @@ def multi_call(
     servers = [At(name, place) for place in places]
     requests = RequestIds()
     asked = PendingResponse("multi_call", requests, KINDS, delete=True)
-    asked.seen = len(me.mailbox)  # answers can only come after the present messages
+    asked.seen = end_position(me)  # answers can only come after the present messages
     replies: dict[int, Any] = {}
     try:
         for number, server in enumerate(servers):
-            requests.add(send_request(server, request), number)
+            requests.add(request_until(me, server, request, deadline), number)
         while not asked.empty:
             response = await_answer(me, asked.find, deadline)
             if response is None:

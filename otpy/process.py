@@ -23,11 +23,13 @@ from otpy.runtime.arguments import (
     checked_pid,
     checked_ref,
 )
+from otpy.runtime.limits import Limit, Overflow, limit_of, limit_options
+from otpy.runtime.mailbox import queue_length, queued
 from otpy.runtime.marks import expects_exit
 from otpy.runtime.names import register, registered, unregister, where, whereis
 from otpy.runtime.offload import await_coroutine, blocking, offload
 from otpy.runtime.process_state import ANY, REPLY, Alias, Leave, Monitor, Process, Timed, timed
-from otpy.runtime.reports import initial_call, unhandled
+from otpy.runtime.reports import initial_call
 from otpy.runtime.resources import controlling_process, disown, own
 from otpy.runtime.scheduler import GreenProcess
 from otpy.runtime.spawning import spawn, spawn_link, spawn_monitor, spawn_request
@@ -99,7 +101,7 @@ def _arm(dest: Pid | str | type, seconds: float, abs: bool, make: Callable[[Ref]
     else:
         target = local_key(dest)
     ref = node.new_ref()
-    node.timers.arm(seconds, ref, target, timed(me, make(ref)))
+    node.timers.arm(seconds, ref, target, timed(me, make(ref)), setter=me.pid)
     return ref
 
 
@@ -169,11 +171,11 @@ def list_() -> list[Pid]:
 
 INFO: dict[str, Callable[[Process], Any]] = {
     "registered_name": lambda proc: proc.name,
-    "messages": unhandled,
-    "message_queue_len": lambda proc: len(unhandled(proc)),
+    "messages": queued,
+    "message_queue_len": queue_length,
     "links": lambda proc: list(proc.links or ()),
-    "monitors": lambda proc: [held.target for held in (proc.monitors or {}).values()],
-    "monitored_by": lambda proc: [holder for holder, _ in (proc.monitored_by or {}).values()],
+    "monitors": lambda proc: [held.target for held in list((proc.monitors or {}).values())],
+    "monitored_by": lambda proc: [holder for holder, _ in list((proc.monitored_by or {}).values())],
     "trap_exit": lambda proc: proc.trap_exit,
     "status": lambda proc: "waiting" if proc.waiting else "running",
     "kind": lambda proc: proc.kind,
@@ -278,11 +280,11 @@ def send(dest: Dest, message: Any, *, nosuspend: bool = False, noconnect: bool =
     as in OTP. If more than a megabyte is queued for the other node, the caller waits until half of
     that has been sent. Raises ``NotRegistered`` if no process holds the local, global or via name,
     and ``NotSendable`` for a message that cannot go to another node. In a coroutine it raises
-    ``Busy`` instead of waiting.
+    ``Busy`` instead of waiting. The same wait applies to a full mailbox: see ``limit_mailbox``.
 
     With an option it is ``Process.send/3`` and returns "ok", "nosuspend" if the caller would have
-    to wait, or "noconnect" if the other node is not connected. In the last two cases the message
-    was not sent.
+    to wait or the mailbox would refuse the message, or "noconnect" if the other node is not
+    connected. In the last two cases the message was not sent.
     """
     me = current()
     if nosuspend or noconnect:
@@ -319,6 +321,8 @@ def _send_if(me: Process, dest: Dest, message: Any, nosuspend: bool, noconnect: 
             return "noconnect"
         if nosuspend and me.node.connections.is_busy(me, goal.node):
             return "nosuspend"
+    if nosuspend and me.node.delivery.is_full(goal):
+        return "nosuspend"
     send(goal, message)
     return "ok"
 
@@ -332,7 +336,9 @@ def _matches(item: Any, types: tuple[type, ...], where: Callable[[Any], bool] | 
 def scan(
     proc: Process, seen: int, types: tuple[type, ...], where: Callable[[Any], bool] | None
 ) -> tuple[bool, Any, int]:
-    """Take the first match from index ``seen`` on: return (found, message, index to go on from)."""
+    """Take the first match from position ``seen`` on: return (found, message, where to go on)."""
+    if proc.limit is not None:
+        return _scan_limited(proc, proc.limit, seen, types, where)
     mailbox = proc.mailbox
     if mailbox and not seen and where is None and proc.sched is not None:
         # The usual case of a green process, in less time. Only its own code takes its messages.
@@ -363,6 +369,33 @@ def scan(
                 return True, item, seen
             seen += 1
     return False, None, seen
+
+
+@expects_exit
+def _scan_limited(
+    proc: Process,
+    limit: Limit,
+    seen: int,
+    types: tuple[type, ...],
+    where: Callable[[Any], bool] | None,
+) -> tuple[bool, Any, int]:
+    """Do as ``scan`` in a mailbox from which other threads may drop messages meanwhile."""
+    while True:
+        with proc.owned:
+            taken, seen = proc.taken, max(seen, proc.dropped)
+            start = seen - proc.dropped
+            some = list(islice(proc.mailbox, start, 2 * start + 1))
+        if not some:
+            return False, None, seen
+        for item in some:
+            message = item.message if type(item) is Timed else item
+            matches = _matches(message, types, where)
+            if proc.taken != taken:  # ``where`` or a signal handler took a message
+                seen = 0
+                break
+            if matches and limit.take(item, seen):
+                return True, message, seen
+            seen += 1
 
 
 def receive_nowait(*types: type, where: Callable[[Any], bool]) -> Any:
@@ -596,6 +629,28 @@ def shut_down(pid: Pid) -> None:
         proc.submit(Leave(me.pid, pid, SHUTDOWN))
 
 
+def limit_mailbox(max_queue: int, overflow: Overflow = "wait") -> None:
+    """Limit the mailbox of the current process to ``max_queue`` messages, casts and calls.
+
+    ``overflow`` says what happens to one more:
+
+    - "wait": the sender waits for room, a caller at most for its time-out. In a coroutine ``send``
+      and ``cast`` raise ``Busy`` instead; ``await aio.sending(...)`` waits there.
+    - "refuse": the message is dropped. A call raises ``CallExit(("mailbox_full", max_queue))``.
+    - "drop_oldest": the oldest message is dropped instead. If that is a call, it fails as above.
+    - "exit": the process ends with the reason ``("mailbox_full", max_queue)``, as if killed.
+
+    Exits, ``Down``, replies and the messages that are already queued do not count, and are never
+    dropped. Start functions and classes take the same two options. Raises ``BadArgument``.
+    """
+    options = limit_options(max_queue, overflow)
+    if options is None:
+        raise BadArgument("max_queue=None; expected a number of messages, 1 or more")
+    me = current()
+    me.taken += 1  # a search that this call interrupts begins again
+    limit_of(me).set(options)
+
+
 def flag(*, trap_exit: bool) -> bool:
     """Set whether exit signals become ``Exit`` messages; return the previous value."""
     check_flag("trap_exit", trap_exit)
@@ -608,6 +663,7 @@ def flag(*, trap_exit: bool) -> bool:
 __all__ = [
     "AliasMode",
     "Dest",
+    "Overflow",
     "actor_ref",
     "alias",
     "alive",
@@ -623,6 +679,7 @@ __all__ = [
     "get",
     "get_keys",
     "info",
+    "limit_mailbox",
     "link",
     "list_",
     "make_ref",

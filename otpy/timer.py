@@ -16,6 +16,7 @@ from otpy.process import Dest
 from otpy.runtime import arguments
 from otpy.runtime._current import current
 from otpy.runtime.arguments import check_function, check_seconds, hours, minutes, seconds
+from otpy.runtime.limits import must_wait
 from otpy.runtime.names import where
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process, timed
@@ -177,7 +178,7 @@ def _arm(
     action: Callable[[], None] | None = None,
 ) -> TRef:
     ref = node.new_ref()
-    node.timers.arm(when, ref, dest, message, period, action)
+    node.timers.arm(when, ref, dest, message, period, action, current().pid)
     return TRef(ref)
 
 
@@ -203,9 +204,9 @@ def _later(me: Process, dest: Any, fn: Callable[..., Any], *args: Any) -> Callab
     return begin
 
 
-def _send(dest: Any, message: Any) -> None:
+def _send(dest: Any, message: Any, nosuspend: bool = False) -> None:
     try:
-        process.send(dest, message)
+        process.send(dest, message, nosuspend=nosuspend)
     except NotRegistered:
         pass  # as in OTP, a message to a free name is lost
 
@@ -224,7 +225,7 @@ def _keep_sending(dest: Any, message: Any, first: float, time: float) -> None:
         try:
             process.receive(Down, timeout=max(0.0, due - now()))
         except ReceiveTimeout:
-            _send(dest, message)
+            _send(dest, message, nosuspend=not must_wait(current()))  # it skips a full mailbox
             due += time
         else:
             return

@@ -102,6 +102,7 @@ MODULES = [
         controlling_process delete demonitor disown exit flag get get_keys info link list_
         make_ref monitor monotonic_time own put read_timer receive register registered self_pid
         send send_after sleep spawn spawn_link spawn_monitor spawn_request start_timer unalias
+        Overflow limit_mailbox
         unlink unregister whereis
         """,
     ),
@@ -208,6 +209,7 @@ MODULES = [
         node partition_supervisor pg ping process ra receive receive_response registry rpc
         sleep spawn
         spawn_link spawn_monitor start start_link start_monitor start_node stop supervisor sys
+        sending
         task task_supervisor timer view wait_response
         """,
     ),

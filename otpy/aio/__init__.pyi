@@ -12,7 +12,7 @@ __all__ = [
     "call", "cast", "cluster_ready", "connect", "consumer_supervisor", "cron", "disconnect",
     "dynamic_supervisor", "election", "enter_loop", "erpc", "ets", "gen_server", "gen_stage",
     "gen_statem", "global_", "horde", "multi_call", "node", "partition_supervisor", "pg", "ping",
-    "process", "ra", "receive", "receive_response", "registry", "rpc", "sleep", "spawn",
+    "process", "ra", "receive", "receive_response", "registry", "rpc", "sending", "sleep", "spawn",
     "spawn_link", "spawn_monitor", "start", "start_link", "start_monitor", "start_node", "stop",
     "supervisor", "sys", "task", "task_supervisor", "timer", "view", "wait_response"
 ]  # fmt: skip
@@ -359,6 +359,7 @@ task_supervisor = _task_supervisor()
 timer = _timer()
 attached = _run.attached
 cluster_ready = _types.awaited(otpy.cluster_ready)
+sending = _functions.sending
 start_node = _types.awaited(otpy.start_node)
 connect = node.connect
 disconnect = node.disconnect

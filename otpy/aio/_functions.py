@@ -7,7 +7,7 @@ double the cost of a ``receive``. ``_types.pyi`` has the overloads.
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn, ParamSpec, TypeVar
 
 from otpy import gen_server, gen_statem, task
 from otpy.aio._run import own_process, persistent_process, process, receiver
@@ -35,6 +35,7 @@ from otpy.terms.errors import BadArgument, CallExit, WouldBlockLoop, with_reques
 from otpy.terms.handover import Proof
 from otpy.terms.pid import Pid
 
+P = ParamSpec("P")
 S = TypeVar("S")
 D = TypeVar("D")
 T = TypeVar("T")
@@ -69,6 +70,10 @@ async def call(
     target = here.procs.get(dest)  # type: ignore[arg-type]  # an At is simply not found
     if target is me:
         raise gen_server.unsent("calling_self", server, request, timeout, wait)
+    if here.delivery.limited and (dest in here.delivery.credits or (target and target.limit)):
+        return await run_sync(
+            gen_server.call, server, request, timeout, wait
+        )  # it may wait for room
     if isinstance(target, LockedProcess):  # as ``ask``, in less time
         tag = me.call_tag = me.tag_for(dest, wait) if wait else next(here.numbers)
         me.reply, me.call_to = NO_REPLY, (tag, dest)
@@ -124,6 +129,19 @@ async def receive(
             raise no_message(types, timeout)
         await me.wait(ANY, deadline, seen)
         waited = True
+
+
+async def sending(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    """Call a function that sends, and wait where it would raise ``Busy`` in a coroutine.
+
+    ``await aio.sending(gen_server.cast, server, request)`` waits while the server's mailbox is full
+    or its node is busy. So do ``process.send``, ``send_request`` and ``pubsub.broadcast``.
+    """
+    check_function("aio.sending", fn)
+    me = persistent_process()
+    if me.turn_is_over():
+        await me.yield_async()
+    return await run_sync(fn, *args, **kwargs)
 
 
 async def call_statem(

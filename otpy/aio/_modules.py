@@ -70,7 +70,7 @@ MEMBERS = {
 # ``aio.gen_server.call``. A later entry wins, so ``start`` is that of ``gen_server``.
 NAMES = {
     **{name: name for name in MEMBERS if "." not in name},
-    **{name: name for name in ("attached", "cluster_ready", "start_node")},
+    **{name: name for name in ("attached", "cluster_ready", "sending", "start_node")},
     **{name: f"node.{name}" for name in MEMBERS["node"].split()},
     **{name: f"gen_server.{name}" for name in MEMBERS["gen_server"].split()},
     **{name: f"process.{name}" for name in ("blocking", "receive", "sleep")},
@@ -91,6 +91,7 @@ WRITTEN_OUT: dict[str, Callable[..., Any]] = {
     "gen_statem.enter_loop": _functions.enter_statem_loop,
     "process.blocking": _run.blocking,
     "process.receive": _functions.receive,
+    "sending": _functions.sending,
     "task.async_": _functions.async_,
     "task.async_stream": _stream.async_stream,
     "task.completed": _functions.completed,

@@ -24,8 +24,9 @@ from otpy.beam._tls import TlsSocket
 from otpy.distribution._machines.interleaving import Entry, SendQueue
 from otpy.distribution.routing import origin_of
 from otpy.distribution.transport import BUSY_LIMIT
-from otpy.runtime._current import THREAD, ends_caller
+from otpy.runtime._current import ends_caller
 from otpy.runtime.logger import logger
+from otpy.runtime.scheduler import has_more_to_run
 from otpy.terms.errors import NotSendable
 from otpy.terms.pid import Pid
 from otpy.terms.signals import Signal, UnlinkAckSignal, UnlinkSignal
@@ -157,10 +158,7 @@ class BeamConnection:
 
         Their signals then leave together. In a burst the first one does not wait.
         """
-        sched, proc = THREAD.sched, THREAD.proc
-        if sched is None or proc is None or not (sched.ready or proc.mailbox):
-            return False
-        return self.node.clock.now() - self._flushed < BURST_TIME
+        return has_more_to_run() and self.node.clock.now() - self._flushed < BURST_TIME
 
     def _send_late(self) -> None:
         self._late = False

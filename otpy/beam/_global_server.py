@@ -163,7 +163,7 @@ class Face:
             raise ProcessExit(NORMAL)
         target = self.node.procs.get(self.holder)
         if target is not None:
-            target.put(item)
+            self.node.delivery.pass_on([target], item)
         elif isinstance(item, (Call, System, TracedCall)):
             self.node.delivery.emit([failed_call(item.from_, NOPROC, self.holder)])
 

@@ -9,6 +9,7 @@ from typing import Any, ClassVar, Literal, Unpack, get_args
 
 from otpy.behaviours.child_spec import ChildOptions, ChildSpec, check, keyed, of_class
 from otpy.runtime.arguments import check_flag
+from otpy.runtime.limits import LimitOptions, Overflow, limit_options
 from otpy.runtime.logger import logger
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import BadArgument, BadChildSpec, OtpyError
@@ -17,7 +18,8 @@ from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of
 from otpy.terms.values import UNSET
 
-OPTIONS = ("name", "hide_state", "green", "restart", "shutdown", "backoff", "significant", "id")
+CHILD_OPTIONS = ("restart", "shutdown", "backoff", "significant", "id")
+OPTIONS = ("name", "hide_state", "max_queue", "overflow", "green", *CHILD_OPTIONS)
 Interrupt = Literal["once", "never"]
 
 
@@ -26,6 +28,8 @@ class ClassOptions(ChildOptions, total=False):
 
     name: str | type | Global | Via | Callable[[Any], Any] | None
     hide_state: bool
+    max_queue: int
+    overflow: Overflow
     green: bool
     interrupt: Interrupt
     kernel: bool  # for otpy's own servers
@@ -105,13 +109,20 @@ class ChildClass:
 
     _otpy_child_options: ClassVar[dict[str, Any]] = {}
     _otpy_own_options: ClassVar[tuple[str, ...]] = ()  # added by the behaviour, for the error text
+    _otpy_limit: ClassVar[LimitOptions | None] = None
 
     _otpy_takes_name: ClassVar[bool] = False
     _otpy_name: ClassVar[tuple[Any]] = (None,)  # in a tuple, so that a function is no method
     _otpy_hides_state: ClassVar[bool] = False
 
     def __init_subclass__(
-        cls, *, name: Any = UNSET, hide_state: bool | None = None, **options: Unpack[ChildOptions]
+        cls,
+        *,
+        name: Any = UNSET,
+        hide_state: bool | None = None,
+        max_queue: int | None = None,
+        overflow: Overflow | None = None,
+        **options: Unpack[ChildOptions],
     ) -> None:
         super().__init_subclass__()
         if name is not UNSET:
@@ -128,6 +139,14 @@ class ChildClass:
                 f"{', '.join(most)} or {last}"
             )
         _warn_of_misspelt_start_link(cls)
+        try:
+            cls._otpy_limit = limit_options(max_queue, overflow, cls._otpy_limit)
+        except BadArgument as bad:
+            raise BadArgument(f"class {cls.__name__}: {bad}") from None
+        if cls._otpy_limit is not None and issubclass(cls, SupervisorClass):
+            raise BadArgument(
+                f"class {cls.__name__}: a supervisor takes no max_queue; limit its children"
+            )
         cls._otpy_child_options = {**cls._otpy_child_options, **options}
         made: dict[str, Any] = {"id": cls, "start": (cls.start_link, ()), **cls._otpy_child_options}
         try:
@@ -157,9 +176,13 @@ class FunctionClass(ChildClass):
         green: bool | None = None,
         name: Any = UNSET,
         hide_state: bool | None = None,
+        max_queue: int | None = None,
+        overflow: Overflow | None = None,
         **options: Unpack[ChildOptions],
     ) -> None:
-        super().__init_subclass__(name=name, hide_state=hide_state, **options)
+        super().__init_subclass__(
+            name=name, hide_state=hide_state, max_queue=max_queue, overflow=overflow, **options
+        )
         if green is not None:
             check_flag(f"class {cls.__name__}: green", green)
             cls.green = green
@@ -184,9 +207,13 @@ class CallbackModule(ChildClass):
         interrupt: Interrupt | None = None,
         name: Any = UNSET,
         hide_state: bool | None = None,
+        max_queue: int | None = None,
+        overflow: Overflow | None = None,
         **options: Unpack[ChildOptions],
     ) -> None:
-        super().__init_subclass__(name=name, hide_state=hide_state, **options)
+        super().__init_subclass__(
+            name=name, hide_state=hide_state, max_queue=max_queue, overflow=overflow, **options
+        )
         if green is not None:
             check_flag(f"class {cls.__name__}: green", green)
         if interrupt is not None:

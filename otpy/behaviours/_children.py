@@ -15,6 +15,7 @@ from otpy.behaviours.results import Ignore
 from otpy.process import Dest
 from otpy.runtime._current import current, current_for_blocking, ends_caller
 from otpy.runtime.logger import logger
+from otpy.runtime.mailbox import end_position, take_all
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import ANY, REPLY, Process
 from otpy.runtime.reports import (
@@ -493,7 +494,7 @@ class _Stopping:
 
     def find(self) -> None:
         """Check whether a child has ended already; only then old messages must be searched."""
-        waiting = len(self.me.mailbox)
+        waiting = end_position(self.me)
         procs = self.me.node.procs
         dead = False
         for part in self.parts(self.children):
@@ -520,7 +521,7 @@ class _Stopping:
                 self.kill(self.by_timeout[timeouts.pop(0)])
             if not self.waiting:
                 return  # a killed child may have ended before ``kill`` returned
-            if self.seen == len(self.me.mailbox):
+            if self.seen == end_position(self.me):
                 self.me.park(ANY, began + timeouts[0] if timeouts else None, self.seen)
 
     def kill(self, refs: list[Ref]) -> None:
@@ -533,12 +534,7 @@ class _Stopping:
 
     def collect(self) -> None:
         """Take new ``Down`` and ``Exit`` messages of the children out of the mailbox."""
-        mailbox = self.me.mailbox
-        with self.me.owned:
-            new = list(mailbox.pop() for _ in range(len(mailbox) - self.seen))
-            new.reverse()
-            mailbox.extend(item for item in new if not self.is_ours(item))
-            self.seen = len(mailbox)
+        new, self.seen = take_all(self.me, self.is_ours, self.seen)
         for item in new:
             if type(item) is Down and item.ref in self.waiting:
                 self.gone(self.waiting.pop(item.ref), item.reason)

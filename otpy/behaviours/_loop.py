@@ -23,6 +23,7 @@ from otpy.behaviours._sys_protocol import Debug
 from otpy.runtime._current import is_cancelled
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
+from otpy.runtime.mailbox import hold, put_back
 from otpy.runtime.process_state import (
     Call,
     Cast,
@@ -188,7 +189,6 @@ class BehaviourLoop:
     __slots__ = (
         "arg",
         "debug",
-        "held",
         "idle_timeout",
         "is_async",
         "module",
@@ -219,7 +219,6 @@ class BehaviourLoop:
         self.paused_timeout: float | None = None  # ``idle_timeout`` as it was before ``suspend``
         self.restart: str | None = None  # of the child whose start function begins this process
         self.suspended = False
-        self.held: deque[Any] | None = None
         self.standby: _standby.Standby | None = None
         self.debug: Debug | None = None
         self.is_async = module._otpy_is_async
@@ -282,6 +281,8 @@ class BehaviourLoop:
     def mark(self) -> None:
         """Update ``special`` after suspension, standby or debugging began or ended."""
         self.special = self.suspended or self.standby is not None or self.debug is not None
+        if self.proc.held is None and (self.suspended or self.standby is not None):
+            self.proc.held = deque()
 
     def run_init(self) -> Any:
         """Run ``init`` in the process itself."""
@@ -340,18 +341,16 @@ class BehaviourLoop:
             self.debug.saw(item)
         if kind is System or (kind is Exit and self.of_parent(item)):
             return NOW
+        if not self.suspended and self.standby is None:
+            return NOW
+        later = None
         if self.suspended:
-            if self.held is None:
-                self.held = deque()
-            self.held.append(item)
-            return None
-        return NOW if self.standby is None else _standby.handle(self, item)
-
-    def put_back(self) -> None:
-        """Return what was held back during a suspension to the mailbox."""
-        with self.proc.owned:
-            self.proc.mailbox.extendleft(reversed(self.held or ()))
-            self.held = None
+            hold(self.proc, item)
+        else:
+            later = _standby.handle(self, item)
+        if self.proc.limit is not None:
+            self.proc.limit.settle_held()
+        return later
 
     def of_parent(self, item: Exit) -> bool:
         """Return whether ``item`` is the exit of the parent.
@@ -402,8 +401,8 @@ class BehaviourLoop:
         If one of them fails, that is the reason instead.
         """
         last: Any = None
-        if self.held:
-            self.put_back()  # ``terminate`` may receive it, as that of a supervisor does
+        if self.suspended:
+            put_back(self.proc)  # ``terminate`` may receive it, as that of a supervisor does
         try:
             if self.standby is None:
                 last = self.run_terminate(reason)

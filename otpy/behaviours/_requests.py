@@ -9,6 +9,7 @@ from otpy.behaviours.results import UNSET
 from otpy.process import Dest, check_instant, scan
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_seconds
+from otpy.runtime.mailbox import end_position
 from otpy.runtime.names import where
 from otpy.runtime.process_state import ANY, CallRequest, Process
 from otpy.runtime.traces import TRACING
@@ -222,7 +223,7 @@ def await_answer(me: Process, find: Find, deadline: float | None) -> Any:
     if me.mailbox and me.turn_is_over():
         me.yield_now()
     while True:
-        seen = len(me.mailbox)
+        seen = end_position(me)
         answer = find(me)
         if answer is not None:
             return answer
@@ -253,12 +254,22 @@ def send_request(server: Dest, request: Any, label: Any = UNSET, reqids: Any = U
     If the server is missing or ends, nothing is raised here: the answer reports it.
     """
     me = current()
-    node = me.node
     if (label is UNSET) is not (reqids is UNSET):
         raise BadArgument("send_request: expected a label and a collection, or neither")
     if reqids is not UNSET:
         checked(reqids)
-    goal = _goal(me, server)
+    sent = request_until(me, server, request, None)
+    if reqids is UNSET:
+        return sent
+    reqids.add(sent, label)
+    return reqids
+
+
+def request_until(
+    me: Process, server: Dest, request: Any, deadline: float | None
+) -> RequestId[Any]:
+    """Do as ``send_request``; the request is not sent if it finds no room before ``deadline``."""
+    node, goal = me.node, _goal(me, server)
     ref = node.new_ref(me.pid.number)
     sent: RequestId[Any] = RequestId(ref, server)
     if goal is None:
@@ -272,15 +283,13 @@ def send_request(server: Dest, request: Any, label: Any = UNSET, reqids: Any = U
             tracer = TRACING.tracer
             sending = None if tracer is None else tracer.sending(me)
             trace = None if sending is None else sending.to(goal)
-            node.delivery.send_signal(me, CallSignal(me.pid, goal, ref, "call", request, trace))
+            signal = CallSignal(me.pid, goal, ref, "call", request, trace)
+            node.delivery.send_signal(me, signal, deadline)
         except BaseException:
             with me.owned:
                 (me.monitors or {}).pop(ref, None)
             raise
-    if reqids is UNSET:
-        return sent
-    reqids.add(sent, label)
-    return reqids
+    return sent
 
 
 def _goal(me: Process, server: Any) -> Pid | At | None:

@@ -7,13 +7,13 @@ A standby takes over at once from a holder that crashed. After an orderly end it
 ``takeover_pause`` of its node, because the standby's own stop may be on its way as well.
 """
 
-from collections import deque
 from typing import TYPE_CHECKING, Any
 
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._handover import decline
 from otpy.behaviours._machines.supervision import is_demotion
 from otpy.runtime.logger import logger
+from otpy.runtime.mailbox import hold, put_back
 from otpy.runtime.names import not_distributed
 from otpy.runtime.offload import as_own_process, offload
 from otpy.runtime.process_state import Call, Process, is_task
@@ -42,7 +42,6 @@ class Standby:
         "_not_before",
         "_pause",
         "_paused_for",
-        "held",
         "key",
         "pid",
         "ref",
@@ -56,7 +55,6 @@ class Standby:
         self.pid = proc.pid
         self.restart = restart
         self.ref = proc.node.new_ref(proc.pid.number)
-        self.held: deque[Any] = deque()
         self._last: Pid | None = None
         self._pause = 0.0
         self._not_before = float("-inf")
@@ -181,7 +179,7 @@ def handle(loop: "BehaviourLoop", item: Any) -> Any:
     if isinstance(item, Call):
         decline(loop.proc, item.from_, ("standby", standby.holder))
     else:
-        standby.held.append(item)
+        hold(loop.proc, item)
     return None
 
 
@@ -217,8 +215,7 @@ def _tried(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
     LOG.info("%r takes over the name %r", loop.proc.pid, standby.key)
     loop.standby = None
     loop.mark()
-    with loop.proc.owned:
-        loop.proc.mailbox.extendleft(reversed(standby.held))
+    put_back(loop.proc)
     return loop.run_init()
 
 

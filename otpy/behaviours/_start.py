@@ -12,6 +12,7 @@ from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.results import UNSET, Ignore
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_timeout
+from otpy.runtime.limits import LimitOptions, limit_of
 from otpy.runtime.names import where
 from otpy.runtime.process_state import NO_REPLY, REPLY, From, Interrupted, Process
 from otpy.runtime.spawning import launch
@@ -83,13 +84,14 @@ def start_and_wait(
     arg: Any,
     name: Any,
     timeout: float | None,
+    limit: LimitOptions | None = None,
 ) -> tuple[Pid, Ref | None]:
     """Start a process and wait for its ``init``; raises as ``gen_server.start_link``."""
     check_timeout(timeout)
     if me.call_tag or me.reply is not None:
         with Interrupted(me):
-            return start_and_wait(me, how, loop, module, arg, name, timeout)
-    proc, ref = begin_start(me, how, loop, module, arg, name)
+            return start_and_wait(me, how, loop, module, arg, name, timeout, limit)
+    proc, ref = begin_start(me, how, loop, module, arg, name, limit)
     try:
         ok, value = await_reply(me, timeout, lambda: None)
     except BaseException:  # such as KeyboardInterrupt
@@ -107,6 +109,7 @@ def begin_start(
     module: type[CallbackModule],
     arg: Any,
     name: Any,
+    limit: LimitOptions | None,
 ) -> tuple[Process, Ref | None]:
     """Start a process, which then answers ``me`` with the result of ``init``.
 
@@ -146,6 +149,7 @@ def begin_start(
                     monitor=how == "start_monitor",
                     name=local,
                     attach=made.attach,
+                    limit=limit,
                 )
             except NameTaken:
                 holder = me.node.names.whereis(local)
@@ -257,6 +261,8 @@ def entered(me: Process, loop: type[L], module: type[CallbackModule], name: Any)
     made = loop(module(), None, _parent(me), None, name)
     made.proc = me
     me.server = made
+    if module._otpy_limit is not None:
+        limit_of(me).set(module._otpy_limit)
     return made
 
 

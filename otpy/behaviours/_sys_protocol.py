@@ -14,6 +14,7 @@ from otpy.behaviours._callback_module import CodeChangeRefused
 from otpy.runtime._current import current, ends_caller
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
+from otpy.runtime.mailbox import put_back
 from otpy.runtime.marks import may_use_files
 from otpy.runtime.process_state import LEAVE, Call, Cast, From, System, Timed
 from otpy.runtime.reports import reason_of
@@ -244,7 +245,7 @@ def _resume(loop: "BehaviourLoop") -> None:
     """Continue with the messages that were held back; the time-out of the last result restarts."""
     loop.suspended = False
     loop.idle_timeout = loop.paused_timeout
-    loop.put_back()
+    put_back(loop.proc)
 
 
 def _debugged(loop: "BehaviourLoop", kind: str, request: Any) -> tuple[bool, Any]:

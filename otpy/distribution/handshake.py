@@ -28,6 +28,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from otpy.distribution._machines.session import PROTOCOL
+from otpy.runtime.remote_limits import LIMITS
 from otpy.runtime.unreadable import READS_GAPS
 from otpy.runtime.view import NodeView
 from otpy.terms.handover import PROVES
@@ -42,6 +43,7 @@ UNDERSTOOD = (
     READS_GAPS,
     PROVES,
     DIGESTS,
+    LIMITS,
 )
 INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
 Members = list[tuple[str, str]]

@@ -102,7 +102,7 @@ def _delivered(node: Node, held: Signal | Stream) -> bool:
     proc = node.procs.get(pid)  # type: ignore[arg-type]  # None is simply not found
     if type(value) is Unreadable or proc is None or not proc.alive:
         return False
-    if proc.sched is None or proc.sched is not THREAD.sched:
+    if proc.sched is None or proc.sched is not THREAD.sched or proc.limit is not None:
         return False
     if type(held) is not CallSignal:
         proc.take_reply(held.ref.number, True, value)
@@ -135,8 +135,10 @@ def _hand_in_stream(node: Node, peer: str, stream: Stream) -> None:
         items = list[Any]()
         for body in stream.bodies:
             items += _in_place_of(node, peer, stream, body) if type(body) is Unreadable else [body]
+    if stream.cast:
+        items = [*map(Cast, items)]
     try:
-        node.delivery.inbound_items(stream.dest, [*map(Cast, items)] if stream.cast else items)
+        node.delivery.inbound_items(stream.sender, stream.dest, items)
     except BaseException as error:  # a bad message must not end the I/O thread and with it the node
         if ends_caller(error):
             raise

@@ -35,7 +35,7 @@ from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import Process
 from otpy.runtime.spawning import launch
 from otpy.terms.errors import ReceiveTimeout, StoreError, StoreRefused
-from otpy.terms.messages import Down
+from otpy.terms.messages import Down, Notice
 from otpy.terms.names import pid_of_text, text_of_pid
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import name_text, pid_text
@@ -95,7 +95,7 @@ class Lease:
 
 
 @dataclass(frozen=True, slots=True)
-class FromElector:
+class FromElector(Notice):
     """The base of what an elector sends to its candidate."""
 
     elector: Pid
@@ -133,7 +133,7 @@ class AreYouHere(FromElector):
 
 
 @dataclass(frozen=True, slots=True)
-class LeaderChanged:
+class LeaderChanged(Notice):
     """Another process leads now, or None if nobody does.
 
     ``leader`` is a ``Pid``, or a text if the leader is no process of otpy.

@@ -65,6 +65,7 @@ from otpy.runtime._current import (
 )
 from otpy.runtime._default import surrounding_node
 from otpy.runtime.arguments import check_flag
+from otpy.runtime.limits import Overflow
 from otpy.runtime.logger import ASIDE
 from otpy.runtime.process_state import Process
 from otpy.runtime.tasks import become_process, run_sync
@@ -173,19 +174,45 @@ class GenStage(GenServer[S], Generic[S]):
 
 
 def start_link(
-    module: type[GenStage[Any]], arg: Any, *, name: Any = None, timeout: float | None = None
+    module: type[GenStage[Any]],
+    arg: Any,
+    *,
+    name: Any = None,
+    timeout: float | None = None,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
 ) -> Pid:
     """Start a stage linked to the caller, as ``gen_server.start_link`` starts a server."""
     current_for_blocking("gen_stage.start_link")
-    return gen_server.start_link(_checked_module(module), arg, name=name, timeout=timeout)
+    return gen_server.start_link(
+        _checked_module(module),
+        arg,
+        name=name,
+        timeout=timeout,
+        max_queue=max_queue,
+        overflow=overflow,
+    )
 
 
 def start(
-    module: type[GenStage[Any]], arg: Any, *, name: Any = None, timeout: float | None = None
+    module: type[GenStage[Any]],
+    arg: Any,
+    *,
+    name: Any = None,
+    timeout: float | None = None,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
 ) -> Pid:
     """Start a stage as ``start_link`` does, without a link."""
     current_for_blocking("gen_stage.start")
-    return gen_server.start(_checked_module(module), arg, name=name, timeout=timeout)
+    return gen_server.start(
+        _checked_module(module),
+        arg,
+        name=name,
+        timeout=timeout,
+        max_queue=max_queue,
+        overflow=overflow,
+    )
 
 
 def _checked_module(module: type[GenStage[Any]]) -> type[GenStage[Any]]:

@@ -934,7 +934,7 @@ class StageLoop(Loop):
         assert dispatcher is not None
         failing = [Failing(events, reason) for events, reason in dispatcher.failed]
         with self.proc.owned:  # in front, so that no message such as a stop comes between
-            self.proc.mailbox.extendleft(reversed([*dispatcher.notices, *failing]))
+            self.proc.put_first([*dispatcher.notices, *failing])
         for partition in dispatcher.filled:
             self.proc.node.events.emit(
                 "stage_buffer_full",

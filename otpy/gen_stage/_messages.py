@@ -15,6 +15,7 @@ from typing import Any, Literal
 import msgspec
 
 from otpy.gen_stage._machine import Intake
+from otpy.terms.messages import Notice
 from otpy.terms.pid import Pid, Ref
 
 CancelPolicy = Literal["permanent", "transient", "temporary", "resubscribe"]
@@ -50,7 +51,7 @@ class Options(msgspec.Struct, frozen=True):
         )
 
 
-class Subscribe(msgspec.Struct, frozen=True):
+class Subscribe(msgspec.Struct, Notice, frozen=True):
     """A new subscription of the process ``consumer``.
 
     With ``alias`` the reference is an alias of the consumer, to which events are sent. So none can
@@ -63,7 +64,7 @@ class Subscribe(msgspec.Struct, frozen=True):
     alias: bool = False
 
 
-class Ask(msgspec.Struct, frozen=True, gc=False):
+class Ask(msgspec.Struct, Notice, frozen=True, gc=False):
     """Demand for more events, which also confirms those that were handled.
 
     ``held`` ones were handled, too, but are confirmed when all that was made of them is.
@@ -75,7 +76,7 @@ class Ask(msgspec.Struct, frozen=True, gc=False):
     held: int = 0
 
 
-class Events(msgspec.Struct, frozen=True, gc=False):
+class Events(msgspec.Struct, Notice, frozen=True, gc=False):
     """Events of a subscription. With ``alone`` each is to be handled in a list of its own."""
 
     ref: Ref
@@ -83,21 +84,21 @@ class Events(msgspec.Struct, frozen=True, gc=False):
     alone: bool = False
 
 
-class Cancel(msgspec.Struct, frozen=True):
+class Cancel(msgspec.Struct, Notice, frozen=True):
     """A request to end a subscription."""
 
     ref: Ref
     reason: Any
 
 
-class Closed(msgspec.Struct, frozen=True):
+class Closed(msgspec.Struct, Notice, frozen=True):
     """The producer has ended a subscription, or refused it."""
 
     ref: Ref
     reason: Any
 
 
-class Leave(msgspec.Struct, frozen=True):
+class Leave(msgspec.Struct, Notice, frozen=True):
     """The consumer has ended a subscription, after it has handled so many more events."""
 
     ref: Ref

@@ -72,6 +72,7 @@ from otpy.gen_statem._machines.types import (
 from otpy.process import Dest
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_flag
+from otpy.runtime.limits import Overflow, limit_options
 from otpy.terms.errors import BadArgument, CallExit, with_request
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NORMAL
@@ -224,37 +225,62 @@ def _may_be_state(name: str) -> bool:
 
 
 def start_link(
-    module: type[GenStatem[Any, Any]], arg: Any, *, name: Any = None, timeout: float | None = None
+    module: type[GenStatem[Any, Any]],
+    arg: Any,
+    *,
+    name: Any = None,
+    timeout: float | None = None,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
 ) -> Pid:
     """Start a machine linked to the caller; return its pid after ``init``.
 
     Names, ``timeout`` and errors are those of ``gen_server.start_link``.
     """
-    return _start("start_link", module, arg, name, timeout)[0]
+    return _start("start_link", module, arg, name, timeout, max_queue, overflow)[0]
 
 
 def start(
-    module: type[GenStatem[Any, Any]], arg: Any, *, name: Any = None, timeout: float | None = None
+    module: type[GenStatem[Any, Any]],
+    arg: Any,
+    *,
+    name: Any = None,
+    timeout: float | None = None,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
 ) -> Pid:
     """Start a machine as ``start_link`` does, without a link."""
-    return _start("start", module, arg, name, timeout)[0]
+    return _start("start", module, arg, name, timeout, max_queue, overflow)[0]
 
 
 def start_monitor(
-    module: type[GenStatem[Any, Any]], arg: Any, *, name: Any = None, timeout: float | None = None
+    module: type[GenStatem[Any, Any]],
+    arg: Any,
+    *,
+    name: Any = None,
+    timeout: float | None = None,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
 ) -> tuple[Pid, Ref]:
     """Start and monitor a machine; return its pid and the monitor's reference."""
-    pid, ref = _start("start_monitor", module, arg, name, timeout)
+    pid, ref = _start("start_monitor", module, arg, name, timeout, max_queue, overflow)
     assert ref is not None
     return pid, ref
 
 
 def _start(
-    how: str, module: type[GenStatem[Any, Any]], arg: Any, name: Any, timeout: float | None
+    how: str,
+    module: type[GenStatem[Any, Any]],
+    arg: Any,
+    name: Any,
+    timeout: float | None,
+    max_queue: int | None,
+    overflow: Overflow | None,
 ) -> tuple[Pid, Ref | None]:
     me = current_for_blocking(f"gen_statem.{how}")
     check_module(module)
-    return start_and_wait(me, how, StatemLoop, module, arg, name, timeout)
+    limit = limit_options(max_queue, overflow, module._otpy_limit)
+    return start_and_wait(me, how, StatemLoop, module, arg, name, timeout, limit)
 
 
 def enter_loop(

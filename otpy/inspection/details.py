@@ -2,13 +2,13 @@
 
 from collections import Counter
 from collections.abc import Iterable
-from itertools import islice
 from typing import Any, TypeVar
 
 from otpy import process, sys
 from otpy.inspection.finding import find, number_of
 from otpy.inspection.rows import message_text, row, work
 from otpy.inspection.tree import supervises
+from otpy.runtime.mailbox import queued
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Call, Cast, Process, System
 from otpy.runtime.reports import initial_call
@@ -24,7 +24,6 @@ MAX_MESSAGES = 10_000  # of a queue that are counted by their kind
 MAX_LINKS = 50
 MAX_TEXT = 4_000  # characters of a state
 MAX_EVENTS = 20
-READ_ATTEMPTS = 10  # to read a queue that changes meanwhile
 ASKED = "sys get_status"  # how ``_messages`` calls a question for the state
 POLL_INTERVAL = 0.02  # seconds between two checks whether an earlier question was answered
 
@@ -94,16 +93,9 @@ def _target(target: Any) -> str | None:
     return f"{target.name} on {target.node}" if isinstance(target, At) else name_text(target)
 
 
-def _messages(proc: Process) -> dict[str, int] | None:
-    """Return how many messages of each kind wait; None if the queue changes too fast."""
-    for _ in range(READ_ATTEMPTS):
-        try:
-            waiting = list(islice(proc.mailbox, MAX_MESSAGES))
-        except RuntimeError:
-            process.sleep(0.0)
-            continue
-        return dict(Counter(map(_kind, waiting)).most_common())
-    return None
+def _messages(proc: Process) -> dict[str, int]:
+    """Return how many messages of each kind wait."""
+    return dict(Counter(map(_kind, queued(proc, MAX_MESSAGES))).most_common())
 
 
 def _kind(item: Any) -> str:
@@ -125,7 +117,7 @@ def _status(node: Node, proc: Process, timeout: float) -> dict[str, Any]:
     that hangs again and again does not fill the queue.
     """
     deadline, late = node.clock.now() + timeout, f"did not answer within {timeout:g} s"
-    while ASKED in (_messages(proc) or ()):
+    while ASKED in _messages(proc):
         if node.clock.now() >= deadline:
             return _no_status(late)
         process.sleep(POLL_INTERVAL)

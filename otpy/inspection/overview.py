@@ -6,6 +6,7 @@ from typing import Any
 
 from otpy.inspection.rows import class_text, in_parts, living
 from otpy.runtime.events import KeptEvent
+from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
 from otpy.runtime.problems import duration_text
 from otpy.runtime.process_state import Process
@@ -124,8 +125,7 @@ def _read_queues(procs: list[Process]) -> tuple[int, list[Process]]:
     queued, long = 0, list[Process]()
     for part in in_parts(procs, PROCESSES_AT_ONCE):
         for proc in part:
-            if proc.mailbox:
-                count = len(proc.mailbox)
+            if count := queue_length(proc):
                 queued += count
                 if count >= NOTICED_QUEUE:
                     long.append(proc)
@@ -166,8 +166,8 @@ def _problems(node: Node) -> Iterator[dict[str, Any]]:
 def _queues(node: Node, long: list[Process]) -> Iterator[dict[str, Any]]:
     """Yield the processes whose queues are very long, or grow."""
     before, seconds = node.vitals.noticed, node.clock.now() - node.vitals.checked_at
-    for proc in sorted(long, key=lambda one: -len(one.mailbox))[:MAX_WARNINGS]:
-        count = len(proc.mailbox)
+    for proc in sorted(long, key=lambda one: -queue_length(one))[:MAX_WARNINGS]:
+        count = queue_length(proc)
         change = count - before.get(proc.pid, 0)
         if count < LONG_QUEUE and change <= 0:
             continue

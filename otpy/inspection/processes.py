@@ -12,6 +12,7 @@ from otpy import process
 from otpy.inspection.finding import is_of_class, number_of
 from otpy.inspection.merging import ASCENDING, busy_rank
 from otpy.inspection.rows import READ_PAUSE, in_parts, living, restarts, row
+from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import class_of, name_of
@@ -39,12 +40,12 @@ def _keys(node: Node, interval: Interval | None) -> dict[str, Key]:
         return names[id(kind)]
 
     def by_busy(proc: Process) -> tuple[float, int, float]:
-        return busy_rank(active.get(proc.pid, IDLE).busy or 0.0, len(proc.mailbox))
+        return busy_rank(active.get(proc.pid, IDLE).busy or 0.0, queue_length(proc))
 
     return {
         "busy_ratio": by_busy,
         "messages_per_second": lambda proc: active.get(proc.pid, IDLE).handled,
-        "queued": lambda proc: len(proc.mailbox),
+        "queued": lambda proc: queue_length(proc),
         "queued_change": lambda proc: active.get(proc.pid, IDLE).change,
         "restarts": lambda proc: restarts(node, proc),
         "name": lambda proc: name_text(name_of(proc)) or "\uffff",
@@ -93,13 +94,13 @@ def processes(
     matching = queued = 0
 
     def rank(proc: Process) -> tuple[Any, int, int]:
-        waiting = len(proc.mailbox)
+        waiting = queue_length(proc)
         return (key(proc), waiting, -proc.pid.number) if greatest else (key(proc), -waiting, 0)
 
     choose = heapq.nlargest if greatest else heapq.nsmallest
     parts: list[list[Process]] = []
     for part in in_parts(procs, PROCESSES_AT_ONCE):
-        queued += sum(len(proc.mailbox) for proc in part if proc.mailbox)
+        queued += sum(queue_length(proc) for proc in part)
         if fits is not None:
             part = [proc for proc in part if fits(proc)]
         matching += len(part)

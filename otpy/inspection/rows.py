@@ -12,10 +12,11 @@ from otpy import process
 from otpy.runtime._current import current
 from otpy.runtime.frames import frames
 from otpy.runtime.interrupt import callback_of, frames_of, is_own, package_of
+from otpy.runtime.mailbox import queue_length
 from otpy.runtime.marks import handles_message
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import ANY, Call, Cast, Process
-from otpy.runtime.reports import class_of, name_of, unhandled, user_function
+from otpy.runtime.reports import class_of, name_of, user_function
 from otpy.runtime.sampling import IDLE, Interval
 from otpy.runtime.scheduler import GreenProcess
 from otpy.runtime.source_lines import OTPY, place
@@ -140,9 +141,8 @@ def work(node: Node, proc: Process) -> dict[str, Any]:
     elif server is None and own:
         name = getattr(user_function(proc.fn), "__name__", None)
         doing = f"{doing} in {name}" if type(name) is str else doing
-    called = proc.call_to
-    if proc.call_tag and called is not None and called[0] == proc.call_tag:
-        doing += f", calls {_dest(node, called[1])}"
+    if (callee := proc.callee) is not None:
+        doing += f", calls {_dest(node, callee)}"
     places = [place(frame.f_code, frame.f_lineno) for frame in own[:MAX_STACK_DEPTH]]
     line = place(code[0].f_code, code[0].f_lineno) if code else None
     for holder, seconds, _ in node.watchdog.holding() if node.watchdog is not None else ():
@@ -157,11 +157,6 @@ def _dest(node: Node, dest: Pid | At) -> str:
     proc = node.procs.get(dest)
     kind = None if proc is None else class_text(proc)
     return pid_text(dest) if kind is None else f"{kind} {pid_text(dest)}"
-
-
-def queued(proc: Process) -> int:
-    """Return how many messages wait for a process, also those that it holds back."""
-    return len(unhandled(proc)) if getattr(proc.server, "held", None) else len(proc.mailbox)
 
 
 def restarts(node: Node, proc: Process) -> int:
@@ -186,7 +181,7 @@ def row(node: Node, proc: Process, interval: Interval | None) -> dict[str, Any]:
         "kind": proc.kind,
         "busy_ratio": busy,
         "messages_per_second": rate,
-        "queued": queued(proc),
+        "queued": queue_length(proc),
         "queued_change": change,
         "restarts": restarts(node, proc),
         "doing": did["doing"],

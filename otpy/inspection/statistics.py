@@ -5,6 +5,7 @@ from typing import Any
 from otpy.distribution.mesh import Mesh
 from otpy.inspection.names import names
 from otpy.inspection.rows import in_parts, living
+from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
 from otpy.runtime.orphans import clock_seconds
 from otpy.runtime.reports import class_of
@@ -46,7 +47,7 @@ def totals(node: Node) -> dict[str, Any]:
                 row = found[id(kind)] = (kind, [0, 0, 0])
             counts_of_kind = row[1]
             counts_of_kind[0] += 1
-            counts_of_kind[1] += len(proc.mailbox)
+            counts_of_kind[1] += queue_length(proc)
             counts_of_kind[2] += proc.handled
             kinds[proc.kind] = kinds.get(proc.kind, 0) + 1
     for kind, handled in ended:

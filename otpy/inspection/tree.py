@@ -9,7 +9,8 @@ from typing import Any
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Child, Restarts
 from otpy.inspection.finding import PROCESSES_AT_ONCE, find
-from otpy.inspection.rows import class_text, in_parts, is_idle, living, queued, work
+from otpy.inspection.rows import class_text, in_parts, is_idle, living, work
+from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import name_of
@@ -85,7 +86,7 @@ def _item(
         "class": class_text(proc),
         "doing": did["doing"],
         "doing_seconds": did["doing_seconds"],
-        "queued": queued(proc),
+        "queued": queue_length(proc),
     }
     if supervises(proc):
         item["kind"] = "supervisor"

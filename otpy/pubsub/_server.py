@@ -29,7 +29,6 @@ from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
-from otpy.runtime.scheduler import put_to_all
 from otpy.terms.errors import CallExit, NotRegistered, NotSendable
 from otpy.terms.messages import Down
 from otpy.terms.names import At, local_key
@@ -253,7 +252,9 @@ class PubSubServer(InternalServer[PubSubTable]):
         for first in range(0, len(procs), SUBSCRIBERS_AT_ONCE):
             if first:
                 process.sleep(0)
-            put_to_all(procs[first : first + SUBSCRIBERS_AT_ONCE], broadcast.message)
+            current().node.delivery.pass_on(
+                procs[first : first + SUBSCRIBERS_AT_ONCE], broadcast.message
+            )
 
     def _report(self, table: PubSubTable) -> None:
         """Emit an event for each node that has missed messages, and check again after a pause."""

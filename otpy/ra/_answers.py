@@ -16,6 +16,7 @@ from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import From
 from otpy.terms.errors import NotSendable
+from otpy.terms.messages import Notice
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
 
@@ -23,7 +24,7 @@ LOG = logger("otpy.ra")
 
 
 @dataclass(frozen=True, slots=True)
-class Applied:
+class Applied(Notice):
     """Notify a process of the results of its pipelined commands, in the order of application.
 
     ``replies`` has pairs of a correlation and the reply.
@@ -34,7 +35,7 @@ class Applied:
 
 
 @dataclass(frozen=True, slots=True)
-class Rejected:
+class Rejected(Notice):
     """Notify a process that its pipelined command was not taken; ``leader`` is a better address.
 
     ``why`` is "not_leader", "disk_full", or "lost" if the command may still be applied.
@@ -58,9 +59,9 @@ class Piped(msgspec.Struct):
 
 
 class Posted(msgspec.Struct, gc=False):
-    """The sender of a command that a courier has brought: see ``_courier.py``."""
+    """The sender of a command that a batcher has sent: see ``_batcher.py``."""
 
-    courier: Pid
+    batcher: Pid
     tag: int
 
 
@@ -120,10 +121,10 @@ class Answering:
         """
         if isinstance(caller, Posted):
             if outcome.data:
-                posted[caller.courier].append((caller.tag, "ok", outcome.data))
+                posted[caller.batcher].append((caller.tag, "ok", outcome.data))
             else:
                 what, value = answer_of(outcome.reply)
-                posted[caller.courier].append((caller.tag, what, encode_released(value)))
+                posted[caller.batcher].append((caller.tag, what, encode_released(value)))
         elif isinstance(caller, From):
             if data := outcome.data:
                 if not is_current(self.node, caller.pid.node):
@@ -138,12 +139,12 @@ class Answering:
         return True
 
     def post(self, posted: dict[Pid, Answers]) -> None:
-        """Send couriers the answers that leave together."""
-        for courier, answers in posted.items():
-            if not is_current(self.node, courier.node):
+        """Send batchers the answers that leave together."""
+        for batcher, answers in posted.items():
+            if not is_current(self.node, batcher.node):
                 answers = [(tag, what, for_earlier_release(data)) for tag, what, data in answers]
             self.backlog.send(
-                courier.node, send_if_connected, courier, pack((self.leader, answers))
+                batcher.node, send_if_connected, batcher, pack((self.leader, answers))
             )
 
     def answer(self, caller: From, reply: Any) -> None:

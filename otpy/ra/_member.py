@@ -74,6 +74,7 @@ from otpy.ra._store import Birth
 from otpy.ra._transfers import Transfers
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
+from otpy.runtime.mailbox import queue_length, take_all
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From
 from otpy.terms.messages import Down, Exit, NodeDown, NodeUp
@@ -101,8 +102,8 @@ class Propose(msgspec.Struct, frozen=True, array_like=True):
     reply_from: str  # the node whose member answers, or "" for the leader
 
 
-class Parcel(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A command that a courier brings. ``sender`` is an encoded pid."""
+class BatchedCommand(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A command that a batcher sends. ``sender`` is an encoded pid."""
 
     body: bytes
     client: str
@@ -111,11 +112,11 @@ class Parcel(msgspec.Struct, frozen=True, array_like=True, gc=False):
     sender: bytes
 
 
-class Carried(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Apply commands, and send their answers to a courier: see ``_courier.py``."""
+class CommandBatch(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """Apply commands, and send their answers to a batcher: see ``_batcher.py``."""
 
-    courier: Pid
-    parcels: list[Parcel]
+    batcher: Pid
+    commands: list[BatchedCommand]
 
 
 class Pipeline(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -138,7 +139,9 @@ class Piping(Pipeline, frozen=True, tag=2):
 
 
 _propose = msgspec.msgpack.Decoder(Propose).decode
-_stream: Callable[[bytes], Carried | Piping] = msgspec.msgpack.Decoder(Carried | Piping).decode
+_stream: Callable[[bytes], CommandBatch | Piping] = msgspec.msgpack.Decoder(
+    CommandBatch | Piping
+).decode
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,9 +238,9 @@ def why_too_large(body: bytes) -> str | None:
     )
 
 
-def answer_courier(courier: Pid, leader: str | None, answers: Answers) -> None:
-    """Send a courier the answers to some of the commands that it has brought."""
-    send_if_connected(courier, pack((leader, answers)))
+def answer_batcher(batcher: Pid, leader: str | None, answers: Answers) -> None:
+    """Send a batcher the answers to some of the commands that it has sent."""
+    send_if_connected(batcher, pack((leader, answers)))
 
 
 class Member(GenServer["MemberState"]):
@@ -327,7 +330,7 @@ class Member(GenServer["MemberState"]):
                 pass
 
     def terminate(self, reason: Any, state: "MemberState") -> None:
-        state.leave_couriers()
+        state.leave_batchers()
         if reason in (SHUTDOWN, EOL):
             state.catch_up()
             end(state.applier, reason)
@@ -519,14 +522,9 @@ class MemberState:
 
         Their messages may wait behind thousands of commands. Then a leader would believe that no
         majority answers. They are found in one pass, because ``process.take`` would pass all the
-        commands for each of them. No other thread touches the mailbox of a green process.
+        commands for each of them.
         """
-        mailbox = self.me.mailbox
-        heard = [item for item in mailbox if type(item) is bytes]
-        if heard:
-            rest = [item for item in mailbox if type(item) is not bytes]
-            mailbox.clear()
-            mailbox.extend(rest)
+        heard, _ = take_all(self.me, lambda item: type(item) is bytes)
         for data in heard:
             self.receive(data)
         self.do("tick")
@@ -613,7 +611,7 @@ class MemberState:
         The mesh keeps the order of each sender, and lets other senders pass a long message. So only
         what depends on the entries before it leaves in the member's own name.
         """
-        node, router = self.node, self.node.router
+        node = self.node
         address, tag = self.addresses.route(to)
         if address.node not in node.connections.peers:
             now = node.clock.now()
@@ -625,9 +623,9 @@ class MemberState:
             if message.entries and address.node in node.connections.busy:
                 return
             sender = self.me.pid
-        if router is not None and address.node != node.name:
+        if address.node != node.name:
             # Not by ``process.send``, because the thread of the disk is no process.
-            router.send_now(sender, address, pack((tag, message)))
+            node.delivery.send_as(sender, address, pack((tag, message)))
 
     def role_changed(self, leads: bool, leader: str | None) -> None:
         """Notify the applier, and the callers that wait for a leader."""
@@ -655,7 +653,7 @@ class MemberState:
         if isinstance(caller, From):
             gen_server.reply(caller, (why, leader))
         elif isinstance(caller, Posted):
-            answer_courier(caller.courier, leader, [(caller.tag, why, NOTHING)])
+            answer_batcher(caller.batcher, leader, [(caller.tag, why, NOTHING)])
         elif caller is not None and caller.correlation is not None:
             rejected = Rejected(why, leader, caller.correlation)
             send_if_connected(caller.pid, rejected)
@@ -813,7 +811,7 @@ class MemberState:
         if isinstance(request, Pipeline):
             self.pipeline(request)
         else:
-            self.carry(request)
+            self.take_batch(request)
 
     def pipeline(self, request: Piping) -> None:
         """Take a command whose sender does not wait; a follower passes it on, or rejects it."""
@@ -846,29 +844,29 @@ class MemberState:
                 request = Piping(body, request.sender, correlation, request.named)
             gen_server.cast(leader, pack(request))
 
-    def carry(self, request: Carried) -> None:
-        """Take the commands that a courier has brought."""
-        courier, raft = request.courier, self.raft
+    def take_batch(self, request: CommandBatch) -> None:
+        """Take the commands that a batcher has sent."""
+        batcher, raft = request.batcher, self.raft
         if not raft.takes_commands or self.disk.full:
             leader = None if raft.role == "removed" else self.leader  # a call says so
-            answers = [(one.tag, "not_leader", NOTHING) for one in request.parcels]
-            answer_courier(courier, leader, answers)
+            answers = [(one.tag, "not_leader", NOTHING) for one in request.commands]
+            answer_batcher(batcher, leader, answers)
             return
         now = self.node.clock.wall()
         taken: list[tuple[Caller | None, bytes]] = []
-        named, settled = is_current(self.node, courier.node), self.activity.settled
-        for one in request.parcels:
+        named, settled = is_current(self.node, batcher.node), self.activity.settled
+        for one in request.commands:
             try:
                 body = self.admit(one.body, named)
             except Unfit as error:
-                answer_courier(courier, self.node.name, [(one.tag, "failed", pack(str(error)))])
+                answer_batcher(batcher, self.node.name, [(one.tag, "failed", pack(str(error)))])
             else:
                 command = Command(now, body, one.client, one.number, "", one.sender, b"", settled)
-                taken.append((Posted(courier, one.tag), write_command(command)))
+                taken.append((Posted(batcher, one.tag), write_command(command)))
         self.put(*taken)
 
-    def leave_couriers(self) -> None:
-        """Answer what couriers have brought, because the member ends. Calls end by themselves."""
+    def leave_batchers(self) -> None:
+        """Answer what batchers have sent, because the member ends. Calls end by themselves."""
         for caller in [*self.callers.values(), *(caller for caller, _ in self.batch)]:
             if isinstance(caller, Posted):
                 self.refuse(caller, "lost")
@@ -881,7 +879,7 @@ class MemberState:
         """
         before = len(self.batch)
         self.batch += commands
-        if not self.me.mailbox and not self.acting:
+        if not queue_length(self.me) and not self.acting:
             self.flush()
         elif not before:
             process.send(self.me.pid, "flush")

@@ -16,7 +16,7 @@ import msgspec
 from otpy import gen_server, node, process
 from otpy.distribution.codec import MIN_SEPARATE_BYTES, DecodeError, decode, encode_stored
 from otpy.ra._answers import read_reply
-from otpy.ra._courier import Couriers
+from otpy.ra._batcher import Batchers
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError
 from otpy.ra._formats import REFUSED, for_earlier_release, is_current
 from otpy.ra._machines.messages import pack
@@ -165,9 +165,9 @@ def ask(targets: list[At], request: Any, timeout: float) -> Any:
 
 
 def _ask(
-    me: Process, targets: list[At], request: Any, timeout: float, couriers: Couriers | None
+    me: Process, targets: list[At], request: Any, timeout: float, batchers: Batchers | None
 ) -> Any:
-    """Do what ``ask`` does. ``couriers`` may take a command along with those of other processes."""
+    """Do what ``ask`` does. ``batchers`` may take a command along with those of other processes."""
     check_seconds("timeout", timeout)
     clock = me.node.clock
     deadline, member_timeout = clock.now() + timeout, first_member_timeout(request, timeout)
@@ -189,8 +189,8 @@ def _ask(
             sent: Any = request
             if type(request) is Propose and not is_current(me.node, target.node):
                 sent = msgspec.structs.replace(request, body=for_earlier_release(request.body))
-            if couriers is not None and couriers.takes(me, target, sent):
-                answer = couriers.call(me, target, sent, left)
+            if batchers is not None and batchers.takes(me, target, sent):
+                answer = batchers.call(me, target, sent, left)
             elif type(sent) is not Propose:
                 answer = gen_server.call(target, sent, left)
             elif len(sent.body) >= MIN_SEPARATE_BYTES:
@@ -215,9 +215,9 @@ def _ask(
             unsure |= gone.reason not in ("noproc", "nodedown")
             errors[target.node] = gone.reason
             answer = ("gone", None)
-        called = couriers is None
+        called = batchers is None
         if answer[-1] in (None, target.node):  # nobody leads, or there is no answer
-            couriers = None  # because a call waits for a leader
+            batchers = None  # because a call waits for a leader
         match answer:
             case ("failed", error, _):
                 if unsure and str(error).startswith(REFUSED):  # an earlier leader may have taken it
@@ -311,12 +311,12 @@ def propose(
         _, voters, _, leader = ask(targets, ListMembers(), timeout)
         targets = [At(targets[0].name, node) for node in dict.fromkeys((leader, *voters))]
         timeout = max(0.0, deadline - me.node.clock.now())
-    couriers = me.node.own(Couriers)
-    couriers.asking.add(me)
+    batchers = me.node.own(Batchers)
+    batchers.asking.add(me)
     try:
-        _, reply, leader = _ask(me, targets, request, timeout, couriers)
+        _, reply, leader = _ask(me, targets, request, timeout, batchers)
     finally:
-        couriers.asking.discard(me)
+        batchers.asking.discard(me)
     return reply, leader
 
 

@@ -14,7 +14,7 @@ import pykka
 from pykka import messages
 from pykka._envelope import Envelope
 
-from otpy.runtime._current import THREAD, in_task, running_loop, sync_code
+from otpy.runtime._current import THREAD, in_task, may_wait, running_loop, sync_code
 from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import Internal, Monitor, Process
 from otpy.runtime.threads import LockedProcess
@@ -90,9 +90,24 @@ def sender() -> Process | None:
     return me
 
 
+def send_to(proc: Process, item: Any) -> None:
+    """Send an item as the current process, or from a thread that is none."""
+    me, node = sender(), proc.node
+    if me is not None:
+        node.delivery.put(me, proc, item)
+    elif proc.limit is not None and may_wait():
+        with node.attached():  # only a process can wait for room
+            send_to(proc, item)
+    else:
+        node.delivery.pass_on([proc], item)
+
+
 def _signal(node: "Node", signal: Signal) -> None:
     me = sender()
-    if me is None:
+    if me is None and node.delivery.is_full(signal.dest) and may_wait():
+        with node.attached():
+            _signal(node, signal)
+    elif me is None:
         node.delivery.signal(signal)
     else:
         node.delivery.send_signal(me, signal)
@@ -252,13 +267,8 @@ class Inbox:
 
     def _send(self, message: Any) -> None:
         proc = self.node.procs.get(self.pid)
-        me = sender()
-        if proc is None:
-            return
-        if me is None:
-            proc.put(message)
-        else:
-            self.node.delivery.put(me, proc, message)
+        if proc is not None:
+            send_to(proc, message)
 
     def _stop(self, future: "pykka.Future[Any] | None") -> None:
         proc = self.node.procs.get(self.pid)

@@ -253,6 +253,7 @@ class Connections:
         number, procs = self.sessions.to_notify(peer)
         for proc in procs:
             proc.submit(NodeGone(proc.pid, peer, number))
+        self.node.delivery.remote_limits.forget(peer)
         inspects = peer in self.inspectors
         self.inspectors.pop(peer, None)
         lasted = self.node.clock.now() - self.since.pop(peer, self.node.clock.now())

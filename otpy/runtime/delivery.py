@@ -3,11 +3,13 @@
 from collections import deque
 from collections.abc import Callable, Iterable
 from itertools import repeat
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeGuard
 
 from otpy.runtime._current import THREAD, shares_thread
+from otpy.runtime.limits import Limit
 from otpy.runtime.marks import uninterrupted
 from otpy.runtime.process_state import RUNNING, Effects, From, Process, Timed, absent, with_reason
+from otpy.runtime.remote_limits import LIMITS, RemoteLimits
 from otpy.runtime.scheduler import put_to_all
 from otpy.runtime.spawning import spawn_here
 from otpy.runtime.threads import LockedProcess, reply_from
@@ -15,7 +17,15 @@ from otpy.terms.errors import NotSendable
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NOCONNECTION, NOPROC
-from otpy.terms.signals import CastSignal, Message, ReplySignal, Signal, SpawnSignal, dead_in
+from otpy.terms.signals import (
+    CallSignal,
+    CastSignal,
+    Message,
+    ReplySignal,
+    Signal,
+    SpawnSignal,
+    dead_in,
+)
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
@@ -62,6 +72,13 @@ def answer(me: Process, from_: From, ok: bool, value: Any) -> None:
         node.delivery.send_signal(me, ReplySignal(pid, from_.ref, ok, value))
 
 
+def _takes_a_place(signal: Signal) -> TypeGuard[Message | CastSignal | CallSignal]:
+    """Return whether a limit applies to a signal. A message to an alias is a reply."""
+    if type(signal) is CallSignal:
+        return signal.kind == "call"
+    return type(signal) is CastSignal or (type(signal) is Message and type(signal.dest) is not Ref)
+
+
 class Delivery:
     """Delivers the signals that the processes of a node send, and those that arrive from others.
 
@@ -72,6 +89,9 @@ class Delivery:
     def __init__(self, node: "Node") -> None:
         self.node = node
         self.death_listeners: dict[str, Callable[[Pid], None]] = {}
+        self.remote_limits = RemoteLimits(node)
+        self.credits = self.remote_limits.credits
+        self.limited = False  # True once the node knows of a mailbox with a limit
 
     # Signals to any process.
 
@@ -91,6 +111,8 @@ class Delivery:
             pid = self.leads_to(dest)
             proc = None if pid is None else node.procs.get(pid)
         if proc is None:
+            if type(signal) is Message and type(dest) is At and dest.name == LIMITS:
+                self.remote_limits.handle(signal)
             self.emit(absent(signal, NOPROC))
             if shares_thread():
                 node.disposal.free(signal)  # with the message in it
@@ -98,7 +120,17 @@ class Delivery:
             sender = getattr(signal, "sender", None)
             if type(sender) is Pid and sender.node != node.name and not node.is_here(sender):
                 node.connections.sessions.enter(proc, sender.node)
-            proc.submit(signal)
+            if proc.limit is not None and _takes_a_place(signal):
+                self._offer(proc.limit, signal.sender, dest, [proc.item_of(signal)])
+            else:
+                proc.submit(signal)
+
+    def _offer(self, limit: Limit, sender: Pid, dest: Any, items: list[Any]) -> None:
+        """Deliver items to a process with a limit, without waiting."""
+        for item in items:
+            limit.offer(item)
+        if not self.node.is_here(sender):
+            self.remote_limits.arrived(limit, sender.node, dest)
 
     def emit(self, effects: Effects) -> None:
         """Send the signals that a transition returned.
@@ -158,8 +190,13 @@ class Delivery:
 
     # Signals of the current process.
 
-    def send_signal(self, me: Process, signal: Signal) -> None:
-        """Send a signal of the current process, if it lives and before its death is announced."""
+    def send_signal(self, me: Process, signal: Signal, deadline: float | None = None) -> None:
+        """Send a signal of the current process, if it lives and before its death is announced.
+
+        The signal is not sent if the mailbox has no room for it before ``deadline``.
+        """
+        if self.limited and _takes_a_place(signal) and self._send_limited(me, signal, deadline):
+            return
         connections = self.node.connections
         if connections.busy:
             connections.wait_until_writable(me, signal.dest.node)
@@ -178,6 +215,34 @@ class Delivery:
         if pending:
             self._drain(pending)
 
+    def _send_limited(
+        self, me: Process, signal: Message | CastSignal | CallSignal, deadline: float | None
+    ) -> bool:
+        """Apply the receiver's limit, if any; return False if the signal is yet to be sent."""
+        node = self.node
+        if not node.is_here(signal.dest):
+            body = signal.body if isinstance(signal, Message) else None
+            return not self.remote_limits.take(me, signal.dest, body, deadline)
+        limit = self.limit_at(signal.dest)
+        if limit is not None:
+            limit.send(me, limit.proc.item_of(signal), deadline)
+        return limit is not None
+
+    def limit_at(self, dest: Pid | Ref | At) -> Limit | None:
+        """Return the limit of the process of this node that ``dest`` leads to, or None."""
+        pid = self.leads_to(dest)
+        proc = None if pid is None else self.node.procs.get(pid)
+        return None if proc is None else proc.limit
+
+    def is_full(self, dest: Pid | Ref | At) -> bool:
+        """Return whether a message to ``dest`` is known to have to wait, or to be refused."""
+        if not self.limited or isinstance(dest, Ref):
+            return False
+        if not self.node.is_here(dest):
+            return self.remote_limits.is_full(dest)
+        limit = self.limit_at(dest)
+        return limit is not None and limit.is_full
+
     def send_in_session(self, me: Process, dest: At, body: Any, session: int) -> None:
         """Send a message of a server of the cluster, in session number ``session`` or not at all.
 
@@ -193,6 +258,8 @@ class Delivery:
     def stream(self, me: Process, dest: Pid | At, cast: bool, body: Any) -> None:
         """Send a message or a cast of the current process to another node."""
         router, connections = self.node.router, self.node.connections
+        if self.credits:
+            self.remote_limits.take(me, dest, None if cast else body)
         if connections.busy:
             connections.wait_until_writable(me, dest.node)
         if router is None:
@@ -206,9 +273,21 @@ class Delivery:
                     me.raise_dead()
                 router.stream_from_thread(me.pid, dest, cast, body)
 
+    def stream_as(self, sender: Pid, dest: Pid | At, data: bytes) -> None:
+        """Cast bytes to another node in the name of ``sender``, from any thread; never waits."""
+        if (router := self.node.router) is not None:
+            router.stream_from_thread(sender, dest, True, data)
+
+    def send_as(self, sender: Pid, dest: Pid | At, data: bytes) -> None:
+        """Send bytes as ``stream_as`` casts them, on the calling thread if nothing is queued."""
+        if (router := self.node.router) is not None:
+            router.send_now(sender, dest, data)
+
     def put(self, me: Process, proc: Process, item: Any) -> None:
         """Put an item of the current process into a mailbox on this node."""
-        if isinstance(me, LockedProcess):
+        if proc.limit is not None:
+            proc.limit.send(me, item)
+        elif isinstance(me, LockedProcess):
             with me.send_lock:
                 if not me.alive:
                     me.raise_dead()
@@ -218,24 +297,37 @@ class Delivery:
 
     def put_to_all(self, me: Process, procs: Iterable[Process], item: Any) -> None:
         """Put one item of the current process into many mailboxes on this node."""
-        if isinstance(me, LockedProcess):
-            with me.send_lock:
-                if not me.alive:
-                    me.raise_dead()
-                put_to_all(procs, item)
-        else:
-            put_to_all(procs, item)
+        with me.sending:
+            if not me.alive:
+                me.raise_dead()
+            limited = put_to_all(procs, item)
+        for proc in limited:
+            self.put(me, proc, item)
 
-    def put_message(self, dest: Pid | str, message: Any) -> None:
-        """Put a message without a sender, such as a timer's, into a mailbox on this node."""
+    def pass_on(self, procs: Iterable[Process], item: Any) -> None:
+        """Put an item into mailboxes on this node, for a sender that cannot wait for room."""
+        for proc in put_to_all(procs, item):
+            assert proc.limit is not None
+            proc.limit.offer(item)
+
+    def put_message(
+        self, dest: Pid | str, message: Any, setter: Pid | None = None, periodic: bool = False
+    ) -> None:
+        """Put a message without a sender into a mailbox on this node.
+
+        A limit applies only to that of a user's timer, which has a ``setter``. Even then it spares
+        a single message that the process has scheduled for itself, which often keeps it running.
+        """
         pid = self.node.names.table.get(dest) if isinstance(dest, str) else dest
         proc = self.node.procs.get(pid) if pid is not None else None
         if type(message) is Timed and (proc is None or proc.server is None):
             message = message.message
-        if proc is not None:
-            proc.put(message)
-        else:
+        if proc is None:
             self.node.disposal.free(message)
+        elif proc.limit is not None and setter is not None and (periodic or setter != pid):
+            proc.limit.offer_timed(message, periodic)
+        else:
+            proc.put(message)
 
     # Signals to other nodes.
 
@@ -288,13 +380,17 @@ class Delivery:
                 listener(dead)
         self.signal(signal)
 
-    def inbound_items(self, dest: Pid | At, items: list[Any]) -> None:
+    def inbound_items(self, sender: Pid, dest: Pid | At, items: list[Any]) -> None:
         """Deliver messages or casts from another node to one process, on the I/O thread."""
         node = self.node
         pid = node.names.table.get(dest.name) if type(dest) is At else dest
         proc = node.procs.get(pid) if pid is not None else None  # type: ignore[arg-type]
-        if proc is not None:
+        if proc is None:
+            return
+        if proc.limit is None:
             proc.put_many(items)
+        else:
+            self._offer(proc.limit, sender, dest, items)
 
     def leads_to(self, dest: Pid | Ref | At) -> Pid | None:
         """Return the process of this node that a signal to ``dest`` would reach now, or None."""

@@ -19,7 +19,7 @@ starting meanwhile:
 
 import threading
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator, Reversible
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeGuard
 
@@ -52,6 +52,7 @@ from otpy.terms.signals import (
 from otpy.terms.signals import From as From
 
 if TYPE_CHECKING:
+    from otpy.runtime.limits import Limit
     from otpy.runtime.node import Node
     from otpy.runtime.scheduler import Scheduler
     from otpy.runtime.tasks import TaskProcess
@@ -256,7 +257,14 @@ class Leave(msgspec.Struct, frozen=True, gc=False):
     reason: Any
 
 
-Internal = Signal | NodeGone | Leave | WorkOver
+class Overflowed(msgspec.Struct, frozen=True, gc=False):
+    """The signal that ends a process whose mailbox is full; it cannot be trapped."""
+
+    dest: Pid
+    reason: Any
+
+
+Internal = Signal | NodeGone | Leave | Overflowed | WorkOver
 
 
 class BehaviourLoop(Protocol):
@@ -358,12 +366,15 @@ class Process:
         "deadline",
         "deferred",
         "dictionary",
+        "dropped",
         "fn",
         "handled",
         "handling",
+        "held",
         "held_names",
         "kind",
         "leaving",
+        "limit",
         "links",
         "mailbox",
         "monitored_by",
@@ -388,6 +399,7 @@ class Process:
     kind: str
     pooled = False  # True if it borrows a thread of the pool while it works, as supervisors do
     owned: AbstractContextManager[Any] = nullcontext()
+    sending: AbstractContextManager[Any] = nullcontext()
     body_over = True  # True if no thread or task of its own runs its code
     is_task = False
 
@@ -408,6 +420,9 @@ class Process:
         self.spared = False  # True if a supervisor shuts it down, and will kill it if it is late
         self.trap_exit = False
         self.mailbox: deque[Any] = deque()
+        self.held: deque[Any] | None = None  # while it holds its messages: see ``mailbox.py``
+        self.limit: Limit | None = None
+        self.dropped = 0  # messages that the limit has removed from the mailbox
         self.waiting = RUNNING
         self.deadline: float | None = None
         self.call_tag = 0
@@ -441,7 +456,7 @@ class Process:
         raise NotImplementedError
 
     def put(self, item: Any) -> None:
-        """Append one item to the mailbox, from any thread."""
+        """Append one item to the mailbox, from any thread and regardless of a limit."""
         raise NotImplementedError
 
     def put_many(self, items: list[Any]) -> None:
@@ -451,8 +466,8 @@ class Process:
     def park(self, mode: int, deadline: float | None, seen: int = 0) -> None:
         """Block the body until it is woken or ``deadline`` passes; wakeups may be spurious.
 
-        With ``ANY`` it returns at once if the mailbox holds more than the ``seen`` items that the
-        body has already examined. Raises ``ProcessExit`` if the process is dead.
+        With ``ANY`` it returns at once if the mailbox has items from position ``seen`` on, which
+        the body has not examined. Raises ``ProcessExit`` if the process is dead.
         """
         raise NotImplementedError
 
@@ -492,9 +507,18 @@ class Process:
         return tag_with(number, proof) if proves else number
 
     def ask(
-        self, dest: Pid | At, kind: str, request: Any, trace: Any = None, proof: int = 0
+        self,
+        dest: Pid | At,
+        kind: str,
+        request: Any,
+        trace: Any = None,
+        proof: int = 0,
+        deadline: float | None = None,
     ) -> int:
-        """Send a call or a ``sys`` request and return its tag; ``reply`` will hold the answer."""
+        """Send a call or a ``sys`` request and return its tag; ``reply`` will hold the answer.
+
+        If the mailbox has no room for a call before ``deadline``, the call is not sent.
+        """
         tag = self.call_tag = self.tag_for(dest, proof) if proof else next(self.node.numbers)
         self.reply = NO_REPLY
         if self.sched is not None and kind != "call" and isinstance(dest, Pid):
@@ -505,11 +529,32 @@ class Process:
         self.call_to = (tag, dest)
         signal = CallSignal(self.pid, dest, self.pid.request(tag), kind, request, trace)
         try:
-            self.node.delivery.send_signal(self, signal)
+            self.node.delivery.send_signal(self, signal, deadline)
         except BaseException:
             self.call_tag = 0  # no answer will come, because the request was not sent
             raise
         return tag
+
+    def expect_reply(self, dest: Pid | At) -> int:
+        """Begin a call to another node whose request a third process sends; return its tag.
+
+        ``reply`` will hold the answer, or the failure if the session with that node ends.
+        """
+        self.node.connections.sessions.of(self, dest.node)
+        tag = next(self.node.numbers)
+        self.reply, self.call_tag, self.call_to = NO_REPLY, tag, (tag, dest)
+        return tag
+
+    @property
+    def is_calling(self) -> bool:
+        """True from a call until its answer is read, as a signal handler may find it."""
+        return bool(self.call_tag) or self.reply is not None
+
+    @property
+    def callee(self) -> Pid | At | None:
+        """The process whose answer this one waits for, if that is known."""
+        called = self.call_to
+        return called[1] if called is not None and called[0] == self.call_tag else None
 
     def runs_elsewhere(self) -> bool:
         """Return whether another thread runs the body's code now. Called by the owner."""
@@ -526,6 +571,12 @@ class Process:
         self.mailbox.append(item)
         if self.waiting == ANY:
             self.wake()
+
+    def put_first(self, items: Reversible[Any]) -> None:
+        """Put items in front of all others, regardless of a limit. Called by the process."""
+        with self.owned:
+            self.mailbox.extendleft(reversed(items))
+            self.taken += 1
 
     def extend(self, items: list[Any]) -> None:
         """Append items to the mailbox, unless the process is dead."""
@@ -616,6 +667,9 @@ class Process:
             return None
         return self.die(reason)
 
+    def _on_overflowed(self, signal: Overflowed) -> Effects:
+        return self.die(signal.reason)
+
     def _on_leave(self, signal: Leave) -> Effects:
         self.spared = True
         calls = [self.handling, *list((self.deferred or {}).values())]
@@ -700,23 +754,23 @@ class Process:
         if ok in request.replies:
             self.append(SpawnReply(ref, ok, what, request.tag))
 
-    def _on_call(self, signal: CallSignal) -> Effects:
-        from_ = From(signal.sender, signal.ref.number, self.pid)
-        if signal.kind == "call":
-            if signal.trace is None:
-                self.append(Call(from_, signal.request))
-            else:
-                self.append(TracedCall(from_, signal.request, self._arrived(signal.trace)))
-        else:
-            self.append(System(from_, signal.kind, signal.request))
+    def _on_request(self, signal: CallSignal | CastSignal) -> Effects:
+        self.append(self.item_of(signal))
         return None
 
-    def _on_cast(self, signal: CastSignal) -> Effects:
-        if signal.trace is None:
-            self.append(Cast(signal.request))
-        else:
-            self.append(TracedCast(signal.request, self._arrived(signal.trace)))
-        return None
+    def item_of(self, signal: Message | CallSignal | CastSignal) -> Any:
+        """Return the item of the mailbox that a signal brings."""
+        if isinstance(signal, Message):
+            return signal.body
+        request, trace = signal.request, signal.trace
+        if isinstance(signal, CastSignal):
+            return Cast(request) if trace is None else TracedCast(request, self._arrived(trace))
+        from_ = From(signal.sender, signal.ref.number, self.pid)
+        if signal.kind != "call":
+            return System(from_, signal.kind, request)
+        if trace is None:
+            return Call(from_, request)
+        return TracedCall(from_, request, self._arrived(trace))
 
     def _arrived(self, trace: Any) -> Trace:
         return Trace(trace, self.node.clock.now())
@@ -805,6 +859,8 @@ class Process:
         else:
             self._announce(effects)
         self.call_tag = 0
+        if self.limit is not None:
+            self.limit.close()
         self.abandon()
         return effects
 
@@ -903,15 +959,13 @@ class Process:
         waiting = [self.handling] if self.handling is not None else []
         waiting.extend((self.deferred or {}).values())
         mailbox, self.mailbox = self.mailbox, deque()
-        held = getattr(self.server, "held", None)  # items that a suspended behaviour has postponed
-        if held:
-            mailbox.extend(held)
+        if self.held:
+            mailbox.extendleft(reversed(self.held))
+        self.held = None
         queued: list[From] = []
         if mailbox:
             items = list(mailbox)  # a thread may still take items that await no answer
             queued = [item.from_ for item in items if issubclass(type(item), (Call, System))]
-            if held and self.handling in queued:  # a suspended thread has only set it aside
-                del waiting[0]
             self.node.disposal.free(mailbox)
         self.handling = self.deferred = None
         for from_ in waiting:
@@ -966,13 +1020,14 @@ _HANDLERS: dict[type, Callable[[Process, Any], Effects]] = {
     MonitorSignal: Process._on_monitor,
     DemonitorSignal: Process._on_demonitor,
     DownSignal: Process._on_down,
-    CallSignal: Process._on_call,
-    CastSignal: Process._on_cast,
+    CallSignal: Process._on_request,
+    CastSignal: Process._on_request,
     SpawnedSignal: Process._on_spawned,
     ReplySignal: Process._on_reply,
     CancelCallSignal: Process._on_cancel,
     NodeGone: Process._on_node_gone,
     Leave: Process._on_leave,
+    Overflowed: Process._on_overflowed,
 }
 # The signals that a lingering process still handles: they change which processes its end notifies.
 _TIES = frozenset(

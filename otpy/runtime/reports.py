@@ -10,6 +10,7 @@ from types import MethodType
 from typing import TYPE_CHECKING, Any
 
 from otpy.runtime.logger import ASIDE, logger
+from otpy.runtime.mailbox import queue_length, queued
 from otpy.runtime.marks import uninterrupted
 from otpy.runtime.source_lines import Steps, places, steps_of
 from otpy.terms.errors import CallExit, ProcessExit
@@ -172,14 +173,6 @@ def shown_reason(reason: Any) -> str:
     return f"{cause if type(cause) is Crash else f'(stop) {shown(cause, MAX_TEXT)}'}{calls}"
 
 
-def unhandled(proc: "Process") -> list[Any]:
-    """Return the messages not handled yet, also those that a suspended behaviour holds back.
-
-    In OTP a suspended behaviour leaves them in its mailbox.
-    """
-    return [*(getattr(proc.server, "held", None) or ()), *proc.mailbox]
-
-
 def facts(proc: "Process") -> dict[str, Any]:
     """Return what OTP's crash reports say about a process; called by that process."""
     with proc.owned:
@@ -188,7 +181,7 @@ def facts(proc: "Process") -> dict[str, Any]:
             "registered_name": name_of(proc),
             "initial_call": initial_call(proc),
             "ancestors": proc.ancestors,
-            "message_queue_len": len(messages := unhandled(proc)),
+            "message_queue_len": len(messages := queued(proc)),
             "messages": messages,
             "links": list(proc.links or ()),
             "dictionary": dict(proc.dictionary or {}),
@@ -219,7 +212,7 @@ def neighbours(proc: "Process") -> list[dict[str, Any]]:
                 "registered_name": name_of(other),
                 "initial_call": initial_call(other),
                 "ancestors": other.ancestors,
-                "message_queue_len": len(unhandled(other)),
+                "message_queue_len": queue_length(other),
                 "links": links,
                 "trap_exit": False,
                 "status": "waiting" if other.waiting else "running",

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from otpy import process
+from otpy.runtime.mailbox import queue_length
 from otpy.runtime.orphans import cpu_seconds
 from otpy.runtime.process_state import Process
 from otpy.runtime.threads import ThreadProcess
@@ -94,7 +95,7 @@ class Sampling:
         procs = list(node.procs.values())
         for first in range(0, len(procs), PROCESSES_AT_ONCE):
             for proc in procs[first : first + PROCESSES_AT_ONCE]:
-                if proc.handled != proc.counted or proc.mailbox or proc.sched is None:
+                if proc.handled != proc.counted or proc.mailbox or proc.held or proc.sched is None:
                     self._note(found, proc, busy, queued, cpu)
             process.sleep(READ_PAUSE)
         for pid in {*busy, *queued} - found.active.keys():  # it runs one long callback
@@ -111,7 +112,7 @@ class Sampling:
         cpu: Mapping[Pid, float],
     ) -> None:
         """Add a process to what was found."""
-        pid, waiting = proc.pid, len(proc.mailbox)
+        pid, waiting = proc.pid, queue_length(proc)
         handled, proc.counted = proc.handled - proc.counted, proc.handled
         ran: float | None = busy.get(pid, 0.0)
         if isinstance(proc, ThreadProcess):

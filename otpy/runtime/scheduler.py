@@ -33,6 +33,7 @@ from otpy.runtime.process_state import (
     Internal,
     Leave,
     NodeGone,
+    Overflowed,
     Process,
 )
 from otpy.runtime.reports import outcome
@@ -50,7 +51,7 @@ MAX_POSTED = 1_000  # items that a poll takes beyond those that it found, while 
 MAX_IDLE_GREENLETS = 64  # greenlets kept for reuse
 MAX_DEADLINES = 1_000  # kept before those of dead processes are looked for
 FOREVER = float("inf")
-_SIGNAL_TYPES = frozenset((*get_args(Signal), NodeGone, Leave))
+_SIGNAL_TYPES = frozenset((*get_args(Signal), NodeGone, Leave, Overflowed))
 
 
 # Starting a node's own threads.
@@ -112,11 +113,8 @@ class GreenProcess(Process):
     def put(self, item: Any) -> None:
         sched = self.sched
         if THREAD.sched is sched:
-            if self.alive:  # this is ``append`` and ``wake``, inlined for each message
-                self.mailbox.append(item)
-                if self.waiting == ANY:
-                    self.waiting = RUNNING
-                    sched.ready.append(self)
+            if self.alive:
+                self.append(item)
         else:
             sched.post(self, item)
 
@@ -186,13 +184,21 @@ class GreenProcess(Process):
         if not self.alive:
             self.raise_dead()
 
+    def next_item(self) -> Any:
+        """Remove and return the oldest item of the mailbox, which must have one."""
+        item = self.mailbox.popleft()
+        if self.limit is not None:
+            self.limit.uncount_first(item)
+            self.limit.settle()
+        return item
+
     def serve(self, server: BehaviourLoop) -> None:
         mailbox, now = self.mailbox, self.node.clock.now
         while self.alive:
             if self.turn_is_over():
                 self.yield_now()
             if mailbox:
-                server.handle(mailbox.popleft())
+                server.handle(self.next_item())
                 self.handled += 1
                 continue
             idle = server.idle_timeout
@@ -202,21 +208,31 @@ class GreenProcess(Process):
                 server.handle(TIMED_OUT)
 
 
-def put_to_all(procs: Iterable[Process], item: Any) -> None:
-    """Put one item into many mailboxes. Another scheduler gets it once for all its processes."""
+def put_to_all(procs: Iterable[Process], item: Any) -> list[Process]:
+    """Put one item into many mailboxes. Another scheduler gets it once for all its processes.
+
+    Returns the processes that have a limit, and leaves them out.
+    """
     here, others = THREAD.sched, dict[Scheduler, list[GreenProcess]]()
+    limited: list[Process] = []
     for proc in procs:
-        if not isinstance(proc, GreenProcess):
+        if proc.limit is not None:
+            limited.append(proc)
+        elif not isinstance(proc, GreenProcess):
             proc.put(item)
         elif proc.sched is not here:
             others.setdefault(proc.sched, []).append(proc)
-        elif proc.alive:  # this is ``GreenProcess.put``, inlined for thousands of processes
-            proc.mailbox.append(item)
-            if proc.waiting == ANY:
-                proc.waiting = RUNNING
-                proc.sched.ready.append(proc)
+        elif proc.alive:
+            proc.append(item)
     for sched, its in others.items():
-        sched.post(None, partial(put_to_all, its, item))
+        sched.post(None, partial(_append_to_all, its, item))
+    return limited
+
+
+def _append_to_all(procs: list[GreenProcess], item: Any) -> None:
+    for proc in procs:
+        if proc.alive:
+            proc.append(item)
 
 
 def let_others_run() -> None:
@@ -233,6 +249,12 @@ def let_others_run() -> None:
             proc.yield_now()
         else:
             THREAD.proc = sched.running = proc
+
+
+def has_more_to_run() -> bool:
+    """Return whether the current green process, or another on its thread, has work waiting."""
+    sched, proc = THREAD.sched, THREAD.proc
+    return sched is not None and proc is not None and bool(sched.ready or proc.mailbox)
 
 
 class SimulatedThreadProcess(GreenProcess):
@@ -337,6 +359,13 @@ class Scheduler:
         """Hand a signal, an item or a function to this thread."""
         self.inbound.append((proc, what))
         self.wakeup()
+
+    def was_posted_last(self, what: Any) -> bool:
+        """Return whether ``what`` still waits for this thread, and nothing was posted after it."""
+        try:
+            return self.inbound[-1][1] is what
+        except IndexError:
+            return False
 
     def wakeup(self) -> None:
         """Wake the thread if it sleeps."""
@@ -496,7 +525,7 @@ class Scheduler:
         try:
             while mailbox and proc.alive:
                 budget -= 1
-                server.handle(mailbox.popleft())
+                server.handle(mailbox.popleft() if proc.limit is None else proc.next_item())
                 # A callback that has waited is in a later turn, so ``turn_began`` is read anew.
                 if not budget or (mailbox and now() - self.turn_began >= TIME_SLICE):
                     self.ready.append(proc)

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any, Literal, overload
 
 from otpy.runtime._current import current
 from otpy.runtime.arguments import check_flag, check_function, checked_node
+from otpy.runtime.limits import LimitOptions, Overflow, limit_of, limit_options
 from otpy.runtime.process_state import BehaviourLoop, Monitor, Process, SpawnRequest
 from otpy.runtime.traces import TRACING, start
 from otpy.terms.awaitables import is_coroutine_function
@@ -43,6 +44,8 @@ def spawn(
     monitor: Literal[False] = ...,
     green: bool = ...,
     name: str | type | None = ...,
+    max_queue: int | None = ...,
+    overflow: Overflow | None = ...,
 ) -> Pid: ...
 @overload
 def spawn(
@@ -52,6 +55,8 @@ def spawn(
     monitor: Literal[True],
     green: bool = ...,
     name: str | type | None = ...,
+    max_queue: int | None = ...,
+    overflow: Overflow | None = ...,
 ) -> tuple[Pid, Ref]: ...
 def spawn(
     fn: Callable[..., Any],
@@ -60,16 +65,20 @@ def spawn(
     monitor: bool = False,
     green: bool = False,
     name: str | type | None = None,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
 ) -> Pid | tuple[Pid, Ref]:
     """Start a process that runs ``fn(*args)``: on a thread, green, or as a task if ``fn`` is async.
 
-    Returns its pid or, with ``monitor=True``, the pid and the monitor's reference.
+    Returns its pid or, with ``monitor=True``, the pid and the monitor's reference. ``max_queue``
+    and ``overflow`` limit its mailbox: see ``limit_mailbox``.
     """
     check_function("spawn", fn)
     check_flag("link", link)
     check_flag("monitor", monitor)
     me = current()
-    proc, ref = launch(me, kind_of(fn, green), fn, args, link=link, monitor=monitor, name=name)
+    kind, limit = kind_of(fn, green), limit_options(max_queue, overflow)
+    proc, ref = launch(me, kind, fn, args, link=link, monitor=monitor, name=name, limit=limit)
     return proc.pid if ref is None else (proc.pid, ref)
 
 
@@ -84,6 +93,7 @@ def launch(
     monitor: bool = False,
     name: object = None,
     attach: Callable[[Process], None] | None = None,
+    limit: LimitOptions | None = None,
 ) -> tuple[Process, Ref | None]:
     """Create and start a process; link, monitor and ``attach(proc)`` are done before it runs.
 
@@ -93,6 +103,8 @@ def launch(
     """
     node = me.node
     proc = node.unlisted(kind, fn, args, server)
+    if limit is not None:
+        limit_of(proc).set(limit)
     if attach is not None:
         attach(proc)
     pid = proc.pid
@@ -153,14 +165,26 @@ def _end_unstarted(proc: Process, reason: Any) -> None:
     proc.node.body_ended(proc)
 
 
-def spawn_link(fn: Callable[..., Any], *args: Any, green: bool = False) -> Pid:
+def spawn_link(
+    fn: Callable[..., Any],
+    *args: Any,
+    green: bool = False,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
+) -> Pid:
     """Start a process as ``spawn`` does, and link to it atomically."""
-    return spawn(fn, *args, link=True, green=green)
+    return spawn(fn, *args, link=True, green=green, max_queue=max_queue, overflow=overflow)
 
 
-def spawn_monitor(fn: Callable[..., Any], *args: Any, green: bool = False) -> tuple[Pid, Ref]:
+def spawn_monitor(
+    fn: Callable[..., Any],
+    *args: Any,
+    green: bool = False,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
+) -> tuple[Pid, Ref]:
     """Start a process as ``spawn`` does, and monitor it atomically; return its pid and the ref."""
-    return spawn(fn, *args, monitor=True, green=green)
+    return spawn(fn, *args, monitor=True, green=green, max_queue=max_queue, overflow=overflow)
 
 
 def spawn_request(

@@ -189,7 +189,9 @@ class TaskProcess(LockedProcess):
                 self.raise_dead()
             leaves = self.leaving is not None
             if not leaves:
-                if self.reply is not None or (mode == ANY and len(self.mailbox) > seen):
+                if self.reply is not None or (
+                    mode == ANY and self.mailbox and self.has_unseen(seen)
+                ):
                     return
                 self.waiting = mode
                 self._future = future

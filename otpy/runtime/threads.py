@@ -1,6 +1,7 @@
 """The thread executor: a process is a ``pykka.ThreadingActor`` with otpy's mailbox and loop."""
 
 import contextvars
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
 # (``LocksReleased``). ``THREAD.at`` is the other process whose record the thread locked last.
 
 NOTHING = object()  # not None, which is a message like any other
+HAS_GIL: bool = getattr(sys, "_is_gil_enabled", lambda: True)()
 PASSED = float("-inf")  # a deadline that has expired
 NO_THREAD_RETRY = 0.05  # seconds until the next attempt if the system gave no thread
 
@@ -63,6 +65,12 @@ class LockedProcess(Process):
     def owned(self) -> AbstractContextManager[Any]:  # type: ignore[override]
         """The lock to hold while touching the record."""
         lock: AbstractContextManager[Any] = self.lock
+        return lock
+
+    @property  # a fixed field elsewhere
+    def sending(self) -> AbstractContextManager[Any]:  # type: ignore[override]
+        """The lock that the process holds while it sends."""
+        lock: AbstractContextManager[Any] = self.send_lock
         return lock
 
     def abandon(self) -> None:
@@ -118,16 +126,18 @@ class LockedProcess(Process):
 
         A request becomes ``handling`` atomically, so it is answered whenever the process dies. Any
         other item is taken without the lock. Else the sender and this thread would soon wait for
-        the lock in turn, and each item would cost two changes of threads.
+        the lock in turn, and each item would cost two changes of threads. Without the GIL, or with
+        a limit, all items need the lock, because other threads read the mailbox or remove from it.
         """
-        mailbox = self.mailbox
+        mailbox, limit = self.mailbox, self.limit
         if not mailbox:
             return NOTHING
-        item = mailbox[0]
-        kind = type_of(item)  # of a message it may have no hash, so it is compared only
-        request = kind is Call or kind is System or kind is TracedCall
-        if not request and mailbox and mailbox[0] is item:  # no destructor has received it
-            return mailbox.popleft()
+        if HAS_GIL and limit is None:
+            item = mailbox[0]
+            kind = type_of(item)  # of a message it may have no hash, so it is compared only
+            request = kind is Call or kind is System or kind is TracedCall
+            if not request and mailbox and mailbox[0] is item:  # no destructor has received it
+                return mailbox.popleft()
         with self.lock:
             if not self.mailbox:
                 return NOTHING
@@ -135,7 +145,15 @@ class LockedProcess(Process):
             kind = type_of(item)
             if kind is Call or kind is System or kind is TracedCall:
                 self.handling = item.from_
+            if limit is not None:
+                limit.uncount_first(item)
+        if limit is not None:
+            limit.settle()
         return item
+
+    def has_unseen(self, seen: int) -> bool:
+        """Return whether the mailbox has items from position ``seen`` on."""
+        return len(self.mailbox) > max(0, seen - self.dropped)
 
     def end(self, reason: Any) -> None:
         """End the process, because its body is over."""
@@ -249,7 +267,7 @@ class Parking(LockedProcess):
             nested = self.waiting != RUNNING or self._wakeup_lock.acquire(blocking=False)
             self.waiting = mode  # set before the check, so that an item added after it wakes it
             ready = not self.alive or self.reply is not None or self.leaving is not None
-            if ready or (mode == ANY and len(self.mailbox) > seen):
+            if ready or (mode == ANY and self.mailbox and self.has_unseen(seen)):
                 deadline = PASSED
         if not was_interrupted(self):
             self._sleep(deadline)
@@ -488,13 +506,13 @@ class PooledProcess(ThreadProcess):
             server.begin()
         while self.alive:
             with self.lock:
-                item = self.next_item()
-                if item is NOTHING and self.alive and server.idle_timeout is None:
+                if not self.mailbox and self.alive and server.idle_timeout is None:
                     self.waiting = ANY
                     self.thread = None
                     # A copy, because the next thread may enter it before this one has left its own.
                     self._context = contextvars.copy_context()
                     return True
+            item = self.next_item()
             if item is not NOTHING:
                 self.handled += 1
                 server.handle(item)

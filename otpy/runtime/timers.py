@@ -20,10 +20,10 @@ class Timer:
     """An armed timer, which sends ``message`` to ``dest`` or calls ``action``.
 
     It is dropped when the process ``dest`` dies. ``period``: the seconds after which a periodic
-    timer is due again, counted from when it was due.
+    timer is due again, counted from when it was due. ``setter``: the process whose code has set it.
     """
 
-    __slots__ = ("action", "dest", "message", "period", "ref", "when")
+    __slots__ = ("action", "dest", "message", "period", "ref", "setter", "when")
 
     def __init__(
         self,
@@ -33,6 +33,7 @@ class Timer:
         message: Any,
         period: float | None,
         action: Callable[[], None] | None,
+        setter: Pid | None,
     ) -> None:
         self.when = when
         self.ref = ref
@@ -40,6 +41,7 @@ class Timer:
         self.message = message
         self.period = period
         self.action = action
+        self.setter = setter
 
 
 class Timers:
@@ -60,9 +62,10 @@ class Timers:
         message: Any = None,
         period: float | None = None,
         action: Callable[[], None] | None = None,
+        setter: Pid | None = None,
     ) -> None:
         """Arm a timer. ``action`` runs on the kernel scheduler's thread, so it must not wait."""
-        if self._add(Timer(when, ref, dest, message, period, action)):
+        if self._add(Timer(when, ref, dest, message, period, action, setter)):
             self.node.kernel.wakeup()
         if isinstance(dest, Pid) and dest not in self.node.procs:
             self.forget(dest)  # it died before the timer was recorded for its pid
@@ -119,7 +122,10 @@ class Timers:
                 if timer.action is not None:
                     timer.action()
                 elif timer.dest is not None:
-                    self.node.delivery.put_message(timer.dest, timer.message)
+                    periodic = timer.period is not None
+                    self.node.delivery.put_message(
+                        timer.dest, timer.message, timer.setter, periodic
+                    )
             except BaseException as error:  # the other timers that are due must fire
                 if ends_caller(error):
                     raise

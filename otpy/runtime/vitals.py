@@ -1,7 +1,8 @@
 """The figures of one node: read by its watchdog at intervals, and kept for an hour.
 
 Every 5 seconds the watchdog reads the queue of each process. It reads some thousand processes at a
-time, so that it holds up no scheduler. A long queue is the event ``queue_long``.
+time, so that it holds up no scheduler. A long queue causes one warning, and the event
+``queue_long``.
 """
 
 import os
@@ -9,10 +10,13 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from otpy.runtime.limits import UNBOUNDED
 from otpy.runtime.logger import logger
-from otpy.runtime.reports import class_of, name_of
+from otpy.runtime.mailbox import commonest, queue_length
+from otpy.runtime.reports import called, class_of, initial_call, name_of
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name, name_text, pid_text
 
@@ -64,6 +68,18 @@ def _page() -> int:
 
 
 PAGE = _page()
+
+
+def _warn(proc: "Process", count: int) -> None:
+    """Warn of a long queue, unless the process has a limit that allows it."""
+    kind, limit = commonest(proc), proc.limit
+    if kind is not None and (limit is None or not count <= limit.size < UNBOUNDED):
+        LOG.warning(
+            "Process %s (%s) has %d messages in its mailbox; the commonest is %s. If messages keep "
+            "arriving faster than it handles them, the node runs out of memory; "
+            "max_queue= sets a limit",
+            *(called(proc), initial_call(proc) or proc.kind, count, kind),
+        )
 
 
 class Vitals:
@@ -124,8 +140,8 @@ class Vitals:
         for first in range(0, len(procs), PROCESSES_AT_ONCE):
             for proc in procs[first : first + PROCESSES_AT_ONCE]:
                 handled += proc.handled
-                if proc.mailbox:
-                    count = len(proc.mailbox)
+                if proc.mailbox or proc.held:
+                    count = queue_length(proc)
                     queued += count
                     if count >= NOTICED_QUEUE:
                         noticed[proc.pid] = count
@@ -133,11 +149,12 @@ class Vitals:
                         if count >= LONG_QUEUE and proc.pid not in self.long:
                             self.long[proc.pid] = proc
                             submit(self._event("queue_long", proc, count))
+                            submit(partial(_warn, proc, count))
                     elif count > longest:
                         longest = count
             yield
         for pid, proc in list(self.long.items()):
-            count = len(proc.mailbox) if proc.alive else 0
+            count = queue_length(proc) if proc.alive else 0
             if count < SHORT_QUEUE:
                 del self.long[pid]
                 submit(self._event("queue_short", proc, count))

@@ -20,6 +20,7 @@ from otpy.behaviours.results import Done, Exited
 from otpy.process import active_monitor
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_function, check_timeout
+from otpy.runtime.limits import Overflow, limit_options
 from otpy.runtime.process_state import Process
 from otpy.task import _process as _task
 from otpy.task._process import Task, end, own
@@ -53,14 +54,26 @@ def async_(fn: Callable[..., Any], *args: Any, green: bool = False) -> Task[Any]
     return _task.start_async(me, fn, args, green, _task.origin(me))
 
 
-def start(fn: Callable[..., Any], *args: Any, green: bool = False) -> Pid:
+def start(
+    fn: Callable[..., Any],
+    *args: Any,
+    green: bool = False,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
+) -> Pid:
     """Start ``fn(*args)`` without a link or a reply, for its side effects. ``Task.start``."""
-    return _task.start("start", fn, args, green)
+    return _task.start("start", fn, args, green, limit_options(max_queue, overflow))
 
 
-def start_link(fn: Callable[..., Any], *args: Any, green: bool = False) -> Pid:
+def start_link(
+    fn: Callable[..., Any],
+    *args: Any,
+    green: bool = False,
+    max_queue: int | None = None,
+    overflow: Overflow | None = None,
+) -> Pid:
     """Start ``fn(*args)`` as ``start`` does, but linked to the caller. ``Task.start_link``."""
-    return _task.start("start_link", fn, args, green)
+    return _task.start("start_link", fn, args, green, limit_options(max_queue, overflow))
 
 
 def await_(task: Task[T], timeout: float | None = 5.0) -> T:

@@ -11,6 +11,7 @@ from otpy.behaviours._callback_module import FunctionClass
 from otpy.behaviours.child_spec import ChildSpec, of_class
 from otpy.runtime._current import current
 from otpy.runtime.arguments import check_function
+from otpy.runtime.limits import LimitOptions
 from otpy.runtime.logger import logger
 from otpy.runtime.marks import expects_exit
 from otpy.runtime.process_state import Alias, Monitor, Process, TaskAlias
@@ -75,7 +76,7 @@ class Task(FunctionClass, Generic[T_co]):
         """Start the task linked to the caller; override to start it in another way."""
         if cls is Task:
             return start("start_link", arg, (), False)
-        return start("start_link", cls.run, (arg,), cls.green)
+        return start("start_link", cls.run, (arg,), cls.green, cls._otpy_limit)
 
     @classmethod
     def child_spec(cls, arg: Any, /) -> ChildSpec:
@@ -213,12 +214,18 @@ def callers_of(me: Process) -> tuple[Pid, ...]:
     return (me.pid, *me.callers)
 
 
-def start(how: str, fn: Callable[..., Any], args: tuple[Any, ...], green: bool) -> Pid:
+def start(
+    how: str,
+    fn: Callable[..., Any],
+    args: tuple[Any, ...],
+    green: bool,
+    limit: LimitOptions | None = None,
+) -> Pid:
     """Start a task that sends no reply; ``how`` is "start" or "start_link"."""
     check_function(f"task.{how}", fn)
     me = current()
     body = Body(fn, args, me.name or me.pid)
-    return _launch(body, callers_of(me), how == "start_link", green)
+    return _launch(body, callers_of(me), how == "start_link", green, limit)
 
 
 def start_child(
@@ -233,11 +240,13 @@ def start_child(
     return _launch(Body(fn, args, starter, owner=owner), callers, True, green)
 
 
-def _launch(body: Body, callers: tuple[Pid, ...], link: bool, green: bool) -> Pid:
+def _launch(
+    body: Body, callers: tuple[Pid, ...], link: bool, green: bool, limit: LimitOptions | None = None
+) -> Pid:
     def attach(proc: Process) -> None:
         proc.callers = callers
 
-    return launch(current(), body.kind(green), body, link=link, attach=attach)[0].pid
+    return launch(current(), body.kind(green), body, link=link, attach=attach, limit=limit)[0].pid
 
 
 @dataclass(frozen=True, slots=True)
@@ -301,7 +310,7 @@ def adopt(me: Process, pid: Pid, fn: Callable[..., T], link: bool) -> Task[T]:
 def completed(me: Process, result: T) -> Task[T]:
     """Return a task of ``me`` whose result is already in the mailbox."""
     ref = me.node.new_ref(me.pid.number)
-    me.node.delivery.put(me, me, (ref, result))
+    me.put((ref, result))
     return Task(me.pid, None, ref, "otpy.task.completed")
 
 

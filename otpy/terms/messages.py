@@ -7,6 +7,15 @@ from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 
 
+class Notice:
+    """The base of otpy's messages to which no limit of a mailbox applies, beside ``NOTICES``.
+
+    They are answers, or their protocol bounds their number and would break without one.
+    """
+
+    __slots__ = ()
+
+
 class Down(DataClass, frozen=True):
     """A monitored process ended: OTP's ``{'DOWN', Ref, process, Pid, Reason}``.
 
@@ -124,3 +133,9 @@ class TypedEvent:
     __slots__ = ()
     type: Any
     content: Any
+
+
+NOTICES: tuple[type, ...] = (
+    *(Notice, Down, Exit, Response, SpawnReply, TimerCancelled, TimerRead),
+    *(NodeUp, NodeDown, NameFree, GroupJoin, GroupLeave),
+)

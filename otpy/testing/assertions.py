@@ -12,6 +12,7 @@ from typing import Any, Generic, Self, TypeVar
 from otpy import process
 from otpy.runtime._current import check_may_wait, current, current_or_none, may_wait
 from otpy.runtime.arguments import check_function, check_seconds
+from otpy.runtime.mailbox import queued
 from otpy.terms.errors import BadArgument, CallExit, ProcessExit, ReceiveTimeout
 from otpy.terms.texts import shown
 from otpy.terms.values import is_a, same
@@ -135,7 +136,7 @@ class Expected:
 
 def _mailbox() -> str:
     """Return the mailbox of the current process as the text that a failure shows."""
-    messages = list(current().mailbox)
+    messages = queued(current())
     if not messages:
         return "The process mailbox is empty."
     first = (
@@ -180,7 +181,7 @@ def missing(expected: Expected, timeout: float | None, message: str | None) -> A
     """Return the error for a message that did not come in time; ``message`` replaces its text."""
     if message is not None:
         return AssertionError(message)
-    if any(expected.matches(late) for late in current().mailbox):
+    if any(expected.matches(late) for late in queued(current())):
         return AssertionError(
             f"Found message matching {expected} after {timeout} s; it came just too late: "
             "increase the timeout"

@@ -8,7 +8,7 @@ from otpy import At, Down, process, ra
 from tests.ra.machines import value
 
 CLUSTER = "register"
-CLIENTS = 8  # so many that couriers take some of their commands
+CLIENTS = 8  # so many that batchers take some of their commands
 FINISHED = threading.Event()
 
 

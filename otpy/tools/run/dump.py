@@ -5,9 +5,10 @@ from collections.abc import Iterator
 
 from otpy.runtime.frames import frames
 from otpy.runtime.interrupt import shown_stack
+from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
-from otpy.runtime.reports import initial_call, unhandled
+from otpy.runtime.reports import initial_call
 from otpy.runtime.source_lines import OTPY
 from otpy.tools.run.log_formats import escaped
 
@@ -39,6 +40,6 @@ def _process(proc: Process) -> Iterator[str]:
     begun = initial_call(proc)
     started = f", started as {begun}" if begun is not None else ""
     doing = "waits" if proc.waiting else "runs"
-    yield f"{proc.pid!r}{name} {doing}, {len(unhandled(proc))} messages{started}"
+    yield f"{proc.pid!r}{name} {doing}, {queue_length(proc)} messages{started}"
     stack = [frame for frame in frames(proc) if not frame.f_code.co_filename.startswith(OTPY)]
     yield from (line.rstrip() for line in shown_stack(stack[:SHOWN_FRAMES]))

@@ -2,10 +2,10 @@
 
 A call costs both nodes several times as much as a message of a stream. So while many processes of a
 node wait for answers to their commands, the commands leave as one stream, in the name of a process
-that they share, the *courier*. It gets the answers to a whole batch in one message, and hands them
+that they share, the *batcher*. It gets the answers to a whole batch in one message, and hands them
 out.
 
-Green processes have a courier on their own scheduler. It runs when those that were ready have given
+Green processes have a batcher on their own scheduler. It runs when those that were ready have given
 it their commands, and sends all of them in one message. Other processes send for themselves,
 because the notice of their end could otherwise overtake their last command.
 
@@ -15,55 +15,55 @@ A command that has to be sent again goes by a call.
 from typing import Any
 
 from otpy import gen_server
-from otpy.behaviours._start import TIMED_OUT, await_reply
+from otpy.behaviours._start import TIMED_OUT, await_reply, forget_call
 from otpy.behaviours.results import Ok
 from otpy.distribution.codec import MIN_SEPARATE_BYTES, decode
 from otpy.gen_server import GenServer
 from otpy.ra._answers import read_answers
 from otpy.ra._machines.messages import pack
-from otpy.ra._member import Carried, Parcel, Propose
+from otpy.ra._member import BatchedCommand, CommandBatch, Propose
 from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
-from otpy.runtime.process_state import NO_REPLY, From, Process
+from otpy.runtime.process_state import From, Process
 from otpy.runtime.traces import TRACING
 from otpy.terms.errors import CallExit, CallTimeout
 from otpy.terms.names import At
 
 MANY_CALLERS = 4  # processes of a node that wait for answers; further commands leave as a stream
-MAX_PARCELS = 128  # commands in one message
+MAX_COMMANDS = 128  # commands in one message
 
 
-class Courier(GenServer["Couriers"]):
+class Batcher(GenServer["Batchers"]):
     """The process that gets the answers for processes with threads or tasks of their own."""
 
     _otpy_kind = "cluster"
 
-    def init(self, arg: "Couriers") -> Ok["Couriers"]:
+    def init(self, arg: "Batchers") -> Ok["Batchers"]:
         return Ok(arg)
 
-    def handle_info(self, message: Any, state: "Couriers") -> None:
+    def handle_info(self, message: Any, state: "Batchers") -> None:
         if type(message) is bytes:
             state.hand_out(message)
         elif message is state:
             state.send_gathered()
 
 
-class GreenCourier(Courier):
+class GreenBatcher(Batcher):
     """The process that sends the commands of green processes, and gets their answers."""
 
     _otpy_kind = "green"
 
 
-class Couriers:
-    """The couriers of a node, and the processes that wait for answers. Any thread may use it."""
+class Batchers:
+    """The batchers of a node, and the processes that wait for answers. Any thread may use it."""
 
     def __init__(self) -> None:
         self.asking: set[Process] = set()  # all that wait for an answer, whoever brings it
-        self.waiting: dict[int, From] = {}  # those to whom a courier brings it, by their tags
-        self.started: dict[type[Courier], Process] = {}
+        self.waiting: dict[int, From] = {}  # those to whom a batcher brings it, by their tags
+        self.started: dict[type[Batcher], Process] = {}
         self.starting = False
         self.members: dict[At, At] = {}  # a stream needs the same object each time
-        self.gathered: dict[At, list[tuple[Process, Parcel]]] = {}  # for the green courier
+        self.gathered: dict[At, list[tuple[Process, BatchedCommand]]] = {}  # for the green batcher
 
     def takes(self, me: Process, target: At, request: Propose) -> bool:
         """Return whether a command is to leave in the stream.
@@ -80,33 +80,30 @@ class Couriers:
             and not (node.connections.busy and node.connections.is_busy(me, target.node))
             and TRACING.tracer is None  # a stream has no spans
             and not node.renamed  # its pids are translated only in objects
-            and not (me.call_tag or me.reply is not None)  # or a signal handler interrupts a call
+            and not me.is_calling  # or a signal handler interrupts a call
         )
 
     def call(self, me: Process, target: At, request: Propose, timeout: float) -> Any:
         """Send a command and wait for its answer, as ``gen_server.call`` does."""
-        node = me.node
-        kind = GreenCourier if me.sched is node.user else Courier
-        courier = self.started.get(kind)
-        if courier is None or not courier.alive:
-            courier = self.start(kind)
-        node.connections.sessions.of(me, target.node)  # its end is an answer
-        tag = next(node.numbers)
-        me.reply, me.call_tag, me.call_to = NO_REPLY, tag, (tag, target)
-        self.waiting[tag] = From(me.pid, tag, courier.pid)
-        parcel = Parcel(request.body, request.client, request.number, tag, pack(me.pid))
+        kind = GreenBatcher if me.sched is me.node.user else Batcher
+        batcher = self.started.get(kind)
+        if batcher is None or not batcher.alive:
+            batcher = self.start(kind)
+        tag = me.expect_reply(target)
+        self.waiting[tag] = From(me.pid, tag, batcher.pid)
+        command = BatchedCommand(request.body, request.client, request.number, tag, pack(me.pid))
         try:
-            if kind is Courier:
-                self.send(courier, target, [parcel])
+            if kind is Batcher:
+                self.send(batcher, target, [command])
             elif target in self.gathered:
-                self.gathered[target].append((me, parcel))
+                self.gathered[target].append((me, command))
             else:
-                self.gathered[target] = [(me, parcel)]
-                courier.put(self)
+                self.gathered[target] = [(me, command)]
+                batcher.put(self)
             ok, value = await_reply(me, timeout, lambda: None)
         finally:
             self.waiting.pop(tag, None)
-            me.call_tag = 0
+            forget_call(me, lambda: None)
         if ok:
             what, data, leader = value
             refused = what in ("not_leader", "lost")
@@ -116,35 +113,35 @@ class Couriers:
             raise CallTimeout("timeout", called)
         raise CallExit(value, called)
 
-    def start(self, kind: type[Courier]) -> Process:
-        """Start a courier. Commands go by calls meanwhile."""
+    def start(self, kind: type[Batcher]) -> Process:
+        """Start a batcher. Commands go by calls meanwhile."""
         self.starting = True
         try:
             pid = gen_server.start(kind, self)
         finally:
             self.starting = False
-        courier = current().node.procs.get(pid)
-        if courier is None:
+        batcher = current().node.procs.get(pid)
+        if batcher is None:
             raise CallExit("killed")
-        if kind is GreenCourier:
+        if kind is GreenBatcher:
             self.gathered = {}  # the one before was killed; their senders try again
-        self.started[kind] = courier
-        return courier
+        self.started[kind] = batcher
+        return batcher
 
-    def send(self, courier: Process, target: At, parcels: list[Parcel]) -> None:
-        """Send commands to a member in the name of a courier."""
-        router, member = courier.node.router, self.members.setdefault(target, target)
-        if router is not None:
-            data = pack(Carried(courier.pid, parcels))
-            router.stream_from_thread(courier.pid, member, True, data)
+    def send(self, batcher: Process, target: At, commands: list[BatchedCommand]) -> None:
+        """Send commands to a member in the name of a batcher."""
+        member = self.members.setdefault(target, target)
+        batcher.node.delivery.stream_as(
+            batcher.pid, member, pack(CommandBatch(batcher.pid, commands))
+        )
 
     def send_gathered(self) -> None:
         """Send the commands of the green processes that still wait for their answers."""
         gathered, self.gathered = self.gathered, {}
         for target, given in gathered.items():
-            parcels = [parcel for sender, parcel in given if sender.call_tag == parcel.tag]
-            for at in range(0, len(parcels), MAX_PARCELS):
-                self.send(current(), target, parcels[at : at + MAX_PARCELS])
+            commands = [command for sender, command in given if sender.awaits(command.tag)]
+            for at in range(0, len(commands), MAX_COMMANDS):
+                self.send(current(), target, commands[at : at + MAX_COMMANDS])
 
     def hand_out(self, message: bytes) -> None:
         """Give the answers to a batch to the processes that wait for them."""

@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from otpy import At, Node, node, process, ra, self_pid
-from otpy.ra._courier import MANY_CALLERS, MAX_PARCELS, Couriers
+from otpy.ra._batcher import MANY_CALLERS, MAX_COMMANDS, Batchers
 from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.cluster.nodes import COOKIE
@@ -39,14 +39,14 @@ def test_ra_11_each_of_many_processes_gets_its_own_reply(nodes, green):
     leader = At("counter", nodes.name("a"))
     with nodes["b"].attached():
         totals = all_at_once(30, lambda _: [add(leader) for _ in range(5)], green)
-        (courier,) = (one.pid for one in current().node.own(Couriers).started.values())
-        process.send(courier, b"\xc1 nonsense")
-        process.send(courier, "nonsense")
+        (batcher,) = (one.pid for one in current().node.own(Batchers).started.values())
+        process.send(batcher, b"\xc1 nonsense")
+        process.send(batcher, "nonsense")
         assert sorted(total for some in totals for total in some) == list(range(1, 151))
         assert all(some == sorted(some) for some in totals)  # RA-19
-        assert not current().node.own(Couriers).waiting
-        assert not current().node.own(Couriers).asking
-        assert process.alive(courier)
+        assert not current().node.own(Batchers).waiting
+        assert not current().node.own(Batchers).asking
+        assert process.alive(batcher)
     assert nodes.value() == 150
 
 
@@ -109,13 +109,13 @@ def test_rbet_09_commands_of_many_processes_count_once_beside_a_slow_one(nodes):
 
 def test_more_processes_than_one_message_has_room_for_get_their_replies(nodes):
     nodes.counter()
-    leader, count = At("counter", nodes.name("a")), 2 * MAX_PARCELS + 20
+    leader, count = At("counter", nodes.name("a")), 2 * MAX_COMMANDS + 20
     with nodes["b"].attached():
-        all_at_once(10, lambda _: add(leader, 0))  # starts the courier
+        all_at_once(10, lambda _: add(leader, 0))  # starts the batcher
         assert sorted(all_at_once(count, lambda _: add(leader))) == list(range(1, count + 1))
 
 
-def test_ra_49_a_courier_sends_no_command_after_the_end_of_its_sender(nodes):
+def test_ra_49_a_batcher_sends_no_command_after_the_end_of_its_sender(nodes):
     nodes.counter()
     leader, doomed = At("counter", nodes.name("a")), []
 
@@ -129,25 +129,25 @@ def test_ra_49_a_courier_sends_no_command_after_the_end_of_its_sender(nodes):
         return add(leader)
 
     with nodes["b"].attached() as me:
-        all_at_once(10, lambda _: add(leader, 0))  # starts the courier
+        all_at_once(10, lambda _: add(leader, 0))  # starts the batcher
         all_at_once(MANY_CALLERS + 2, work)
     assert nodes.value() == MANY_CALLERS + 1
 
 
-def test_processes_get_their_replies_after_their_courier_was_killed(nodes):
+def test_processes_get_their_replies_after_their_batcher_was_killed(nodes):
     nodes.counter()
     leader = At("counter", nodes.name("a"))
 
     def work(number):
         if number == 8:
-            process.exit(courier.pid, "kill")  # before it has sent the commands of the others
+            process.exit(batcher.pid, "kill")  # before it has sent the commands of the others
         return add(leader)
 
     with nodes["b"].attached():
         all_at_once(10, lambda _: add(leader, 0))
-        (courier,) = current().node.own(Couriers).started.values()
+        (batcher,) = current().node.own(Batchers).started.values()
         assert sorted(all_at_once(12, work)) == list(range(1, 13))
-        assert not current().node.own(Couriers).gathered  # or each command would be sent twice
+        assert not current().node.own(Batchers).gathered  # or each command would be sent twice
 
 
 class Gated(Counter):
@@ -173,7 +173,7 @@ def test_rbet_16_an_answer_does_not_wait_for_a_series_of_slow_commands(nodes):
         return add(leader, "gate" if number > MANY_CALLERS else "error")
 
     with nodes["b"].attached():
-        all_at_once(10, lambda _: add(leader, 0))  # starts the courier
+        all_at_once(10, lambda _: add(leader, 0))  # starts the batcher
         assert True in all_at_once(MANY_CALLERS + 2, work)
 
 
@@ -187,6 +187,6 @@ def test_ra_21_and_23_a_node_that_was_named_late_gets_its_answers(nodes):
         eventually(lambda: nodes.name("a") in late.peers)
         totals = all_at_once(12, lambda _: [add(leader) for _ in range(3)])
         assert max(map(max, totals)) == 36
-        assert not late.own(Couriers).started  # its address would be useless to the members
+        assert not late.own(Batchers).started  # its address would be useless to the members
         ra.pipeline_command(leader, 1, "c")
         assert process.receive(ra.Applied, timeout=COMMAND_TIMEOUT).replies == (("c", 37),)

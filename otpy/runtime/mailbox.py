@@ -1,0 +1,120 @@
+"""Reading and rearranging a mailbox, for the code outside the runtime.
+
+A behaviour that is suspended or stands by moves its messages to ``Process.held``. They still count
+as queued, as in OTP, where they stay in the mailbox.
+
+A search that goes on later remembers a *position*: an index plus ``Process.dropped``. So it misses
+no message if a limit drops older ones meanwhile.
+"""
+
+from collections import Counter, deque
+from collections.abc import Callable
+from itertools import islice
+from typing import Any
+
+from otpy.runtime.process_state import Call, Cast, Process, System, Timed
+from otpy.terms.plain import class_name
+from otpy.terms.values import type_of
+
+SAMPLED_MESSAGES = 1_000  # at each end of a mailbox, to find its commonest message
+MAX_TAG_LENGTH = 40  # characters of a text that names a kind of message
+
+
+def queue_length(proc: Process) -> int:
+    """Return the number of messages that the process has not handled yet, in constant time."""
+    held = proc.held
+    return len(proc.mailbox) + (len(held) if held else 0)
+
+
+def end_position(proc: Process) -> int:
+    """Return the position at which a search finds only the messages that arrive from now on."""
+    return proc.dropped + len(proc.mailbox)  # in this order a drop in between makes it too small
+
+
+def queued(proc: Process, most: int | None = None) -> list[Any]:
+    """Return the messages that are not handled yet, or the oldest ``most``; from any thread."""
+    with proc.owned:
+        return [*_read(proc.held or deque(), most), *_read(proc.mailbox, most)][:most]
+
+
+def _read(items: deque[Any], most: int | None, order: Callable[[Any], Any] = iter) -> list[Any]:
+    while True:
+        try:
+            return list(islice(order(items), most))
+        except RuntimeError:  # a green process has no lock, and its thread has changed the queue
+            continue
+
+
+def commonest(proc: Process) -> str | None:
+    """Describe the commonest kind of message in a sample of a mailbox; None if that is empty."""
+    sample = queued(proc, SAMPLED_MESSAGES)
+    with proc.owned:
+        sample += _read(proc.mailbox or proc.held or deque(), SAMPLED_MESSAGES, reversed)
+    if not sample:
+        return None
+    kind, count = Counter(map(_kind_of, sample)).most_common(1)[0]
+    return f"{kind} ({count / len(sample):.0%})"
+
+
+def _kind_of(item: Any) -> str:
+    """Describe a message by its class or its tag, without the data in it."""
+    kind, how = type_of(item), "message"
+    if issubclass(kind, (Call, Cast, System)):
+        item, how = item.request, "cast" if issubclass(kind, Cast) else "call"
+    elif kind is Timed:
+        item = item.message
+    if _is_tag(item):
+        return f"{how} {item!r}"
+    if type_of(item) is tuple and item and _is_tag(item[0]):
+        return f"{how} ({item[0]!r}, ...)"
+    return f"{how} of type {class_name(type_of(item))}"
+
+
+def _is_tag(value: Any) -> bool:
+    return type(value) is str and len(value) <= MAX_TAG_LENGTH and value.isidentifier()
+
+
+# The functions below are called by the process itself.
+
+
+def hold(proc: Process, item: Any) -> None:
+    """Keep the item that was just taken until ``put_back``."""
+    with proc.owned:
+        if proc.held is None:
+            proc.held = deque()
+        proc.held.append(item)
+        if issubclass(type_of(item), Call) and proc.handling is item.from_:
+            proc.handling = None
+        if proc.limit is not None:
+            proc.limit.keep(item)
+
+
+def put_back(proc: Process) -> None:
+    """Return the held items to the front of the mailbox."""
+    with proc.owned:
+        held, proc.held = proc.held, None
+        if held:
+            proc.put_first(held)
+        if proc.limit is not None:
+            proc.limit.put_back()
+
+
+def take_all(proc: Process, wanted: Callable[[Any], bool], start: int = 0) -> tuple[list[Any], int]:
+    """Remove the wanted messages from position ``start`` on, in one pass.
+
+    Returns them, and the position at which to go on. ``wanted`` must not run user code.
+    """
+    found: list[Any] = []
+    with proc.owned:
+        mailbox = proc.mailbox
+        newer = list(mailbox.pop() for _ in range(len(mailbox) - max(0, start - proc.dropped)))
+        for item in reversed(newer):
+            (found if wanted(item) else mailbox).append(item)
+        proc.taken += 1
+        if proc.limit is not None:
+            for item in found:
+                proc.limit.uncount(item)
+        end = end_position(proc)
+    if proc.limit is not None:
+        proc.limit.settle()
+    return found, end
