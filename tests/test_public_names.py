@@ -161,7 +161,7 @@ MODULES = [
         ANY NoTable Table Var delete delete_all_objects delete_object first foldl info insert
         insert_new last lookup lookup_element match match_delete match_object member new next prev
         rename select select_count select_delete select_replace tab2list take update
-        update_counter update_element whereis
+        update_counter update_element whereis foldr slot
         """,
     ),
     (

@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Literal, TypeVar, cast
 
-from otpy.ets._machine import TYPES, Key, NoRows, Row, Rows
+from otpy.ets._machine import TYPES, Key, NoRows, OrderedRows, Row, Rows
 from otpy.ets._server import (
     NOBODY,
     Name,
@@ -643,7 +643,34 @@ def foldl(fn: Callable[[Row, T], T], first: T, table: AnyTable) -> T:
     return result
 
 
+def foldr(fn: Callable[[Row, T], T], first: T, table: AnyTable) -> T:
+    """Do as ``foldl``, in an ordered table from the last key to the first: ``ets:foldr/3``."""
+    check_function("ets.foldr", fn)
+    found = readable(table, "foldr")
+    with found.lock:
+        rows = found.data.all()
+        ordered = isinstance(found.data, OrderedRows)
+    result = first
+    for row in reversed(rows) if ordered else rows:
+        result = fn(row, result)
+    return result
+
+
 # Going through the keys.
+
+
+def slot(table: AnyTable, index: int) -> list[Row] | None:
+    """Return the rows of the key at ``index``, or None just after the last: ``ets:slot/2``.
+
+    It is meant for debugging, and takes time in proportion to ``index`` unless the table is
+    ordered. Raises ``BadArgument`` for any other index.
+    """
+    found = readable(table, "slot")
+    with found.lock:
+        count = len(found.data.rows)
+        if is_whole(index, 0) and index <= count:
+            return None if index == count else found.data.slot(index)
+    raise BadArgument(f"ets.slot: index={shown(index)}; expected an int from 0 to {count}")
 
 
 def first(table: AnyTable) -> Any:
@@ -693,6 +720,7 @@ __all__ = [
     "delete_object",
     "first",
     "foldl",
+    "foldr",
     "info",
     "insert",
     "insert_new",
@@ -711,6 +739,7 @@ __all__ = [
     "select_count",
     "select_delete",
     "select_replace",
+    "slot",
     "tab2list",
     "take",
     "update",

@@ -11,7 +11,7 @@ a destructor may use the table.
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
-from itertools import chain, groupby
+from itertools import chain, groupby, islice
 from operator import lt
 from typing import Any, ClassVar
 
@@ -172,6 +172,10 @@ class Rows:
     def all(self) -> list[Row]:
         """Return all rows."""
         return list(self.rows.values())
+
+    def slot(self, index: int) -> list[Row]:
+        """Return the rows of the key at a position."""
+        return self.get(next(islice(self.rows, index, None)))
 
     def candidates(self, pattern: Any) -> list[Row]:
         """Return rows among which are all that match."""
@@ -351,6 +355,9 @@ class OrderedRows(Rows):
 
     def all(self) -> list[Row]:
         return [self.rows[key] for key in self._sorted()]
+
+    def slot(self, index: int) -> list[Row]:
+        return [self.rows[self._sorted()[index]]]
 
     def candidates(self, pattern: Any) -> list[Row]:
         key = pattern[self.at] if is_tuple(pattern) and len(pattern) > self.at else ANY

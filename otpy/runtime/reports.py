@@ -9,6 +9,7 @@ import logging
 from types import MethodType
 from typing import TYPE_CHECKING, Any
 
+from otpy.runtime._current import is_cancelled
 from otpy.runtime.logger import ASIDE, logger
 from otpy.runtime.mailbox import queue_length, queued
 from otpy.runtime.marks import uninterrupted
@@ -317,8 +318,10 @@ def reason_of(error: BaseException) -> Any:
 
 
 def ends_as_asked(proc: "Process", error: BaseException) -> bool:
-    """Return whether a function failed because its sockets were shut down to end it."""
-    return isinstance(error, OSError) and proc.leaving is not None and proc.server is None
+    """Return whether a function raised because its shutdown cancelled it or closed its sockets."""
+    if proc.leaving is None or proc.server is not None:
+        return False
+    return isinstance(error, OSError) or is_cancelled(error)
 
 
 @uninterrupted
