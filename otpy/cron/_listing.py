@@ -5,11 +5,14 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
+from otpy.cron import _questions
 from otpy.inspection.names import item
 from otpy.runtime.node import Node
 
 if TYPE_CHECKING:
     from otpy.cron.scheduler import Scheduler
+
+ENDED = "its Cron has ended"
 
 
 class Crontabs:
@@ -23,6 +26,31 @@ def add(node: Node, scheduler: "Scheduler") -> None:
     """Show the entries of a ``Cron`` process as long as it lives."""
     node.own(Crontabs).schedulers.add(scheduler)
     node.listings["cron"] = lambda own: entries(node, own)
+    node.questions.update(crons=_crons, cron=_cron, cron_action=_cron_action)
+
+
+def _living(node: Node) -> dict[str, "Scheduler"]:
+    return {one.name: one for one in list(node.own(Crontabs).schedulers) if one.pid in node.procs}
+
+
+def _crons(node: Node) -> dict[str, Any]:
+    return _questions.crons([*_living(node).values()])
+
+
+def _cron(node: Node, cron: str, match: str = "", entry: str = "") -> dict[str, Any]:
+    scheduler = _living(node).get(cron)
+    return {"error": ENDED} if scheduler is None else _questions.entries(scheduler, match, entry)
+
+
+def _cron_action(
+    node: Node, cron: str, entry: str, how: str, asker: str = "unknown"
+) -> dict[str, Any]:
+    scheduler = _living(node).get(cron)
+    return (
+        {"failed": ENDED}
+        if scheduler is None
+        else _questions.act(node, scheduler, entry, how, asker)
+    )
 
 
 def entries(node: Node, own: bool) -> Iterator[dict[str, Any]]:

@@ -167,7 +167,8 @@ class Scheduler:
         claim_time = options.get("claim_time", CLAIM_TIME)
         self.renewal = claim_time / 3
         self.database: Database = ledger_of(options, entries.all)
-        holder, name = text_of_pid(process.self_pid()), str(options.get("name", NAME))
+        self.pid, self.name = process.self_pid(), str(options.get("name", NAME))
+        holder, name = text_of_pid(self.pid), self.name
         self.ledger = Ledger(self.database, holder, claim_time)
         self.timetable = Timetable(planned)
         self.deployment = Deployment(self.node, name, holder, self.timetable, entries.jobs)

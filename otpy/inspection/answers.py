@@ -13,7 +13,7 @@ from typing import Any
 from otpy.runtime._current import current
 
 # Modules of this package and their functions. A node loads them when it is first asked, because
-# most nodes start without being inspected.
+# most nodes start without being inspected. Subjects add theirs to ``Node.questions``.
 QUESTIONS = {
     "node": ("overview", "overview"),
     "processes": ("processes", "processes"),
@@ -34,15 +34,19 @@ QUESTIONS = {
 
 def answer(question: str, options: dict[str, Any]) -> dict[str, Any]:
     """Answer a question about the node of the current process. Called through ``erpc``."""
-    if question not in QUESTIONS:
+    node = current().node
+    if question not in QUESTIONS and question not in node.questions:
         return {"error": "unknown_question"}
     from inspect import signature  # takes 7 ms, and most nodes are asked nothing
 
-    module, name = QUESTIONS[question]
+    function = node.questions.get(question) or _loaded(*QUESTIONS[question])
+    known = signature(function).parameters
+    found = function(node, **{key: value for key, value in options.items() if key in known})
+    return {"node": node.name, "os_pid": os.getpid(), **found}
+
+
+def _loaded(module: str, name: str) -> Callable[..., dict[str, Any]]:
     function: Callable[..., dict[str, Any]] = getattr(
         import_module(f"otpy.inspection.{module}"), name
     )
-    known = signature(function).parameters
-    node = current().node
-    found = function(node, **{key: value for key, value in options.items() if key in known})
-    return {"node": node.name, "os_pid": os.getpid(), **found}
+    return function

@@ -24,6 +24,9 @@ def act(poller: ClusterPoller, action: str, order: dict[str, str], who: str) -> 
         if level not in LEVELS:
             return _failed(f"expected one of {', '.join(LEVELS)}")
         return _ask(poller, order.get("node", ""), "log_level", who, level=level)
+    if action == "cron":
+        which = {key: order.get(key, "") for key in ("cron", "entry", "how")}
+        return _ask(poller, order.get("node", ""), "cron_action", who, **which)
     return _failed("this is no action")
 
 

@@ -59,8 +59,8 @@ def app(
     """Return the observer as an ASGI application, to mount behind your own login.
 
     ``access(scope)`` is called for each request, and may be a coroutine function. It returns
-    "none", "read", or the actions that the visitor may take besides: some of "stop", "trace" and
-    "log-level". Each action is logged on its node with the name of ``scope["user"]``.
+    "none", "read", or the actions that the visitor may take besides: some of "stop", "trace",
+    "log-level" and "cron". Each action is logged on its node with the name of ``scope["user"]``.
 
     ``node`` is the node of this program, or a function that returns it. Without it the observer
     connects as a hidden node when the first page is opened. The other options are those of

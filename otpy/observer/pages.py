@@ -11,6 +11,7 @@ from typing import Any
 
 from otpy.inspection.merging import merged_names, merged_processes
 from otpy.inspection.processes import SORTS
+from otpy.observer.cron_page import cron
 from otpy.observer.event_texts import news, story
 from otpy.observer.poller import ClusterPoller
 from otpy.observer.problems import amiss, heading
@@ -29,7 +30,6 @@ HOUR = 3600.0  # seconds
 SHORTEST_GRAPH = 300.0  # seconds that a graph shows at least
 GRAPH_POINTS = 120  # of a graph
 STATE = ("status", "state", "state_error", "dictionary", "log")  # what a process itself reports
-LAST = "~"  # sorts after every time
 OPEN_BRANCHES = 30  # of a tree that are open at the same time
 
 
@@ -185,7 +185,7 @@ def tree(poller: ClusterPoller, query: Query, first: bool) -> Data:
     return {"node": node, "items": items, "branches": branches, "failed": _failed(answers)}
 
 
-# Names, events and jobs.
+# Names and events.
 
 
 def names(poller: ClusterPoller, query: Query, first: bool) -> Data:
@@ -219,24 +219,6 @@ def events(poller: ClusterPoller, query: Query, first: bool) -> Data:
                 found.append(described)
     kinds = sorted({one["event"] for one in kept})
     return {"items": found[:ROWS_PER_PAGE], "total": len(found), "kinds": kinds}
-
-
-def cron(poller: ClusterPoller, query: Query, first: bool) -> Data:
-    """Return the entries of all crontabs, and how their last runs went."""
-    answers = poller.ask("names", kind="cron")
-    items: dict[str, Data] = {}
-    for one in answers:
-        for item in one.get("items", ()):
-            known = items.setdefault(item["name"], {**item, "nodes": [], "running": 0})
-            known["nodes"].append(one["node"])
-            known["running"] += item["running"]
-            known["last"] = max(known["last"] or "", item["last"] or "") or None
-    runs = [one for one in poller.events() if one["event"] in ("cron_ran", "cron_skipped")]
-    return {
-        "items": sorted(items.values(), key=lambda one: one["next"] or LAST),
-        "runs": [story(one) for one in runs[:ROWS_PER_PAGE]],
-        "failed": _failed(answers),
-    }
 
 
 PAGES: dict[str, Page] = {

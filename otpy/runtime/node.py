@@ -102,6 +102,7 @@ class Node:
         self.name_services: dict[str, NameService] = {}
         self.names_of: list[Callable[[Pid], list[Any]]] = []  # give a pid's names in the cluster
         self.listings: dict[str, Listing] = {}  # of what has a name in the cluster, by kind
+        self.questions: dict[str, Callable[..., dict[str, Any]]] = {}  # of inspection, by name
         self.details: dict[str, Callable[[Process], Any]] = {}  # for inspecting a process, by key
         self.router: Router | None = None
         self.connections = Connections(self)

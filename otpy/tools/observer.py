@@ -57,7 +57,7 @@ def add_command(commands: Any) -> None:
         "--allow",
         default="",
         metavar="ACTIONS",
-        help="what the page may change: some of stop,trace,log-level (nothing)",
+        help="what the page may change: some of stop,trace,log-level,cron (nothing)",
     )
 
 

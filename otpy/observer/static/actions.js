@@ -11,9 +11,17 @@ const button = (text, onclick, attributes = {}) => h("button", { type: "button",
 
 export function stopButtons(one) {
   const label = `${one.name ?? one.class ?? "process"} ${shortPid(one.pid)}`;
-  const stop = () => ask(`Stop ${label}?`, "It ends in order. Its supervisor may start it again.", "Stop it", "stop", { of: one.pid });
+  const stop = () => ask(`Stop ${label}?`, "It stops gracefully. Its supervisor may start it again.", "Stop it", "stop", { of: one.pid });
   const kill = () => ask(`Kill ${label}?`, "It ends at once, without terminate. Its supervisor may start it again.", "Kill it", "stop", { of: one.pid, how: "kill" });
   return h("p", { class: "acts" }, button("Stop…", stop), button("Kill…", kill));
+}
+
+export function cronButtons({ name, node, cron, paused }) {
+  const action = (text, question, consequence, how) => button(`${text}…`, () => ask(question, consequence, text, "cron", { node, cron, entry: name, how }), { "aria-label": `${text}: ${name}` });
+  return h("p", { class: "acts" },
+    action("Run now", `Run ${name} now?`, "It runs once on a node that has its job. Its planned runs stay as they are.", "run"),
+    paused ? action("Resume", `Resume ${name}?`, "Its runs are planned again, from now on.", "resume")
+      : action("Pause", `Pause ${name}?`, "No node plans further runs until it is resumed. A run that has begun goes on.", "pause"));
 }
 
 export function levels(nodes) {

@@ -10,7 +10,7 @@ const KINDS = ["global", "lease", "pg", "horde", "registry", "raft", "table", "p
 export function names({ page }) {
   const { query } = here();
   const kinds = [...new Set([...KINDS, ...page.items.map((one) => one.kind)])]; // an election has the kind of its store
-  const columns = [["Name"], ["Kind"], ["Holder"], ["Class"], ["Since", { class: "n" }], ["Token", { class: "n" }], ["Seen by"]];
+  const columns = [["Name", { class: "main" }], ["Kind", { class: "half" }], ["Holder", { class: "half" }], ["Class", { class: "wrap half" }], ["Since", { class: "n" }], ["Token", { class: "n" }], ["Seen by", { class: "wrap whole" }]];
   const rest = page.total > page.items.length ? `${number(page.items.length)} of ${number(page.total)} are shown.` : "";
   return h("section", { class: "wide" }, h("h1", {}, "Names"),
     h("div", { class: "tools" }, filter(query.match, "Name, or a pattern with *"),
@@ -23,7 +23,7 @@ export function names({ page }) {
         `${one.kind} ${one.scope} ${one.name} ${one.holder}`,
         h("span", {}, one.conflict && h("span", { class: "bad", title: "It has several holders." }, "! two holders: "), h("b", {}, one.name)),
         one.kind, has(one), one.class ?? soft("–"), one.seconds == null ? soft("–") : duration(one.seconds), one.token ?? soft("–"),
-        h("span", { class: apart ? "up" : "soft" }, one.seen_by.map(shortNode).join(" "), apart && ` – not by ${missing.map(shortNode).join(" ")}`),
+        h("span", { class: apart ? "up" : "soft" }, missing.length === 0 && one.seen_by.length > 1 ? "all nodes" : one.seen_by.map(shortNode).join(", "), apart && ` – not by ${missing.map(shortNode).join(", ")}`),
       ];
     })));
 }

@@ -17,11 +17,14 @@ const ICONS = {
 };
 export const icon = (name) => h("svg", { class: name, width: 18, height: 18, viewBox: "0 0 18 18", "aria-hidden": "true" }, ICONS[name]);
 
-// A table. A column is [title, attributes]; a row is [key, ...cells], each cell a child or [attributes, child].
+// A table, whose rows a telephone shows as cards. The class "main" marks the column that heads a card,
+// "whole" one that takes a line of it, and "wrap" one whose texts may be long.
+// A column is [title, attributes]; a row is [key, ...cells], each cell a child or [attributes, child].
 export function table(columns, rows, attributes = {}) {
   const cells = (row) => row.map((cell, at) => {
     const [more, content] = Array.isArray(cell) && cell.length === 2 && isAttributes(cell[0]) ? cell : [{}, cell];
-    return h("td", { class: columns[at]?.[1]?.class, ...more }, content);
+    const [title, column = {}] = columns[at];
+    return h("td", { class: column.class, "data-label": column["data-label"] ?? title, ...more }, content);
   });
   return h("div", { class: "sheet scroll", ...attributes }, h("table", {},
     h("thead", {}, h("tr", {}, columns.map(([title, more = {}]) => h("th", { scope: "col", ...more }, title)))),
@@ -78,7 +81,7 @@ const PROCESS_COLUMNS = [
 // The table of processes; with `sort` its columns can be chosen.
 export function processTable(items, sorted, sort) {
   const columns = PROCESS_COLUMNS.map(([text, key], at) => {
-    const attributes = { class: at > 2 && at < 7 ? "n" : undefined };
+    const attributes = { class: at === 0 ? "main" : at > 2 && at < 7 ? "n" : at === 7 ? "wrap whole" : "wrap half", "data-label": text };
     if (!key || !sort) return [key === sorted ? `${text} ↓` : text, attributes];
     const own = key === sorted;
     const arrow = own ? (at < 3 ? " ↑" : " ↓") : "";
