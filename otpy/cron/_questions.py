@@ -48,7 +48,7 @@ def entries(scheduler: "Scheduler", match: str, of: str) -> Data:
             infos, total = _ask(scheduler, "overview", match, SHOWN_ENTRIES, SHOWN_ENTRIES)
     except OtpyError as error:
         return {"error": _text(error)}
-    now = scheduler.now
+    now = scheduler.database.now()
     return {"items": [_entry(one, now, bool(of)) for one in infos], "total": total}
 
 

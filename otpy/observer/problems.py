@@ -104,6 +104,10 @@ def _problems(rows: list[Item]) -> Iterator[Item]:
     for found in sorted(alike.values(), key=lambda found: found[0][1]["level"] != "error"):
         oldest = max((one for _, one in found), key=lambda one: one["seconds"])
         link = _link("events", "Events", match=oldest["subject"])
+        if oldest["kind"] in ("cron_job_failing", "cron_job_hanging", "cron_entry_unreadable"):
+            link = _link("cron", "Its runs", of=oldest["subject"])
+        elif oldest["kind"] == "cron_job_missing":
+            link = _link("cron", "Cron")
         yield _item(listed([node for node, _ in found]), f": {oldest['text']}.", link=link)
 
 

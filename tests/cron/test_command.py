@@ -1,12 +1,13 @@
 """The command ``otpy cron``."""
 
 import sys
+from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 import pytest
 
 from otpy import CallExit, cron, process
-from otpy.cron import Cron
+from otpy.cron import Cron, SlotRow
 from otpy.testing import eventually
 from otpy.tools import cron as cron_command
 from otpy.tools.cli import main
@@ -37,6 +38,8 @@ raft = [(Cron, {"crontab": CRONTAB, "ledger": "raft://jobs"})]
 broken = [(Cron, {"crontab": [("61 * * * *", good)], "ledger": "sqlite:///cron.db"})]
 forging = [(Cron, {"crontab": [("0 0 29 2 *", forged)], "ledger": "sqlite:///cron.db"})]
 without = []
+JOBS = {"divide": lambda by, password=None: 1 / by}
+storing = [(Cron, {"jobs": JOBS, "ledger": "sqlite:///cron.db"})]
 default = [(Cron, {"crontab": CRONTAB})]
 waiting = [(Cron, {"crontab": [("0 0 29 2 *", slow)], "ledger": "sqlite:///cron.db"})]
 """
@@ -199,3 +202,45 @@ def test_explain_reads_a_zone_in_the_expression_and_names_doubts(otpy):
     code, lines = otpy("explain", "CRON_TZ=asia/tokyo */90 9 * * ?")
     assert (code, lines[0]) == (0, "at 09:00, every day, Asia/Tokyo")
     assert lines[-1].startswith("otpy cron: minute '*/90' means only 0")
+
+
+@pytest.mark.parametrize("target", ["cron_shop:storing", "sqlite:///cron.db"])
+def test_a_stored_entry_is_run_shown_paused_and_removed(otpy, shop, start_supervised, target):
+    start_supervised(shop.storing[0])
+    cron.add("one", "divide", every=timedelta(hours=9), args=[1])
+    assert otpy("run", target, "one")[0] == 0
+    cron.add("one", "divide", every=timedelta(hours=9), args=[0], kwargs={"password": "hunter2"})
+    assert otpy("run", target, "one")[0] == 1
+    code, lines = otpy("show", target, "one")
+    assert (code, lines[2].split()) == (1, ["health", "failing"])
+    assert "divide(0, password=" in lines[3]
+    assert "hunter2" not in "".join(lines)
+    assert lines[-2].endswith(" s  test@127.0.0.1  (ZeroDivisionError) division by zero")
+    assert otpy("list", target)[1][1].split()[:5] == ["one", "@every", "9h", "failing", "█x"]
+    assert len(otpy("list", target, "--match", "other")[1]) == 1
+    for action, paused in (("pause", True), ("resume", False)):
+        assert otpy(action, target, "one") == (0, [f"one is {action}d"])
+        assert cron.get("one").paused is paused
+    assert otpy("remove", target, "one") == (0, ["one is removed"])
+    assert "has no entry 'one'" in otpy("show", target, "one")[1][0]
+    cron.add("orphan", "gone", "@daily")
+    code, (line,) = otpy("run", target, "orphan")
+    assert (code, "no running node has its job 'gone'" in line) == (2, True)
+
+
+def test_an_entry_of_a_crontab_is_paused_but_not_removed(otpy, shop, start_supervised):
+    assert "no node has run this crontab" in otpy("pause", "cron_shop:children", "report")[1][0]
+    start_supervised(shop.children[0])
+    assert otpy("pause", "cron_shop:children", "report")[0] == 0
+    assert cron.get("report").health == "paused"
+    assert "belongs to a crontab" in otpy("remove", "cron_shop:children", "report")[1][0]
+
+
+def test_the_chart_has_a_bar_for_each_duration(capsys):
+    now = datetime.now(UTC)
+    ends = [("done", 8), ("skipped", 0), ("failed", 99), ("done", 0), ("done", 4.5)]
+    runs = [
+        SlotRow("job", "", None, state, 1, "", None, now, now + timedelta(seconds=took), None)
+        for state, took in reversed(ends)
+    ]
+    assert cron_command._chart(runs, now) == "█.x▁▅"

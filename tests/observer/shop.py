@@ -93,6 +93,11 @@ def forbid(question):
     answers.QUESTIONS.pop(question)
 
 
+def forget_cron_questions():
+    """Make this node answer about cron as a released one does."""
+    current().node.questions.clear()
+
+
 def count_questions():
     """Keep the name of each question that this node is asked."""
 

@@ -107,6 +107,8 @@ def test_obs_02_it_changes_nothing_by_default(observer, two):
     pid = two.call("a", shop.pid_of, "orders")
     assert observer.act("stop", of=pid)[0] == 403
     assert observer.act("log-level", node="a@127.0.0.1", level="DEBUG")[0] == 403
+    order = {"node": "a@127.0.0.1", "cron": "otpy_cron", "entry": "report", "how": "pause"}
+    assert observer.act("cron", **order)[0] == 403
     assert observer.act("eval", node="a@127.0.0.1", expression="1")[0] == 403
     assert observer.request(f"/live/trace?of={pid}").status == 403
     assert two.call("a", shop.pid_of, "orders") == pid

@@ -23,7 +23,7 @@ MISFITS = """(() => {
   const texts = all(".mesh text").filter((one) => one.textContent);
   return [
     ...all("header *, main *").filter((one) => one.getBoundingClientRect().right > WIDTH + 1
-      || (getComputedStyle(one).overflowX !== "visible" && !one.matches("input, select, svg") && one.scrollWidth > one.clientWidth + 1)),
+      || ((getComputedStyle(one).overflowX !== "visible" && !one.matches("input, select, svg") || one.matches("td")) && one.scrollWidth > one.clientWidth + 1)),
     ...all(".pid").filter((one) => one.getClientRects().length > 1 || one.getBoundingClientRect().height > 24),
     ...texts.filter((one) => texts.some((other) => other !== one && meet(one.getBoundingClientRect(), other.getBoundingClientRect()))),
   ].map((one) => one.outerHTML.slice(0, 120));
@@ -103,9 +103,7 @@ def test_an_entry_is_run_paused_and_resumed_in_the_browser(page, webshop):
     assert page.messages == []
 
 
-@pytest.mark.parametrize("width", [1440, 390])
-def test_each_page_fits_the_names_of_the_nodes(page, webshop, width):
-    page.look(width)
+def test_each_page_fits_the_names_of_the_nodes(page, webshop):
     page.open(webshop.link)
     page.wait(f"document.querySelector('.mesh')?.textContent.includes('{NAMES[2]}')")
     root = webshop.link.partition("?")[0]
@@ -118,6 +116,8 @@ def test_each_page_fits_the_names_of_the_nodes(page, webshop, width):
         page.run("document.querySelector('main').replaceChildren()")
         page.open(f"{root}{path}")
         page.wait("document.querySelector('h1') !== null")
-        if folder := os.environ.get("OTPY_SCREENSHOTS"):
-            page.picture(f"{folder}/{width}-{number}.png")
-        assert page.run(MISFITS.replace("WIDTH", str(width))) == [], path
+        for width in (1440, 390):
+            page.look(width)
+            if folder := os.environ.get("OTPY_SCREENSHOTS"):
+                page.picture(f"{folder}/{width}-{number}.png")
+            assert page.run(MISFITS.replace("WIDTH", str(width))) == [], (path, width)

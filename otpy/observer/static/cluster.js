@@ -42,7 +42,7 @@ function top({ heading, amiss, rows, busiest }, nodes) {
 }
 
 function nodeTable(rows) {
-  const columns = [["Node", { class: "main" }], ["State"], ["Up", { class: "n" }], ["Processes", { class: "n" }], ["Waiting", { class: "n" }], ["Busy", { class: "half" }], ["Memory", { class: "half" }], ["Crashes", { class: "n", title: "in the last hour" }]];
+  const columns = [["Node", { class: "main most" }], ["State"], ["Up", { class: "n" }], ["Processes", { class: "n" }], ["Waiting", { class: "n" }], ["Busy", { class: "half" }], ["Memory", { class: "half" }], ["Crashes", { class: "n", title: "in the last hour" }]];
   return table(columns, rows.map((one) => {
     const silent = one.silent_since != null;
     const state = silent ? "silent" : one.state ?? "silent";

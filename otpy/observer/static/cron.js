@@ -3,7 +3,7 @@
 import { h } from "./dom.js";
 import { here, to } from "./address.js";
 import { cronButtons } from "./actions.js";
-import { eventList, failed, filter, link, soft, table, title } from "./parts.js";
+import { breakable, eventList, failed, filter, link, soft, table, title } from "./parts.js";
 import { clock, duration, plural, shortNode } from "./words.js";
 
 const BARS = 20; // runs in a chart
@@ -34,7 +34,7 @@ function listPage(page, may) {
   const columns = [["Entry", { class: "main" }], ["Health", { class: "half" }], ["Last runs", { class: "half" }], ["Next run", { class: "half" }], ["Schedule", { class: "half" }], ...(may ? [["Actions", { class: "whole", "data-label": "" }]] : [])];
   const rows = page.items.map((one) => [
     `${one.node} ${one.cron} ${one.name}`,
-    [h("b", {}, link(to("cron", { of: one.name }), one.name)), one.job && h("code", { class: "below soft" }, one.job), trouble(one)],
+    [h("b", {}, link(to("cron", { of: one.name }), breakable(one.name))), one.job && h("code", { class: "below soft" }, breakable(one.job)), trouble(one)],
     health(one), h("div", { class: "pair runs" }, chart(one.runs, 5, 24), lastDuration(one.runs)), next(one), schedule(one),
     ...(may ? [one.node ? cronButtons(one) : ""] : []),
   ]);
@@ -49,14 +49,14 @@ function listPage(page, may) {
 
 function entryPage(page, may) {
   return [
-    h("h1", {}, page.of), link(to("cron"), "All entries"), failed(page.failed),
+    h("h1", {}, breakable(page.of)), link(to("cron"), "All entries"), failed(page.failed),
     page.items.length === 0 && h("p", { class: "empty" }, "There is no such entry."),
     page.items.map((one) => {
       const figures = [
         ["Health", [health(one), h("span", { class: "below soft" }, HEALTH[one.health][2])]], ["Schedule", schedule(one)], ["Next run", next(one)],
-        one.job ? ["Job", h("code", {}, one.job)] : ["In the crontab of", one.nodes.map(shortNode).join(", ")],
+        one.job ? ["Job", h("code", {}, breakable(one.job))] : ["In the crontab of", one.nodes.map(shortNode).join(", ")],
       ];
-      const columns = [["Began", { class: "main" }], ["State"], ["Took", { class: "n" }], ["Attempt", { class: "n" }], ["Node", { class: "half" }], ["Reason", { class: "wrap whole" }]];
+      const columns = [["Began", { class: "half" }], ["State"], ["Took", { class: "n" }], ["Attempt", { class: "n" }], ["Node", { class: "half" }], ["Reason", { class: "wrap whole" }]];
       const rows = one.runs.map((run) => [
         run.slot, run.at ? clock(run.at) : "not yet", h("span", { class: STATES[run.state] ?? "soft" }, stateOf(run)), took(run.seconds), run.attempt || "–",
         run.node ? shortNode(run.node) : "–", run.reason ? h("code", { class: run.attempt ? "bad" : "soft" }, run.reason) : "",
@@ -89,11 +89,11 @@ function next(one) {
   return [clock(at), h("span", { class: "below soft" }, `in ${duration(Math.max(0, at - Date.now() / 1000))}`)];
 }
 
-const schedule = (one) => [h("code", { class: "wrap" }, one.schedule), one.zone !== "UTC" && h("span", { class: "below soft" }, one.zone)];
+const schedule = (one) => [one.schedule.startsWith("@at ") ? h("span", { title: one.schedule }, "once") : h("code", { class: "wrap" }, one.schedule), one.zone !== "UTC" && h("span", { class: "below soft" }, one.zone)];
 const stateOf = (run) => (run.state === "claimed" ? "running" : run.state);
 const took = (seconds) => (seconds != null && seconds < 1 ? `${Math.round(seconds * 1000)} ms` : duration(seconds));
 const longest = (runs) => Math.max(0, ...runs.map((run) => run.seconds ?? 0));
-const lastDuration = (runs) => soft(took(runs.find((run) => run.seconds != null)?.seconds));
+const lastDuration = (runs) => soft(took(runs.find((run) => run.seconds != null && run.state !== "claimed")?.seconds));
 
 // A bar for each run, as high as it was long, the latest on the right. A failure also has a dot above it.
 function chart(all, step, height) {

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { here } from "./address.js";
-import { failed, filter, holder, pick, soft, table } from "./parts.js";
+import { breakable, failed, filter, holder, pick, soft, table } from "./parts.js";
 import { duration, number, shortNode } from "./words.js";
 
 const KINDS = ["global", "lease", "pg", "horde", "registry", "raft", "table", "pubsub", "presence"];
@@ -21,8 +21,8 @@ export function names({ page }) {
       const apart = ["global", "lease"].includes(one.kind) && missing.length > 0;
       return [
         `${one.kind} ${one.scope} ${one.name} ${one.holder}`,
-        h("span", {}, one.conflict && h("span", { class: "bad", title: "It has several holders." }, "! two holders: "), h("b", {}, one.name)),
-        one.kind, has(one), one.class ?? soft("–"), one.seconds == null ? soft("–") : duration(one.seconds), one.token ?? soft("–"),
+        h("span", {}, one.conflict && h("span", { class: "bad", title: "It has several holders." }, "! two holders: "), h("b", {}, breakable(one.name))),
+        one.kind, has(one), h("span", {}, breakable(one.class) ?? soft("–")), one.seconds == null ? soft("–") : duration(one.seconds), one.token ?? soft("–"),
         h("span", { class: apart ? "up" : "soft" }, missing.length === 0 && one.seen_by.length > 1 ? "all nodes" : one.seen_by.map(shortNode).join(", "), apart && ` – not by ${missing.map(shortNode).join(", ")}`),
       ];
     })));

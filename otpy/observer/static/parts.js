@@ -8,6 +8,8 @@ export const link = (address, text, attributes = {}) => h("a", { href: address, 
 export const pid = (text) => (text ? link(to("process", { of: text }), shortPid(text), { class: "pid", title: text }) : h("span", { class: "soft" }, "–"));
 // The holder of a name: a process, or the node that has a member of a Raft cluster.
 export const holder = (one) => (one.holder === one.node ? shortNode(one.holder) : /@.*\.\d+$/.test(one.holder) ? pid(one.holder) : one.holder);
+// A name that may be broken over lines after its dots, colons and underscores.
+export const breakable = (name) => (name == null ? name : String(name).split(/(?<=[.:_])(?=[^.:_])/).map((part, at) => [at > 0 && h("wbr"), part]));
 export const soft = (...children) => h("span", { class: "soft" }, ...children);
 
 const ICONS = {
@@ -88,7 +90,7 @@ export function processTable(items, sorted, sort) {
     return [h("button", { type: "button", onclick: () => sort(key) }, text + arrow), { ...attributes, "aria-sort": own ? (at < 3 ? "ascending" : "descending") : "none" }];
   });
   return table(columns, items.map((one) => [
-    one.pid, pid(one.pid), one.name ? h("b", {}, one.name) : soft("–"), one.class ?? soft("–"), share(one.busy_ratio),
+    one.pid, pid(one.pid), one.name ? h("b", {}, breakable(one.name)) : soft("–"), h("span", {}, breakable(one.class) ?? soft("–")), share(one.busy_ratio),
     rate(one.messages_per_second), waiting(one.queued, one.queued_change), number(one.restarts), doing(one),
   ]));
 }
@@ -98,7 +100,7 @@ export const eventList = (items) => h("div", { class: "sheet" }, items.length ==
 
 function event(one) {
   const time = new Date(one.at * 1000);
-  const about = one.pid ? link(to("process", { of: one.pid }), one.about) : one.about;
+  const about = one.pid ? link(to("process", { of: one.pid }), breakable(one.about)) : breakable(one.about);
   return h("li", { key: `${one.at} ${one.event} ${one.node}` },
     h("time", { datetime: time.toISOString(), title: time.toLocaleString("en-GB") }, time.toLocaleTimeString("en-GB")),
     h("span", {}, one.bad && h("span", { class: "bad", title: "a failure" }, "! "), h("b", {}, about), ` ${one.text}`,
