@@ -15,7 +15,7 @@ from otpy.cron.entry import (
     Planned,
     check_name,
     checked_options,
-    job_name,
+    declared_name,
     log_doubts,
     plan_entry,
     schedule_text,
@@ -105,7 +105,7 @@ def define(
         if not isinstance(job, str):
             check_job(job, has_arguments=True)
             arguments.bind(job, args, kwargs or {}, None)
-            job = job_name(job, "give the name under which it is declared in place of it")
+            job = declared_name(job, "give the name under which it is declared in place of it")
         check_name("job", job)
         if len(text := definition.text()) > MAX_BYTES:
             raise BadArgument(

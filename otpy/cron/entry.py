@@ -8,6 +8,7 @@ from dataclasses import KW_ONLY, InitVar, dataclass, replace
 from datetime import UTC, datetime, timedelta, tzinfo
 from difflib import get_close_matches
 from pathlib import Path
+from types import MethodType
 from typing import Any, TypedDict, get_args
 from zoneinfo import ZoneInfo
 
@@ -204,13 +205,13 @@ def read_jobs(jobs: object) -> dict[str, Entry]:
             if misplaced := {"zone", "days"} & options.keys():
                 raise BadArgument(f"{min(misplaced)} belongs to a schedule; give it to cron.add")
             entry = Entry(REBOOT, job, **checked_options(options))
-            name = entry.name or job_name(job)
+            name = entry.name or declared_name(job, 'add {"name": ...}')
         except BadArgument as error:
             raise BadArgument(f"jobs: {error}") from None
         if found.setdefault(name, entry) is not entry:
             raise BadArgument(f'two jobs have the name {name!r}; add {{"name": ...}}')
     # ``cron.add`` knows a function only by its own name.
-    functions = [one for one in found.values() if _has_own_name(one.job)]
+    functions = [one for one in found.values() if _is_told_by_name(one.job)]
     counts = Counter(job_name(one.job) for one in functions)
     return {job_name(one.job): one for one in functions if counts[job_name(one.job)] == 1} | found
 
@@ -362,12 +363,25 @@ def _has_own_name(job: object) -> bool:
     return "<lambda>" not in getattr(job, "__qualname__", "<lambda>")
 
 
-def job_name(job: Any, remedy: str = 'add {"name": ...}') -> str:
+def _is_told_by_name(job: object) -> bool:
+    """Return False also for the method of an object, whose name is the same for all objects."""
+    is_of_object = isinstance(job, MethodType) and not isinstance(job.__self__, type)
+    return _has_own_name(job) and not is_of_object
+
+
+def declared_name(job: object, remedy: str) -> str:
+    """Return the name by which stored entries know a job. Raises ``BadArgument``."""
+    if not _is_told_by_name(job):
+        raise BadArgument(f"job {shown(job)} has no name of its own; {remedy}")
+    return job_name(job)
+
+
+def job_name(job: Any) -> str:
     """Return the name of an entry without ``name``. Raises ``BadArgument`` if there is none."""
     if isinstance(job, Call):
         return f"call {unredacted(job.server)} {unredacted(job.request)}".replace("@", " at ")[:199]
     if not _has_own_name(job):
-        raise BadArgument(f"job {shown(job)} has no name of its own; {remedy}")
+        raise BadArgument(f'job {shown(job)} has no name of its own; add {{"name": ...}}')
     return f"{_module_name(job)}:{job.__qualname__}"
 
 

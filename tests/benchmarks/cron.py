@@ -8,7 +8,7 @@ from tests.benchmarks.worker import worker
 
 
 def cron(plan: Plan) -> list[Figure]:
-    """A crontab with 10,000 entries in the full plan."""
+    """A crontab with 10,000 entries in the full plan, and 100,000 stored ones."""
     size = plan.crowd // 10
     with worker("cron_ends:Crontab", size) as node:
         started = figures(
@@ -21,7 +21,14 @@ def cron(plan: Plan) -> list[Figure]:
         year = figures(
             f"cron year, {size:,}", "s", alternate({"otpy": partial(node.do, "simulate")}, 1)
         )
+    with worker("cron_ends:Stored", plan.crowd) as node:
+        added = figures(
+            f"cron add, {plan.crowd:,}", "s", alternate({"otpy": partial(node.do, "add")}, 1)
+        )
+        turns = {name: partial(node.do, "turn", name) for name in ("otpy", "with one entry")}
+        turn = figures(f"cron turn, {plan.crowd:,} stored", "s", alternate(turns, plan.few))
+    judge(turn, "otpy", Reach("<= 1.5 x with one entry", 1.5, "with one entry"))
     judge(started, "otpy", Reach("<= 1 s", 1.0))
     judge(late, "otpy", Reach("<= 50 ms", 0.05))
     judge(year, "otpy", Reach("<= 60 s", 60.0))
-    return [*started, *late, *year]
+    return [*started, *late, *year, *added, *turn]

@@ -3,13 +3,15 @@
 import queue
 import tempfile
 import time
+from pathlib import Path
 from typing import Any
 
-from otpy import process, supervisor
+from otpy import cron, gen_server, process, supervisor
 from otpy.cron import Cron, MemoryLedger, Slot
 from otpy.testing import Simulation
 
 YEAR = 365 * 86_400.0
+TURNS = 50
 ENOUGH = 3  # slots whose delay is measured
 
 
@@ -48,6 +50,41 @@ class Crontab:
         while not self.late.empty():
             self.late.get()
         return max(self.late.get(timeout=60) for _ in range(ENOUGH))
+
+    def close(self) -> None:
+        supervisor.stop(self.tree)
+        self.folder.cleanup()
+
+
+class Stored:
+    """An SQLite ledger with so many stored entries that are not due, and one with a single entry."""
+
+    def __init__(self, size: int) -> None:
+        self.sizes = {"with one entry": 1, "otpy": size}
+        self.folder = tempfile.TemporaryDirectory(prefix="otpy-bench-")
+        options = [
+            {"jobs": {"job": print}, "ledger": Path(self.folder.name, name), "name": name}
+            for name in self.sizes
+        ]
+        self.tree = supervisor.start_link([(Cron, one) for one in options], strategy="one_for_one")
+
+    def add(self) -> float:
+        """Seconds until all entries are stored."""
+        began = time.monotonic()
+        for name, size in self.sizes.items():
+            entry = {"job": "job", "every": 86_400}
+            cron.add_many(
+                ({"name": f"user {n}", "args": [n], **entry} for n in range(size)), cron=name
+            )
+        return time.monotonic() - began
+
+    def turn(self, name: str) -> float:
+        """CPU seconds of a change, and of the turn in which the node looks for due entries."""
+        began = time.process_time()
+        for number in range(TURNS):
+            cron.add("user 0", "job", every=86_400, args=[number], cron=name)
+            gen_server.call(name, ("entries",))
+        return (time.process_time() - began) / TURNS
 
     def close(self) -> None:
         supervisor.stop(self.tree)

@@ -1,10 +1,13 @@
 """Ledgers that earlier versions wrote. ``tests/formats`` has a file of each format."""
 
 import shutil
+from datetime import date
+from decimal import Decimal
 from pathlib import Path
 
 from otpy import cron
 from otpy.cron import Cron
+from otpy.testing import eventually
 
 FORMATS = Path(__file__).parents[1] / "formats"
 
@@ -25,3 +28,18 @@ def test_a_ledger_of_format_1_with_the_crontabs_of_its_nodes(tmp_path, start_sup
     start_supervised((Cron, {"crontab": entries, "ledger": f"sqlite:///{tmp_path}/cron.db"}))
     assert "'renamed' is new, but looks like 'report'" in caplog.text
     assert cron.last_run("kept").state == "done"
+
+
+def test_stored_entries_of_format_1(tmp_path, start_supervised):
+    shutil.copy(FORMATS / "otpy-cron-stored-1.db", tmp_path / "cron.db")
+    got = []
+    jobs = {"remind": lambda *args, **kwargs: got.append((args, kwargs))}
+    start_supervised((Cron, {"jobs": jobs, "ledger": tmp_path / "cron.db"}))
+    values = (7, b"x", date(2026, 1, 5), {1: (Decimal("9.90"),)})
+    eventually(lambda: got == [(values, {"text": "ü"})])  # its entry has been due for long
+    assert [(one.name, one.expression, one.paused) for one in cron.find()] == [
+        ("due", "@every 30d", False),
+        ("once", "@at 2100-01-01T00:00:00Z", False),
+        ("paused", "0 9 * * *", True),
+    ]
+    assert cron.next_runs("paused")[0].tzname() == "JST"

@@ -1,7 +1,9 @@
 """Intervals, single runs and stored entries, in virtual time."""
 
+import random
 import sys
 from collections import Counter
+from contextlib import contextmanager, suppress
 from datetime import timedelta
 
 import pytest
@@ -354,3 +356,49 @@ def test_thousands_that_are_due_at_once_run_in_steps_beside_other_jobs(distance)
     assert longest_pause(steady) < 1.5
     state = world.sim.run(get_state, "otpy_cron")
     assert len(state.terms) <= 1
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_the_promises_hold_while_entries_arrive_nodes_die_and_commits_fail(seed, monkeypatch):
+    job, world, dice = Ran(1.5), World(seed=seed), random.Random(seed)
+    transaction, failing = MemoryLedger.transaction, 0.1
+
+    @contextmanager
+    def unreliable(database, exclusive=True):
+        with transaction(database, exclusive) as made:
+            yield made
+            if dice.random() < failing:
+                raise StoreError("it was rolled back")
+        if dice.random() < failing:
+            raise StoreError("the answer was lost")
+
+    def ask(*request, **options):
+        while True:
+            with suppress(StoreError):
+                return world.ask(*request, **options, node="c@sim", ledger=world.ledger)
+
+    monkeypatch.setattr(MemoryLedger, "transaction", unreliable)
+    options = {"jobs": {"job": job}, "queues": {"default": 3}, "claim_time": 6.0}
+    for node in NODES:
+        world.start([], node, **options)
+    promises = {f"e{n}": dice.choice(["at_most_once", "at_least_once"]) for n in range(60)}
+    for name, promise in promises.items():
+        ask(
+            "add",
+            name,
+            "job",
+            at=world.now + timedelta(seconds=dice.randint(-5, 5)),
+            promise=promise,
+        )
+        world.let_pass(dice.random())
+        if dice.random() < 0.1:
+            dice.choice([world.kill, world.stop])(node := dice.choice(NODES))
+            world.start([], node, **options)
+    failing = 0.0
+    world.let_pass(2 * MINUTE)
+    began = Counter(slot.partition("@")[0] for _, slot, _, _ in job.runs)
+    for name, promise in promises.items():
+        (row,) = ask("runs", name)
+        if promise == "at_least_once" or row.state == "done":
+            assert (row.state, row.id in job.ended) == ("done", True)
+        assert promise == "at_least_once" or (began[name] <= 1 and row.finished is not None)

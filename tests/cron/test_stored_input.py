@@ -7,6 +7,7 @@ import subprocess
 import sys
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from queue import Queue
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -89,6 +90,7 @@ def test_only_a_parameter_named_slot_gets_the_slot(job, expected):
         ({"backoff": lambda attempt: 1.0}, "give it where the job is declared"),
         ({"job": lambda user_id: None}, "give the name under which it is declared"),
         ({"job": Call("server", "request")}, "declare a function"),
+        ({"job": Queue().put}, "give the name under which it is declared"),
         ({"job": ""}, "expected a printable str"),
         ({"name": "a@b"}, "without @"),
         ({"name": 42}, "expected a printable str"),
@@ -118,6 +120,7 @@ def test_many_entries_are_checked_before_any_is_stored(node):
         (remind, "expected a list of functions"),
         (["shop:remind"], "not its name"),
         ([lambda: None], "has no name of its own"),
+        ([Queue().put], "has no name of its own"),
         ([remind, remind], "two jobs have the name"),
         ([(remind, {"zone": "UTC"})], "give it to cron.add"),
         ([(remind, {"overlap": "no"})], "expected 'skip'"),

@@ -8,8 +8,8 @@ export const link = (address, text, attributes = {}) => h("a", { href: address, 
 export const pid = (text) => (text ? link(to("process", { of: text }), shortPid(text), { class: "pid", title: text }) : h("span", { class: "soft" }, "–"));
 // The holder of a name: a process, or the node that has a member of a Raft cluster.
 export const holder = (one) => (one.holder === one.node ? shortNode(one.holder) : /@.*\.\d+$/.test(one.holder) ? pid(one.holder) : one.holder);
-// A name that may be broken over lines after its dots, colons and underscores.
-export const breakable = (name) => (name == null ? name : String(name).split(/(?<=[.:_])(?=[^.:_])/).map((part, at) => [at > 0 && h("wbr"), part]));
+// A name that may be broken over lines between its words.
+export const breakable = (name) => (name == null ? name : String(name).split(/(?<=[.:_])(?=[^.:_])|(?<=[a-z])(?=[A-Z])/).map((part, at) => [at > 0 && h("wbr"), part]));
 export const soft = (...children) => h("span", { class: "soft" }, ...children);
 
 const ICONS = {
