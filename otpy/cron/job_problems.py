@@ -6,7 +6,7 @@ does so for all its entries, because a job may have killed the node that knew.
 """
 
 import logging
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from itertools import islice
@@ -19,6 +19,8 @@ from otpy.runtime.problems import Problem
 
 LOG = logger("otpy.cron")
 FAILING, HANGING, QUEUE_FULL = "cron_job_failing", "cron_job_hanging", "cron_queue_full"
+SINGLE_RUNS_FAILING = "cron_single_runs_failing"
+SINGLE_RUNS_MEMORY = timedelta(hours=1)  # after which the failures of single runs are forgotten
 MAX_LOOKUPS = 450  # entries whose earlier failures one transaction reads
 COMMIT_DELAY = timedelta(seconds=60)  # by which a row may appear later than the time that it has
 
@@ -39,6 +41,7 @@ class JobProblems:
         self.unread = dict.fromkeys(names)  # entries whose failures the ledger is to be asked for
         self.node = node
         self.failures: dict[str, _Failures] = {}
+        self.single_runs: dict[str, _Failures] = {}  # by job, because no entry fails twice
         self.hanging: dict[str, dict[Claim, str]] = {}  # the cause for each job, by entry
         self.full: set[str] = set()
         self.reviewed = EPOCH  # when the successes of other nodes were last read
@@ -103,6 +106,32 @@ class JobProblems:
                 self.recovered(name, "is paused")
             elif name in over:
                 self.recovered(name, "has no further runs")
+
+    def single_run_failed(self, job: str, reason: str, now: datetime) -> None:
+        """Count a stored entry whose only run has failed for good."""
+        count = self.single_runs.get(job, _Failures()).count + 1
+        self.single_runs[job] = _Failures(count, now, reason)
+        if count > 1:
+            self.problem(SINGLE_RUNS_FAILING, job).report(
+                f"{self.node.name}: {count} single runs of the job {job} have failed in a row: "
+                f"{reason}",
+                logging.ERROR,
+            )
+
+    def review_single_runs(
+        self, turn: Turn, jobs_of: Callable[[Turn, list[str]], set[str]]
+    ) -> None:
+        """Forget the failures of jobs that have succeeded since on any node, and old ones."""
+        for job, failures in list(self.single_runs.items()):
+            is_old = failures.last + SINGLE_RUNS_MEMORY < instant(turn.now)
+            if is_old or job in jobs_of(turn, turn.done_since(failures.last)):
+                self.single_runs_recovered(job)
+
+    def single_runs_recovered(self, job: str) -> None:
+        """Forget the failures of a job's single runs."""
+        if self.single_runs.pop(job, None) is not None:
+            text = f"{self.node.name}: the single runs of the job {job} no longer fail"
+            self.problem(SINGLE_RUNS_FAILING, job).clear(text)
 
     # Jobs that do not end.
 

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any
 
 from otpy import process
+from otpy.cron._machines.intervals import is_once
 from otpy.cron._machines.slots import MAX_NODE_DEATHS, YEAR
 from otpy.cron.arguments import with_arguments
 from otpy.cron.entry import Planned
@@ -266,6 +267,7 @@ class Jobs:
         """Judge a job whose process has ended, and release it unless its code runs on."""
         outcome = job.outcome = self.judge(job, reason)
         self.emit(outcome.state, job.claim.name, job.claim.id, outcome.reason, job)
+        self.count_single_run(job, outcome)
         # What a job that has succeeded leaves running, it leaves on purpose.
         if outcome.state == "done" or not job.code.notify(self.me):
             self.release(job)
@@ -273,6 +275,17 @@ class Jobs:
         if not job.is_in_the_way:
             self.record_outcome(job, outcome)
         self.check_in(job, HANG_TIME)
+
+    def count_single_run(self, job: Running, outcome: Outcome) -> None:
+        """Note the outcome of a stored entry with one run, for the problem of its job."""
+        declared = self.stored.job_of.get(job.claim.name)
+        if declared is None or not is_once(job.planned.expression):
+            return
+        if outcome.state == "done":
+            self.problems.single_runs_recovered(declared)
+        elif outcome.state == "failed" and outcome.pause is None:
+            reason = f"{outcome.reason} ({job.claim.id})"
+            self.problems.single_run_failed(declared, reason, self.database.now())
 
     def judge(self, job: Running, reason: Any) -> Outcome:
         """Return the outcome of a job by the exit reason of its process, and log a failure."""
@@ -446,6 +459,7 @@ class Jobs:
         problems.review(
             turn, self.paused, self.stored.without_further_runs(turn, problems.failures)
         )
+        problems.review_single_runs(turn, self.stored.jobs_of)
         still = {queue for queue, room in self.room().items() if room <= 0}
         oldest: dict[str, Claim] = {}
         for job in self.running.values():

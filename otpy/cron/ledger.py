@@ -474,6 +474,16 @@ class Turn:
         )
         return [*dict.fromkeys(name for (name,) in rows)]
 
+    def done_since(self, since: datetime) -> list[str]:
+        """Return the entries of the last slots that have succeeded after ``since``."""
+        rows = self.made.rows(
+            "SELECT name, state FROM otpy_cron_slot WHERE finished > ? ORDER BY finished DESC "
+            "LIMIT ?",
+            micros(since),
+            MAX_STEP,
+        )
+        return [*dict.fromkeys(name for name, state in rows if state == "done")]
+
     def failed_lately(self) -> list[str]:
         """Return the entries of the slots that have failed last."""
         rows = self.made.rows(

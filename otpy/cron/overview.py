@@ -15,9 +15,9 @@ from otpy.cron.timetable import time_of
 from otpy.terms.texts import shown
 
 Health = Literal[
-    "ok", "new", "running", "paused", "failing", "hanging", "late", "no job", "unreadable"
+    "ok", "new", "running", "paused", "failing", "hanging", "late", "missed", "no job", "unreadable"
 ]
-UNHEALTHY = ("failing", "hanging", "late", "no job", "unreadable")
+UNHEALTHY = ("failing", "hanging", "late", "missed", "no job", "unreadable")
 SHOWN_RUNS = 20  # of an entry
 MAX_ARGUMENTS_TEXT = 300  # characters
 LATE = timedelta(seconds=60)  # after which a slot that no node has dealt with is late
@@ -33,6 +33,7 @@ class EntryInfo:
     - "failing": its last attempt failed or was interrupted;
     - "hanging": a run goes on for so long that later slots are left out;
     - "late": no node has started a slot that was due a minute ago;
+    - "missed": its only run was left out;
     - "no job": no running node has declared its job;
     - "unreadable": its row is damaged, or was written by a later version.
     """
@@ -109,6 +110,8 @@ def _health(runs: Sequence[SlotRow], due: datetime | None, now: datetime) -> Hea
     ready = [run.claimed_until for run in runs if run.state == "waiting"]
     if any(at is not None and at + LATE < now for at in (due, *ready)):
         return "late"
+    if runs and not tried and runs[0].state == "skipped" and runs[0].at and due is None:
+        return "missed"
     return "ok" if tried else "new"
 
 

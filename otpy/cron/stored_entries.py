@@ -186,6 +186,10 @@ class StoredEntries:
         rows = StoredTable(turn).get(stored[-MAX_STEP:])
         return {one for one in stored[-MAX_STEP:] if one not in rows or not rows[one].is_active}
 
+    def jobs_of(self, turn: Turn, names: list[str]) -> set[str]:
+        """Return the jobs of the stored entries among ``names``."""
+        return {row.job for row in StoredTable(turn).get(names).values()}
+
     def failed_lately(self, turn: Turn) -> list[str]:
         """Return active entries of this node's jobs that have failed lately."""
         if not (self.jobs and turn.number(COUNTER)):

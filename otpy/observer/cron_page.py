@@ -14,7 +14,7 @@ from otpy.observer.threads import begin
 
 Data = dict[str, Any]
 SHOWN_EVENTS = 20
-UNHEALTHY = ("failing", "hanging", "late", "no job", "unreadable")
+UNHEALTHY = ("failing", "hanging", "late", "missed", "no job", "unreadable")
 
 
 def cron(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:

@@ -106,7 +106,7 @@ def _problems(rows: list[Item]) -> Iterator[Item]:
         link = _link("events", "Events", match=oldest["subject"])
         if oldest["kind"] in ("cron_job_failing", "cron_job_hanging", "cron_entry_unreadable"):
             link = _link("cron", "Its runs", of=oldest["subject"])
-        elif oldest["kind"] == "cron_job_missing":
+        elif oldest["kind"] in ("cron_job_missing", "cron_single_runs_failing"):
             link = _link("cron", "Cron")
         yield _item(listed([node for node, _ in found]), f": {oldest['text']}.", link=link)
 

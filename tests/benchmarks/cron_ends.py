@@ -57,7 +57,7 @@ class Crontab:
 
 
 class Stored:
-    """An SQLite ledger with so many stored entries that are not due, and one with a single entry."""
+    """SQLite ledgers with so many stored entries that are not due, and with a single one."""
 
     def __init__(self, size: int) -> None:
         self.sizes = {"with one entry": 1, "otpy": size}

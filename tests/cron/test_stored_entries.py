@@ -111,7 +111,7 @@ def test_the_options_of_an_entry_replace_those_of_its_job():
     world.let_pass(MINUTE)
     assert [world.ask("last_run", name).attempt for name in ("declared", "own")] == [2, 4]
     assert world.ask("get", "own").health == "failing"
-    assert world.problems() == {}  # they have no further runs
+    assert "cron_job_failing" not in world.problems()  # they have no further runs
 
 
 def test_a_failing_entry_is_a_problem_after_a_restart_and_until_it_is_removed():
@@ -128,6 +128,30 @@ def test_a_failing_entry_is_a_problem_after_a_restart_and_until_it_is_removed():
     world.ask("remove", "bad")
     world.let_pass(10.0)
     assert world.problems() == {}
+
+
+def test_single_runs_that_keep_failing_are_a_problem_until_one_succeeds_anywhere():
+    world = world_with(lambda by: 1 / by)
+    for number in range(2):
+        assert world.problems() == {}
+        world.ask("add", f"bad {number}", "job", at=world.now, args=[0])
+        world.let_pass(10.0)
+    assert "2 single runs of the job job" in world.problems()["cron_single_runs_failing"]
+    world.start([], "b@sim", jobs={"job": lambda by: 1 / by})
+    world.ask("add", "good", "job", at=world.now - timedelta(seconds=1), args=[1], node="b@sim")
+    world.let_pass(10.0)
+    assert world.ask("last_run", "good").holder.startswith("b@sim")
+    assert world.problems() == {}
+
+
+def test_a_single_run_that_was_left_out_shows_as_missed():
+    world = world_with(Ran())
+    world.ask("add", "once", "job", at=world.now - timedelta(hours=2), max_lateness=HOUR)
+    world.let_pass(1.0)
+    assert (world.ask("get", "once").health, states(world, "once")) == (
+        "missed",
+        [("skipped", "missed")],
+    )
 
 
 def test_jitter_and_overlap_apply():

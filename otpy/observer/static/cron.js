@@ -16,6 +16,7 @@ const HEALTH = {
   failing: ["✕", "bad", "Its last attempt failed"],
   hanging: ["!", "bad", "A run takes so long that later ones are left out"],
   late: ["!", "bad", "No node has started a run that was due a minute ago"],
+  missed: ["!", "bad", "Its only run was left out"],
   "no job": ["!", "bad", 'No running node has its job in the option "jobs"'],
   unreadable: ["!", "bad", "Its row is damaged or from a later version; add the entry again"],
   unknown: ["○", "soft", "Its nodes cannot tell"],
