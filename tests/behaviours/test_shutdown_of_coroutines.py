@@ -46,7 +46,7 @@ def test_the_cancellation_is_no_crash(node, start, body):
     with capture_log(logging.WARNING) as log:
         supervisor.stop(top)
         assert process.receive(Down, timeout=30.0).reason == "shutdown"
-    assert not str(log)
+    assert log.text == ""
 
 
 def test_a_cancellation_that_no_supervisor_has_asked_for_is_a_crash(node):
