@@ -22,7 +22,7 @@ ROOT = Path(__file__).parents[2]
 PAGES = [
     ROOT / "README.md",
     ROOT / "examples" / "README.md",
-    *sorted((ROOT / "docs").glob("*.md")),
+    *sorted((ROOT / "docs").rglob("*.md")),
 ]
 
 
@@ -200,7 +200,7 @@ def test_a_setting_has_the_default_that_the_manual_gives(
 
 def default_of(setting: str, file: str) -> Any:
     """The value of a constant, or the default of ``function(option=)``, in a file of otpy."""
-    module = importlib.import_module("otpy." + file.replace("/", "."))
+    module = importlib.import_module("otpy." + file.removesuffix("/__init__").replace("/", "."))
     if setting == "ChildSpec(shutdown=)":  # None, which stands for a time that depends on the type
         return module.ChildSpec("a worker", (print, ())).shutdown_timeout
     owner, _, option = setting.removesuffix("=)").partition("(")
@@ -208,7 +208,7 @@ def default_of(setting: str, file: str) -> Any:
         return getattr(module, option.upper())
     imported = getattr(module, option.upper(), None)
     assert not isinstance(imported, (int, float)), "the value stands in another file"
-    path = owner.removeprefix(file.rpartition("/")[2] + ".")
+    path = owner.rpartition(file.removesuffix("/__init__").rpartition("/")[2] + ".")[2]
     found = operator.attrgetter(path)(module)
     return inspect.signature(found).parameters[option].default if option else found
 

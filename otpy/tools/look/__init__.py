@@ -1,6 +1,6 @@
 """The commands that look at a cluster: ``otpy ls``, ``tree``, ``top``, ``inspect`` and others.
 
-Each command has a file with ``add_arguments`` and ``run``. Only ``reaching.py`` imports the mesh,
+Each command has a file with ``add_arguments`` and ``run``. Only ``connecting.py`` imports the mesh,
 after the command line has been read.
 """
 
