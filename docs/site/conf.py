@@ -26,8 +26,10 @@ html_static_path = ["static"]
 html_css_files = ["manual.css"]
 copybutton_exclude = ".linenos, .gp, .go"
 mermaid_height = "auto"
-if "MERMAID_JS" in os.environ:  # a local copy, for reading the diagrams offline
-    mermaid_use_local = os.environ["MERMAID_JS"]
+mermaid_fullscreen = False
+if "MERMAID_DIST" in os.environ:  # the folder ``dist`` of Mermaid, to see the diagrams offline
+    html_static_path.append(os.environ["MERMAID_DIST"])
+    mermaid_use_local = "mermaid.esm.min.mjs"
 
 
 def link_names(app: Any, doctree: nodes.document) -> None:
