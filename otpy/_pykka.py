@@ -11,7 +11,6 @@ stop every actor of the interpreter on a ``BaseException``.
 # pyright: reportPrivateUsage=false
 # Pykka has no public hooks around an actor's loop.
 
-import inspect
 import sys
 import threading
 from collections.abc import Callable
@@ -33,6 +32,7 @@ from otpy.runtime.delivery import answer
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.process_state import From, Process
 from otpy.runtime.reports import reason_of
+from otpy.runtime.signatures import signature
 from otpy.terms.errors import BadArgument, CallExit, ProcessExit
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import MAILBOX_FULL, NORMAL, Crash
@@ -59,7 +59,7 @@ def pykka_child(actor_class: type[pykka.ThreadingActor], *args: Any, **kwargs: A
 def _takes_name(actor_class: type[pykka.ThreadingActor]) -> bool:
     if actor_class.__init__ is pykka.ThreadingActor.__init__:
         return False  # it accepts any arguments, and uses none
-    parameters = inspect.signature(actor_class).parameters
+    parameters = signature(actor_class).parameters
     return "name" in parameters or any(
         parameter.kind is parameter.VAR_KEYWORD for parameter in parameters.values()
     )

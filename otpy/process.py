@@ -453,7 +453,7 @@ def no_message(types: tuple[type, ...], timeout: float | None) -> ReceiveTimeout
 
 
 def _name(kind: Any) -> str:
-    return getattr(kind, "__name__", None) or str(kind)
+    return kind.__name__ if isinstance(kind, type) else str(kind)
 
 
 def sleep(seconds: float) -> None:

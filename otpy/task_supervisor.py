@@ -9,12 +9,12 @@ there.
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import Any, Literal, TypeVar, Unpack, overload
 
-from otpy import dynamic_supervisor, task
+from otpy import dynamic_supervisor, gen_server, task
 from otpy.behaviours._children import ChildInfo
 from otpy.behaviours.child_spec import ChildSpec, keywords, of_class
 from otpy.dynamic_supervisor import DynamicSupervisor, Flags
 from otpy.process import Dest
-from otpy.runtime._current import current_for_blocking
+from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag, check_function, options_of
 from otpy.runtime.process_state import Process
 from otpy.task import _process as _task
@@ -96,6 +96,7 @@ def start_link(
 
 def spec(
     called: str,
+    supervisor: Dest,
     origin: Origin,
     owner: Pid | None,
     fn: Callable[..., Any],
@@ -112,10 +113,18 @@ def spec(
     """
     check_function(called, fn)
     check_flag("green", green)
-    start = (_task.start_child, (origin.starter, owner, origin.callers, fn, args, green))
+    given: tuple[Any, ...] = (origin.starter, owner, origin.callers, fn, args, green)
+    if origin.context and _is_local(supervisor):  # context variables stay on their node
+        given += (origin.context,)
+    start = (_task.start_child, given)
     return dynamic_supervisor.check_child(
         ChildSpec(Task, start, restart=restart, shutdown=shutdown, backoff=backoff)
     )
+
+
+def _is_local(supervisor: Dest) -> bool:
+    found = gen_server.whereis(supervisor)
+    return found is not None and current().node.is_here(found)
 
 
 def _start(supervisor: Dest, child: ChildSpec, remedy: str = FULL) -> Pid:
@@ -140,7 +149,7 @@ def _async(
 ) -> Task[T]:
     called = f"task_supervisor.{what}"
     me = current_for_blocking(called)
-    child = spec(called, origin(me), me.pid, fn, args, shutdown=shutdown, green=green)
+    child = spec(called, supervisor, origin(me), me.pid, fn, args, shutdown=shutdown, green=green)
     return adopt(me, _start(supervisor, child), fn, link)
 
 
@@ -226,6 +235,7 @@ def start_child(
     me = current_for_blocking(called)
     child = spec(
         called,
+        supervisor,
         origin(me),
         None,
         fn,
@@ -253,7 +263,7 @@ def _stream(
     def start(
         me: Process, fn: Callable[..., Any], args: tuple[Any, ...], green: bool, origin: Origin
     ) -> Task[Any]:
-        child = spec(called, origin, me.pid, fn, args, shutdown=shutdown, green=green)
+        child = spec(called, supervisor, origin, me.pid, fn, args, shutdown=shutdown, green=green)
         return adopt(me, _start(supervisor, child, FULL_STREAM), fn, link)
 
     return Stream(enumerable, Options(called=called, fn=fn, args=args, start=start, **given))

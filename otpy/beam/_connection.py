@@ -18,7 +18,7 @@ from otpy.beam._machines.etf import BadTerm
 from otpy.beam._machines.fragments import FRAGMENT_BYTES, HEADER, PIECES, Assembly, cut
 from otpy.beam._machines.frames import Frames
 from otpy.beam._machines.handshake import FLAGS, PUBLISHED, Peer
-from otpy.beam._machines.link import DEMONITOR, UNLINK, BeamLink, Frame
+from otpy.beam._machines.link import DEMONITOR, UNLINK, BeamLink, Frame, reason_instead
 from otpy.beam._machines.otp23 import TO_ALIAS, check
 from otpy.beam._tls import TlsSocket
 from otpy.distribution._machines.interleaving import Entry, SendQueue
@@ -377,6 +377,7 @@ class BeamConnection:
         self.visible = bool(peer.flags & PUBLISHED)
         self.link.release, self.link.aliases = release, not peer.is_otp_23
         self.frames, self._cuts = Frames(self.beams.codec, peer.fragments), peer.fragments
+        self.frames.release = release
         self._peer, self._adapts = peer, not peer.reads_all
         self.heard = self.node.clock.now()
         self.state = "up"
@@ -524,14 +525,16 @@ class BeamConnection:
         self._complain(beginning, f"over {self.beams.max_message} bytes")
 
     def _complain(self, beginning: bytes, why: str) -> None:
-        """Log that a message was dropped, with its sender."""
+        """Log that a message was dropped, with its sender. An exit arrives without its reason."""
+        control, _ = self.frames.unpack(beginning)
         try:
-            control, _ = self.frames.unpack(beginning)
             about = f"{control[1]!r} to {control[-1]!r}"[:200]
-        except (BadTerm, IndexError, TypeError):
+        except (IndexError, TypeError):
             about = "an unknown process"
         self.node.events.emit("message_unreadable", peer=self.name, why=why)
         LOG.error("%s: dropped a message of %s from %s, %s", self.node.name, self.name, about, why)
+        if (reason := reason_instead(control, why)) is not None:
+            self._frame(bytes(self.frames.pack([(control, reason)])[SIZE.size :]))
 
     def _frame(self, data: bytes) -> None:
         if data.startswith(PIECES):
@@ -585,7 +588,9 @@ class BeamConnection:
         if isinstance(body, BadTerm):
             self.node.events.emit("message_unreadable", peer=self.name, why=str(body))
             LOG.error("%s: dropped a message of %s: %s", self.node.name, self.name, body)
-            return
+            body = reason_instead(control, str(body))
+            if body is None:
+                return
         try:
             if isinstance(control, BadTerm):
                 raise control

@@ -14,6 +14,7 @@ from otpy.behaviours._server_loop import ADAPTERS, Loop
 from otpy.behaviours.results import NoReply
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
+from otpy.runtime.signatures import annotations
 from otpy.terms.atom import Atom
 
 LOG = logger("otpy.gen_server")
@@ -59,7 +60,7 @@ def _annotation(function: Any) -> Any:
     """Return the annotation of the first argument after ``self`` if it names such a class."""
     try:
         function = inspect.unwrap(function)
-        found = function.__annotations__.get(function.__code__.co_varnames[1])
+        found = annotations(function).get(function.__code__.co_varnames[1])
         if isinstance(found, str):
             found = eval(found, function.__globals__)
         return found if names_form(found) else None

@@ -5,7 +5,6 @@ a row can make a node import or call nothing. JSON's objects are used for tags: 
 """
 
 import base64
-import inspect
 from collections.abc import Callable, Mapping, Sequence
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -15,6 +14,7 @@ from uuid import UUID
 from zoneinfo import ZoneInfo
 
 from otpy.cron.callables import POSITIONAL
+from otpy.runtime.signatures import signature
 from otpy.terms.errors import BadArgument
 
 MAX_DEPTH = 50  # of containers within each other
@@ -118,23 +118,23 @@ def bind(
     """
     args, kwargs = list(args), dict(kwargs)
     try:
-        signature = inspect.signature(job)
+        found = signature(job)
     except (TypeError, ValueError):  # C code that does not declare its parameters
         return args, kwargs
-    if SLOT in signature.parameters and SLOT not in kwargs:
-        place = list(signature.parameters).index(SLOT)
-        if signature.parameters[SLOT].kind in POSITIONAL and place <= len(args):
+    if SLOT in found.parameters and SLOT not in kwargs:
+        place = list(found.parameters).index(SLOT)
+        if found.parameters[SLOT].kind in POSITIONAL and place <= len(args):
             args.insert(place, slot)
         else:
             kwargs[SLOT] = slot
     try:
         # A decorator may supply arguments, so only the outermost function can refuse a call.
-        inspect.signature(job, follow_wrapped=False).bind(*args, **kwargs)
+        signature(job, follow_wrapped=False).bind(*args, **kwargs)
     except ValueError:
         pass
     except TypeError as error:
         raise BadArgument(
-            f"the arguments do not fit the job's parameters ({', '.join(signature.parameters)}): "
+            f"the arguments do not fit the job's parameters ({', '.join(found.parameters)}): "
             f"{error}; add the entry with arguments that fit"
         ) from None
     return args, kwargs

@@ -8,6 +8,7 @@ from functools import partial
 from types import FunctionType, MethodType
 from typing import Any
 
+from otpy.runtime.signatures import signature
 from otpy.terms.awaitables import CO_ITERABLE_COROUTINE, is_coroutine
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
@@ -139,6 +140,6 @@ def _count_parameters(job: Callable[..., Any]) -> int:
 def _parameters(job: Callable[..., Any], follow_wrapped: bool = True) -> list[inspect.Parameter]:
     """Return the parameters of a function; none for C code that does not declare them."""
     try:
-        return list(inspect.signature(job, follow_wrapped=follow_wrapped).parameters.values())
+        return list(signature(job, follow_wrapped).parameters.values())
     except (TypeError, ValueError):
         return []

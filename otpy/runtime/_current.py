@@ -62,6 +62,8 @@ running_loop: Callable[[], "asyncio.AbstractEventLoop | None"] = (
     _loop_in_notebook if "ipykernel" in MODULES else _running_loop
 )
 TASK_PROCESS: "ContextVar[TaskProcess | None]" = ContextVar("otpy_process", default=None)
+# True if a new thread begins with a copy of its starter's context, as on free-threaded builds.
+THREADS_INHERIT = bool(getattr(sys.flags, "thread_inherit_context", False))
 
 
 class ThreadState(threading.local):
@@ -164,7 +166,19 @@ def in_task() -> "TaskProcess | None":
     proc = TASK_PROCESS.get()
     if proc is not None and proc.implicit and proc.task is not running_task():
         return None
-    return proc
+    return None if THREADS_INHERIT and proc is not None and _is_inherited(proc) else proc
+
+
+def _is_inherited(proc: "TaskProcess") -> bool:
+    """Return whether this thread has the process in its context only because that started it.
+
+    Such a thread is no part of the process. One that runs ``asyncio.to_thread`` for it is.
+    """
+    first = getattr(threading.current_thread(), "_context", None)
+    if first is None or first.get(TASK_PROCESS) is not proc:
+        return False
+    loop = running_loop()
+    return getcurrent().gr_context is first if loop is None else loop is not proc.loop
 
 
 def current_or_none() -> "Process | None":

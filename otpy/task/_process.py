@@ -3,13 +3,14 @@
 import inspect
 import logging
 from collections.abc import Callable
+from contextvars import Context, copy_context
 from dataclasses import dataclass
 from typing import Any, Generic, NoReturn, TypeVar
 
 from otpy import process
 from otpy.behaviours._callback_module import FunctionClass
 from otpy.behaviours.child_spec import ChildSpec, of_class
-from otpy.runtime._current import current
+from otpy.runtime._current import TASK_PROCESS, current
 from otpy.runtime.arguments import check_function
 from otpy.runtime.limits import LimitOptions
 from otpy.runtime.logger import logger
@@ -104,15 +105,17 @@ class Body:
 
     A task that a supervisor started for an ``owner`` first waits until the owner sends ``ref``.
     By then the owner monitors the task, so it misses neither the result nor a failure.
+    The task begins with the variables of ``context``.
     """
 
-    __slots__ = ("__wrapped__", "args", "is_async", "owner", "ref", "starter")
+    __slots__ = ("__wrapped__", "args", "context", "is_async", "owner", "ref", "starter")
 
     def __init__(
         self,
         fn: Callable[..., Any],
         args: tuple[Any, ...],
         starter: Any,
+        context: Context | None,
         *,
         ref: Ref | None = None,
         owner: Pid | None = None,
@@ -121,6 +124,7 @@ class Body:
         self.is_async = inspect.iscoroutinefunction(fn)
         self.args = args
         self.starter = starter
+        self.context = context
         self.ref = ref
         self.owner = owner
 
@@ -133,6 +137,7 @@ class Body:
         """Run a sync function; for an async one return the coroutine to await."""
         if self.is_async:
             return self._run_async()
+        self._take_variables()
         if self.owner is not None:
             self._wait_for_order(self.owner)
         try:
@@ -143,6 +148,7 @@ class Body:
         return None
 
     async def _run_async(self) -> None:
+        self._take_variables()
         if self.owner is not None:
             await run_sync(self._wait_for_order, self.owner)
         try:
@@ -150,6 +156,11 @@ class Body:
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
             self._fail(error)
         self._reply(result)
+
+    def _take_variables(self) -> None:
+        for variable, value in (self.context or {}).items():
+            if variable is not TASK_PROCESS:
+                variable.set(value)
 
     def _wait_for_order(self, owner: Pid) -> None:
         """Wait until the owner has sent the reference to reply to."""
@@ -224,7 +235,7 @@ def start(
     """Start a task that sends no reply; ``how`` is "start" or "start_link"."""
     check_function(f"task.{how}", fn)
     me = current()
-    body = Body(fn, args, me.name or me.pid)
+    body = Body(fn, args, me.name or me.pid, copy_context())
     return _launch(body, callers_of(me), how == "start_link", green, limit)
 
 
@@ -235,9 +246,10 @@ def start_child(
     fn: Callable[..., Any],
     args: tuple[Any, ...],
     green: bool,
+    context: Context | None = None,
 ) -> Pid:
     """Start a task as a supervisor's child; without an ``owner`` it sends no reply."""
-    return _launch(Body(fn, args, starter, owner=owner), callers, True, green)
+    return _launch(Body(fn, args, starter, context, owner=owner), callers, True, green)
 
 
 def _launch(
@@ -251,15 +263,16 @@ def _launch(
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The starter that a task's report names, and the task's ``$callers``."""
+    """The starter that a task's report names, the task's ``$callers``, and its variables."""
 
     starter: Any
     callers: tuple[Pid, ...]
+    context: Context
 
 
 def origin(me: Process) -> Origin:
     """Return the origin of a task that ``me`` starts for itself."""
-    return Origin(me.name or me.pid, callers_of(me))
+    return Origin(me.name or me.pid, callers_of(me), copy_context())
 
 
 def start_async(
@@ -273,7 +286,7 @@ def start_async(
         proc.monitored_by = {ref: (me.pid, False)}
         _watch(me, proc.pid, ref)
 
-    body = Body(fn, args, origin.starter, ref=ref)
+    body = Body(fn, args, origin.starter, origin.context, ref=ref)
     proc, _ = launch(me, body.kind(green), body, link=True, attach=attach)
     return Task(me.pid, proc.pid, ref, function_name(fn))
 

@@ -82,7 +82,7 @@ def test_dist_06_a_node_that_is_back_early_is_let_in():
 
 def test_an_old_node_is_refused_with_the_flags_that_it_lacks():
     _, answerer = sides()
-    step = answerer.take(HELLO.pack(b"N", FLAGS & ~(1 << 24 | 1 << 36), 1, 3) + b"a@h")
+    step = answerer.take(HELLO.pack(b"N", FLAGS & ~(1 << 24 | 1 << 26 | 1 << 36), 1, 3) + b"a@h")
     assert step.send == (b"snot_allowed",)
     assert step.verdict == Refused("is older than OTP 23: it lacks the flags 0x1000000")
 

@@ -19,6 +19,7 @@ from otpy import (
     GenServer,
     NodeUp,
     NoReply,
+    NotSendable,
     Ok,
     RemoteError,
     Reply,
@@ -30,7 +31,7 @@ from otpy import (
 )
 from otpy import node as nodes_
 from otpy.beam import Atom, charlist, global_, pg
-from otpy.beam._machines.etf import MAX_BITS
+from otpy.beam._machines.etf import MAX_BITS, MapPairs, NativeRecord
 from tests.beam.certificates import Authority, erlang_options
 from tests.beam.nodes import COOKIE, STEP_TIMEOUT, needs_elixir, python, until
 
@@ -381,3 +382,70 @@ def test_bsec_02_and_dist_14_tls_works_with_this_release(program, epmd, tmp_path
         assert erpc.call(name, ":erlang.byte_size", text, timeout=STEP_TIMEOUT) == len(text)
         erlang.kill()
         erlang.wait()
+
+
+def release_of(name):
+    return int(bytes(erpc.call(name, ":erlang.system_info", Atom("otp_release"))))
+
+
+def evaluated(name, source):
+    """Return the value of an expression of Erlang."""
+    _, tokens, _ = erpc.call(name, ":erl_scan.string", charlist(source))
+    _, expressions = erpc.call(name, ":erl_parse.parse_exprs", tokens)
+    return erpc.call(name, ":erl_eval.exprs", expressions, [])[1]
+
+
+def test_a_native_record_travels_both_ways_and_never_to_an_older_node(node, remote):
+    point = NativeRecord(Atom("m"), Atom("point"), (Atom("x"),), ([1],), False)
+    if release_of(remote) < 29:
+        with pytest.raises(NotSendable, match="OTP 29"):
+            gen_server.call(At("counter", remote), (Atom("echo"), point))
+        return
+    made = "records:create(m, point, [{x, [1]}], #{is_exported => false})"
+    assert evaluated(remote, f"{made}.") == point
+    assert erpc.call(remote, ":records.get", Atom("x"), point) == [1]
+    assert erpc.call(remote, ":maps.values", evaluated(remote, f"#{{{made} => 7}}.")) == [7]
+    partner = Partner(remote)
+    process.monitor(partner.pid)
+    partner.end(point)
+    assert process.receive(Down, timeout=STEP_TIMEOUT).reason == point
+
+
+def test_a_map_with_both_zeros_goes_back_to_a_node_that_tells_them_apart(node, remote):
+    zeros = MapPairs(((0.0, 1), (-0.0, 2)))
+    if release_of(remote) < 27:
+        with pytest.raises(NotSendable, match="this key twice"):
+            gen_server.call(At("counter", remote), (Atom("echo"), zeros))
+    else:
+        assert erpc.call(remote, ":maps.size", zeros) == 2
+
+
+@pytest.mark.parametrize(
+    "reason",
+    ["lists:foldl(fun(_, In) -> {In} end, 1, lists:seq(1, 300))", "binary:copy(<<1>>, 300000)"],
+    ids=["deep", "large"],
+)
+def test_an_exit_whose_reason_cannot_be_read_arrives_and_ends_no_connection(
+    node, remote, reason, monkeypatch
+):
+    pid = evaluated(remote, f"spawn(fun() -> receive _ -> exit({reason}) end end).")
+    monkeypatch.setattr(node.router.beams, "max_message", 100_000)
+    process.flag(trap_exit=True)
+    process.link(pid)
+    process.monitor(pid)
+    process.send(pid, "end")
+    for kind in (Exit, Down):
+        assert process.receive(kind, timeout=STEP_TIMEOUT).reason[0] == "unreadable"
+
+
+@pytest.mark.parametrize("program", PROGRAMS)
+def test_a_node_without_a_name_gets_one_when_it_dials(node, epmd, tmp_path, program):
+    process.register(process.self_pid(), "here")
+    greets = f"true = net_kernel:connect_node('{node.name}'), {{here, '{node.name}'}} ! node()."
+    nameless = begin(program, "undefined@127.0.0.1", epmd, tmp_path, "-eval", greets)
+    try:
+        name = process.receive(str, timeout=STEP_TIMEOUT)
+        assert erpc.call(str(name), ":erlang.node") == name
+    finally:
+        nameless.kill()
+        nameless.wait()

@@ -48,6 +48,8 @@ ATOM_UTF8, SMALL_ATOM_UTF8, ATOM_LATIN1, SMALL_ATOM_LATIN1 = 118, 119, 100, 115
 SMALL_TUPLE, LARGE_TUPLE, NIL, STRING, LIST, MAP = 104, 105, 106, 107, 108, 116
 BINARY, BIT_BINARY = 109, 77
 NEW_PID, NEW_PORT, V4_PORT, NEWER_REFERENCE, NEW_FUN, EXPORT = 88, 89, 120, 90, 112, 113
+RECORD = 67
+TWO_ZEROS_SINCE, RECORDS_SINCE = 27, 29  # releases of OTP
 ID_BITS, SERIAL_BITS, PORT_BITS = 15, 13, 28  # that OTP 23 knows
 # Of the number of a process of otpy: those in its pid, and those that are added to its creation,
 # above the bits that change when a node restarts.
@@ -105,6 +107,22 @@ class BitString(msgspec.Struct, frozen=True):
 
     data: bytes
     last_bits: int
+
+
+class NativeRecord(msgspec.Struct, frozen=True):
+    """A native record, ``#module:name{...}``. It can be sent to nodes of OTP 29 and later."""
+
+    module: Atom
+    name: Atom
+    fields: tuple[Atom, ...]
+    values: tuple[Any, ...]
+    is_exported: bool
+
+
+class Output(bytearray):
+    """Terms that are being written for a node of ``release``; 0 stands for any release."""
+
+    release = 0
 
 
 class FrozenList(tuple[Any, ...]):
@@ -267,7 +285,21 @@ class Codec:
             return _float_of_text(_within(b, i, i + 31)), i + 31
         if tag == NEW_FUN:
             return self._fun(b, i, depth)
+        if tag == RECORD:
+            return self._record(b, i, depth)
         raise BadTerm(f"unknown tag {tag}")
+
+    def _record(self, b: bytes, i: int, depth: int) -> tuple[NativeRecord, int]:
+        """Read a record: the number of fields, flags, all names, and then the values."""
+        count, flags, i = _U32.unpack_from(b, i)[0], b[i + 4], i + 5
+        if flags > 1:
+            raise BadTerm(f"a record with the flags {flags}")
+        names: list[Atom] = []
+        for _ in range(2 + count):
+            name, i = self._name(b, i)
+            names.append(name)
+        values, i = self._items(b, i, count, depth)
+        return NativeRecord(names[0], names[1], tuple(names[2:]), tuple(values), bool(flags)), i
 
     def _atom(self, raw: bytes) -> Any:
         """Return the value of the atom with these bytes."""
@@ -437,17 +469,18 @@ class Codec:
 
     # Encoding.
 
-    def encode(self, value: Any, what: str = "message") -> bytes:
-        """Return the term of a value.
+    def encode(self, value: Any, what: str = "message", release: int = 0) -> bytes:
+        """Return the term of a value, for a node of ``release``.
 
         Raises ``NotSendable`` with the path to a part that has no term; the path begins with
         ``what``.
         """
-        out = bytearray((VERSION,))
+        out = Output((VERSION,))
+        out.release = release
         self.append(out, value, what)
         return bytes(out)
 
-    def append(self, out: bytearray, value: Any, what: str = "message") -> None:
+    def append(self, out: Output, value: Any, what: str = "message") -> None:
         """Append the term of a value, without its version byte. Raises the same as ``encode``."""
         try:
             self._put(out, value, 0)
@@ -459,7 +492,7 @@ class Codec:
         except (StructError, ValueError, TypeError) as error:  # such as a Port with a negative id
             raise NotSendable(what, f"a value out of range: {error}") from None
 
-    def _put(self, out: bytearray, value: Any, depth: int) -> None:
+    def _put(self, out: Output, value: Any, depth: int) -> None:
         kind = type_of(value)
         if kind is Atom:
             out += self._sent.get(value) or self._new_atom(value)
@@ -501,9 +534,10 @@ class Codec:
         else:
             self._put_rare(out, kind, value, depth)
 
-    def _put_rare(self, out: bytearray, kind: Any, value: Any, depth: int) -> None:
+    def _put_rare(self, out: Output, kind: Any, value: Any, depth: int) -> None:
         if kind is MapPairs:  # sorted, so that equal maps have equal terms
-            self._put_map(out, sorted(value, key=lambda pair: self._key(pair[0], depth)), depth)
+            pairs = sorted(value, key=lambda pair: self._key(pair[0], depth, out.release))
+            self._put_map(out, pairs, depth)
         elif kind is At:
             out += _TUPLES[2]
             self._put_atom(out, value.name)
@@ -527,6 +561,8 @@ class Codec:
             out += _atom_term(value)
         elif kind is Fun:
             out += value.data
+        elif kind is NativeRecord:
+            self._put_record(out, value, depth)
         elif (form := form_of(kind)) is not None:
             self._put_object(out, form, value, depth)
         elif issubclass(kind, Enum):
@@ -537,7 +573,19 @@ class Codec:
                 "values, or a data class with @tagged or @struct"
             )
 
-    def _put_object(self, out: bytearray, form: Form, value: Any, depth: int) -> None:
+    def _put_record(self, out: Output, record: NativeRecord, depth: int) -> None:
+        if out.release < RECORDS_SINCE:
+            raise _Refused(
+                f"a native record needs a connected node of OTP {RECORDS_SINCE} or later"
+            )
+        if len(record.fields) != len(record.values):
+            raise _Refused("a native record needs a value for each field")
+        out += _HEAD.pack(RECORD, len(record.fields)) + bytes((bool(record.is_exported),))
+        for name in (record.module, record.name, *record.fields):
+            self._put_atom(out, name)
+        self._put_items(out, record.values, depth)
+
+    def _put_object(self, out: Output, form: Form, value: Any, depth: int) -> None:
         """Append the tuple or struct that an object stands for."""
         if depth >= MAX_DEPTH:
             raise _Refused(f"nested deeper than {MAX_DEPTH}, or in a circle")
@@ -560,7 +608,7 @@ class Codec:
             refused.path.append(f".{name}")
             raise
 
-    def _put_items(self, out: bytearray, items: Any, depth: int) -> None:
+    def _put_items(self, out: Output, items: Any, depth: int) -> None:
         if depth >= MAX_DEPTH:
             raise _Refused(f"nested deeper than {MAX_DEPTH}, or in a circle")
         number, put, depth = 0, self._put, depth + 1
@@ -571,7 +619,7 @@ class Codec:
             refused.path.append(f"[{number}]")
             raise
 
-    def _put_map(self, out: bytearray, pairs: list[tuple[Any, Any]], depth: int) -> None:
+    def _put_map(self, out: Output, pairs: list[tuple[Any, Any]], depth: int) -> None:
         if depth >= MAX_DEPTH:
             raise _Refused(f"nested deeper than {MAX_DEPTH}, or in a circle")
         out += _HEAD.pack(MAP, len(pairs))
@@ -584,7 +632,9 @@ class Codec:
                 place, start = " key {}", len(out)
                 put(out, key, depth)
                 if seen is not None:
-                    term = bytes(out[start:]).replace(_MINUS_ZERO, _ZERO)  # one key before OTP 27
+                    term = bytes(out[start:])
+                    if out.release < TWO_ZEROS_SINCE:
+                        term = term.replace(_MINUS_ZERO, _ZERO)
                     if term in seen:
                         raise _Refused("the map has this key twice")
                     seen.add(term)
@@ -594,8 +644,9 @@ class Codec:
             refused.path.append(place.format(shown(key, 40)))
             raise
 
-    def _key(self, key: Any, depth: int) -> bytes:
-        out = bytearray()
+    def _key(self, key: Any, depth: int, release: int) -> bytes:
+        out = Output()
+        out.release = release
         self._put(out, key, depth + 1)
         return bytes(out)
 
@@ -807,6 +858,8 @@ def _frozen(key: Any) -> Any:
         return MapPairs((_frozen(inner), _frozen(value)) for inner, value in pairs)
     if kind is ImproperList:
         return ImproperList(tuple(map(_frozen, key.items)), _frozen(key.tail))
+    if kind is NativeRecord:
+        return msgspec.structs.replace(key, values=_frozen(key.values))
     return key
 
 
@@ -829,6 +882,8 @@ def _exact(key: Any) -> Any:
         return kind, frozenset((_exact(inner), _exact(value)) for inner, value in key)
     if kind is ImproperList:
         return kind, *map(_exact, key.items), _exact(key.tail)
+    if kind is NativeRecord:
+        return msgspec.structs.replace(key, values=_exact(key.values))
     return kind, repr(key) if kind is float else key  # 0.0 and -0.0 are two keys since OTP 27
 
 

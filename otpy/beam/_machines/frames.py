@@ -11,7 +11,7 @@ The requests of such calls differ by the same reference and by what follows it.
 from struct import Struct
 from typing import Any, Final
 
-from otpy.beam._machines.etf import BadTerm, Codec, ImproperList
+from otpy.beam._machines.etf import BadTerm, Codec, ImproperList, Output
 from otpy.beam._machines.fragments import FRAGMENT_BYTES, HEADER
 from otpy.beam._machines.link import (
     ALIAS,
@@ -48,6 +48,7 @@ class Frames:
     """Packs and unpacks the frames of one connection, on any thread."""
 
     def __init__(self, codec: Codec, fragments: bool = True, largest: int = LARGEST_FRAME) -> None:
+        self.release = 0  # of the other node, once it is known
         self._codec = codec
         self._fragments = fragments  # true if the other node knows them
         self._largest = largest  # bytes of a frame that can be sent
@@ -63,7 +64,8 @@ class Frames:
 
     def pack(self, frames: list[Frame]) -> bytes | bytearray:
         """Return the bytes of frames. Raises ``NotSendable``."""
-        out = bytearray()
+        out = Output()
+        out.release = self.release
         for control, *message in frames:
             place = len(out)
             out += NO_SIZE
@@ -104,7 +106,7 @@ class Frames:
     def _control_term(self, control: tuple[Any, ...]) -> bytes:
         """Return the term of a control message, without the byte of the version."""
         if control[:1] not in _ALIKE:
-            return self._codec.encode(control)[1:]
+            return self._codec.encode(control, release=self.release)[1:]
         last = control[-1]
         same: Any = control[:-1] if type(last) is Ref else control
         term = self._packed.get(same)

@@ -39,13 +39,15 @@ NEW_FLOATS = 1 << 11
 UTF8_ATOMS = 1 << 16
 MAP_TAG = 1 << 17
 BIG_CREATION = 1 << 18
+EXIT_PAYLOAD = 1 << 22
 FRAGMENTS = 1 << 23
 HANDSHAKE_23 = 1 << 24
 UNLINK_ID = 1 << 25
 SPAWN = 1 << 32
+NAME_ME = 1 << 33
 V4_NC = 1 << 34
 ALIAS = 1 << 35
-MANDATORY_25_DIGEST = 1 << 36
+MANDATORY_25_DIGEST = 1 << 26 | 1 << 36  # the bit in Erlang's source, and that in its manual
 # What the other node must understand; OTP 23 and all later releases do. Since OTP 25 a node may say
 # so with the digest only.
 MANDATORY_25 = (
@@ -66,6 +68,7 @@ FLAGS = (
     MANDATORY_25
     | DIST_MONITOR
     | DIST_MONITOR_NAME
+    | EXIT_PAYLOAD
     | FRAGMENTS
     | UNLINK_ID
     | SPAWN
@@ -298,7 +301,10 @@ class Answering:
 
     def _on_hello(self, message: bytes) -> Step:
         _, flags, creation, length = HELLO.unpack_from(message)
-        peer = _peer(message[HELLO.size :], length, flags, creation)
+        name = message[HELLO.size :]
+        if flags & NAME_ME:
+            return self._name(name[:length], flags)
+        peer = _peer(name, length, flags, creation)
         if isinstance(peer, Refused):
             return Step((b"snot_allowed",), peer)
         self.peer = peer
@@ -314,6 +320,18 @@ class Answering:
             self._next = b"s"
             return Step((status_frame,))
         return Step((status_frame, self._asked()))
+
+    def _name(self, host: bytes, flags: int) -> Step:
+        """Give a new name to a node that has none, such as that of ``erl -name undefined``."""
+        name, creation = b"otpy%08x@%b" % (self._challenge, host), self._here.creation
+        peer = _peer(name, len(name), flags, creation)
+        if isinstance(peer, Refused):
+            return Step((b"snot_allowed",), peer)
+        if self._standing(peer.name) != "none":
+            return Step((b"snok",), GaveWay())
+        self.peer = peer
+        named = b"snamed:" + len(name).to_bytes(2) + name + creation.to_bytes(4)
+        return Step((named, self._asked()))
 
     def _on_claim(self, message: bytes) -> Step:
         if message != b"strue":

@@ -488,6 +488,12 @@ def _expect(control: tuple[Any, ...], *kinds: type | tuple[type, ...]) -> None:
         raise ValueError(f"control message {control!r:.80}")
 
 
+def reason_instead(control: Any, why: str) -> tuple[Atom, str] | None:
+    """Return the reason for an exit whose own cannot be read; None for another control message."""
+    is_exit = is_tuple(control) and control[:1] in [(one,) for one in _EXITS_WITH_PAYLOAD]
+    return (Atom("unreadable"), why) if is_exit else None
+
+
 def outcome(value: Any) -> tuple[str, Any]:
     """Return how a function of a BEAM has ended, as ``erpc`` does, from the answer of ``rex``."""
     match value:
@@ -593,4 +599,5 @@ _INWARD: Final[dict[int, Callable[[BeamLink, tuple[Any, ...], Any], Inward]]] = 
 }
 _OF_MONITORS: Final = ((Pid, Pid, Ref), (Pid, Atom, Ref))
 _PAYLOADS: Final = (PAYLOAD_EXIT, PAYLOAD_EXIT_TT, PAYLOAD_EXIT2, PAYLOAD_EXIT2_TT)
+_EXITS_WITH_PAYLOAD: Final = (*_PAYLOADS, PAYLOAD_MONITOR_EXIT)
 _OF_LINKS: Final = (EXIT, EXIT_TT, PAYLOAD_EXIT, PAYLOAD_EXIT_TT)

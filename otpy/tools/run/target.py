@@ -12,6 +12,7 @@ from otpy import application, supervisor
 from otpy.application import Application, ApplicationSpec
 from otpy.application._spec import find as find_application
 from otpy.application._spec import name_of_class
+from otpy.runtime.signatures import signature
 from otpy.supervisor import Supervisor
 from otpy.terms.errors import ApplicationError, OtpyError
 from otpy.terms.pid import Pid
@@ -130,7 +131,7 @@ def _is_maker(value: Any) -> bool:
     if not inspect.isroutine(value):
         return False
     try:
-        inspect.signature(value).bind()
+        signature(value).bind()
     except (TypeError, ValueError):
         return False
     return not inspect.iscoroutinefunction(value)
