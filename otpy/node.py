@@ -63,6 +63,7 @@ def start(
     orphan_grace: float | None = None,
     green_limit: float | None = None,
     watchdog: bool | None = None,
+    switch_interval: float | None = None,
     beam: "OtherNodes | None" = None,
 ) -> None:
     """Start the distribution of this running node under ``name``: ``Node.start/3``.

@@ -15,6 +15,7 @@ from otpy.global_._server import SERVER
 from otpy.runtime.node import Node
 from otpy.runtime.offload import as_own_process, offload
 from otpy.runtime.process_state import Process
+from otpy.runtime.switch_interval import set_switch_interval
 from otpy.terms.defaults import GREEN_LIMIT
 from otpy.terms.errors import CallExit, NodeError, NotDistributed
 from otpy.terms.names import NO_NODE
@@ -79,6 +80,8 @@ def start(me: Process, name: str, given: NodeOptions) -> None:
         if is_first:
             dynamic.first = options
         node.orphan_grace = options.orphan_grace
+        if not node.simulated:
+            set_switch_interval(options.switch_interval)
         limit = options.green_limit if options.watchdog else None
         if limit != (node.watchdog and node.watchdog.green_limit):
             node.replace_watchdog(limit)

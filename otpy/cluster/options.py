@@ -12,6 +12,7 @@ from typing import Annotated, Any, Self
 from otpy.distribution.start import MeshOptions
 from otpy.global_ import check_names_options
 from otpy.runtime.arguments import check_flag, check_seconds
+from otpy.runtime.switch_interval import check_switch_interval
 from otpy.runtime.watchdog import Watchdog
 from otpy.terms.defaults import (
     GREEN_LIMIT,
@@ -40,6 +41,7 @@ class NodeOptions(MeshOptions, frozen=True, kw_only=True):
     )
     green_limit: Annotated[float, "how long a green process may block its scheduler"] = GREEN_LIMIT
     watchdog: Annotated[bool, "report and end green processes that block their scheduler"] = True
+    switch_interval: float | None = None
 
     @classmethod
     def among(cls, arguments: Mapping[str, Any]) -> Self:
@@ -52,6 +54,7 @@ class NodeOptions(MeshOptions, frozen=True, kw_only=True):
         check_seconds("orphan_grace", self.orphan_grace)
         check_names_options(self.lease_time, self.names_per_minute)
         Watchdog.check_limit(self.green_limit)
+        check_switch_interval(self.switch_interval)
         check_flag("watchdog", self.watchdog)
         return super().checked(name)
 

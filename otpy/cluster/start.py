@@ -102,6 +102,7 @@ def start_node(
     orphan_grace: float = ORPHAN_GRACE,
     green_limit: float = GREEN_LIMIT,
     watchdog: bool = True,
+    switch_interval: float | None = None,
     beam: OtherNodes | None = None,
 ) -> Node:
     """Start a node with its mesh and the cluster's names: ``elixir --name NAME --cookie COOKIE``.
@@ -142,6 +143,9 @@ def start_node(
     A green process that blocks its scheduler for ``green_limit`` seconds is ended; use
     ``float("inf")`` in a debugger. Without ``watchdog`` it is neither ended nor reported.
 
+    ``switch_interval`` calls ``sys.setswitchinterval``, for the rest of the program. With 0.0002,
+    which ``otpy run`` sets, threads that compute hardly delay calls, leases and peers.
+
     ``beam`` connects the node with Erlang and Elixir nodes, too (``otpy.beam``).
 
     Raises ``NodeError`` for a bad name, ``BadArgument``, and what ``start_mesh`` raises:
@@ -161,6 +165,7 @@ def open_node(name: str, options: NodeOptions) -> Node:
         orphan_grace=options.orphan_grace,
         green_limit=options.green_limit,
         watchdog=options.watchdog,
+        switch_interval=options.switch_interval,
     )
     node.readiness.hold()
     options = options.checked(name)

@@ -33,6 +33,7 @@ from otpy.runtime.readiness import Readiness
 from otpy.runtime.resources import ResourceTable
 from otpy.runtime.scheduler import GreenProcess, Scheduler, SimulatedThreadProcess
 from otpy.runtime.stopping import After, Before, Stopping
+from otpy.runtime.switch_interval import check_switch_interval, set_switch_interval
 from otpy.runtime.threads import PooledProcess, ThreadProcess
 from otpy.runtime.timers import Timers
 from otpy.runtime.vitals import Vitals
@@ -59,8 +60,9 @@ class Node:
     ``clock`` and ``entropy`` are a node's only sources of time and randomness. A green process
     that occupies its scheduler for ``green_limit`` seconds is terminated (``float("inf")``:
     never). Without ``watchdog`` it is neither terminated nor reported. A killed process keeps its
-    names in the cluster for ``orphan_grace`` seconds while its code still runs. Raises
-    ``NodeError`` for a bad name and ``BadArgument`` for a bad time.
+    names in the cluster for ``orphan_grace`` seconds while its code still runs.
+    ``switch_interval`` is that of ``start_node``. Raises ``NodeError``
+    for a bad name and ``BadArgument`` for a bad time.
     """
 
     def __init__(
@@ -73,11 +75,14 @@ class Node:
         orphan_grace: float = ORPHAN_GRACE,
         green_limit: float = GREEN_LIMIT,
         watchdog: bool = True,
+        switch_interval: float | None = None,
     ) -> None:
         if not is_node_name(name):
             raise NodeError(f"{shown(name):.80} is not a node name; expected {NODE_EXPECTED}")
         Watchdog.check_limit(green_limit)
         check_seconds("orphan_grace", orphan_grace)
+        check_switch_interval(switch_interval)
+        self.switch_interval = switch_interval
         self.name = name
         self.clock: Clock = clock or SystemClock()
         self.entropy: Entropy = entropy or system_entropy()
@@ -168,6 +173,7 @@ class Node:
             if self.state != "new":
                 return False
             self.state = "running"
+            set_switch_interval(self.switch_interval)
             self.kernel.begin()
             self.user.begin()
             if self.watchdog is not None:

@@ -18,6 +18,7 @@ While all schedulers sleep, the watchdog sleeps, too. The first scheduler to wak
 
 import logging
 import threading
+import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
@@ -32,6 +33,7 @@ from otpy.runtime.interrupt import (
 from otpy.runtime.logger import logger
 from otpy.runtime.reports import server_class, user_function, with_report
 from otpy.runtime.scheduler import start_thread
+from otpy.runtime.switch_interval import Lateness
 from otpy.terms.errors import BadArgument
 from otpy.terms.reasons import GREEN_LIMIT
 from otpy.terms.texts import shown
@@ -128,9 +130,13 @@ class Watchdog:
             pass  # another scheduler has woken it already
 
     def _main(self) -> None:
-        pause = CHECK_INTERVAL
+        pause, lateness = CHECK_INTERVAL, Lateness(self.node, self._submit)
         while not self._stopping:
+            due = time.monotonic() + pause
             woken = self._wakeup_lock.acquire(timeout=pause)
+            if not woken:
+                now = time.monotonic()
+                lateness.add(now, now - due)
             pause = CHECK_INTERVAL if woken else self.check()
         for watch in self._watches:
             watch.ended_by.cancel()

@@ -24,6 +24,7 @@ from otpy.distribution.mesh import Mesh
 from otpy.global_._server import SERVER
 from otpy.runtime._current import current
 from otpy.runtime.node import Node
+from otpy.terms.defaults import SWITCH_INTERVAL
 from otpy.terms.errors import CallExit, NotSendable
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
@@ -32,7 +33,6 @@ from otpy.testing._channel import Channel
 from otpy.testing._fork_server import leave_network
 from otpy.testing.assertions import eventually
 
-SWITCH_INTERVAL = 0.0005  # seconds; short, so that a busy thread delays the others less
 FORMAT = "%(asctime)s.%(msecs)03d [%(levelname)s] %(name)s: %(message)s"
 REFUSAL_TIMEOUT = 5.0  # seconds for the sessions with refused nodes to end
 

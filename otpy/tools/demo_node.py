@@ -16,11 +16,11 @@ from otpy import global_, supervisor
 from otpy.cluster.start import start_node
 from otpy.distribution.mesh import Mesh
 from otpy.runtime.node import Node
+from otpy.terms.defaults import SWITCH_INTERVAL
 from otpy.terms.names import Global
 from otpy.terms.pid import Pid
 from otpy.tools.leader_worker import LeaderWorker
 
-SWITCH_INTERVAL = 0.0005  # seconds; short, so that a busy thread delays the others less
 POLL_INTERVAL = 0.0005  # seconds between two polls of the leader
 _out = threading.Lock()
 

@@ -422,20 +422,18 @@ def test_a_map_with_both_zeros_goes_back_to_a_node_that_tells_them_apart(node, r
 
 @pytest.mark.parametrize(
     "reason",
-    ["lists:foldl(fun(_, In) -> {In} end, 1, lists:seq(1, 300))", "binary:copy(<<1>>, 300000)"],
+    ["lists:foldl(fun(_, In) -> {In} end, 1, lists:seq(1, 300))", "binary:copy(<<1>>, 2000000)"],
     ids=["deep", "large"],
 )
-def test_an_exit_whose_reason_cannot_be_read_arrives_and_ends_no_connection(
-    node, remote, reason, monkeypatch
-):
-    pid = evaluated(remote, f"spawn(fun() -> receive _ -> exit({reason}) end end).")
-    monkeypatch.setattr(node.router.beams, "max_message", 100_000)
-    process.flag(trap_exit=True)
-    process.link(pid)
-    process.monitor(pid)
-    process.send(pid, "end")
-    for kind in (Exit, Down):
-        assert process.receive(kind, timeout=STEP_TIMEOUT).reason[0] == "unreadable"
+def test_an_exit_whose_reason_cannot_be_read_arrives_and_ends_no_connection(epmd, remote, reason):
+    with python(epmd, "small", beam={"max_message": 1 << 20}) as small, small.attached():
+        process.flag(trap_exit=True)
+        pid = evaluated(remote, f"spawn(fun() -> receive _ -> exit({reason}) end end).")
+        process.link(pid)
+        process.monitor(pid)
+        process.send(pid, "end")
+        for kind in (Exit, Down):
+            assert process.receive(kind, timeout=STEP_TIMEOUT).reason[0] == "unreadable"
 
 
 @pytest.mark.parametrize("program", PROGRAMS)

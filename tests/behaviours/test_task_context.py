@@ -53,5 +53,5 @@ def test_a_task_sees_the_variables_of_its_starter_and_changes_only_its_own(node,
 async def test_a_task_that_a_coroutine_starts_is_a_process_of_its_own(node):
     async with aio.attached(node):
         USER.set("bob")
-        started = await aio.task.async_(lambda: (self_pid(), USER.get(), process.sleep(0)))
+        started = aio.task.async_(lambda: (self_pid(), USER.get(), process.sleep(0)))
         assert await aio.task.await_(started) == (started.pid, "bob", None)

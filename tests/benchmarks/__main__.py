@@ -14,6 +14,7 @@ from tests.benchmarks import (
     beam,
     border,
     cluster,
+    computing,
     cron,
     elections,
     groups,
@@ -27,6 +28,7 @@ from tests.benchmarks import (
     registry,
     remote,
     restarts,
+    savina,
     scale,
     stages,
     startup,
@@ -44,6 +46,10 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "start_stop": local.start_stop,
     "restart_latency": restarts.restart_latency,
     "hogs": local.beside_hogs,
+    "savina": savina.savina,
+    "computing_call": computing.call,
+    "computing_lease": computing.lease,
+    "computing_cores": computing.cores,
     "tasks": tasks.tasks,
     "remote_call": remote.remote_call,
     "remote_cast": remote.remote_cast,
@@ -77,6 +83,7 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "global_register": names.register,
     "global_at_once": names.global_at_once,
     "mesh": names.mesh,
+    "mesh_death": names.mesh_death,
     "failover": cluster.failover,
     "heal": cluster.heal,
     "lease_valid": elections.valid,
@@ -97,7 +104,6 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
 
 def run(rows: list[str], plan: Plan) -> list[Figure]:
     """Measure the rows and print them as they come."""
-    sys.setswitchinterval(0.0005)
     made: list[Figure] = []
     print(head(), flush=True)
     for row in rows:
@@ -114,7 +120,12 @@ def main() -> int:
     parser.add_argument("--quick", action="store_true", help="small counts, fewer rounds")
     parser.add_argument("--only", choices=sorted(ROWS), help="one row")
     parser.add_argument("--json", type=Path, help="write the figures there")
+    parser.add_argument(
+        "--switch-interval", type=float, metavar="S", help="in place of Python's, as otpy run does"
+    )
     options = parser.parse_args()
+    if options.switch_interval:
+        sys.setswitchinterval(options.switch_interval)
     plan = QUICK if options.quick else FULL
     made = run([options.only] if options.only else list(ROWS), plan)
     if options.json:

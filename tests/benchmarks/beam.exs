@@ -5,7 +5,9 @@ defmodule Counter do
   def handle_call(:get, _from, n), do: {:reply, n, n}
   def handle_call(:pid, _from, n), do: {:reply, self(), n}
   def handle_call({:deep, depth}, _from, n), do: {:reply, deep(depth), n}
+  def handle_call({:get, _key}, _from, n), do: {:reply, {:ok, n}, n}
   def handle_cast(:add, n), do: {:noreply, n + 1}
+  def handle_cast({:add, _key, more}, n), do: {:noreply, n + more}
 
   defp deep(0), do: 0
   defp deep(depth), do: 1 + deep(depth - 1)
@@ -431,7 +433,9 @@ defmodule Bench do
     end
   end
 
-  def calls(pid, n), do: timed(n, fn -> Enum.each(1..n, fn _ -> GenServer.call(pid, :get) end) end)
+  def calls(pid, n, request \\ :get) do
+    timed(n, fn -> Enum.each(1..n, fn _ -> GenServer.call(pid, request) end) end)
+  end
 
   # Fifty callers at once; the time for one of all their calls.
   def callers(pid, n) do
@@ -443,11 +447,11 @@ defmodule Bench do
     end)
   end
 
-  def casts(pid, n) do
+  def casts(pid, n, request \\ :add) do
     base = GenServer.call(pid, :get)
 
     timed(n, fn ->
-      Enum.each(1..n, fn _ -> GenServer.cast(pid, :add) end)
+      Enum.each(1..n, fn _ -> GenServer.cast(pid, request) end)
       ^n = GenServer.call(pid, :get, 60_000) - base
     end)
   end
@@ -508,8 +512,9 @@ defmodule Bench do
   end
 
   def command(["remote_call", n, node]), do: calls(far(node), String.to_integer(n))
+  def command(["remote_get", n, node]), do: calls(far(node), String.to_integer(n), {:get, "user:1234"})
   def command(["remote_callers", n, node]), do: callers(far(node), String.to_integer(n))
-  def command(["remote_cast", n, node]), do: casts(far(node), String.to_integer(n))
+  def command(["remote_cast", n, node]), do: casts(far(node), String.to_integer(n), {:add, "user:1234", 1})
   def command(["pg_join", n, node]), do: Groups.joins(Groups.meet(node, String.to_integer(n)))
   def command(["pg_members", n, node]), do: Groups.reads(Groups.meet(node, String.to_integer(n)))
   def command(["pg_many", n, node]), do: Groups.many(Groups.meet(node, String.to_integer(n)))

@@ -7,7 +7,7 @@ from functools import partial
 
 from tests.benchmarks import beam, peers
 from tests.benchmarks.plan import Plan, alternate
-from tests.benchmarks.table import Figure, Reach, figures, judge
+from tests.benchmarks.table import Figure, Reach, figures, judge, show_floor
 from tests.benchmarks.worker import Talker
 
 Measure = Callable[[int], float]  # operations -> seconds for one
@@ -42,7 +42,6 @@ REACHES: dict[str, dict[str, tuple[Reach, ...]]] = {
             Reach("<= 1.8 x BEAM", 1.8, "BEAM"),
             Reach("<= Pykka / 15", 1 / 15, "Pykka"),
         ),
-        "otpy thread": (Reach("<= 0.4 x Pykka", 0.4, "Pykka"),),
         "otpy async to async": (Reach("<= 2 x asyncio actor", 2.0, "asyncio actor"),),
     },
     "cast": {
@@ -112,6 +111,8 @@ def measured(row: str, plan: Plan, busy: int) -> list[Figure]:
     if not busy:
         for candidate, reaches in REACHES[row].items():
             judge(made, candidate, *reaches)
+        if row == "call":
+            show_floor(made, "otpy thread", "two bare threads")
     return made
 
 

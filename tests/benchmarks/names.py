@@ -14,6 +14,7 @@ from tests.benchmarks import beam
 from tests.benchmarks.plan import Plan, alternate
 from tests.benchmarks.table import Figure, Reach, Unit, figures, judge
 from tests.benchmarks.worker import Talker, Worker, at_once, worker
+from tests.distribution.large_mesh import bytes_for_a_death
 
 SIZES = (3, 5)
 COUNT = 500  # names in one round
@@ -149,4 +150,12 @@ def mesh(plan: Plan) -> list[Figure]:
             made.append(Figure(row, "BEAM", unit, skipped=absent))
     judge(made[: len(made) // 2], "otpy", Reach("<= 10 s", 10.0))
     judge(made[len(made) // 2 :], "otpy", Reach("<= 0.2 of a core", 0.2))
+    return made
+
+
+def mesh_death(plan: Plan) -> list[Figure]:
+    """The bytes that all nodes of a simulated cluster send when one of them dies."""
+    count = plan.simulated_mesh
+    made = figures(f"mesh_death, {count} nodes", "B", {"otpy": [bytes_for_a_death(count)]})
+    judge(made, "otpy", Reach("<= 0.3 MB", 0.3e6))
     return made

@@ -10,6 +10,7 @@ from tests.benchmarks.plan import Plan, alternate
 from tests.benchmarks.table import Figure, Reach, figures, judge
 from tests.benchmarks.worker import Worker, worker
 
+ON_BEAM = {"remote_call": "remote_get"}  # its "remote_call" sends a bare atom
 Others = Callable[[ExitStack], dict[str, Worker]]
 
 
@@ -53,7 +54,7 @@ def measured(
             candidates[name] = partial(other.do, what, count)
         if not absent:
             node, there = stack.enter_context(beam.pair())
-            candidates["BEAM"] = partial(node.ask, f"{row} {count} {there}")
+            candidates["BEAM"] = partial(node.ask, f"{ON_BEAM.get(row, row)} {count} {there}")
         made = figures(row, "op", alternate(candidates, plan.rounds))
     if absent:
         made.append(Figure(row, "BEAM", "op", skipped=absent))

@@ -18,6 +18,8 @@ class Plan:
     heals: int = 20
     mesh: int = 30  # nodes at once on this machine
     rest: float = 10.0  # seconds for which they do nothing
+    simulated_mesh: int = 100
+    computing: int = 64  # thread processes that compute on a node with a lease
     log: int = 1_000_000  # entries in the log of a Raft member that restarts
     hogs: tuple[int, ...] = (1, 4)
     beam: bool = True
@@ -40,6 +42,8 @@ TINY = Plan(
     log=2000,
     hold=0.05,
     mesh=4,
+    simulated_mesh=5,
+    computing=2,
     rest=0.2,
     kills=1,
     heals=1,

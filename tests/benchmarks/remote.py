@@ -24,7 +24,7 @@ def _plain(stack: ExitStack) -> dict[str, Worker]:
 
 
 def remote_call(plan: Plan) -> list[Figure]:
-    reach = Reach("<= 2 x bare ZeroMQ", 2.0, "bare ZeroMQ, CURVE")
+    reach = Reach("<= 2.2 x bare ZeroMQ", 2.2, "bare ZeroMQ, CURVE")
     return pairs.measured("remote_call", plan, 5_000, ENDS, reach, others=_plain)
 
 

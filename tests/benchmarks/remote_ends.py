@@ -19,6 +19,7 @@ from otpy.distribution.start import start_mesh
 HOST = "127.0.0.1"
 COOKIE = "the cookie of the benchmarks"  # with a cookie every frame goes through CURVE
 SERVER = "there@127.0.0.1"
+GET, ADD = ("get", "user:1234"), ("add", "user:1234", 1)  # a bare scalar would cost less
 
 
 class Counter(GenServer[int], green=True):
@@ -26,6 +27,8 @@ class Counter(GenServer[int], green=True):
         return Ok(arg)
 
     def handle_call(self, request: Any, from_: Any, state: int) -> Any:
+        if request == GET:
+            return Reply(("ok", state))
         return Reply(self_pid() if request == "pid" else state)
 
     def handle_cast(self, request: Any, state: int) -> Any:
@@ -111,7 +114,7 @@ class OtpyCaller(OtpyEnd):
 def _calls(server: Pid, count: int) -> float:
     start = time.perf_counter()
     for _ in range(count):
-        gen_server.call(server, "get", timeout=60)
+        gen_server.call(server, GET, timeout=60)
     return (time.perf_counter() - start) / count
 
 
@@ -119,7 +122,7 @@ def _casts(server: Pid, count: int) -> float:
     base = gen_server.call(server, "get")
     start = time.perf_counter()
     for _ in range(count):
-        gen_server.cast(server, "add")
+        gen_server.cast(server, ADD)
     arrived = gen_server.call(server, "get", timeout=120) - base
     assert arrived == count, f"{count} casts sent, {arrived} arrived"
     return (time.perf_counter() - start) / count
@@ -193,7 +196,7 @@ class EchoClient:
         return seconds
 
     async def _ask(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> Any:
-        writer.write(_frame(("call", "get")))
+        writer.write(_frame(("call", GET)))
         await writer.drain()
         return await _read(reader)
 
@@ -207,7 +210,7 @@ class EchoClient:
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, count: int
     ) -> None:
         for _ in range(count):
-            writer.write(_frame(("cast", "add")))
+            writer.write(_frame(("cast", ADD)))
             await writer.drain()
         arrived = await self._ask(reader, writer)
         assert arrived == count, f"{count} sent, {arrived} arrived"
@@ -275,7 +278,7 @@ class ZeroMQClient:
         self._ask()
 
     def _ask(self) -> Any:
-        self.socket.send(msgspec.msgpack.encode(("call", "get")))
+        self.socket.send(msgspec.msgpack.encode(("call", GET)))
         return msgspec.msgpack.decode(self.socket.recv())
 
     def call(self, count: int) -> float:
@@ -288,7 +291,7 @@ class ZeroMQClient:
         base = self._ask()
         start = time.perf_counter()
         for _ in range(count):
-            self.socket.send(msgspec.msgpack.encode(("cast", "add")))
+            self.socket.send(msgspec.msgpack.encode(("cast", ADD)))
         arrived = self._ask() - base
         assert arrived == count, f"{count} sent, {arrived} arrived"
         return (time.perf_counter() - start) / count

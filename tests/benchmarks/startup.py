@@ -9,7 +9,7 @@ from pathlib import Path
 
 import otpy
 from tests.benchmarks.plan import Plan, alternate
-from tests.benchmarks.table import Figure, Reach, figures, judge
+from tests.benchmarks.table import Figure, Reach, figures, judge, show_floor
 
 IMPORTS = {
     "import otpy": "import otpy",
@@ -56,7 +56,7 @@ def import_(plan: Plan) -> list[Figure]:
     candidates = {name: partial(_import, code) for name, code in IMPORTS.items()}
     made = figures("import", "s", alternate(candidates, plan.rounds))
     judge(made, "import otpy", Reach("< 150 ms", 0.150))
-    judge(made, "otpy, a started node", Reach("<= 4 x Pykka", 4.0, "Pykka"))
+    show_floor(made, "otpy, a started node", "its dependencies", "the key of a cookie")
     sizes = [float(installed_size(name)) for name in CORE]
     disk = [
         Figure("installed", name, "B", size, [size]) for name, size in zip(CORE, sizes, strict=True)

@@ -9,7 +9,8 @@ from dataclasses import asdict, dataclass, field
 from importlib import metadata
 from typing import Any, Literal
 
-Unit = Literal["op", "s", "B", "core"]  # seconds for one operation, seconds, bytes, cores in use
+# Seconds for one operation, seconds, bytes, cores in use, a plain number.
+Unit = Literal["op", "s", "B", "core", "n"]
 PEERS = ("BEAM", "Pykka")
 WIDTHS = (22, 26, 11, 11, 8, 8)
 HEAD = ("row", "candidate", "figure", "per second", "/ BEAM", "/ Pykka")
@@ -27,6 +28,7 @@ class Figure:
     skipped: str = ""
     reach: str = ""
     met: bool | None = None
+    floor: str = ""
 
 
 @dataclass(frozen=True)
@@ -58,6 +60,14 @@ def judge(made: list[Figure], candidate: str, *reaches: Reach) -> None:
                 figure.met = True
 
 
+def show_floor(made: list[Figure], candidate: str, *parts: str) -> None:
+    """Put the least that a candidate can cost beside its figure: the sum of other candidates."""
+    by_name = {figure.candidate: figure for figure in made}
+    floor, figure = sum(by_name[part].value for part in parts), by_name[candidate]
+    named = f"{shown(floor, figure.unit)}: {' + '.join(parts)}"
+    figure.floor = f"{figure.value / floor:.2f} x the floor ({named})"
+
+
 def _judged(value: float | None, reach: Reach, values: Mapping[str, float | None]) -> bool | None:
     base = values.get(reach.peer) if reach.peer else 1.0
     return None if value is None or base is None else value <= reach.limit * base
@@ -67,6 +77,8 @@ def shown(value: float, unit: Unit) -> str:
     """A figure with its unit."""
     if unit == "B":
         return f"{value / 1e6:.1f} MB" if value >= 1e5 else f"{value:,.0f} B"
+    if unit == "n":
+        return f"{value:.3g}"
     if unit == "core":
         return f"{value:.3f} cores"
     for factor, name in ((1.0, "s"), (1e3, "ms")):
@@ -88,9 +100,9 @@ def head() -> str:
 
 def _verdict(figure: Figure) -> str:
     if not figure.reach:
-        return ""
+        return figure.floor
     word = {True: "met", False: "MISSED", None: "not judged"}[figure.met]
-    return f"{figure.reach}: {word}"
+    return f"{figure.reach}: {word}; {figure.floor}".removesuffix("; ")
 
 
 def line(figure: Figure, made: list[Figure]) -> str:

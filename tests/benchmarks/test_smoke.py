@@ -11,7 +11,7 @@ import pytest
 from tests.benchmarks import beam, border, cluster, tasks, versions
 from tests.benchmarks.__main__ import ROWS
 from tests.benchmarks.plan import TINY
-from tests.benchmarks.table import Reach, document, figures, head, judge, line
+from tests.benchmarks.table import Reach, document, figures, head, judge, line, show_floor
 from tests.released.released import FIRST, REPOSITORY, unpack_for_tests
 
 SHORT = (
@@ -25,6 +25,8 @@ SHORT = (
     "ets",
     "remote_call",
     "codec",
+    "savina",
+    "mesh_death",
 )
 CASES = [pytest.param(row, marks=() if row.startswith(SHORT) else pytest.mark.long) for row in ROWS]
 
@@ -46,6 +48,13 @@ def test_the_table_tells_ratios_and_what_was_reached() -> None:
     assert " ".join(shown.split()) == "call otpy 3.00 µs 333,333 3.00 <= 2 x BEAM: MISSED"
     assert head().split()[0] == "row"
     assert json.dumps(document(made, TINY, "none"))
+
+
+def test_the_table_shows_a_floor_without_a_verdict() -> None:
+    made = figures("start", "s", {"otpy": [0.3], "imports": [0.15], "key": [0.05]})
+    show_floor(made, "otpy", "imports", "key")
+    assert line(made[0], made).endswith("1.50 x the floor (200.00 ms: imports + key)")
+    assert made[0].met is None
 
 
 @pytest.mark.parametrize(

@@ -41,7 +41,6 @@ def main(folder: str, row: str, plan_name: str) -> None:
     module, _, function = row.partition(":")
     measure = getattr(import_module(module), function)
     assert Path(import_module("otpy").__path__[0]).parent == Path(folder)
-    sys.setswitchinterval(0.0005)
     input()
     print(json.dumps("ready"), flush=True)
     input()

@@ -1,6 +1,6 @@
 """Other OS processes that measure: started once, asked by lines on stdin, ended by its end.
 
-``python -m tests.benchmarks.worker MODULE:CLASS [JSON ARGUMENTS]`` makes the object;
+``python -m tests.benchmarks.worker MODULE:CLASS JSON_ARGUMENTS SWITCH_INTERVAL`` makes the object;
 each line in is ``[method, *arguments]``, each line out the JSON of its result.
 """
 
@@ -64,7 +64,9 @@ class Worker(Talker):
 
     def __init__(self, what: str, *args: Any) -> None:
         module = "tests.benchmarks.worker"
-        super().__init__([sys.executable, "-m", module, what, json.dumps(args)])
+        super().__init__(
+            [sys.executable, "-m", module, what, json.dumps(args), str(sys.getswitchinterval())]
+        )
 
     def do(self, method: str, *args: Any) -> Any:
         """Call a method of the object."""
@@ -90,7 +92,6 @@ def worker(what: str, *args: Any) -> Generator[Worker, None, None]:
 
 def serve(what: str, args: list[Any], lines: TextIO) -> None:
     """Make the object and answer until stdin ends."""
-    sys.setswitchinterval(0.0005)
     module, _, name = what.partition(":")
     made = getattr(import_module(f"tests.benchmarks.{module}"), name)(*args)
     for line in lines:
@@ -103,4 +104,5 @@ def serve(what: str, args: list[Any], lines: TextIO) -> None:
 
 
 if __name__ == "__main__":
+    sys.setswitchinterval(float(sys.argv[3]))
     serve(sys.argv[1], json.loads(sys.argv[2]), sys.stdin)

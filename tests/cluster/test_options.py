@@ -9,6 +9,7 @@ from otpy import BadArgument, Node, NodeError, asgi, node, start_node
 from otpy.cluster.options import NAMES, NodeOptions
 from otpy.runtime._current import current
 from otpy.simulation.cluster import ClusterSimulation
+from otpy.terms.defaults import SWITCH_INTERVAL
 from otpy.testing import Cluster
 from otpy.tools.run.options import OPTIONS, node_arguments, parse
 
@@ -45,6 +46,7 @@ def of_command(*words, **variables):
 @pytest.fixture(autouse=True)
 def _cookie(monkeypatch):
     monkeypatch.setenv("OTPY_COOKIE", COOKIE)
+    monkeypatch.setattr("sys.getswitchinterval", lambda: 0.005)
 
 
 def test_the_signatures_have_each_option_with_its_default():
@@ -120,11 +122,18 @@ def test_flags_and_variables_set_the_options():
         names_per_minute=None,
         auto_connect="never",
         prevent_overlapping_partitions=False,
+        switch_interval=SWITCH_INTERVAL,
     )
 
 
 def test_a_command_without_flags_has_the_defaults():
-    assert of_command("app:tree") == NodeOptions(cookie=COOKIE)
+    assert of_command("app:tree") == NodeOptions(cookie=COOKIE, switch_interval=SWITCH_INTERVAL)
+
+
+def test_a_command_keeps_the_switch_interval_that_the_program_has_set(monkeypatch):
+    monkeypatch.setattr("sys.getswitchinterval", lambda: 0.001)
+    assert of_command("app:tree").switch_interval is None
+    assert of_command("app:tree", "--switch-interval", "0.002").switch_interval == 0.002
 
 
 def test_an_abbreviation_keeps_its_meaning_beside_newer_flags():

@@ -4,6 +4,7 @@
 # pyright: reportUnknownVariableType=false
 # The lambdas are work of any kind: their parameters have no type.
 
+from contextvars import Context
 from typing import Any
 
 import pytest
@@ -259,7 +260,13 @@ def test_tsup_01_a_task_whose_owner_is_gone_does_not_run(run: Runner) -> None:
         dead = process.spawn(lambda: None, green=run.green)
         gone(dead)
         child = spec(
-            "test", _task.Origin(me, (me,)), dead, process.send, (me, "ran"), green=run.green
+            "test",
+            boss,
+            _task.Origin(me, (me,), Context()),
+            dead,
+            process.send,
+            (me, "ran"),
+            green=run.green,
         )
         pid = dynamic_supervisor.start_child(boss, child)
         gone(pid)

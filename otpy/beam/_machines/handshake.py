@@ -331,17 +331,18 @@ class Answering:
             return Step((b"snok",), GaveWay())
         self.peer = peer
         named = b"snamed:" + len(name).to_bytes(2) + name + creation.to_bytes(4)
-        return Step((named, self._asked()))
+        return Step((named, self._asked(NAME_ME)))  # it keeps only the flags that both sides have
 
     def _on_claim(self, message: bytes) -> Step:
         if message != b"strue":
             return Step((), GaveWay())
         return Step((self._asked(),))
 
-    def _asked(self) -> bytes:
+    def _asked(self, more: int = 0) -> bytes:
         self._next = b"r"
         here, name = self._here, self._here.name.encode()
-        return CHALLENGE.pack(b"N", here.flags, self._challenge, here.creation, len(name)) + name
+        flags = here.flags | more
+        return CHALLENGE.pack(b"N", flags, self._challenge, here.creation, len(name)) + name
 
     def closed(self) -> str:
         """Return why the other node has closed the connection."""

@@ -34,6 +34,7 @@ from otpy.distribution.directory import NoDirectory, user_directories
 from otpy.distribution.start import OtherNodes
 from otpy.runtime.arguments import typed_path
 from otpy.supervisor import STRATEGIES
+from otpy.terms.defaults import SWITCH_INTERVAL
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import is_node_name
 from otpy.terms.secrets import trimmed, without_any
@@ -326,8 +327,15 @@ def node_options() -> Iterator[Option]:
 OPTIONS = (
     *OWN_OPTIONS,
     Option("--directory", "FOLDER", "where the nodes of this host find each other", folder_of),
+    Option(
+        "--switch-interval",
+        "S",
+        f"how long a computing thread keeps the interpreter's lock ({SWITCH_INTERVAL:g})",
+        period_of,
+    ),
     *node_options(),
 )
+PYTHONS_SWITCH_INTERVAL = 0.005  # seconds
 NODE_VARIABLE = "OTPY_NODE"  # of the commands that look at a cluster
 # Kubernetes sets such variables for a service called "otpy": OTPY_PORT=tcp://10.0.0.1:80.
 SERVICE_URL = re.compile(r"(tcp|udp|sctp)://")
@@ -478,8 +486,14 @@ def node_arguments(options: Options, beam: OtherNodes | None = None) -> tuple[st
         "directory": None,
         "discovery": [] if alone else found or None,
         "beam": beam,
+        "switch_interval": options.switch_interval or _switch_interval(),
     }
     return name, NodeOptions.among(vars(options) | completed)
+
+
+def _switch_interval() -> float | None:
+    """Return the default switch interval; None if the program has set its own."""
+    return SWITCH_INTERVAL if sys.getswitchinterval() == PYTHONS_SWITCH_INTERVAL else None
 
 
 def _runs_alone() -> bool:

@@ -1,0 +1,100 @@
+"""A node can shorten Python's switch interval, and names that option when its threads are late."""
+
+import sys
+import threading
+from types import SimpleNamespace
+
+import pytest
+
+from otpy import BadArgument, Node, node, process, start_node
+from otpy.runtime import switch_interval
+from otpy.runtime.switch_interval import Lateness
+from otpy.testing import eventually
+from tests.runtime.watched import spin_until
+
+pytestmark = pytest.mark.skipif(not switch_interval._has_lock(), reason="Python has no lock here")
+OPTIONS = {"cookie": "the cookie of these tests", "discovery": [], "switch_interval": 0.001}
+
+
+@pytest.fixture(autouse=True)
+def _pythons_interval():
+    before = sys.getswitchinterval()
+    sys.setswitchinterval(0.005)
+    yield
+    sys.setswitchinterval(before)
+
+
+def named_late():
+    started = Node().start()
+    started.run(lambda: node.start("a@127.0.0.1", **OPTIONS))
+    return started
+
+
+@pytest.mark.parametrize(
+    ("start", "interval"),
+    [
+        (Node, 0.005),
+        (lambda: Node(switch_interval=0.001), 0.001),
+        (lambda: start_node("a@127.0.0.1", **OPTIONS), 0.001),
+        (named_late, 0.001),
+    ],
+    ids=["no option", "Node", "start_node", "node.start"],
+)
+def test_a_node_sets_the_interval_only_if_it_is_given(start, interval):
+    with start():
+        assert sys.getswitchinterval() == pytest.approx(interval, abs=2e-6)
+
+
+@pytest.mark.parametrize("interval", [0, -1, 5, "short", True, float("nan")])
+def test_an_unusable_interval_is_refused(interval):
+    with pytest.raises(BadArgument, match="switch_interval="):
+        Node(switch_interval=interval)
+
+
+def problems_after(monkeypatch, periods):
+    """Return a node's problems after periods of a second, each with a delay and its CPU time."""
+    clock = SimpleNamespace(now=0.0, cpu=0.0)
+    times = SimpleNamespace(monotonic=lambda: clock.now, process_time=lambda: clock.cpu)
+    monkeypatch.setattr(switch_interval, "time", times)
+    with Node(watchdog=False) as started:
+        lateness = Lateness(started, lambda job: job())
+        for delay, cpu in periods:
+            clock.now, clock.cpu = clock.now + 1.0, clock.cpu + cpu
+            lateness.add(clock.now, delay)
+        return [problem["text"] for problem in started.problems.current()]
+
+
+@pytest.mark.parametrize(
+    "periods",
+    [
+        [(0.005, 1.0)] * 9,
+        [(0.1, 0.01)] * 9,
+        [(2.0, 1.0), (0.0, 0.0)] * 9,
+        [(0.1, 1.0)] * 5 + [(0.0, 0.0)] * 3,
+    ],
+    ids=["one computing thread", "a busy host", "now and then", "over"],
+)
+def test_no_problem_is_reported_for(monkeypatch, periods):
+    assert problems_after(monkeypatch, periods) == []
+
+
+def test_the_option_is_not_advised_once_it_is_set(monkeypatch):
+    sys.setswitchinterval(0.0002)
+    (text,) = problems_after(monkeypatch, [(0.1, 1.0)] * 3)
+    assert "other OS processes" in text
+    assert "switch_interval=" not in text
+
+
+def test_computing_threads_cause_a_warning_that_names_the_option(caplog, monkeypatch):
+    monkeypatch.setattr(switch_interval, "PERIOD", 0.05)
+    monkeypatch.setattr(switch_interval, "LATE", 0.002)  # the host may be busy, too
+    monkeypatch.setattr("otpy.runtime.watchdog.IDLE_INTERVAL", 0.05)
+    done = threading.Event()
+    with Node() as started, started.attached():
+        try:
+            for _ in range(6):
+                process.spawn(spin_until, done)
+            eventually(lambda: "switch_interval=0.0002" in caplog.text)
+        finally:
+            done.set()
+        eventually(lambda: not started.problems.current())
