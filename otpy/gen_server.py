@@ -403,7 +403,7 @@ def timed_out(
     node = me.node
     target = node.procs.get(dest) if isinstance(dest, Pid) else None
     kind = None if target is None else class_of(target)
-    node.counts.call_timeouts += 1
+    node.counts.add("call_timeouts")
     node.events.emit(
         "call_timed_out",
         pid=pid_text(me.pid),

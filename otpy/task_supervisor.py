@@ -7,6 +7,7 @@ there.
 """
 
 from collections.abc import Callable, Coroutine, Iterable, Mapping
+from contextvars import copy_context
 from typing import Any, Literal, TypeVar, Unpack, overload
 
 from otpy import dynamic_supervisor, gen_server, task
@@ -114,8 +115,10 @@ def spec(
     check_function(called, fn)
     check_flag("green", green)
     given: tuple[Any, ...] = (origin.starter, owner, origin.callers, fn, args, green)
-    if origin.context and _is_local(supervisor):  # context variables stay on their node
-        given += (origin.context,)
+    if (context := copy_context()) and _is_local(
+        supervisor
+    ):  # context variables stay on their node
+        given += (context,)
     start = (_task.start_child, given)
     return dynamic_supervisor.check_child(
         ChildSpec(Task, start, restart=restart, shutdown=shutdown, backoff=backoff)

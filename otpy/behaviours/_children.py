@@ -175,7 +175,7 @@ def note_start(me: Process, child: Child, pid: Pid | None, began: float) -> None
     child.starts += 1
     child.since, child.start_failure = began, None
     if again:
-        node.counts.restarts += 1
+        node.counts.add("restarts")
         if pid is not None and pid in node.procs:
             node.counts.restarted[pid] = child
     # Checked here first, because thousands of such children may start a second.

@@ -130,5 +130,5 @@ def _attempt(
 def _timed_out(me: Process, called: tuple[Any, ...], timeout: float | None, why: Any) -> CallExit:
     error = NotHandledTimeout("timeout", called)
     error.add_note(f"No process took the request in {timeout} seconds; the last attempt: {why!r}")
-    me.node.counts.call_timeouts += 1
+    me.node.counts.add("call_timeouts")
     return error

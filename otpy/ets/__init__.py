@@ -436,7 +436,7 @@ def update_counter(
     lock = found.lock
     try:  # takes half the time of ``with``; it leaves no lock held if the process is ended here
         lock.acquire()
-        rows = found.data.rows  # another dict after some changes
+        rows = found.data.rows
         row: Row | None = rows.get(form)  # a list in a bag
         if type(row) is tuple and found.at != at < len(row):
             number: Any = row[at]
@@ -607,7 +607,7 @@ def _clause(what: str, pattern: Any, guards: Any) -> Clause:
 def _candidates(table: Table, made: Sequence[Clause]) -> list[Row]:
     """Return a snapshot of rows among which are all that a clause matches."""
     with table.lock:
-        rows = table.data.candidates(made[0].pattern) if len(made) == 1 else table.data.all()
+        rows = table.data.candidates(clause.pattern for clause in made)
     return narrowed(made[0].pattern, rows) if len(made) == 1 else rows
 
 

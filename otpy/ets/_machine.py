@@ -2,8 +2,8 @@
 
 Three rules. A caller that changes or searches the rows must hold the table's lock. ``get`` needs no
 lock: it is a single operation on a dict, or copies a list by one. Each change takes effect by one
-operation on a dict, so that a reader without the lock sees all of it or nothing, also if the writer
-is interrupted.
+operation, so that a reader without the lock sees all of it or nothing, also if the writer is
+interrupted.
 
 Methods that remove or replace rows return them, so that the caller frees them without the lock:
 a destructor may use the table.
@@ -16,7 +16,7 @@ from operator import lt
 from typing import Any, ClassVar
 
 from otpy.terms.errors import BadArgument, NoTable
-from otpy.terms.patterns import ANY, PLAIN, Exact, Guarded, exact, given, is_constant, same
+from otpy.terms.patterns import PLAIN, exact, given, is_constant, same
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple
 from otpy.terms.values import same as equal
@@ -25,6 +25,7 @@ Row = tuple[Any, ...]
 Key = Any  # a key in the form in which a table stores it
 SORTED = PLAIN | {float, bool}  # types that have an order, a hash and no code of users
 FEW_RATIO = 20  # keys are sorted in or removed one by one if the table has so many times more
+MIN_INDEXED_ROWS = 16  # rows of one key of a bag from which on an index finds equal ones
 MAX_STALE_KEYS = 20  # keys that a ``Walk`` may have too many before they are removed
 
 
@@ -89,6 +90,17 @@ class Walk:
         self._set(kept)
 
 
+class Overlay(dict[Key, Any]):
+    """New rows in front of the others. Readers use it while the new ones are merged in."""
+
+    __slots__ = ("below",)
+    below: dict[Key, Any]
+
+    def get(self, key: Key, default: Any = None, /) -> Any:
+        """Return the new row of a key, or else the old one."""
+        return self[key] if key in self else self.below.get(key, default)
+
+
 class Rows:
     """Rows with unique keys: a ``set``."""
 
@@ -126,13 +138,18 @@ class Rows:
         old = [rows.get(key) for key in added]
         if self._walk is not None:
             self._note(added)
-        # Comparing such keys runs Python code, between whose steps readers would see a part.
-        if any(
-            type(key) in WRAPPERS and row is not None for key, row in zip(added, old, strict=True)
-        ):
-            self.rows = rows | added
-        else:
+        # Readers would see a part of an ``update`` if keys are compared by Python code, or if
+        # Python has no lock.
+        overlay = Overlay(added)
+        overlay.below = rows
+        try:
+            self.rows = overlay
             rows.update(added)
+            self.rows = rows
+        finally:
+            if self.rows is overlay:  # the writer was interrupted
+                rows.update(added)
+                self.rows = rows
         return old
 
     def swap(self, key: Key, old: Row | None, new: Row) -> bool:
@@ -177,14 +194,28 @@ class Rows:
         """Return the rows of the key at a position."""
         return self.get(next(islice(self.rows, index, None)))
 
-    def candidates(self, pattern: Any) -> list[Row]:
-        """Return rows among which are all that match."""
-        if is_tuple(pattern) and len(pattern) > self.at and is_constant(pattern[self.at]):
-            try:
-                return self.get(self.form(pattern[self.at]))
-            except BadArgument:  # it has no hash, and may be equal to a key that has one
-                pass
-        return self.all()
+    def candidates(self, patterns: Iterable[Any]) -> list[Row]:
+        """Return rows among which are all that match one of the patterns."""
+        keys: list[Key] = []
+        for pattern in patterns:
+            found = self._keys_for(pattern[self.at]) if self._has_key(pattern) else None
+            if found is None:
+                return self.all()
+            keys += found
+        return self._rows_of(dict.fromkeys(keys))
+
+    def _has_key(self, pattern: Any) -> bool:
+        return is_tuple(pattern) and len(pattern) > self.at
+
+    def _keys_for(self, pattern: Any) -> list[Key] | None:
+        """Return keys among which are all that match the pattern of a key; None if any may."""
+        try:
+            return [self.form(pattern)] if is_constant(pattern) else None
+        except BadArgument:  # it has no hash, and may be equal to a key that has one
+            return None
+
+    def _rows_of(self, keys: Iterable[Key]) -> list[Row]:
+        return list(chain.from_iterable(map(self.get, keys)))
 
     # The order of the keys. Keys are given and returned as users know them; None is the end.
 
@@ -304,19 +335,21 @@ class OrderedRows(Rows):
 
     def put_all(self, new: Sequence[tuple[Key, Row]]) -> Any:
         added = dict(new)
-        order = self._with(self._sorted(), [key for key in added if key not in self.rows])
+        order, fresh = self._sorted(), [key for key in added if key not in self.rows]
+        places: list[tuple[int, Key]] = []
+        if len(fresh) * FEW_RATIO < len(order):
+            places = [(_place(order, key), key) for key in self._with([], fresh)]
+        else:
+            order = self._with(order, fresh)
         self._order = None
         old = self._update(added)
+        for at, key in reversed(places):
+            order.insert(at, key)
         self._order = order
         return old
 
     def _with(self, order: list[Key], fresh: list[Key]) -> list[Key]:
         """Return the order with more keys, as a new list. Raises ``BadArgument``."""
-        if len(fresh) * FEW_RATIO < len(order):
-            order = order.copy()
-            for key in fresh:
-                order.insert(_place(order, key), key)
-            return order
         try:
             merged = sorted(chain(order, fresh))
             fits = all(map(lt, merged, merged[1:])) and all(key == key for key in fresh)  # no NaN
@@ -359,14 +392,13 @@ class OrderedRows(Rows):
     def slot(self, index: int) -> list[Row]:
         return [self.rows[self._sorted()[index]]]
 
-    def candidates(self, pattern: Any) -> list[Row]:
-        key = pattern[self.at] if is_tuple(pattern) and len(pattern) > self.at else ANY
-        if not is_tuple(key) or is_constant(key):
-            return super().candidates(pattern)
-        fixed = next((n for n, part in enumerate(key) if not is_constant(part)), 0)
+    def _keys_for(self, pattern: Any) -> list[Key] | None:
+        if not is_tuple(pattern) or is_constant(pattern):
+            return super()._keys_for(pattern)
+        fixed = next((n for n, part in enumerate(pattern) if not is_constant(part)), 0)
         if not fixed:
-            return self.all()
-        order, begin = self._sorted(), key[:fixed]
+            return None
+        order, begin = self._sorted(), pattern[:fixed]
 
         def beginning(one: Key) -> Any:
             return _bare(one)[:fixed]
@@ -375,8 +407,12 @@ class OrderedRows(Rows):
             low = bisect_left(order, begin, key=beginning)
             high = bisect_right(order, begin, low, key=beginning)
         except Exception:  # noqa: BLE001 - keys that are no tuples, or not to be compared with these
-            return self.all()
-        return [self.rows[one] for one in order[low:high]]
+            return None
+        return order[low:high]
+
+    def _rows_of(self, keys: Iterable[Key]) -> list[Row]:
+        rows = self.rows
+        return [rows[key] for key in sorted(key for key in keys if key in rows)]
 
     def first(self) -> Any:
         return self._at(0)
@@ -423,11 +459,41 @@ def _unordered(new: Iterable[Key], order: Sequence[Key]) -> BadArgument:
     return BadArgument(f"{what} no place in the order{beside}; expected keys that can be sorted")
 
 
+def _fingerprint(row: Row) -> int | None:
+    """Return a number that equal rows share, also after a list or dict in them has changed."""
+    try:
+        return hash(tuple(None if isinstance(part, list | dict) else part for part in row))
+    except Exception:  # noqa: BLE001 - a hash may be user code
+        return None
+
+
+class RowIndex:
+    """Finds equal rows in a list that only grows."""
+
+    def __init__(self) -> None:
+        self._count = 0  # of the rows that it knows
+        self._rows: dict[int | None, list[Row]] = {}  # by fingerprint
+
+    def has(self, held: list[Row], row: Row) -> bool:
+        """Return whether the list has a row that is equal to this one."""
+        found = _fingerprint(row) if len(held) >= MIN_INDEXED_ROWS else None
+        if found is not None:
+            for one in held[self._count :]:
+                self._rows.setdefault(_fingerprint(one), []).append(one)
+            self._count = len(held)
+            held = [*self._rows.get(found, ()), *self._rows.get(None, ())]
+        return any(same(one, row) for one in held)
+
+
 class BagRows(Rows):
     """Several rows for each key, in the order of insertion: a ``bag``, without equal rows."""
 
     several = True
     repeats: ClassVar[bool] = False  # True if equal rows are kept
+
+    def __init__(self, at: int) -> None:
+        super().__init__(at)
+        self._indexes: dict[Key, RowIndex] = {}  # each is dropped before its key loses a row
 
     def get(self, key: Key) -> list[Row]:
         found = self.rows.get(key)
@@ -439,23 +505,30 @@ class BagRows(Rows):
             if self._walk is not None:
                 self._note((key,))
             self.rows[key] = [row]
-        elif self._takes(held, row):
+        elif self.repeats or not self._has(key, held, row):
             held.append(row)
 
     def put_all(self, new: Sequence[tuple[Key, Row]]) -> Any:
-        changed: dict[Key, list[Row]] = {}
+        added: dict[Key, tuple[list[Row], RowIndex]] = {}
         for key, row in new:
-            held = changed.get(key)
-            if held is None:
-                held = changed[key] = self.get(key)
-            if self._takes(held, row):
-                held.append(row)
-        return self._update(changed)
+            if self.repeats or not self._has(key, self.rows.get(key, []), row):
+                fresh, index = added.setdefault(key, ([], RowIndex()))
+                if self.repeats or not index.has(fresh, row):
+                    fresh.append(row)
+        rows = self.rows
+        return self._update({key: rows.get(key, []) + fresh for key, (fresh, _) in added.items()})
 
-    def _takes(self, held: list[Row], row: Row) -> bool:
-        return self.repeats or not any(same(one, row) for one in held)
+    def _has(self, key: Key, held: list[Row], row: Row) -> bool:
+        if len(held) < MIN_INDEXED_ROWS:
+            return any(same(one, row) for one in held)
+        return self._indexes.setdefault(key, RowIndex()).has(held, row)
+
+    def clear(self) -> Any:
+        self._indexes = {}
+        return super().clear()
 
     def remove(self, key: Key) -> list[Row]:
+        self._indexes.pop(key, None)
         found: list[Row] = self.rows.pop(key, [])
         return found
 
@@ -472,6 +545,7 @@ class BagRows(Rows):
         old = self.get(key)
         if len(rest) == len(old):
             return []
+        self._indexes.pop(key, None)
         if rest:
             self.rows[key] = rest
         else:
@@ -504,7 +578,6 @@ class NoRows(Rows):
         raise NoTable(self.why)
 
 
-WRAPPERS = (Exact, Guarded, Sortable)  # of keys that are compared by Python code
 TYPES: dict[str, type[Rows]] = {
     "set": Rows,
     "ordered_set": OrderedRows,

@@ -1,7 +1,7 @@
 """The counters of one node, which are added up where things happen."""
 
 import threading
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from otpy.runtime.reports import class_of
 from otpy.terms.pid import Pid
@@ -33,6 +33,11 @@ class Counts:
         self.restarts = 0
         self.restarted: dict[Pid, Any] = {}  # the ``Child`` of each process that was restarted
         self.traffic: dict[str, Traffic] = {}  # by the name of the other node
+
+    def add(self, counter: Literal["crashes", "call_timeouts", "restarts"]) -> None:
+        """Add one to a counter that any thread may raise."""
+        with self._lock:
+            setattr(self, counter, getattr(self, counter) + 1)
 
     def ended(self, proc: "Process") -> None:
         """Add the messages of a process that has ended."""

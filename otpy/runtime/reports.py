@@ -271,7 +271,7 @@ def note_crash(
     message: Any = None,
 ) -> None:
     """Count a process that ends with an error, and emit ``process_crashed``."""
-    proc.node.counts.crashes += 1
+    proc.node.counts.add("crashes")
     if error is None:
         cause: Any = reason.type if type(reason) is Crash else "exit"
         text, steps = reason_text(reason), None

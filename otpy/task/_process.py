@@ -100,6 +100,13 @@ def own(task: Task[Any], me: Process) -> None:
 # The code that runs in the process.
 
 
+def take_variables(context: Context | None) -> None:
+    """Give the current process the context variables of the one that has started it."""
+    for variable, value in (context or {}).items():
+        if variable is not TASK_PROCESS:
+            variable.set(value)
+
+
 class Body:
     """The body of a task: runs a user's function and sends its result to ``ref``, if there is one.
 
@@ -137,7 +144,7 @@ class Body:
         """Run a sync function; for an async one return the coroutine to await."""
         if self.is_async:
             return self._run_async()
-        self._take_variables()
+        take_variables(self.context)
         if self.owner is not None:
             self._wait_for_order(self.owner)
         try:
@@ -148,7 +155,7 @@ class Body:
         return None
 
     async def _run_async(self) -> None:
-        self._take_variables()
+        take_variables(self.context)
         if self.owner is not None:
             await run_sync(self._wait_for_order, self.owner)
         try:
@@ -156,11 +163,6 @@ class Body:
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
             self._fail(error)
         self._reply(result)
-
-    def _take_variables(self) -> None:
-        for variable, value in (self.context or {}).items():
-            if variable is not TASK_PROCESS:
-                variable.set(value)
 
     def _wait_for_order(self, owner: Pid) -> None:
         """Wait until the owner has sent the reference to reply to."""
@@ -263,16 +265,15 @@ def _launch(
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The starter that a task's report names, the task's ``$callers``, and its variables."""
+    """The starter that a task's report names, and the task's ``$callers``."""
 
     starter: Any
     callers: tuple[Pid, ...]
-    context: Context
 
 
 def origin(me: Process) -> Origin:
     """Return the origin of a task that ``me`` starts for itself."""
-    return Origin(me.name or me.pid, callers_of(me), copy_context())
+    return Origin(me.name or me.pid, callers_of(me))
 
 
 def start_async(
@@ -286,7 +287,7 @@ def start_async(
         proc.monitored_by = {ref: (me.pid, False)}
         _watch(me, proc.pid, ref)
 
-    body = Body(fn, args, origin.starter, origin.context, ref=ref)
+    body = Body(fn, args, origin.starter, copy_context(), ref=ref)
     proc, _ = launch(me, body.kind(green), body, link=True, attach=attach)
     return Task(me.pid, proc.pid, ref, function_name(fn))
 

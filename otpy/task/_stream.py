@@ -15,6 +15,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from contextvars import Context, copy_context
 from dataclasses import dataclass
 from typing import Any, Final, Generic, Literal, TypedDict, TypeVar
 
@@ -35,7 +36,7 @@ from otpy.runtime.process_state import Cast, From, Process
 from otpy.runtime.spawning import kind_of
 from otpy.runtime.threads import ThreadProcess
 from otpy.task._machine import StreamWindow
-from otpy.task._process import Origin, Task, end, origin, start_async
+from otpy.task._process import Origin, Task, end, origin, start_async, take_variables
 from otpy.terms.errors import (
     BadArgument,
     CallExit,
@@ -136,8 +137,9 @@ class _Running:
 class StreamMonitor(GenServer[None]):
     """The process that runs the tasks of a stream; on a thread, because starting one takes time."""
 
-    def init(self, arg: tuple[Options, Pid, Origin, bool]) -> Any:
-        self.options, self.consumer, self.origin, trap_exit = arg
+    def init(self, arg: tuple[Options, Pid, Origin, bool, Context]) -> Any:
+        self.options, self.consumer, self.origin, trap_exit, context = arg
+        take_variables(context)  # its tasks copy them
         process.flag(trap_exit=trap_exit)
         self.watch = process.monitor(self.consumer)
         self.running: dict[Ref, _Running] = {}
@@ -332,7 +334,7 @@ class Stream(ClosingIterator, Generic[A, T]):
             if self._source is None:
                 raise StopIteration
             self.consumer = me
-            arg = (self._options, me.pid, origin(me), me.trap_exit)
+            arg = (self._options, me.pid, origin(me), me.trap_exit, copy_context())
             self._monitor = gen_server.start_link(MONITORS[self._options.kind], arg)
         if self.consumer is not me:
             who = self.consumer.pid if self.consumer is not None else None

@@ -4,7 +4,6 @@
 # pyright: reportUnknownVariableType=false
 # The lambdas are work of any kind: their parameters have no type.
 
-from contextvars import Context
 from typing import Any
 
 import pytest
@@ -262,7 +261,7 @@ def test_tsup_01_a_task_whose_owner_is_gone_does_not_run(run: Runner) -> None:
         child = spec(
             "test",
             boss,
-            _task.Origin(me, (me,), Context()),
+            _task.Origin(me, (me,)),
             dead,
             process.send,
             (me, "ran"),

@@ -944,7 +944,7 @@ def interrupted_at(nth, work):
     lines = itertools.count()
 
     def trace(frame, event, arg):
-        if not frame.f_code.co_filename.endswith(("/ets.py", "/_ets_server.py")):
+        if not frame.f_code.co_filename.startswith(ets.__path__[0]):
             return None
         source = linecache.getline(frame.f_code.co_filename, frame.f_lineno).strip()
         # Python looks for such exceptions after calls, so never right before a lock is released.

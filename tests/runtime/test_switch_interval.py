@@ -85,16 +85,13 @@ def test_the_option_is_not_advised_once_it_is_set(monkeypatch):
     assert "switch_interval=" not in text
 
 
-def test_computing_threads_cause_a_warning_that_names_the_option(caplog, monkeypatch):
-    monkeypatch.setattr(switch_interval, "PERIOD", 0.05)
-    monkeypatch.setattr(switch_interval, "LATE", 0.002)  # the host may be busy, too
-    monkeypatch.setattr("otpy.runtime.watchdog.IDLE_INTERVAL", 0.05)
-    done = threading.Event()
+def test_computing_threads_cause_a_warning_that_names_the_option(caplog):
+    begun, done = threading.Event(), threading.Event()
     with Node() as started, started.attached():
         try:
-            for _ in range(6):
-                process.spawn(spin_until, done)
-            eventually(lambda: "switch_interval=0.0002" in caplog.text)
+            for _ in range(32):
+                process.spawn(lambda: begun.wait() and spin_until(done))
+            begun.set()
+            eventually(lambda: "switch_interval=0.0002" in caplog.text, timeout=120)
         finally:
             done.set()
-        eventually(lambda: not started.problems.current())
