@@ -323,7 +323,7 @@ MODULES = [
         """,
     ),
     (suites, "ElectionSuite LedgerSuite StoreServer"),
-    (horde, "Horde dynamic_supervisor registry"),
+    (horde, "Horde call cast child_spec dynamic_supervisor handed_over registry stop"),
     (beam, "Atom Beam Tls charlist elixir global_ pg struct tagged to_bytes"),
     (
         beam.global_,
@@ -356,7 +356,7 @@ MODULES = [
         wait_for_quorum which_children
         """,
     ),
-    (aio.horde, "dynamic_supervisor registry"),
+    (aio.horde, "call cast dynamic_supervisor registry stop"),
     (aio.beam, "global_ pg"),
     (
         aio.beam.global_,

@@ -3,6 +3,7 @@
 
 import otpy
 from otpy.aio import _functions as _functions
+from otpy.aio import _keys as _keys
 from otpy.aio import _run as _run
 from otpy.aio import _stream as _stream
 from otpy.aio import _types
@@ -177,8 +178,11 @@ class _global_:
 
 class _horde:
     def __init__(self) -> None:
+        self.call = _keys.call
+        self.cast = otpy.horde.cast
         self.dynamic_supervisor = _horde_dynamic_supervisor()
         self.registry = _horde_registry()
+        self.stop = _types.on_node(otpy.horde.stop)
 
 class _horde_dynamic_supervisor:
     def __init__(self) -> None:

@@ -43,7 +43,7 @@ MEMBERS = {
         stop wait_response""",
     "global_": """add_member del_lock disconnect members re_register_name register_name
         remove_member set_lock start sync trans unregister_name""",
-    "horde": "dynamic_supervisor registry",
+    "horde": "call cast dynamic_supervisor registry stop",
     "horde.dynamic_supervisor": """redistribute restart_child set_members start_child start_link
         stop terminate_child wait_for_quorum""",
     "horde.registry": "start_link stop",
@@ -111,7 +111,8 @@ WRAPPERS: dict[str, tuple[str, Callable[[Any], Any]]] = {
         partial(_run.awaited, links=True, takes_node=True),
     ),
     "on_node": (
-        "*call agent.start gen_*.start gen_*.stop node.*connect node.ping node.spawn node.view",
+        """*call agent.start gen_*.start gen_*.stop horde.stop node.*connect node.ping node.spawn
+        node.view""",
         partial(_run.awaited, takes_node=True),
     ),
     "awaited": ("*", _run.awaited),
@@ -131,6 +132,10 @@ def make(path: str) -> Any:
     """Make the counterpart of the function, class or module that ``otpy`` has at ``path``."""
     if path in WRITTEN_OUT:
         return WRITTEN_OUT[path]
+    if path == "horde.call":  # written out, too, but it imports the horde
+        from otpy.aio import _keys
+
+        return _keys.call
     original = attrgetter(path)(otpy)
     if path not in MEMBERS:
         function = WRAPPERS[wrapper_of(path)][1](original)

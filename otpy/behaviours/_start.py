@@ -38,6 +38,8 @@ if TYPE_CHECKING:
 
 TIMED_OUT = object()
 KILL_TIMEOUT = 1.0  # seconds that a start waits for the end of a process that it has killed
+# The key of a function in a starter's dictionary, which may make another loop for the new process.
+LOOP_MAKER = "$loop_maker"
 L = TypeVar("L", bound=BehaviourLoop)
 
 
@@ -133,7 +135,9 @@ def begin_start(
     starter = From(me.pid, tag, me.pid)
     link = how == "start_link"
     parent = me.pid if link else None
-    made = loop(module(), arg, parent, starter, None if local else name)
+    arguments = (module(), arg, parent, starter, None if local else name)
+    maker = me.dictionary.get(LOOP_MAKER) if me.dictionary else None
+    made: BehaviourLoop = (maker and maker(*arguments)) or loop(*arguments)
     made.restart = me.standby_allowed
     # Only a task needs the function: one without it is code that was a process for a while.
     fn = made.module.init if made.is_async else None

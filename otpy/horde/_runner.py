@@ -413,6 +413,10 @@ def _return(function: Callable[[Any], Any], state: Any) -> None:
 
 def handed_over(default: Any = None) -> Any:
     """Return what the predecessor of the current process handed over, or ``default``."""
-    tenure = tenure_of(current())
+    me = current()
+    loop: Any = me.server
+    if hasattr(loop, "handed_off"):  # the process of a key may also begin with a saved state
+        return loop.handed_over(default)
+    tenure = tenure_of(me)
     value = None if tenure is None else tenure.handed_over
     return default if value is None else value

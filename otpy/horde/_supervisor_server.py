@@ -19,6 +19,7 @@ from weakref import WeakValueDictionary
 from otpy import gen_server, process
 from otpy.behaviours._children import Trees
 from otpy.behaviours._internal_server import InternalServer, as_request, reply
+from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import NoReply, Ok, Reply
 from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT
@@ -77,6 +78,8 @@ class Options:
     quorum: tuple[str, ...] | None = None
     net_ticktime: float = NET_TICKTIME
     backoff: Any = None
+    idle_timeout: float | None = None
+    save_interval: float | None = None
 
 
 class Horde:
@@ -91,6 +94,7 @@ class Horde:
         self.liveness = Liveness(
             self.replica.exchange, options.takeover_after, options.quorum, options.net_ticktime
         )
+        self.watched: dict[Key, Pid] = {}  # children, each with a process that awaits its changes
 
     def members(self) -> list[Pid]:
         """Return the servers within reach, this one included."""
@@ -99,6 +103,11 @@ class Horde:
     def able(self) -> list[Pid]:
         """Return the servers that take children."""
         return self.children.able(self.members())
+
+    def away(self, now: float) -> list[str]:
+        """Return the nodes whose servers are out of reach, and may still count as running."""
+        away, timeout = self.replica.exchange.away.copy(), self.liveness.timeout
+        return [pid.node for pid, (_, since) in away.items() if now - since < timeout]
 
 
 class Hordes:
@@ -147,6 +156,11 @@ class HordeServer(InternalServer[State]):
     supervises = True
     log = LOG
     title = "Horde.DynamicSupervisor"
+
+    def children(self, state: State) -> list[Child]:
+        procs = current().node.procs
+        loops = [getattr(procs.get(pid), "server", None) for pid in list(state.runners)]
+        return [one.child for loop in loops if (one := getattr(loop, "state", None)) is not None]
 
     def init(self, arg: Options) -> Any:
         process.flag(trap_exit=True)
@@ -222,12 +236,16 @@ class HordeServer(InternalServer[State]):
             owner = horde.children.best(
                 spec, [one for one in horde.able() if node in (None, one.node)]
             )
+            old = horde.children.entry(key)  # the key of ``horde.call`` may have been used before
             if not horde.liveness.has_quorum():
                 reply(from_, (False, "quorum_not_met"))
+            elif old is not None and old.state not in ("given_up", "ended"):
+                reply(from_, (False, "already_present"))
             elif owner is None:
                 reply(from_, (False, "no_alive_nodes" if node is None else "not_a_member"))
             else:
-                horde.children.add(key, spec, owner, named, current().node.clock.wall())
+                if not horde.children.revive(key):
+                    horde.children.add(key, spec, owner, named, current().node.clock.wall())
                 state.starts[key] = from_
                 state.changed[key] = None
 
@@ -442,6 +460,9 @@ class HordeServer(InternalServer[State]):
         horde.replica.flush(ask=bool(state.starts or state.ends or children.unconfirmed or leaves))
         if state.starts or state.ends:
             self._answer(state)
+        for key in keys if horde.watched else ():
+            if (watcher := horde.watched.get(key)) is not None:
+                process.send(watcher, ("$changed", horde.replica.name, key))
         if state.changed:
             self._settle_later(state)
 
@@ -505,6 +526,9 @@ class HordeServer(InternalServer[State]):
             children.named.setdefault(key, named)  # otpy 0.2 has added the child
         if entry.facts.moved is not None:
             _events.taken_over(horde, spec, *entry.facts.moved)
+            if type(key) is bytes and entry.data is None and entry.facts.moved[1] == "node_lost":
+                text = "has restarted %s of a lost node without any unsaved state, such as %s"
+                state.reports.count(key, text)
 
     def _decline(self, state: State, key: Key, error: Exception) -> None:
         LOG.info("%r leaves a child to other nodes: %s", current().name, error)

@@ -23,37 +23,36 @@ one starts the child again, whatever its restart type is.
 
 from typing import Any, Literal, NamedTuple
 
-from otpy import gen_server, process
-from otpy.behaviours._children import ChildCount, ChildInfo, start_error
+from otpy import gen_server
+from otpy.behaviours._children import ChildCount, ChildInfo
 from otpy.behaviours.child_spec import ChildSpec, keywords
 from otpy.crdt.values import stored_key
 from otpy.distribution.codec import DecodeError, decode
 from otpy.dynamic_supervisor import check_child, check_pid
 from otpy.horde import registry
 from otpy.horde._choosing import Function as Choose
+from otpy.horde._key_locator import LOCATOR, Locator, start_on_demand
 from otpy.horde._machines.entries import FINAL, Entry, claim
-from otpy.horde._registry_server import Registries
 from otpy.horde._runner import handed_over
+from otpy.horde._starting import add_child, started
 from otpy.horde._supervisor_server import (
-    NOT_READABLE,
     Horde,
     HordeServer,
     Name,
     Options,
     find,
 )
-from otpy.horde._values import named_spec, stored_spec
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.node import Node
 from otpy.supervisor import check_intensity
 from otpy.terms.backoff import BackoffOption, backoff_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS, NET_TICKTIME
-from otpy.terms.errors import BadArgument, CallTimeout, ChildError
+from otpy.terms.errors import BadArgument, ChildError
 from otpy.terms.names import Via, local_key, quorum_of
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import is_seconds, is_tuple, is_whole
+from otpy.terms.values import Duration, in_seconds, is_seconds, is_whole
 
 CALL_TIMEOUT = 30.0  # seconds
 Status = Literal["alive", "shutting_down", "dead"]
@@ -89,6 +88,8 @@ def start_link(
     quorum: list[str] | tuple[str, ...] | None = None,
     net_ticktime: float = NET_TICKTIME,
     backoff: BackoffOption = None,
+    idle_timeout: float | Duration | None = None,
+    save_interval: float | Duration | None = None,
 ) -> Pid:
     """Start this node's part of a dynamic supervisor, linked to the caller.
 
@@ -107,10 +108,14 @@ def start_link(
     them. In a split the other side stops its children before they start here: that is
     ``takeover_after``, ``net_ticktime`` (as for ``start_node``) and 6 s after the loss.
 
+    Two options apply to the processes of keys (``horde.call``). A process stops when it has had no
+    request for ``idle_timeout``. With ``save_interval`` a changed state is saved within that time
+    instead of before each reply; with ``float("inf")`` only when the process stops.
+
     Raises ``BadArgument``, ``BadFlags``, ``NotAName`` and ``AlreadyStarted``; in a coroutine
     ``WouldBlockLoop``.
     """
-    current_for_blocking("horde.dynamic_supervisor.start_link")
+    me = current_for_blocking("horde.dynamic_supervisor.start_link")
     check_intensity(max_restarts, max_seconds)
     if max_children is not None and not is_whole(max_children, 0):
         raise BadArgument(f"max_children={shown(max_children)}; expected an int of at least 0")
@@ -129,6 +134,11 @@ def start_link(
     if not is_seconds(net_ticktime):
         raise BadArgument(f"net_ticktime={shown(net_ticktime)}; expected seconds")
     backoff_of(backoff)
+    idle, interval = in_seconds(idle_timeout), in_seconds(save_interval)
+    if idle is not None and not (is_seconds(idle) and idle > 0):
+        raise BadArgument(f"idle_timeout={shown(idle_timeout)}; expected seconds above 0, or None")
+    if interval is not None and not is_seconds(interval):
+        raise BadArgument(f"save_interval={shown(save_interval)}; expected seconds, or None")
     options = Options(
         name,
         max_restarts,
@@ -140,7 +150,10 @@ def start_link(
         None if quorum is None else tuple(quorum),
         net_ticktime,
         backoff,
+        idle,
+        interval,
     )
+    start_on_demand(me.node, LOCATOR, Locator)
     return gen_server.start_link(HordeServer, options, name=name)
 
 
@@ -176,51 +189,7 @@ def start_child(
     """
     me = current_for_blocking("horde.dynamic_supervisor.start_child")
     check_timeout(timeout)
-    found = _running(me.node, horde)
-    spec = check_child(child)
-    encoded, named = stored_spec(spec), named_spec(spec)
-    now = me.node.clock.now
-    until = float("inf") if timeout is None else now() + timeout
-    unable: list[str] = []  # nodes that cannot read the specification
-    while True:
-        where = _chosen(found, spec, encoded, unable) if node is None else node
-        left = None if timeout is None else max(0.0, until - now())
-        ok, value = _start(found, encoded, named, where, left)
-        if ok or node is not None or not _is_unreadable(value):
-            break
-        unable.append(value[1][2])
-        if all(one.node in unable for one in found.able()):
-            break
-    return _started(me.node, ok, value)
-
-
-def _started(node: Node, ok: bool, value: Any) -> Pid | None:
-    """Return the pid in a server's answer, or raise its error."""
-    if not ok:
-        if isinstance(value, tuple) and value[1] != "max_children":
-            raise start_error(value[1])
-        raise ChildError(value if isinstance(value, str) else value[1])
-    node.own(Registries).sync()
-    started: Pid | None = value
-    return started
-
-
-def _start(
-    found: Horde, spec: bytes, named: bytes | None, where: str | None, timeout: float | None
-) -> tuple[bool, Any]:
-    key = process.make_ref()
-    try:
-        answer: tuple[bool, Any] = gen_server.call(
-            found.pid, ("start_child", key, spec, where, named), timeout=timeout
-        )
-    except CallTimeout:
-        gen_server.cast(found.pid, ("abandon", key))
-        raise
-    return answer
-
-
-def _is_unreadable(value: Any) -> bool:
-    return is_tuple(value) and is_tuple(value[1]) and value[1][:1] == (NOT_READABLE,)
+    return add_child(_running(me.node, horde), check_child(child), node, timeout)
 
 
 def _running(node: Node, horde: Name) -> Horde:
@@ -229,20 +198,6 @@ def _running(node: Node, horde: Name) -> Horde:
     if found.pid in found.children.leaving:
         raise ChildError("shutting_down")
     return found
-
-
-def _chosen(found: Horde, spec: ChildSpec, encoded: bytes, unable: list[str]) -> str | None:
-    """Return the node that the distribution chooses, or None to leave it to the server."""
-    distribution = found.options.distribution
-    able = [one for one in found.able() if one.node not in unable]
-    if isinstance(distribution, str):
-        chosen = found.children.best(encoded, able) if unable else None
-        return None if chosen is None else chosen.node
-    nodes = [one.node for one in able]
-    node: Any = distribution(spec, nodes)
-    if node not in nodes:
-        raise ChildError("not_a_member")
-    return str(node)
 
 
 def terminate_child(
@@ -274,7 +229,7 @@ def restart_child(
     me = current_for_blocking("horde.dynamic_supervisor.restart_child")
     found = _running(me.node, horde)
     request = ("restart_child", _key_of(found, child, timeout))
-    return _started(me.node, *gen_server.call(found.pid, request, timeout=timeout))
+    return started(me.node, *gen_server.call(found.pid, request, timeout=timeout))
 
 
 def _key_of(found: Horde, child: Pid | Via | FailingChild, timeout: float | None) -> Any:

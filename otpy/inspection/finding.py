@@ -5,6 +5,7 @@
 | ``b.40``, ``b@10.0.0.2.40``     | the process with this number, alive or dead    |
 | ``orders``, ``shop:Orders``     | the process with this name, local or global,   |
 |                                 | or the owner of the table with this name       |
+| ``ann``                         | all processes with this key                    |
 | ``Orders``, ``shop.Orders``     | all processes of this class                    |
 """
 
@@ -14,7 +15,7 @@ from typing import Any
 from otpy.inspection.rows import class_text, in_parts, living
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
-from otpy.runtime.reports import stands_for_another
+from otpy.runtime.reports import key_of, stands_for_another
 
 PROCESSES_AT_ONCE = 1_000  # processes that are read in one go, in about a millisecond
 MAX_MATCHES = 100  # processes that are found
@@ -42,7 +43,9 @@ def find(node: Node, text: str) -> list[Process]:
                 if proc.pid.number == number:
                     return [proc]
                 continue
-            if is_of_class(proc, known, lambda name: name == text or name.endswith(f".{text}")):
+            if key_of(proc) == text or is_of_class(
+                proc, known, lambda name: name == text or name.endswith(f".{text}")
+            ):
                 found.append(proc)
     return found[:MAX_MATCHES]
 

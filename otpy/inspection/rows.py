@@ -16,7 +16,7 @@ from otpy.runtime.mailbox import queue_length
 from otpy.runtime.marks import handles_message
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import ANY, Call, Cast, Process
-from otpy.runtime.reports import class_of, name_of, user_function
+from otpy.runtime.reports import class_of, key_of, name_of, user_function
 from otpy.runtime.sampling import IDLE, Interval
 from otpy.runtime.scheduler import GreenProcess
 from otpy.runtime.source_lines import OTPY, place
@@ -173,8 +173,8 @@ def row(node: Node, proc: Process, interval: Interval | None) -> dict[str, Any]:
         busy = None if activity.busy is None else min(1.0, activity.busy / interval.seconds)
         rate = activity.handled / interval.seconds
         change = activity.change
-    did = work(node, proc)
-    return {
+    did, key = work(node, proc), key_of(proc)
+    return ({} if key is None else {"key": key}) | {
         "pid": pid_text(proc.pid),
         "name": name_text(name_of(proc)),
         "class": class_text(proc),

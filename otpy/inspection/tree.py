@@ -13,12 +13,13 @@ from otpy.inspection.rows import class_text, in_parts, is_idle, living, work
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
-from otpy.runtime.reports import name_of
+from otpy.runtime.reports import key_of, name_of
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name, name_text, pid_text, plain
 from otpy.terms.values import is_tuple
 
 MAX_SIMILAR_CHILDREN = 10  # children of one class that have a line each
+SHOWN_KEYS = 5  # keys that the line for many children names
 LATEST_LINKS = 10  # links of a supervisor among which the child is that it starts now
 STARTS_PERIOD = 10.0  # seconds over which starts are counted
 
@@ -30,7 +31,8 @@ def tree(
 
     More than ten children of one class are one item with their ``count``, unless ``all`` is True.
     ``depth`` is the number of levels: 1 is the supervisor alone. Where children are left out for
-    that, ``children`` is None.
+    that, ``children`` is None. A process with a key has it in ``key``; an item for many has the
+    first few in ``keys``.
     """
     found = _tops(node) if root is None else find(node, root)
     return {"items": [_item(node, proc, None, depth, all) for proc in found if proc.alive]}
@@ -88,6 +90,8 @@ def _item(
         "doing_seconds": did["doing_seconds"],
         "queued": queue_length(proc),
     }
+    if (key := key_of(proc)) is not None:
+        item["key"] = key
     if supervises(proc):
         item["kind"] = "supervisor"
         state: Any = getattr(proc.server, "state", None)
@@ -120,7 +124,7 @@ def _children(node: Node, proc: Process, depth: int | None, all: bool) -> list[d
     alike: dict[Any, list[Child]] = {}
     for part in in_parts(listed, PROCESSES_AT_ONCE):
         for child in part:
-            alike.setdefault(child.spec.start[0], []).append(child)
+            alike.setdefault((child.spec.start[0], *child.spec.code[:1]), []).append(child)
     items: list[dict[str, Any]] = []
     for children in alike.values():
         if len(children) > MAX_SIMILAR_CHILDREN and not all:
@@ -158,7 +162,9 @@ def _group(node: Node, children: list[Child]) -> dict[str, Any]:
                 restarts += child.starts - 1
             if child.ends and (last is None or child.ends[-1] > last):
                 last = child.ends[-1]
-    return {
+    first = [node.procs.get(child.pid) for child in children[:SHOWN_KEYS] if child.pid is not None]
+    keys = [key for proc in first if proc is not None and (key := key_of(proc)) is not None]
+    return ({"keys": keys} if keys else {}) | {
         "pid": None,
         "id": None,
         "name": None,

@@ -15,10 +15,12 @@ from otpy.runtime.mailbox import queue_length, queued
 from otpy.runtime.marks import uninterrupted
 from otpy.runtime.source_lines import Steps, places, steps_of
 from otpy.terms.errors import CallExit, ProcessExit
+from otpy.terms.names import Via
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name, name_text, pid_text, reason_text, sendable
 from otpy.terms.reasons import NORMAL, Crash
 from otpy.terms.texts import shown, text_of, unwound
+from otpy.terms.values import is_tuple
 
 if TYPE_CHECKING:
     from otpy.runtime.process_state import Process
@@ -123,8 +125,18 @@ def arguments(args: Any) -> str:
 
 
 def name_of(proc: "Process") -> Any:
-    """Return the local name of a process, or the ``Global`` or ``Via`` that it was started with."""
-    return proc.name or getattr(proc.server, "name", None)
+    """Return a process's local name, its key in a horde, or its ``Global`` or ``Via`` name."""
+    server = proc.server
+    return proc.name or getattr(server, "key_text", None) or getattr(server, "name", None)
+
+
+def key_of(proc: "Process") -> str | None:
+    """Return the text of a process's key: in a horde, or in the registry of its ``Via`` name."""
+    name = getattr(proc.server, "name", None)
+    text: str | None = getattr(proc.server, "key_text", None)
+    if text is not None or type(name) is not Via:
+        return text
+    return name_text(name.key[1] if is_tuple(name.key) and len(name.key) > 1 else name.key)
 
 
 def class_of(proc: "Process") -> Any:

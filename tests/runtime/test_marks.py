@@ -136,6 +136,11 @@ def of_calls(kind: type[Server]) -> list[bool]:
     return [*gen_server.call(server, "which"), *gen_server.call(server, "wait")]
 
 
+def of_key() -> list[bool]:
+    otpy.horde.dynamic_supervisor.start_link(name="keys")
+    return [*otpy.horde.call("keys", (Server, None), "which")]
+
+
 def of_entered(green: bool) -> list[bool]:
     def body() -> None:
         gen_server.enter_loop(Server if green else OnThread, [], timeout=None)
@@ -281,6 +286,7 @@ PLACES: dict[str, Callable[[], Any]] = {
     "a leader": lambda: of_class(otpy.Leader, lambda: Ok(0), election=Memory("a", MemoryServer())),
     "a stage": lambda: of_class(otpy.GenStage, lambda: gen_stage.Producer(0)),
     "a generator of events": lambda: list(gen_stage.stream([gen_stage.from_enumerable(events())])),
+    "the process of a key": of_key,
     "a tracker": of_presence,
     "a supervisor": lambda: of_class(
         otpy.Supervisor, lambda: supervisor.init([CHILD], strategy="one_for_one")

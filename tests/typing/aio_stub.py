@@ -22,6 +22,7 @@ HEAD = """\
 
 import otpy
 from otpy.aio import _functions as _functions
+from otpy.aio import _keys as _keys
 from otpy.aio import _run as _run
 from otpy.aio import _stream as _stream
 from otpy.aio import _types
@@ -33,6 +34,8 @@ def type_of(path: str) -> str:
     """Return an expression that has the type of a function of ``aio``."""
     if path == "gen_server.multi_call":
         return "_types.multi_call"
+    if path == "horde.call":
+        return "_keys.call"
     if path in WRITTEN_OUT:
         module, name = WRITTEN_OUT[path].__module__, WRITTEN_OUT[path].__name__
         return f"{'_types' if name in OVERLOADED else module.rpartition('.')[2]}.{name}"

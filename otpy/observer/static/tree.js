@@ -15,7 +15,7 @@ export const trees = (page) => h("div", { class: "sheet" }, page.items.length ==
 function branch(one, page) {
   const children = page.branches[one.pid] ?? one.children;
   const closed = one.kind === "supervisor" && one.children === null && one.pid;
-  const name = one.name ?? one.class ?? one.id;
+  const name = one.key != null ? `${one.class} ${one.key}` : one.name ?? one.class ?? one.id;
   const label = one.count > 1 ? link(to("processes", { node: page.node, match: one.class }), `${number(one.count)} × ${one.class}`)
     : one.kind === "supervisor" ? h("b", {}, name) : h("span", {}, name);
   return h("li", { key: one.pid ?? one.id ?? one.class },
@@ -40,6 +40,7 @@ function about(one) {
   if (one.strategy) parts.push(soft(`${one.strategy.replaceAll("_", " ")}, gives up after ${plural(one.max_restarts, "restart")} in ${duration(one.max_seconds)}`));
   else if (one.count > 1) parts.push(soft(one.started_per_second ? `${rate(one.started_per_second)} started a second` : "one line for all"));
   else parts.push(doing({ doing: one.doing }));
+  if (one.keys) parts.push(soft(`, keys ${one.keys.join(", ")}, …`));
   if (one.queued > 0) parts.push(`, ${plural(one.queued, "message")} waiting`);
   if (one.restarts > 0) {
     const ago = one.last_end == null ? "" : ` ${duration(Math.max(0, Date.now() / 1000 - one.last_end))} ago`;

@@ -90,8 +90,10 @@ def joined(parts: Iterable[str]) -> str:
 
 
 def called(row: Mapping[str, Any]) -> str:
-    """Return the class of a process, or the name of one of otpy's own, whose classes say little."""
+    """Return the class and key of a process, or the name of one of otpy's own."""
     kind = row["class"]
+    if row.get("key") is not None:
+        return f"{kind} {row['key']}"
     return str(kind if kind and "." in kind else row["name"] or kind or UNKNOWN)
 
 

@@ -113,6 +113,8 @@ def _doing(item: dict[str, Any], leads: Leads) -> str:
     if item["doing"] not in (None, "waiting") or not (parts or item["doing"] is None):
         parts.append(doing(item))
     parts += [f"leads {name}" for name in leads.get(item["pid"] or "", ())]
+    if "keys" in item:
+        parts.append(f"keys {', '.join(item['keys'])}, ...")
     if item.get("started_per_second"):
         parts.append(f"{rate(item['started_per_second'])} started a second")
     if item["queued"]:

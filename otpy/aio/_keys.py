@@ -1,0 +1,65 @@
+"""``aio.horde.call``. A call to a known process avoids the greenlet of ``run_sync``."""
+
+from typing import Any, TypeVar, overload
+
+from otpy.aio import _functions
+from otpy.aio._run import own_process, process
+from otpy.behaviours._requests import Request, Untyped
+from otpy.horde._key_router import Targets
+from otpy.horde._key_values import KeyedChild
+from otpy.horde._keys import ONCE, TIMEOUT, Timeout, call_through_router
+from otpy.horde._supervisor_server import Name
+from otpy.runtime.arguments import check_timeout
+from otpy.runtime.node import Node
+from otpy.runtime.tasks import run_sync
+from otpy.terms.errors import CallExit
+from otpy.terms.values import in_seconds
+
+R = TypeVar("R")
+
+
+@overload
+async def call(
+    horde: Name,
+    child: KeyedChild,
+    request: Request[R],
+    timeout: Timeout = TIMEOUT,
+    *,
+    node: Node | None = None,
+) -> R: ...
+@overload
+async def call(
+    horde: Name,
+    child: KeyedChild,
+    request: Untyped,
+    timeout: Timeout = TIMEOUT,
+    *,
+    node: Node | None = None,
+) -> Any: ...
+async def call(
+    horde: Name,
+    child: KeyedChild,
+    request: Any,
+    timeout: Any = TIMEOUT,
+    *,
+    node: Node | None = None,
+) -> Any:
+    """Do as ``horde.call``. Raises ``MaybeHandled`` if the request may have been handled."""
+    me = own_process()
+    if me is None or node is not None:
+        async with process(node):  # the task is a process now
+            return await call(horde, child, request, timeout)
+    if timeout is not TIMEOUT:
+        timeout = in_seconds(timeout)
+        check_timeout(timeout)
+    began, attempt = me.node.clock.now(), None
+    try:
+        target = me.node.own(Targets).known[horde, child]
+    except (KeyError, TypeError):
+        pass
+    else:
+        try:
+            return await _functions.call(target.pid, request, timeout, ONCE)
+        except CallExit as error:
+            attempt = target, error
+    return await run_sync(call_through_router, me, horde, child, request, timeout, began, attempt)

@@ -1,0 +1,251 @@
+"""The router of a node: it finds the processes of keys for callers, and delivers casts to them.
+
+``_machines/routes.py`` has the rules. A caller that knows the process from ``Targets.known`` does
+not use the router. A key is missing there while it has casts, so that no call overtakes one.
+"""
+
+import threading
+from collections import deque
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from otpy import gen_server, process
+from otpy.behaviours._internal_server import InternalServer, as_request
+from otpy.behaviours.results import NoReply, Ok, Reply
+from otpy.horde._key_locator import LOCATOR, hosted, possible_hosts, start_on_demand
+from otpy.horde._key_loop import TAKEN
+from otpy.horde._key_values import KeyedChild, Posted, described
+from otpy.horde._machines.routes import (
+    Answer,
+    Dropped,
+    Effects,
+    Key,
+    Locate,
+    Post,
+    Route,
+    Routes,
+    Target,
+    Watch,
+)
+from otpy.runtime._current import current
+from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
+from otpy.runtime.problems import Problem
+from otpy.runtime.process_state import From
+from otpy.terms.errors import CallExit
+from otpy.terms.messages import Down, Response
+from otpy.terms.names import At
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.reasons import NOCONNECTION, is_word
+
+LOG = logger("otpy.horde")
+ROUTER = "otpy_horde_router"
+TICK_INTERVAL = 0.05  # seconds between two checks of the requests that wait
+STALL_TIME = 10.0  # seconds that requests wait for a process before that is a problem
+DRAIN_SHARE = 0.25  # of the time that a stopping node has left, for which it waits for casts
+CASTS, TICK = ("$casts",), ("$tick",)
+
+
+class Targets:
+    """The data of a router that it shares with the processes of its node."""
+
+    def __init__(self) -> None:
+        self.lock = threading.RLock()
+        self.known: dict[tuple[Any, Any], Target] = {}  # by the horde's name and the child
+        self.casts: deque[tuple[Key, KeyedChild, bytes]] = deque()  # that the router has not seen
+        self.routes: dict[Key, Route] = {}
+
+    def cause(self, key: Key) -> str:
+        """Return why the callers of a key wait."""
+        route = self.routes.get(key)
+        return "its process is busy" if route is None else _cause(route)
+
+
+def router(node: Node) -> Pid:
+    """Return the router of a node, which starts at its first use."""
+    return start_on_demand(node, ROUTER, Router)
+
+
+@dataclass(slots=True)
+class State:
+    """The state of a router."""
+
+    targets: Targets
+    machine: Routes
+    hosts: dict[str, str]  # the node that has answered for a horde last
+    locating: dict[Ref, Route] = field(default_factory=dict[Ref, Route])
+    watched: dict[Ref, Route] = field(default_factory=dict[Ref, Route])
+    by_target: dict[int, Route] = field(default_factory=dict[int, Route])
+    stalled: dict[Route, float] = field(default_factory=dict[Route, float])  # since when
+    problems: dict[str, Problem] = field(default_factory=dict[str, Problem])
+    drains: list[From] = field(default_factory=list[From])
+    ticks: bool = False
+
+
+class Router(InternalServer[State]):
+    """The router."""
+
+    log = LOG
+    title = "Horde.Router"
+
+    def init(self, arg: None) -> Any:
+        node = current().node
+        hosts: dict[str, str] = {}
+        targets, machine = node.own(Targets), Routes(partial(_nodes, node, hosts))
+        targets.known.clear()  # of a router that was killed
+        targets.routes = machine.routes
+        # Before the trees stop, since the horde of this node may be the last one, and after them.
+        node.before_stop(partial(_drain, False))
+        node.stopping.before.insert(0, partial(_drain, True))
+        return Ok(State(targets, machine, hosts))
+
+    def handle_call(self, request: Any, from_: From, state: State) -> Any:
+        self._take_casts(state)
+        match as_request(request):
+            case (str("find"), key, child, failed, starts):
+                self._do(state, state.machine.find(key, child, from_, failed, starts, _now()))
+                return NoReply()
+            case (str("sync"),):
+                return Reply(None)
+            case (str("drain"),):
+                state.drains.append(from_)
+                self._do(state, [])
+                return NoReply()
+            case (str("give_up"),):
+                for route in state.machine.busy:
+                    if route.has_casts:
+                        count = len(route.sent) + len(route.queued)
+                        _report(Dropped(route, count, f"this node stops, and {_cause(route)}"))
+                return Reply(None)
+            case _:
+                return super().handle_call(request, from_, state)
+
+    def handle_info(self, message: Any, state: State) -> Any:
+        machine = state.machine
+        match message:
+            case (str() as tag, int() as number, int() as taken, bool() as greeting) if (
+                tag == TAKEN
+            ):
+                route = state.by_target.get(number)
+                if route is not None:
+                    self._do(state, machine.acknowledged(route, taken, greeting, _now()))
+            case (str("$casts"),):
+                self._take_casts(state)
+            case Response(ref, ok, value) if ref in state.locating:
+                self._do(state, self._located(state, state.locating.pop(ref), ok, value))
+            case Down(ref, _, reason) if ref in state.watched:
+                route = state.watched.pop(ref)
+                assert route.target is not None
+                del state.by_target[route.target.number]
+                state.targets.known.pop((route.key[0], route.child), None)
+                self._do(state, machine.down(route, not is_word(reason, NOCONNECTION), _now()))
+            case (str("$tick"),):
+                state.ticks = False
+                self._do(state, machine.tick(_still_waits, _now()))
+                self._report_stalls(state)
+            case _:
+                return super().handle_info(message, state)
+        return None
+
+    def _take_casts(self, state: State) -> None:
+        casts, effects = state.targets.casts, list[Any]()
+        for _ in range(len(casts)):
+            effects += state.machine.cast(*casts.popleft(), _now())
+        self._do(state, effects)
+
+    def _located(self, state: State, route: Route, ok: bool, answer: Any) -> Effects:
+        machine, now = state.machine, _now()
+        word, *rest = answer if ok else ("elsewhere", None)
+        if word != "elsewhere" and route.asked is not None:
+            state.hosts[route.key[0]] = route.asked
+        match word, rest:
+            case "found", [Pid() as pid]:
+                return machine.located(route, pid, now)
+            case "absent", _:
+                return machine.absent(route, now)
+            case "pending", [cause]:
+                return machine.pending(route, cause, now)
+            case "failed", [cause, failure]:
+                return machine.failed(route, cause, failure, now)
+            case _:
+                return machine.elsewhere(route, rest[0], now)
+
+    def _do(self, state: State, effects: Effects) -> None:
+        me = current()
+        for effect in effects:
+            match effect:
+                case Post(target, number, previous, body):
+                    process.send(target.pid, Posted(me.pid, target.number, number, previous, body))
+                case Answer(route, caller, value):
+                    if value is route.target and value is not None and not route.has_casts:
+                        with state.targets.lock:
+                            if not state.targets.casts:
+                                state.targets.known[route.key[0], route.child] = value
+                    gen_server.reply(caller, value)
+                case Locate(route, node, dead, start):
+                    request = ("locate", *route.key, dead, start)
+                    state.locating[gen_server.send_request(At(LOCATOR, node), request).ref] = route
+                case Watch(route, target):
+                    state.watched[process.monitor(target.pid)] = route
+                    state.by_target[target.number] = route
+                case Dropped():
+                    _report(effect)
+        if state.drains and all(x.no_host or not x.has_casts for x in state.machine.busy):
+            while state.drains:
+                gen_server.reply(state.drains.pop(), None)
+        if not state.ticks and (state.machine.busy or state.stalled):
+            state.ticks = True
+            process.send_after(me.pid, TICK, TICK_INTERVAL)
+
+    def _report_stalls(self, state: State) -> None:
+        """Report each horde in which requests have waited for a process for long."""
+        now, before = _now(), state.stalled
+        state.stalled = {x: before.get(x, now) for x in state.machine.busy if x.target is None}
+        late = {x.key[0]: x for x, since in state.stalled.items() if now - since >= STALL_TIME}
+        for name, route in late.items():
+            if name not in state.problems:
+                state.problems[name] = Problem(current().node, LOG, "horde_requests_wait", name)
+            text = f"requests wait for {described(name, route.child)}: {_cause(route)}"
+            state.problems[name].report(text)
+        for name in [name for name in state.problems if name not in late]:
+            state.problems.pop(name).clear()
+
+
+def _now() -> float:
+    return current().node.clock.now()
+
+
+def _still_waits(from_: From) -> bool:
+    caller = current().node.procs.get(from_.pid)
+    return caller is not None and caller.awaits(from_.tag)
+
+
+def _nodes(node: Node, hosts: dict[str, str], horde: str) -> list[str]:
+    """Return the nodes that may run a horde, the most likely first."""
+    peers = possible_hosts(node, "all")
+    first = [node.name] if hosted(node, horde) is not None else []
+    return first + sorted(peers, key=lambda peer: (peer != hosts.get(horde), peer))
+
+
+def _cause(route: Route) -> str:
+    if route.target is not None:
+        return f"its process {route.target.pid!r} is busy"
+    if route.no_host:
+        return route.cause or "no connected node runs the horde"
+    return route.cause or "its process is starting or moving"
+
+
+def _report(dropped: Dropped) -> None:
+    what = described(dropped.route.key[0], dropped.route.child)
+    LOG.error("%d casts to %s are given up: %s", dropped.count, what, dropped.why)
+
+
+def _drain(is_last: bool, _reason: Any, seconds: float) -> None:
+    """Let a stopping node wait for the delivery of its casts, and report those that are left."""
+    try:
+        gen_server.call(ROUTER, ("drain",), timeout=seconds * DRAIN_SHARE)
+    except CallExit:
+        pass  # the casts that are left are reported below
+    if is_last:
+        gen_server.call(ROUTER, ("give_up",))

@@ -1,0 +1,69 @@
+"""The values of keys that travel between nodes: the identity of a key, and its casts."""
+
+from typing import Any
+from uuid import UUID
+
+from otpy.behaviours._server_loop import Loop
+from otpy.distribution.codec import encode_key
+from otpy.gen_server import GenServer
+from otpy.terms.data_class import DataClass
+from otpy.terms.errors import BadArgument
+from otpy.terms.messages import Notice
+from otpy.terms.pid import Pid
+from otpy.terms.plain import class_name
+from otpy.terms.texts import shown
+from otpy.terms.values import is_tuple
+
+KeyedChild = tuple[type[GenServer[Any]], Any]
+# Two values of these types are equal exactly if their bytes are, in every release of a program.
+KEY_TYPES = (str, int, bytes, UUID, type(None))
+CALLBACKS = ("load_state", "save_state")
+MAX_TEXT = 200  # characters of a key in messages
+
+
+class Posted(DataClass, Notice, frozen=True):
+    """A router's encoded cast, or without a ``body`` its greeting (``_machines/routes.py``)."""
+
+    router: Pid
+    target: int
+    number: int
+    previous: int
+    body: bytes | None
+
+
+def identity(child: object) -> bytes:
+    """Return the bytes that stand for ``(class, key)``. Raises ``BadArgument``, ``NotSendable``."""
+    if not (is_tuple(child) and len(child) == 2 and isinstance(child[0], type)):
+        raise BadArgument(f"{shown(child):.80} is not a key; expected (class, key)")
+    cls, key = child
+    if not issubclass(cls, GenServer) or cls._otpy_loop is not Loop:
+        raise BadArgument(f"{class_name(cls)} cannot have keys; expected a plain GenServer class")
+    missing = [name for name in CALLBACKS if not hasattr(cls, name)]
+    if len(missing) == 1:
+        raise BadArgument(
+            f"{class_name(cls)} has no {missing[0]}; define both load_state and save_state, or "
+            "neither"
+        )
+    _check_key(key)
+    return encode_key((cls, key))
+
+
+def _check_key(key: object) -> None:
+    if type(key) is tuple and is_tuple(key):
+        for part in key:
+            _check_key(part)
+    elif type(key) not in KEY_TYPES:
+        raise BadArgument(
+            f"{shown(key):.80} is a {type(key).__name__}; a key is a str, an int, bytes, a UUID, "
+            "None, or a tuple of these"
+        )
+
+
+def key_text(key: Any) -> str:
+    """Return a key as the tools show it."""
+    return key if type(key) is str and key else str(key) if type(key) is UUID else shown(key)
+
+
+def described(horde: str, child: KeyedChild) -> str:
+    """Return a key as messages name it: ``shop.Cart 'ann' of the horde carts``."""
+    return f"{class_name(child[0])} {shown(child[1], MAX_TEXT)} of the horde {horde}"

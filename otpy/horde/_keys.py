@@ -1,0 +1,200 @@
+"""A process for each key: ``horde.call``, ``horde.cast`` and ``horde.stop``."""
+
+from contextlib import suppress
+from typing import Any, TypeVar, overload
+
+from otpy import gen_server, process
+from otpy.behaviours._children import start_error
+from otpy.behaviours._requests import Request, Untyped
+from otpy.distribution.codec import encode
+from otpy.horde._key_router import CASTS, Targets, router
+from otpy.horde._key_values import KeyedChild, described, identity
+from otpy.horde._machines.routes import Key, Target
+from otpy.horde._supervisor_server import Name, find
+from otpy.runtime._current import THREAD, current, current_for_blocking
+from otpy.runtime.arguments import check_timeout
+from otpy.runtime.process_state import Process
+from otpy.terms.errors import (
+    CallExit,
+    CallTimeout,
+    ChildError,
+    NotHandled,
+    NotHandledTimeout,
+    maybe_handled,
+    with_request,
+)
+from otpy.terms.handover import Proof
+from otpy.terms.names import local_key
+from otpy.terms.reasons import NOPROC, NORMAL, is_shutdown, is_word
+from otpy.terms.values import Duration, in_seconds, is_tuple
+
+R = TypeVar("R")
+TIMEOUT = 30.0  # seconds; longer than the takeover of a node's children, also with a quorum
+Timeout = float | Duration | None
+ONCE = Proof.ANY
+
+
+@overload
+def call(horde: Name, child: KeyedChild, request: Request[R], timeout: Timeout = TIMEOUT) -> R: ...
+@overload
+def call(horde: Name, child: KeyedChild, request: Untyped, timeout: Timeout = TIMEOUT) -> Any: ...
+def call(horde: Name, child: KeyedChild, request: Any, timeout: Any = TIMEOUT) -> Any:
+    """Send a request to the process of a key, and return the reply.
+
+    ``child`` is ``(class, key)``: a ``GenServer`` class, and a str, an int, bytes, a UUID, None or
+    a tuple of these. If the key has no process, one starts on a node of the horde, with the key as
+    the argument of ``init``. If its process is moving or out of reach, the call waits. This node
+    need not run the horde itself.
+
+    Raises ``MaybeHandled`` if the process crashed, lost its connection or did not reply within
+    ``timeout`` after it may have taken the request. All other errors mean that the request was not
+    handled: ``NotHandled`` (also a ``CallTimeout`` if no process was found in time),
+    ``StartError``, ``ChildError("max_children")``, ``BadArgument``, ``NotSendable``,
+    ``NotRegistered`` on a node without a cluster, and in a coroutine ``WouldBlockLoop``.
+    """
+    me = THREAD.proc
+    if me is None or me.sched is None:
+        me = current_for_blocking("horde.call")
+    if timeout is not TIMEOUT:
+        timeout = in_seconds(timeout)
+    node = me.node
+    began, attempt = node.clock.now(), None
+    try:
+        target = node.own(Targets).known[horde, child]
+    except (KeyError, TypeError):
+        pass
+    else:
+        try:
+            return gen_server.call(target.pid, request, timeout, ONCE)
+        except CallExit as error:
+            attempt = target, error
+    return call_through_router(me, horde, child, request, timeout, began, attempt)
+
+
+def call_through_router(
+    me: Process,
+    horde: Name,
+    child: KeyedChild,
+    request: Any,
+    timeout: float | None,
+    began: float,
+    attempt: tuple[Target, CallExit] | None,
+) -> Any:
+    """Go on with a call whose process is not known, or whose first ``attempt`` has failed."""
+    return _Request(me, "call", horde, child, (request,), timeout, began).send(attempt)
+
+
+def cast(horde: Name, child: KeyedChild, request: Any) -> None:
+    """Send a request without a reply to the process of a key, which starts if there is none.
+
+    This never waits. The node keeps the request until a process has taken it, so a move neither
+    loses it nor changes the order of a sender's casts and calls. A cast that is given up is logged.
+    Raises ``BadArgument``, ``NotSendable``, and ``NotRegistered`` on a node without a cluster.
+    """
+    me = current()
+    key, body = _key(me, horde, child), encode(request)
+    pid, targets = router(me.node), me.node.own(Targets)
+    with targets.lock:
+        targets.casts.append((key, child, body))
+        targets.known.pop((key[0], child), None)
+    process.send(pid, CASTS)
+
+
+def stop(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
+    """Stop the process of a key, if it has one, after the caller's earlier requests.
+
+    The state is saved if the class has ``save_state``, and is discarded otherwise. The next request
+    starts a new process. Raises ``CallExit`` if the state could not be saved, and as ``call``.
+    """
+    me = current_for_blocking("horde.stop")
+    request = _Request(me, "stop", horde, child, (), in_seconds(timeout), me.node.clock.now())
+    target = request.find(None, starts=False)
+    while target is not None:
+        try:
+            gen_server.stop(target.pid, NORMAL, request.left())
+        except CallExit as error:
+            has_moved = is_shutdown(error.reason) or is_word(error.reason, NOPROC)
+            if not has_moved and not request.has_ended(target, error):
+                raise with_request(error, request.called) from None
+            target = request.find(target, starts=False)
+        else:
+            return
+
+
+def _key(me: Process, horde: Name, child: KeyedChild) -> Key:
+    key = local_key(horde), identity(child)
+    if me.node.router is None:
+        find(me.node, horde)  # no other node can run it
+    return key
+
+
+class _Request:
+    """A request that needs the router, because the process of its key is unknown or has ended."""
+
+    def __init__(
+        self,
+        me: Process,
+        function: str,
+        horde: Name,
+        child: KeyedChild,
+        arguments: tuple[Any, ...],
+        timeout: float | None,
+        began: float,
+    ) -> None:
+        check_timeout(timeout)
+        self.node, self.child, self.arguments = me.node, child, arguments
+        self.key = _key(me, horde, child)
+        self.called = ("horde", function, (horde, child, *arguments, timeout))
+        self.deadline = None if timeout is None else began + timeout
+
+    def left(self) -> float | None:
+        """Return the seconds until the time-out."""
+        return None if self.deadline is None else max(0.0, self.deadline - self.node.clock.now())
+
+    def send(self, attempt: tuple[Target, CallExit] | None) -> Any:
+        """Call the process, again and again while it is certain that none has handled the call."""
+        while True:
+            failed = None if attempt is None else self._unhandled_by(*attempt)
+            target = self.find(failed, starts=True)
+            assert target is not None
+            if attempt is not None and target is failed:  # it runs, and has refused the request
+                raise with_request(attempt[1], self.called) from None
+            try:
+                return gen_server.call(target.pid, self.arguments[0], self.left(), ONCE)
+            except CallExit as error:
+                attempt = target, error
+
+    def find(self, failed: Target | None, starts: bool) -> Target | None:
+        """Wait for the process of the key; ``failed`` has not handled the request."""
+        request = ("find", self.key, self.child, failed, starts)
+        try:
+            answer = gen_server.call(router(self.node), request, self.left())
+        except CallTimeout:
+            error = NotHandledTimeout("timeout", self.called)
+            cause = self.node.own(Targets).cause(self.key)
+            error.add_note(f"{described(self.key[0], self.child)} was not reached: {cause}")
+            raise error from None
+        if answer is None or isinstance(answer, Target):
+            return answer
+        raise start_error(answer[1]) if is_tuple(answer) else ChildError(answer)
+
+    def has_ended(self, target: Target, error: CallExit) -> bool:
+        """Return whether a request failed because its node was lost after the process had ended.
+
+        The process has then never had the request, because its end would have failed it first.
+        """
+        if not (is_tuple(error.reason) and error.reason[:1] == ("nodedown",)):
+            return False
+        with suppress(CallExit):
+            gen_server.call(router(self.node), ("sync",))  # it has been notified before the caller
+        return target.ended
+
+    def _unhandled_by(self, target: Target, error: CallExit) -> Target:
+        """Return the target of a failed attempt if another one may follow, or raise the error."""
+        with_request(error, self.called)
+        if isinstance(error, NotHandled):
+            if error.final:
+                raise error from None
+        elif not self.has_ended(target, error):
+            raise maybe_handled(error) from error.__cause__
+        return target

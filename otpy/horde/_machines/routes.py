@@ -1,0 +1,329 @@
+"""The routes from one node to the processes of keys, with the requests that wait for them.
+
+A route finds its process in three steps: a node of the horde *locates* it, the router monitors it,
+and the process answers a *greeting*. Rules:
+
+1. A cast stays here until the process has acknowledged it, which it does just before it handles it.
+   If the process ends, it has therefore not handled the other casts. They go to its successor.
+2. A cast names its predecessor, and the process takes it only if it took that one last. So the
+   casts can be sent to the same process again after a lost connection.
+3. If another process follows one whose connection was lost, the unacknowledged casts may have been
+   handled. They are dropped and reported.
+4. A caller gets the pid when all earlier casts of this node are acknowledged. It then sends its
+   request itself.
+"""
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from otpy.terms.pid import Pid
+
+Key = tuple[str, bytes]  # the name of the horde, and the encoded class and key
+MAX_UNACKNOWLEDGED = 1_000  # casts that are on their way to one process
+FIRST_PAUSE = 0.05  # seconds between the first two attempts to locate a process
+LONGEST_PAUSE = 2.0  # seconds
+SILENCE_TIMEOUT = 5.0  # seconds without an acknowledgement, after which casts are sent again
+CAST_TIMEOUT = 300.0  # seconds for which a cast waits for its key to have a process
+
+
+@dataclass(slots=True, eq=False)
+class Target:
+    """A monitored process. ``ended`` is set if its end was reported, not a lost connection."""
+
+    pid: Pid
+    number: int
+    ended: bool = False
+
+
+@dataclass(slots=True)
+class QueuedCast:
+    """An encoded request that has not been acknowledged."""
+
+    number: int
+    body: bytes
+    since: float
+
+
+@dataclass(slots=True)
+class Waiter:
+    """A caller that needs the pid. ``starts`` is False if it wants no new process to start."""
+
+    caller: Any
+    after: int  # the number of the latest cast before it
+    starts: bool
+
+
+@dataclass(slots=True, eq=False)
+class Route:
+    """The way to the process of one key."""
+
+    key: Key
+    child: Any  # ``(class, key)``
+    target: Target | None = None
+    ready: bool = False  # the target has answered the latest greeting
+    previous: int = 0  # the cast that the target will have taken before the next one
+    heard: float = 0.0  # when it answered last, or was sent something while it owed no answer
+    queued: deque[QueuedCast] = field(default_factory=deque[QueuedCast])
+    sent: deque[QueuedCast] = field(default_factory=deque[QueuedCast])
+    waiters: list[Waiter] = field(default_factory=list[Waiter])
+    last: Target | None = None  # the target before this one
+    in_doubt: bool = False  # the connection was lost since ``sent`` left
+    asked: str | None = None  # the node that is locating the process
+    tried: list[str] = field(default_factory=list[str])  # nodes that could not
+    pause: float = 0.0
+    due: float = 0.0  # of the next attempt
+    cause: str | None = None  # why it has no process
+    no_host: bool = False  # no node could locate it at the last attempt
+
+    @property
+    def has_casts(self) -> bool:
+        """True while a cast is unacknowledged."""
+        return bool(self.queued or self.sent)
+
+
+@dataclass(slots=True)
+class Locate:
+    """Ask a node for the process, which is not ``dead``; with ``start`` a missing one starts."""
+
+    route: Route
+    node: str
+    dead: Pid | None
+    start: bool
+
+
+@dataclass(slots=True)
+class Watch:
+    """Monitor the target of a route."""
+
+    route: Route
+    target: Target
+
+
+@dataclass(slots=True)
+class Post:
+    """Send a process a cast, or without a ``body`` a greeting."""
+
+    target: Target
+    number: int
+    previous: int
+    body: bytes | None
+
+
+@dataclass(slots=True)
+class Answer:
+    """Answer a caller: with a ``Target``, with None if there is no process, or with a failure."""
+
+    route: Route
+    caller: Any
+    value: Any
+
+
+@dataclass(slots=True)
+class Dropped:
+    """Report casts that are given up."""
+
+    route: Route
+    count: int
+    why: str
+
+
+Effect = Locate | Watch | Post | Answer | Dropped
+Effects = list[Effect]
+
+
+class Routes:
+    """The machine of a router. ``nodes(horde)`` returns the nodes that may run a horde."""
+
+    def __init__(self, nodes: Callable[[str], Sequence[str]]) -> None:
+        self.nodes = nodes
+        self.routes: dict[Key, Route] = {}
+        self.busy: dict[Route, None] = {}  # the routes with casts or waiters
+        self.count = 0  # numbers the casts and the targets
+
+    # Requests of this node.
+
+    def cast(self, key: Key, child: Any, body: bytes, now: float) -> Effects:
+        """Queue a cast."""
+        route = self._route(key, child)
+        self.count += 1
+        route.queued.append(QueuedCast(self.count, body, now))
+        return self._advance(route, now)
+
+    def find(
+        self, key: Key, child: Any, caller: Any, failed: Target | None, starts: bool, now: float
+    ) -> Effects:
+        """Let a caller wait for the process. ``failed`` has not handled the caller's request."""
+        route = self._route(key, child)
+        route.waiters.append(Waiter(caller, self.count, starts))
+        doubted = failed is not None and failed is route.target and route.ready
+        return (self._greet(route, now) if doubted else []) + self._advance(route, now)
+
+    def _route(self, key: Key, child: Any) -> Route:
+        route = self.routes.get(key)
+        if route is None:
+            route = self.routes[key] = Route(key, child)
+        return route
+
+    # Answers to ``Locate``.
+
+    def located(self, route: Route, pid: Pid, now: float) -> Effects:
+        """Connect to the process that was found."""
+        self._answered(route, None)
+        effects: Effects = []
+        if route.in_doubt and route.last is not None and route.last.pid != pid:
+            effects = self._drop_doubtful(route)
+        self.count += 1
+        target = route.target = Target(pid, self.count)
+        return [*effects, Watch(route, target), *self._greet(route, now)]
+
+    def absent(self, route: Route, now: float) -> Effects:
+        """Handle the answer that the key has no process, and that none was started."""
+        self._answered(route, None)
+        effects = self._release(route, None, lambda one: not (one.starts or route.has_casts))
+        return effects + self._advance(route, now)
+
+    def pending(self, route: Route, cause: str, now: float) -> Effects:
+        """Handle the answer that the process is not there yet."""
+        self._answered(route, cause)
+        return self._advance(route, now)
+
+    def failed(self, route: Route, cause: str, failure: Any, now: float) -> Effects:
+        """Handle a failed start. The callers get ``failure``, or go on waiting if that is None."""
+        self._answered(route, cause)
+        self._pause(route, now)
+        effects = [] if failure is None else self._release(route, failure, lambda _: True)
+        return effects + self._advance(route, now)
+
+    def elsewhere(self, route: Route, cause: str | None, now: float) -> Effects:
+        """Handle the answer that another node must be asked."""
+        assert route.asked is not None
+        route.tried.append(route.asked)
+        route.asked, route.cause = None, cause or route.cause
+        return self._advance(route, now)
+
+    def _answered(self, route: Route, cause: str | None) -> None:
+        route.asked, route.cause, route.no_host = None, cause, False
+        route.tried.clear()
+
+    # Messages of a target.
+
+    def acknowledged(self, route: Route, taken: int, greeting: bool, now: float) -> Effects:
+        """Handle the message that the target has taken all casts up to ``taken``."""
+        route.heard, route.pause = now, 0.0
+        if greeting:  # it has seen all that was sent before the greeting
+            self._take_back(route)
+            route.ready, route.previous = True, taken
+        for casts in (route.sent, route.queued):
+            while casts and casts[0].number <= taken:
+                casts.popleft()
+        return self._advance(route, now)
+
+    def down(self, route: Route, ended: bool, now: float) -> Effects:
+        """Handle the end of the target, or the loss of its connection."""
+        target, effects = route.target, list[Effect]()
+        assert target is not None
+        target.ended = ended
+        if not (ended and route.ready):
+            self._pause(route, now)
+        if not ended:
+            route.in_doubt = True
+        elif route.in_doubt:
+            effects = self._drop_doubtful(route)  # its acknowledgements may have been lost
+        else:
+            self._take_back(route)
+        route.last, route.target, route.ready = target, None, False
+        return effects + self._advance(route, now)
+
+    # Time.
+
+    def tick(self, wanted: Callable[[Any], bool], now: float) -> Effects:
+        """Repeat what is due, and forget the callers that are no longer ``wanted``."""
+        effects: Effects = []
+        for route in list(self.busy):
+            route.waiters = [one for one in route.waiters if wanted(one.caller)]
+            if route.target is None:
+                effects += self._expire(route, now)
+            elif now - route.heard > SILENCE_TIMEOUT:
+                effects += self._greet(route, now)
+            effects += self._advance(route, now)
+        return effects
+
+    def _expire(self, route: Route, now: float) -> Effects:
+        count = 0
+        for casts in (route.sent, route.queued):
+            while casts and now - casts[0].since > CAST_TIMEOUT:
+                casts.popleft()
+                count += 1
+        why = f"the key had no process for {CAST_TIMEOUT:g} s ({route.cause})"
+        return [Dropped(route, count, why)] if count else []
+
+    # Steps.
+
+    def _advance(self, route: Route, now: float) -> Effects:
+        effects: Effects = []
+        if route.target is not None and route.ready:
+            effects = self._post(route, route.target, now)
+            if route.waiters:
+                first = (route.sent or route.queued)[0].number if route.has_casts else None
+                effects += self._release(
+                    route, route.target, lambda one: first is None or one.after < first
+                )
+        if route.has_casts or route.waiters:
+            self.busy[route] = None
+            if route.target is None and route.asked is None and now >= route.due:
+                effects += self._locate(route, now)
+        else:
+            self.busy.pop(route, None)
+            if route.target is None and route.asked is None:
+                del self.routes[route.key]
+        return effects
+
+    def _locate(self, route: Route, now: float) -> Effects:
+        route.asked = next((x for x in self.nodes(route.key[0]) if x not in route.tried), None)
+        if route.asked is None:
+            route.tried.clear()
+            route.no_host = True
+            self._pause(route, now)
+            return []
+        dead = route.last.pid if route.last is not None and route.last.ended else None
+        start = route.has_casts or any(one.starts for one in route.waiters)
+        return [Locate(route, route.asked, dead, start)]
+
+    def _greet(self, route: Route, now: float) -> Effects:
+        assert route.target is not None
+        route.ready, route.heard = False, now
+        return [Post(route.target, 0, 0, None)]
+
+    def _post(self, route: Route, target: Target, now: float) -> Effects:
+        effects: Effects = []
+        if not route.sent:
+            route.heard = now
+        while route.queued and len(route.sent) < MAX_UNACKNOWLEDGED:
+            cast = route.queued.popleft()
+            route.sent.append(cast)
+            effects.append(Post(target, cast.number, route.previous, cast.body))
+            route.previous = cast.number
+        return effects
+
+    def _release(self, route: Route, value: Any, is_due: Callable[[Waiter], bool]) -> Effects:
+        effects: Effects = [Answer(route, x.caller, value) for x in route.waiters if is_due(x)]
+        route.waiters = [one for one in route.waiters if not is_due(one)]
+        return effects
+
+    def _take_back(self, route: Route) -> None:
+        route.queued.extendleft(reversed(route.sent))
+        route.sent.clear()
+        route.in_doubt = False
+
+    def _drop_doubtful(self, route: Route) -> Effects:
+        count = len(route.sent)
+        route.sent.clear()
+        route.in_doubt = False
+        why = "the connection to its process was lost, which may have handled them"
+        return [Dropped(route, count, why)] if count else []
+
+    def _pause(self, route: Route, now: float) -> None:
+        route.pause = min(max(FIRST_PAUSE, 2 * route.pause), LONGEST_PAUSE)
+        route.due = now + route.pause

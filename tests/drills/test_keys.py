@@ -1,0 +1,110 @@
+"""A process for each key through deploys, outages of the database and kills, under traffic.
+
+The long form has 1,000 keys and 50 clients that never pause.
+"""
+
+import time
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from otpy import NotHandled
+from otpy.testing import eventually
+from tests.drills.key_shop.store import TABLE
+from tests.election.servers.postgres import MISSING
+
+RELEASES = [Path(__file__).parent / "key_shop" / f"release_{number}" for number in (1, 2)]
+PATIENT = 120.0  # seconds; for a busy machine
+
+
+@dataclass(frozen=True)
+class Form:
+    keys: int
+    clients: int
+    interval: float  # seconds between two requests of a client
+    outage: float  # seconds for which the database is away
+    takeover_after: float
+    kills: str  # the hosts
+
+
+@pytest.fixture(
+    params=[
+        pytest.param(Form(60, 9, 0.05, 0.0, 1.0, "a"), id="short"),
+        pytest.param(Form(1000, 50, 0.0, 30.0, 5.0, "abc"), id="long", marks=pytest.mark.long),
+    ]
+)
+def form(request):
+    return request.param
+
+
+@pytest.fixture
+def store():
+    if MISSING is not None:
+        pytest.skip(str(MISSING))
+    from tests.drills.postgres import PostgresStore
+
+    with closing(PostgresStore()) as made:
+        made.server.sql(TABLE)
+        yield made
+
+
+def open_shop(drill, form, store=None):
+    """Start the shop and its clients; return when every key has a process."""
+    env = {"KEYS": form.keys, "TAKEOVER": form.takeover_after}
+    if store is not None:
+        env["URL"] = "postgresql://postgres@{store}/postgres"
+    d = drill(
+        "key_shop:children", releases=RELEASES, env=env, store=store, min_nodes=3, new_names=True
+    )
+    clients = d.clients(
+        "key_shop:request",
+        form.clients,
+        interval=form.interval,
+        timeout=PATIENT,
+        refusals=[NotHandled] if store is not None else [],
+    )
+    clients.wait(form.keys, PATIENT)
+    return d, clients
+
+
+def count(d, clients):
+    clients.stop()
+    tally = clients.count(d.call("a", "key_shop:numbers", timeout=PATIENT))
+    print(tally)
+    return tally
+
+
+def test_a_deploy_to_changed_classes_and_back_loses_nothing_and_fails_no_call(drill, form):
+    d, clients = open_shop(drill, form)
+    d.deploy(2)
+    d.settle()
+    d.roll_back()
+    d.settle()
+    count(d, clients).check()
+    assert not [one for one in d.notices() if "horde" in one.text]
+
+
+def test_every_node_and_child_outlasts_an_outage_of_the_database(drill, form, store):
+    d, clients = open_shop(drill, form, store)
+
+    def outage():
+        eventually(lambda: any("the store fails" in one.text for one in d.notices()), PATIENT)
+        time.sleep(form.outage)
+
+    d.restart_store(outage)
+    d.settle()
+    assert d.call("a", "tests.drills.key_shop.store:running") == form.keys
+    count(d, clients).check(named="the store fails")
+
+
+def test_a_kill_loses_nothing_that_was_saved(drill, form, store):
+    d, clients = open_shop(drill, form, store)
+    for host in form.kills:
+        d.kill(host, lambda: clients.wait(form.keys, PATIENT))
+        d.settle()
+    count(d, clients).check(failed=None)
+    failures = {str(one.answer) for one in clients.requests if one.outcome != "answered"}
+    # The other failures are those of clients whose own node was killed.
+    assert all("MaybeHandled" in text or "noconnection" in text for text in failures), failures

@@ -1,0 +1,579 @@
+"""A process for each key, on simulated nodes."""
+
+import logging
+from functools import partial
+from uuid import UUID
+
+import pytest
+
+from otpy import (
+    BadArgument,
+    CallExit,
+    CallTimeout,
+    ChildError,
+    GenStatem,
+    MaybeHandled,
+    NotHandled,
+    NotRegistered,
+    NotSendable,
+    StartError,
+    Via,
+    aio,
+    gen_server,
+    horde,
+    process,
+    sys,
+    task,
+)
+from otpy.horde import dynamic_supervisor, registry
+from otpy.horde._key_router import Targets
+from otpy.horde._key_values import identity
+from otpy.testing import ClusterSimulation
+from tests.horde.carts import (
+    AsyncCart,
+    AwaitingCart,
+    Cart,
+    Locked,
+    SavedAsyncCart,
+    SavedCart,
+    SavedThreadCart,
+    Store,
+    ThreadCart,
+    Unlocked,
+    processes,
+    start,
+)
+
+A, B, C = NODES = ("a@sim", "b@sim", "c@sim")
+SAVED = [SavedCart, SavedThreadCart, SavedAsyncCart, AwaitingCart]
+
+
+class Shop:
+    """A simulated cluster with the horde "carts"; requests go to one class."""
+
+    def __init__(self, cls, seed, **options):
+        self.cls = cls
+        self.sim = ClusterSimulation(seed, NODES, start=partial(start, **options))
+        self.sim.wait(self.sim.meshed)
+        self.sim.let_pass(0.5)
+
+    def call(self, node, request, key="ann", timeout=30.0):
+        return self.sim.call(node, horde.call, "carts", (self.cls, key), request, timeout)
+
+    def cast(self, node, *requests, key="ann"):
+        self.sim.call(node, lambda: [horde.cast("carts", (self.cls, key), x) for x in requests])
+
+    def begin(self, node, request, key="ann", timeout=30.0):
+        """Begin a call; return the list that gets its reply or its error."""
+        outcome = []
+
+        def call():
+            try:
+                outcome.append(horde.call("carts", (self.cls, key), request, timeout))
+            except CallExit as error:
+                outcome.append(error)
+
+        self.sim.call(node, process.spawn, call)
+        return outcome
+
+    def outcome(self, begun):
+        self.sim.wait(lambda: begun)
+        return begun[0]
+
+    def places(self, key="ann"):
+        """Return the node of a key's process, and then the other nodes."""
+        home = self.call(A, "pid", key).node
+        return home, *(node for node in NODES if node != home)
+
+    def stop_node(self, node):
+        """Begin to stop a node gracefully."""
+        self.sim.nodes[node].halt("normal", 8.0)
+
+    def problems(self):
+        return [one["kind"] for node in self.sim.nodes.values() for one in node.problems.current()]
+
+
+@pytest.fixture
+def shop():
+    made = []
+
+    def make(cls=Cart, seed=1, **options):
+        made.append(Shop(cls, seed, **options))
+        return made[-1]
+
+    Store.reset()
+    yield make
+    for one in made:
+        one.sim.close()
+
+
+def errors(caplog):
+    return [one.getMessage() for one in caplog.records if one.levelno >= logging.ERROR]
+
+
+# Finding and starting.
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_nodes_that_call_a_new_key_at_once_get_one_process(shop, seed):
+    s = shop(seed=seed)
+    begun = [s.begin(node, number) for number, node in enumerate(NODES * 2)]
+    assert sorted(len(s.outcome(one)) for one in begun) == [1, 2, 3, 4, 5, 6]
+    assert len(processes(s.sim)) == 1
+
+
+def test_keys_differ_by_class_and_value(shop):
+    s = shop()
+    keys = ["1", 1, b"1", (1,), (1, "1"), UUID(int=1), None, ""]
+    assert [s.call(A, 7, key) for key in keys] == [[7]] * len(keys)
+    assert [s.call(B, 8, key) for key in keys] == [[7, 8]] * len(keys)
+    assert s.sim.call(C, horde.call, "carts", (ThreadCart, "1"), "items") == []
+
+
+def test_the_bytes_of_a_key_stay_the_same_in_every_version():
+    """Nodes that disagreed about them would each start a process."""
+    assert (
+        identity((Cart, ("ann", 7)))
+        == b"\x93\x00\x92\x08\xb6tests.horde.carts:Cart\x93\x00\xa3ann\x07"
+    )
+
+
+def test_a_node_without_the_horde_sends_requests_but_gets_no_process(shop):
+    s = shop(hosts="ab")
+    for key in range(10):
+        s.cast(C, 1, key=key)
+        assert s.call(C, 2, key) == [1, 2]
+    assert {node for _, node in processes(s.sim)} == {A, B}
+    s.stop_node(A)
+    assert [s.call(C, 3, key) for key in range(10)] == [[1, 2, 3]] * 10
+
+
+def test_a_call_waits_for_the_first_node_of_the_horde_and_says_why(shop):
+    s = shop(hosts="")
+    with pytest.raises(NotHandled) as raised:
+        s.call(A, 1, timeout=1.0)
+    assert isinstance(raised.value, CallTimeout)
+    assert "no connected node runs the horde" in raised.value.__notes__[0]
+    begun = s.begin(A, 2)
+    s.sim.let_pass(12.0)
+    assert s.problems() == ["horde_requests_wait"]
+    s.sim.call(B, process.spawn, lambda: (start(), process.sleep(float("inf"))))
+    assert s.outcome(begun) == [2]
+    s.sim.let_pass(1.0)
+    assert s.problems() == []
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_node_that_has_just_joined_starts_no_second_process(shop, seed):
+    s = shop(hosts="ab", seed=seed)
+    for key in range(10):
+        s.call(A, 1, key)
+
+    def join_and_call():
+        start()
+        calls = [task.async_(horde.call, "carts", (Cart, key), 2) for key in range(10)]
+        return task.await_many(calls)
+
+    assert s.sim.call(C, join_and_call) == [[1, 2]] * 10
+
+
+def test_coroutines_call_cast_and_stop(shop):
+    async def visit():
+        aio.horde.cast("carts", (AsyncCart, "ann"), 1)
+        first = await aio.horde.call("carts", (AsyncCart, "ann"), 2)
+        second = await aio.horde.call("carts", (AsyncCart, "ann"), 3)
+        await aio.horde.stop("carts", (AsyncCart, "ann"))
+        return first, second, await aio.horde.call("carts", (AsyncCart, "ann"), "items")
+
+    assert shop().sim.call(A, lambda: task.await_(task.async_(visit))) == ([1, 2], [1, 2, 3], [])
+
+
+class Named(Cart):
+    @classmethod
+    def start_link(cls, key):
+        return gen_server.start_link(cls, key, name=Via(registry, ("names", key)))
+
+
+def test_the_start_link_of_the_class_may_give_the_process_a_name(shop):
+    s = shop(Named)
+    for node in NODES:
+        s.sim.call(
+            node, process.spawn, lambda: (registry.start_link(name="names"), process.sleep(99))
+        )
+    pid = s.call(A, "pid")
+    assert s.sim.call(pid.node, registry.whereis_name, ("names", "ann")) == pid
+
+
+@pytest.mark.parametrize(("key", "text"), [("broken", "broken"), ("ignored", "ignore")])
+def test_a_failed_init_fails_the_call(shop, key, text):
+    s = shop()
+    for node in (A, A, B):
+        with pytest.raises(StartError, match=text):
+            s.call(node, 1, key)
+
+
+def test_max_children_refuses_new_keys(shop):
+    s = shop(hosts="a", max_children=1)
+    s.call(B, 1)
+    with pytest.raises(ChildError, match="max_children"):
+        s.call(B, 1, "bob")
+
+
+class Forgetful(Cart):
+    def save_state(self, key, state, version):
+        return True
+
+
+@pytest.mark.parametrize(
+    ("child", "text"),
+    [
+        (Cart, r"expected \(class, key\)"),
+        (("ann", Cart), r"expected \(class, key\)"),
+        ((GenStatem, 1), "expected a plain GenServer"),
+        ((Cart, [1]), "a key is a str"),
+        ((Cart, (1, 1.5)), "is a float"),
+        ((Forgetful, 1), "has no load_state"),
+    ],
+)
+def test_a_bad_key_is_refused(node, child, text):
+    for function, arguments in ((horde.call, [1]), (horde.cast, [1]), (horde.stop, [])):
+        with pytest.raises(BadArgument, match=text):
+            function("carts", child, *arguments)
+
+
+def test_mistakes_on_a_single_node_are_refused_at_once(start_supervised):
+    with pytest.raises(NotRegistered, match="carts"):
+        horde.call("carts", (Cart, "ann"), 1)
+    for option in ("idle_timeout", "save_interval"):
+        with pytest.raises(BadArgument, match=option):
+            dynamic_supervisor.start_link(name="carts", **{option: "1 s"})
+    start_supervised(horde.child_spec(name="carts"))
+    with pytest.raises(NotSendable):
+        horde.cast("carts", (Cart, "ann"), lambda: 1)
+    with pytest.raises(MaybeHandled, match="calling_self"):
+        horde.call("carts", (Cart, "ann"), "itself")
+    assert horde.call("carts", (Cart, "ann"), 1) == [1]
+    with pytest.raises(BadArgument, match="timeout"):
+        horde.call("carts", (Cart, "ann"), 1, -1)
+
+
+# Moving.
+
+
+@pytest.mark.parametrize("cls", [Cart, ThreadCart, AsyncCart, SavedCart, SavedAsyncCart])
+@pytest.mark.parametrize("seed", range(2))
+def test_casts_and_calls_keep_their_order_through_two_moves(shop, cls, seed, caplog):
+    s = shop(cls, seed)
+    home, second, last = s.places()
+
+    def send():
+        for number in range(200):
+            if number in (50, 120):
+                s.stop_node(home if number == 50 else second)
+            if number % 7:
+                horde.cast("carts", (cls, "ann"), number)
+            else:
+                assert horde.call("carts", (cls, "ann"), number) == [*range(number + 1)]
+            process.sleep(0.0003)
+
+    s.sim.call(last, send)
+    assert s.call(last, "items") == [*range(200)]
+    assert errors(caplog) == []
+
+
+def test_a_long_queue_moves_with_the_process(shop):
+    s = shop()
+    home, other, _ = s.places()
+    s.cast(other, *[("slow", 0.1, number) for number in range(100)])
+    begun = [s.begin(node, ("slow", 0.1, "x")) for node in NODES * 20 if node != home]
+    s.sim.let_pass(0.05)
+    s.stop_node(home)
+    assert all(isinstance(s.outcome(one), list) for one in begun)
+    items = s.call(other, "items")
+    assert ([x for x in items if x != "x"], items.count("x")) == ([*range(100)], 40)
+
+
+def test_a_node_delivers_its_casts_before_it_stops(shop):
+    s = shop(hosts="ab")
+    s.cast(C, 1, 2, 3)
+    s.stop_node(C)
+    s.sim.wait(lambda: s.sim.nodes[C].state == "stopped")
+    assert s.call(A, "items") == [1, 2, 3]
+
+
+def test_casts_that_are_given_up_are_logged(shop, caplog):
+    s = shop(hosts="")
+    s.cast(A, 1, 2)
+    s.cast(B, 1, 2, 3)
+    s.stop_node(A)
+    s.sim.let_pass(301.0)
+    first, second = errors(caplog)
+    assert first.startswith("2 casts to tests.horde.carts.Cart 'ann' of the horde carts are given")
+    assert "this node stops" in first
+    assert "3 casts" in second
+    assert "no process for 300 s" in second
+
+
+def test_hand_off_chooses_what_moves_and_a_state_that_cannot_is_reported(shop, caplog):
+    for cls, expected in ((Unlocked, [1, 2]), (Locked, [2])):
+        assert errors(caplog) == []
+        s = shop(cls)
+        home, other, _ = s.places()
+        s.call(other, 1)
+        s.stop_node(home)
+        s.sim.let_pass(1.0)
+        assert s.call(other, 2) == expected
+    assert any("loses its state in a move" in text for text in errors(caplog))
+
+
+class Limited(Cart, max_queue=2, overflow="refuse"):
+    pass
+
+
+def test_a_full_mailbox_refuses_calls_but_no_cast(shop):
+    s = shop(Limited)
+    s.call(A, 0)
+    begun = [s.begin(A, ("slow", 1.0, "x")) for _ in range(5)]
+    s.sim.let_pass(0.1)
+    s.cast(B, *range(1, 10))
+    refused = [one for one in map(s.outcome, begun) if isinstance(one, NotHandled)]
+    assert refused
+    assert s.call(B, "items") == [0, *"x" * (5 - len(refused)), *range(1, 10)]
+
+
+def test_requests_wait_for_a_suspended_process(shop):
+    s = shop()
+    pid = s.call(A, "pid")
+    s.sim.call(A, sys.suspend, pid)
+    s.cast(A, 1, 2)
+    s.sim.let_pass(12.0)
+    assert s.sim.call(A, sys.get_state, pid) == []
+    s.sim.call(A, sys.resume, pid)
+    assert s.call(A, 3) == [1, 2, 3]
+
+
+# Faults.
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_short_split_starts_no_second_process_and_loses_no_cast(shop, seed):
+    s = shop(seed=seed)
+    home, *others = s.places()
+    s.call(others[0], 0)
+    s.cast(others[0], 1, 2)
+    s.sim.partition([home], others)
+    s.cast(others[0], 3)
+    s.sim.let_pass(0.1)
+    begun = [s.begin(node, node[:1].encode(), key) for node in NODES for key in range(10)]
+    s.sim.let_pass(2.0)
+    keys = [key for key, _ in processes(s.sim)]
+    assert len(keys) == len(set(keys))
+    s.sim.heal()
+    assert s.call(others[0], 4) == [0, 1, 2, 3, 4]
+    assert all(isinstance(s.outcome(one), list) for one in begun)
+    assert [sorted(s.call(A, "items", key)) for key in range(10)] == [[b"a", b"b", b"c"]] * 10
+
+
+def test_a_crash_fails_only_the_request_that_was_being_handled(shop):
+    s = shop(SavedCart)
+    s.cast(A, ("slow", 1.0, 1))
+    s.sim.let_pass(0.1)
+    crashing = s.begin(A, "crash")
+    s.sim.let_pass(0.1)
+    waiting = s.begin(A, 2)
+    assert isinstance(s.outcome(crashing), MaybeHandled)
+    assert "horde.call('carts'" in str(crashing[0])
+    assert s.outcome(waiting) == [1, 2]
+    s.cast(B, 3, "crash", 4)
+    assert s.call(B, "items") == [1, 2, 3, 4]
+
+
+class Restarted(Cart, restart="transient", backoff=(20.0, 20.0)):
+    pass
+
+
+def test_a_class_may_ask_for_restarts_and_stop_ends_their_pause(shop):
+    s = shop(Restarted)
+    for expected in ([("ann",)], []):
+        assert isinstance(s.outcome(s.begin(A, "crash")), MaybeHandled)
+        with pytest.raises(NotHandled) as raised:
+            s.call(B, 1, timeout=3.0)
+        assert "RuntimeError: crash" in raised.value.__notes__[0]
+        if not expected:
+            s.sim.call(A, horde.stop, "carts", (Restarted, "ann"), 3.0)
+        s.sim.let_pass(25.0)
+        assert [one[:1] for one in processes(s.sim)] == expected
+
+
+class Ticking(SavedCart, every=1.0):
+    def handle_tick(self, items):
+        items.append("tick")
+
+
+def test_ticks_are_saved_and_do_not_keep_a_process_from_being_idle(shop):
+    s = shop(Ticking, idle_timeout=2.5)
+    s.call(A, "items")
+    s.sim.let_pass(10.0)
+    assert (Store.rows, processes(s.sim)) == ({"ann": (["tick"] * 3, 3)}, [])
+
+
+def test_a_request_to_a_killed_node_is_not_sent_again(shop, caplog):
+    s = shop(SavedCart)
+    home, other, _ = s.places()
+    s.call(other, 1)
+    begun = s.begin(other, ("slow", 1.0, 2))
+    s.sim.let_pass(0.1)
+    s.cast(other, 3)
+    s.sim.let_pass(0.1)
+    s.sim.kill(home)
+    assert isinstance(s.outcome(begun), MaybeHandled)
+    assert s.call(other, 4) == [1, 4]
+    assert any("1 casts" in text and "may have handled" in text for text in errors(caplog))
+
+
+def test_a_late_reply_means_that_the_request_may_have_been_handled(shop):
+    with pytest.raises(MaybeHandled) as raised:
+        shop().call(A, ("slow", 2.0, 1), timeout=1.0)
+    assert isinstance(raised.value, CallTimeout)
+
+
+# Stopping.
+
+
+def test_stop_ends_the_process_after_earlier_casts_and_starts_none(shop):
+    s = shop(SavedCart, save_interval=60.0)
+    s.sim.call(A, horde.stop, "carts", (SavedCart, "ann"))
+    assert s.sim.call(A, dynamic_supervisor.which_children, "carts") == []
+    s.cast(A, 1, 2)
+    s.sim.call(A, horde.stop, "carts", (SavedCart, "ann"))
+    assert (processes(s.sim), Store.rows) == ([], {"ann": ([1, 2], 1)})
+    assert s.call(B, 3) == [1, 2, 3]
+
+
+@pytest.mark.parametrize("cls", [SavedCart, SavedAsyncCart])
+def test_no_request_is_lost_to_an_idle_stop(shop, cls):
+    s = shop(cls, idle_timeout=1.0, save_interval=float("inf"))
+    node = s.places()[1]
+
+    def send():
+        for number in range(0, 120, 2):
+            horde.cast("carts", (cls, "ann"), number)
+            assert horde.call("carts", (cls, "ann"), number + 1) == [*range(number + 2)]
+            process.sleep(0.997 + number / 30_000)  # around the moment of the stop
+
+    s.sim.call(node, send)
+    s.sim.let_pass(1.0)
+    items, version = Store.rows["ann"]
+    assert (items, processes(s.sim)) == ([*range(120)], [])
+    assert 10 < version < 60
+    for one in s.sim.nodes.values():
+        assert (one.own(Targets).known, one.own(Targets).routes) == ({}, {})
+
+
+def test_a_process_that_owes_a_reply_is_not_idle(shop):
+    s = shop(idle_timeout=1.0)
+    s.begin(A, "later", timeout=5.0)
+    s.sim.let_pass(4.0)
+    assert len(processes(s.sim)) == 1
+    s.sim.let_pass(3.0)
+    assert processes(s.sim) == []
+
+
+# Saving.
+
+
+@pytest.mark.parametrize("cls", SAVED)
+def test_a_change_is_saved_before_its_reply(shop, cls):
+    s = shop(cls)
+    s.call(A, "items")
+    assert Store.rows == {}
+    s.call(A, 1)
+    s.call(A, "items")
+    assert Store.rows == {"ann": ([1], 1)}
+    assert s.call(A, ("last", 2)) == "bye"
+    assert s.call(B, 3) == [1, 2, 3]
+
+
+def test_with_an_interval_changes_are_saved_together(shop):
+    s = shop(SavedCart, save_interval=5.0)
+    for first in (1, 3):
+        s.call(A, first)
+        s.call(A, first + 1)
+        s.sim.let_pass(5.1)
+    assert Store.rows == {"ann": ([1, 2, 3, 4], 2)}
+
+
+@pytest.mark.parametrize("cls", SAVED)
+def test_calls_wait_while_the_store_is_away(shop, cls):
+    s = shop(cls)
+    pid = s.call(A, "pid")
+    Store.is_away = True
+    saving, loading = s.begin(A, 1, timeout=60.0), s.begin(B, 2, "bob", timeout=60.0)
+    s.cast(C, 3, key="eve")
+    s.sim.let_pass(30.0)
+    assert (saving, loading) == ([], [])
+    assert "horde_store" in s.problems()
+    Store.is_away = False
+    assert (s.outcome(saving), s.outcome(loading), s.call(C, 4, "eve")) == ([1], [2], [3, 4])
+    s.sim.let_pass(3.0)
+    assert (s.call(A, "pid"), s.problems()) == (pid, [])
+
+
+def test_unsaved_changes_move_while_the_store_is_away(shop):
+    s = shop(SavedCart, save_interval=1.0, idle_timeout=2.0)
+    home, other, _ = s.places()
+    s.call(other, 1)
+    Store.is_away = True
+    s.stop_node(home)
+    s.sim.let_pass(10.0)
+    Store.is_away = False
+    s.sim.let_pass(5.0)
+    assert (Store.rows, processes(s.sim)) == ({"ann": ([1], 1)}, [])
+
+
+@pytest.mark.parametrize("stop", [(horde.stop,), (horde.call, ("last", 2))])
+def test_a_stop_that_cannot_save_says_so(shop, stop, caplog):
+    s = shop(SavedCart, save_interval=60.0)
+    s.call(A, 1)
+    Store.is_away = True
+    with pytest.raises(CallExit, match="not_saved"):
+        s.sim.call(A, stop[0], "carts", (SavedCart, "ann"), *stop[1:])
+    assert any("unsaved changes are lost" in text for text in errors(caplog))
+
+
+def test_a_save_whose_answer_was_lost_is_no_conflict(shop):
+    s = shop(SavedCart)
+    Store.lost_answers = 1
+    s.cast(A, 1, 2)
+    assert s.call(A, 3) == [1, 2, 3]
+    assert Store.rows["ann"][0] == [1, 2, 3]
+
+
+@pytest.mark.parametrize("cls", [SavedCart, SavedAsyncCart])
+def test_a_replaced_process_does_not_overwrite_the_state_of_its_successor(shop, cls, caplog):
+    s = shop(cls)
+    home, *others = s.places()
+    s.call(home, 1)
+    s.sim.partition([home], others)
+    s.sim.let_pass(20.0)
+    assert s.call(others[0], 2) == [1, 2]
+    with pytest.raises(MaybeHandled, match="superseded"):
+        s.call(home, 3)
+    assert any("another process has saved the key" in text for text in errors(caplog))
+    assert s.call(home, 4) == [1, 2, 4]
+
+
+class Unversioned(SavedCart):
+    def load_state(self, key):
+        return [1] if key == "bob" else None
+
+    def save_state(self, key, items, version):
+        pass
+
+
+def test_callbacks_that_ignore_the_version_are_reported(shop):
+    s = shop(Unversioned)
+    with pytest.raises(MaybeHandled, match="save_state returned None; expected True"):
+        s.call(A, 1)
+    with pytest.raises(StartError, match=r"load_state returned a bad list; expected \(state"):
+        s.call(A, 1, "bob")

@@ -1,0 +1,187 @@
+"""Keys on simulated nodes, with clients that send during every fault by the seed.
+
+Each client sends numbered items to a few keys, by calls and casts. At the end no cart has an item
+twice, and the items of a client are in its order. What else must be there depends on the faults.
+"""
+
+import os
+from collections import Counter
+from functools import partial
+from itertools import count
+from random import Random
+
+import pytest
+
+from otpy import MaybeHandled, NotHandled, OtpyError, horde, process
+from otpy.horde import _key_locator
+from otpy.horde._key_loop import KeyLoop
+from otpy.horde._machines.routes import Routes
+from otpy.simulation.faults import KINDS
+from tests.horde.carts import Cart, SavedCart, Store, processes, start
+from tests.testing.searches import Search, breaks_within
+
+pytestmark = [pytest.mark.usefixtures("quiet_log"), pytest.mark.search]
+SEEDS = int(os.environ.get("OTPY_KEYS_SEEDS", "3"))
+
+
+class Clients:
+    """A client on each node. An item is the number of its client and its own."""
+
+    def __init__(self, sim, cls, pause):
+        self.sim, self.cls, self.pause = sim, cls, pause
+        self.draw = Random(f"clients {sim.seed}")
+        self.numbers = count()
+        self.nodes = {}
+        self.sending = {}  # the clients that go on, by their nodes
+        self.keys = set()
+        self.outcomes = {}  # "answered", "cast", "maybe" or "not", by item
+        self.errors = []
+
+    def let_pass(self, seconds):
+        """Start a client on each node that lacks one, and let time pass."""
+        for name, node in self.sim.nodes.items():
+            if self.nodes.get(name) is not node and node.state == "running":
+                self.nodes[name] = node
+                self.sending[name] = client = next(self.numbers)
+                node.make("green", self.send, (name, client)).start()
+        self.sim.let_pass(seconds)
+
+    def send(self, name, client):
+        process.sleep(0.01)
+        while self.sending.get(name) == client:
+            key = self.draw.randrange(3 + int(self.sim.elapsed / 3))  # new ones keep coming
+            self.keys.add(key)
+            item = (client, next(self.numbers))
+            self.outcomes[item] = "maybe"
+            try:
+                if self.draw.random() < 0.4:
+                    horde.cast("carts", (self.cls, key), item)
+                    self.outcomes[item] = "cast"
+                else:
+                    horde.call("carts", (self.cls, key), item, 10.0)
+                    self.outcomes[item] = "answered"
+            except NotHandled:
+                self.outcomes[item] = "not"
+            except MaybeHandled:
+                pass
+            except OtpyError as error:
+                self.errors.append(error)
+            process.sleep(self.draw.uniform(0.0, self.pause))
+
+    def check(self, *kept):
+        """Stop the clients, and check the carts. Items with these outcomes must be there."""
+        self.sending.clear()
+        self.sim.let_pass(20.0)
+        running = Counter(key for key, _ in processes(self.sim))
+        assert all(number == 1 for number in running.values()), f"run twice: {running}"
+        assert not self.errors
+        found = Counter()
+        for key in sorted(self.keys):
+            items = self.sim.call("a@sim", horde.call, "carts", (self.cls, key), "items")
+            found.update(items)
+            for client in {client for client, _ in items}:
+                own = [x for x in items if x[0] == client and self.outcomes[x] != "maybe"]
+                assert own == sorted(own), f"the cart {key} has another order"
+        assert max(found.values()) == 1, "an item is there twice"
+        assert not [item for item in found if self.outcomes[item] == "not"]
+        lost = [item for item, how in self.outcomes.items() if how in kept and item not in found]
+        assert not lost, f"lost: {lost}"
+
+
+def saved_items_outlast_every_fault(sim):
+    Store.reset()
+    clients = Clients(sim, SavedCart, 1.0)
+    while sim.calm > sim.sched.clock.time:
+        Store.is_away = clients.draw.random() < 0.1
+        clients.let_pass(clients.draw.uniform(0.5, 3.0))
+    Store.is_away = False
+    sim.heal()
+    clients.let_pass(5.0)
+    sim.wait(sim.meshed)
+    clients.check("answered")
+
+
+def deploys_lose_and_fail_nothing(sim):
+    """Each node stops as soon as the last one has started its horde."""
+    sim.wait(sim.meshed)
+    clients = Clients(sim, Cart, 0.01)
+    clients.let_pass(0.2)
+    for name in sim.names * 2:
+        del clients.sending[name]
+        sim.let_pass(0.03)  # as behind a load balancer, its requests end first
+        node = sim.nodes[name]
+        node.halt("normal", 8.0)
+        sim.wait(lambda node=node: node.state == "stopped")
+        sim.kill(name)
+        sim.restart(name)
+        sim.wait(sim.meshed)
+        clients.let_pass(clients.draw.uniform(0.011, 0.03))
+    clients.check("answered", "cast")
+    assert set(clients.outcomes.values()) == {"answered", "cast"}
+
+
+def short_splits_lose_nothing(sim):
+    sim.wait(sim.meshed)
+    clients = Clients(sim, Cart, 0.1)
+    for _ in range(4):
+        clients.let_pass(2.0)
+        alone = clients.draw.choice(sim.names)
+        sim.partition([alone], [name for name in sim.names if name != alone])
+        clients.let_pass(clients.draw.uniform(0.01, 1.5))
+        sim.heal()
+        sim.wait(sim.meshed)
+    clients.check("answered", "cast")
+
+
+FAULTS = Search(
+    saved_items_outlast_every_fault,
+    partial(start, idle_timeout=3.0),
+    faults=4,
+    window=(2.0, 30.0),
+    kinds=KINDS,
+)
+DEPLOYS = Search(deploys_lose_and_fail_nothing, start, faults=0)
+SPLITS = Search(short_splits_lose_nothing, start, faults=0)
+
+
+@pytest.mark.parametrize("search", [FAULTS, DEPLOYS, SPLITS], ids=lambda one: one.test.__name__)
+def test_the_promises_hold(search):
+    assert search.run(range(SEEDS)) == SEEDS
+
+
+# Mistakes, each of which a search must find.
+
+
+def casts_are_not_sent_again(monkeypatch):
+    monkeypatch.setattr(Routes, "_take_back", lambda self, route: route.sent.clear())
+
+
+def nothing_is_handed_over(monkeypatch):
+    monkeypatch.setattr(KeyLoop, "_encode", lambda self, is_unsaved: None)
+
+
+def each_side_adds_keys(monkeypatch):
+    monkeypatch.setattr(_key_locator.Claims, "obstacle", lambda *_: None)
+
+
+def the_store_ignores_versions(monkeypatch):
+    def save_state(self, key, items, version):
+        Store.rows[key] = (list(items), version)
+        return True
+
+    monkeypatch.setattr(Store, "save_state", save_state)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("mistake", "search"),
+    [
+        (casts_are_not_sent_again, SPLITS),
+        (each_side_adds_keys, SPLITS),
+        (nothing_is_handed_over, DEPLOYS),
+        (the_store_ignores_versions, FAULTS),
+    ],
+)
+def test_a_seeded_mistake_is_found(monkeypatch, mistake, search):
+    mistake(monkeypatch)
+    assert breaks_within(40, search)
