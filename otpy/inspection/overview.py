@@ -81,7 +81,7 @@ def _lost(node: Node) -> dict[str, dict[str, Any]]:
 
 def overview(node: Node) -> dict[str, Any]:
     """Return the row of a node, with its warnings."""
-    records = list(node.vitals.records)
+    records = list(node.vitals.records.copy())
     present = node.vitals.read(node.clock.now())
     fresh = records and present.at - records[-1].at < SHORTEST_PERIOD
     hour = next((record for record in records if record.at >= present.at - HOUR), None)

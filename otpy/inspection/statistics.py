@@ -20,7 +20,7 @@ def history(node: Node, since: float = 0.0) -> dict[str, Any]:
 
     ``keys`` names the columns. ``since`` leaves out the rows up to that time.
     """
-    rows = [list(record) for record in list(node.vitals.records) if record.at > since]
+    rows = [list(record) for record in node.vitals.records.copy() if record.at > since]
     return {
         "every_seconds": node.vitals.record_interval,
         "keys": list(Record._fields),
