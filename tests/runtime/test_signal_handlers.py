@@ -139,6 +139,7 @@ def test_an_exception_of_a_handler_leaves_the_connection_usable(use):
     run(INTERRUPTS.replace("USE", use))
 
 
+@pytest.mark.skipif(sys.version_info[:2] == (3, 14), reason="CPython issue 148874")
 @pytest.mark.parametrize("use", ["call", "cast"])
 def test_ctrl_c_leaves_the_connection_usable(use):
     run(CTRL_C.replace("USE", use))
