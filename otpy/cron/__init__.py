@@ -25,6 +25,8 @@ from otpy.cron.scheduler import NAME, Cron
 from otpy.cron.slot import Slot, SlotLost
 from otpy.cron.sqlite import MemoryDatabase as MemoryLedger
 from otpy.runtime._current import check_may_wait
+from otpy.runtime._default import borrowed_node
+from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.terms.reasons import NOPROC, is_word
 from otpy.terms.texts import shown
@@ -33,6 +35,9 @@ CALL_TIMEOUT = 30.0  # seconds; the ledger may be slow
 
 
 def _ask(cron: Any, ledger: Any, *request: Any) -> Any:
+    if ledger is None and JOINED.framework is not None and isinstance(cron, str):
+        is_here = borrowed_node().names.whereis(cron) is not None
+        ledger = None if is_here else JOINED.framework.cron_options(cron)
     try:
         if ledger is None:
             answer = gen_server.call(cron, request, CALL_TIMEOUT)

@@ -1,11 +1,12 @@
-"""The hook around a plain job when ``Cron`` has no ``around``."""
+"""The hook around a plain job in a Django program that does not have otpy's app installed."""
 
-import sys
 from collections.abc import Generator
 from contextlib import contextmanager
-from typing import Any
+from importlib import import_module
+from importlib.util import find_spec
 
 from otpy.runtime._current import current
+from otpy.runtime.framework import JOINED
 
 
 @contextmanager
@@ -15,10 +16,12 @@ def closing_connections() -> Generator[None, None, None]:
     try:
         yield
     finally:
-        connections: Any = getattr(sys.modules.get("django.db"), "connections", None)
-        if (
-            has_own_thread
-            and connections is not None
-            and sys.modules["django.conf"].settings.configured
-        ):
-            connections.close_all()
+        if has_own_thread and JOINED.framework is None and _is_django_configured():
+            import_module("django.db").connections.close_all()
+
+
+def _is_django_configured() -> bool:
+    found = find_spec("django")
+    if found is None or found.origin is None:  # a folder of that name is not Django
+        return False
+    return bool(import_module("django.conf").settings.configured)

@@ -13,6 +13,7 @@ from otpy.cron.ledger import Database
 from otpy.cron.sqlite import SqliteDatabase
 from otpy.election._mysql_url import is_mysql_url
 from otpy.election._redis_url import is_redis_url
+from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown_address
 
@@ -26,6 +27,8 @@ EXPECTED = (
 def ledger_of(options: Mapping[str, Any], crontab: Mapping[str, Planned]) -> Database:
     """Return the database of a ``Cron`` with these options. Raises what ``open_database`` does."""
     ledger, schema = options.get("ledger"), options.get("schema")
+    if ledger is None and JOINED.framework is not None:
+        ledger = JOINED.framework.default_ledger()
     database = DefaultDatabase(crontab.values()) if ledger is None else open_database(ledger)
     return database if schema is None else database.in_schema(schema)
 

@@ -5,10 +5,12 @@ import queue
 import threading
 from collections.abc import Callable, Coroutine
 from contextlib import nullcontext
+from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_function
+from otpy.runtime.framework import closing
 from otpy.runtime.process_state import NO_REPLY, REPLY, Interrupted, Process
 from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import BadArgument
@@ -101,10 +103,10 @@ def blocking(fn: Callable[..., T], *args: Any, **kwargs: Any) -> T:
     me = current_for_blocking("process.blocking")
     if me.kind == "thread":
         return fn(*args, **kwargs)
-    context = contextvars.copy_context()
+    work = partial(contextvars.copy_context().run, fn, *args, **kwargs)
 
     def begin(done: Done[T]) -> None:
-        me.node.pool.submit(lambda: done(lambda: context.run(fn, *args, **kwargs)))
+        me.node.pool.submit(lambda: done(lambda: closing(me.node, work)))
 
     return offload(me, begin, code=True)
 
@@ -220,7 +222,7 @@ def as_own_process(node: "Node", fn: Callable[[], T]) -> Starter[T]:
     def work() -> T:
         # A job of a simulated node is a process already.
         with nullcontext() if node.simulated else node.attached():
-            return fn()
+            return closing(node, fn)
 
     def begin(done: Done[T]) -> None:
         node.pool.submit(lambda: done(lambda: context.run(work)))

@@ -6,11 +6,13 @@ import contextvars
 import sys
 import threading
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
 import greenlet
 
 from otpy.runtime._current import TASK_PROCESS, THREAD, SyncCode, sync_code
+from otpy.runtime.framework import JOINED, Surrounded, scoped
 from otpy.runtime.logger import ASIDE, logger
 from otpy.runtime.process_state import ANY, RUNNING, BehaviourLoop, LastWork
 from otpy.runtime.reports import outcome, reason_of
@@ -254,10 +256,10 @@ class TaskProcess(LockedProcess):
             if not self.alive:
                 self.raise_dead()
             if self.server is not None:
-                await await_step(self.server.begin)
+                await scoped(self.node, partial(await_step, self.server.begin))
                 await self.serve_async(self.server)
             elif self.fn is not None:
-                await self.fn(*self.args)
+                await scoped(self.node, partial(self.fn, *self.args))
         except GeneratorExit:
             # The event loop is gone, and the garbage collector closes this coroutine in the context
             # of whatever runs on this thread.
@@ -305,6 +307,8 @@ class TaskProcess(LockedProcess):
 
     async def serve_async(self, server: BehaviourLoop) -> None:
         """Do what ``serve`` does in the other executors."""
+        if JOINED.on(self.node) is not None:
+            server = _in_scopes(self.node, server)
         clock = self.node.clock
         while self.alive:
             if self.leaving is not None:
@@ -435,6 +439,11 @@ async def await_step(step: Callable[..., Any], *args: Any) -> None:
             await result
     except LastWork as last:
         await last.rest
+
+
+def _in_scopes(node: "Node", loop: BehaviourLoop) -> Any:
+    """Return a loop that handles each item in a scope of the program's framework."""
+    return Surrounded(loop, lambda item: scoped(node, partial(await_step, loop.handle, item)))
 
 
 def _finish(future: "asyncio.Future[None]") -> None:

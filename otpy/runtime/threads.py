@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pykka
 
 from otpy.runtime._current import TASK_PROCESS, THREAD
+from otpy.runtime.framework import JOINED, closing, on_thread
 from otpy.runtime.marks import begins_process
 from otpy.runtime.process_state import (
     ANY,
@@ -356,6 +357,8 @@ class ThreadProcess(Parking):
                 self.fn(*self.args)
         except BaseException as raised:  # noqa: BLE001 - a body's end, whatever it is, is its own
             error = raised
+        if JOINED.framework is not None:
+            JOINED.framework.close()
         reason = outcome(self, error)
         error = None  # its traceback refers to this frame, and so to everything the process had
         THREAD.proc = None
@@ -364,6 +367,8 @@ class ThreadProcess(Parking):
         self.node.body_ended(self)
 
     def serve(self, server: BehaviourLoop) -> None:
+        if JOINED.framework is not None:
+            server = on_thread(JOINED.framework, server)
         while self.alive:
             if self.leaving is not None:  # ``leave`` checks it, too; this saves a call per item
                 self.leave()
@@ -481,7 +486,7 @@ class PooledProcess(ThreadProcess):
         THREAD.proc = self
         error: BaseException | None = None
         try:
-            if self._serve_pending():
+            if closing(self.node, self._serve_pending):
                 THREAD.proc = None
                 return
         except BaseException as raised:  # noqa: BLE001 - a body's end, whatever it is, is its own

@@ -8,14 +8,12 @@ import argparse
 import secrets
 import sys
 import time
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Generator, Sequence
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from otpy import supervisor
 from otpy.application import Application
-from otpy.behaviours.child_spec import ChildSpec, child_spec
 from otpy.cron._machines.expressions import REBOOT, BadExpression
 from otpy.cron._machines.intervals import Interval, read_times
 from otpy.cron.client import Connection
@@ -25,14 +23,13 @@ from otpy.cron.ledger import Database, Due, Ledger, SlotRow, slot_id
 from otpy.cron.options import read_entries
 from otpy.cron.overview import UNHEALTHY, EntryInfo, arguments_text, described, seconds_of
 from otpy.cron.requests import Requests
-from otpy.cron.scheduler import Cron, CronOptions
+from otpy.cron.scheduler import CronOptions
 from otpy.cron.timetable import missed_slots, next_runs
+from otpy.cron.trees import crons_in
 from otpy.cron.urls import ledger_of
 from otpy.cron.zones import read_zone
-from otpy.supervisor import Flags, Supervisor
 from otpy.terms.errors import BadArgument, StoreError
 from otpy.terms.secrets import redacted
-from otpy.terms.values import is_list, is_tuple
 from otpy.tools.look.errors import INTERRUPTED, MISUSED
 from otpy.tools.look.text import clean, columns, pad
 from otpy.tools.run.target import NoTarget, find
@@ -121,32 +118,10 @@ def crontabs(target: str) -> list[CronOptions]:
         tree = tree()
     if isinstance(tree, type) and issubclass(tree, Application):
         raise NoTarget(f"{target} is an application; give the list of its children instead")
-    found = list(_in_tree(tree))
+    found = list(crons_in(tree))
     if not found:
         raise NoTarget(f'{target} has no child (Cron, {{"crontab": [...]}})')
     return found
-
-
-def _in_tree(tree: Any, arg: Any = None) -> Iterator[CronOptions]:
-    children: Iterable[Any] = ()
-    if is_list(tree) or is_tuple(tree):
-        children = tree
-    elif isinstance(tree, type) and issubclass(tree, Supervisor):
-        flags = tree().init(arg)
-        children = flags.children if isinstance(flags, Flags) else ()
-    for child in children:
-        yield from _in_child(child_spec(child))
-
-
-def _in_child(spec: ChildSpec) -> Iterator[CronOptions]:
-    function, args = spec.start
-    owner = getattr(function, "__self__", None)
-    if isinstance(owner, type) and issubclass(owner, Cron):
-        yield args[0]
-    elif function is supervisor.start_link:
-        yield from _in_tree(args[0])
-    elif isinstance(owner, type) and issubclass(owner, Supervisor):
-        yield from _in_tree(owner, *args[:1])
 
 
 @contextmanager

@@ -1,0 +1,65 @@
+"""The work that Celery beat and a worker would do. Every worker of gunicorn runs these children.
+
+With Celery, the settings had::
+
+    CELERY_BEAT_SCHEDULE = {
+        "invoices": {"task": "billing.write_invoices", "schedule": crontab(0, 6, day_of_month=1)},
+        "mail": {"task": "billing.mail_invoices", "schedule": 1.0},
+    }
+"""
+
+import logging
+
+from django.conf import settings
+from django.db.models import F
+
+from billing.models import Invoice, Subscription
+from otpy import Leader, Ok, Reply, gen_server, process
+from otpy.cron import Cron
+from otpy.django import DatabaseElection
+
+LOG = logging.getLogger(__name__)
+MAIL_INTERVAL = 1.0  # seconds
+
+
+def write_invoices(slot):
+    """Bill each subscription once, even if the worker dies in the middle."""
+    with slot.transaction():
+        paying = Subscription.objects.filter(in_trial=False)
+        Invoice.objects.bulk_create(Invoice(subscription=one, run=slot.id) for one in paying)
+
+
+async def end_trial(customer):
+    """Let a customer pay from now on. A view schedules this for each new subscription."""
+    await Subscription.objects.filter(customer=customer).aupdate(in_trial=False)
+
+
+class Mailer(Leader, election=DatabaseElection("mailer")):
+    """Sends the invoices. It runs in each worker, and one of them at a time is elected."""
+
+    @classmethod
+    def start_link(cls, arg):
+        return gen_server.start_link(cls, arg, name=cls)
+
+    def init(self, arg):
+        self.lease = None
+        process.send(process.self_pid(), "mail")
+        return Ok(None)
+
+    def elected(self, state, lease):
+        self.lease = lease
+
+    def handle_info(self, message, state):
+        if self.lease is not None and self.lease.valid():
+            for invoice in Invoice.objects.filter(mails=0).select_related("subscription"):
+                LOG.info("mail to %s about %s", invoice.subscription.customer, invoice.run)
+                Invoice.objects.filter(pk=invoice.pk).update(mails=F("mails") + 1)
+        process.send_after(process.self_pid(), "mail", MAIL_INTERVAL)
+
+    def handle_call(self, request, from_, state):
+        return Reply(self.lease is not None and self.lease.valid())
+
+
+EVERY_SLOT = {"promise": "at_least_once", "catch_up": "all", "overlap": "allow"}
+crontab = [(settings.BILLING_SCHEDULE, write_invoices, {"name": "invoices", **EVERY_SLOT})]
+children = [(Cron, {"crontab": crontab, "jobs": [end_trial]}), (Mailer, None)]

@@ -1,0 +1,33 @@
+"""The ``Cron`` processes that a supervision tree would start."""
+
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from otpy import supervisor
+from otpy.behaviours.child_spec import ChildSpec, child_spec
+from otpy.cron.scheduler import Cron, CronOptions
+from otpy.supervisor import Flags, Supervisor
+from otpy.terms.values import is_list, is_tuple
+
+
+def crons_in(tree: Any, arg: Any = None) -> Iterator[CronOptions]:
+    """Yield the options of each ``Cron`` in a list of children, or below a ``Supervisor``."""
+    children: Iterable[Any] = ()
+    if is_list(tree) or is_tuple(tree):
+        children = tree
+    elif isinstance(tree, type) and issubclass(tree, Supervisor):
+        flags = tree().init(arg)
+        children = flags.children if isinstance(flags, Flags) else ()
+    for child in children:
+        yield from _in_child(child_spec(child))
+
+
+def _in_child(spec: ChildSpec) -> Iterator[CronOptions]:
+    function, args = spec.start
+    owner = getattr(function, "__self__", None)
+    if isinstance(owner, type) and issubclass(owner, Cron):
+        yield args[0]
+    elif function is supervisor.start_link:
+        yield from crons_in(args[0])
+    elif isinstance(owner, type) and issubclass(owner, Supervisor):
+        yield from crons_in(owner, *args[:1])

@@ -1,0 +1,33 @@
+"""The Django app: a supervision tree in each worker, with its stores in the project's database.
+
+::
+
+    INSTALLED_APPS = [..., "otpy.django"]
+    OTPY = {"CHILDREN": "shop.jobs.children"}
+
+- ``CHILDREN``: the dotted path of a list of children, a ``Supervisor`` class, or a function that
+  returns one of these.
+- ``IN_WORKERS``: whether each worker of a web server runs the tree, as it does by default. If not,
+  ``manage.py otpy run`` runs it, and a worker only has a node from which views can call.
+- ``NODE``: the name of the workers' nodes, or a dict of the arguments of ``asgi.worker_node``.
+  It is "web" by default.
+- ``SHUTDOWN``: the seconds in which the tree must stop. It is 25 by default, a little less than
+  gunicorn and Kubernetes wait.
+"""
+
+from typing import Any
+
+from otpy.django._election import DatabaseElection
+from otpy.django._ledger import DatabaseLedger
+from otpy.django._settings import read_settings
+
+
+def children() -> Any:
+    """Return the list of children, or the ``Supervisor`` class, that the setting ``OTPY`` names.
+
+    Raises Django's ``ImproperlyConfigured``.
+    """
+    return read_settings().tree()
+
+
+__all__ = ["DatabaseElection", "DatabaseLedger", "children"]

@@ -1,0 +1,91 @@
+"""Django as the framework of this program (``runtime/framework.py``)."""
+
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
+from typing import Any
+
+from asgiref.sync import ThreadSensitiveContext, sync_to_async
+from django import db
+from django.db.backends.signals import connection_created
+
+from otpy.cron.scheduler import NAME
+from otpy.cron.trees import crons_in
+from otpy.django._ledger import DatabaseLedger
+from otpy.django._settings import Settings, read_settings
+from otpy.runtime.logger import logger
+
+LOG = logger("otpy.django")
+# The connections that the async ORM has opened for a scope. Its thread inherits the variable.
+_OPENED: ContextVar[list[object] | None] = ContextVar("otpy_django_opened", default=None)
+
+
+class Django:
+    """The connections of Django, and the ledger in its default database."""
+
+    def __init__(self) -> None:
+        self._ledger = DatabaseLedger()
+        self._crons: tuple[Settings, dict[object, dict[str, Any]]] | None = None
+        connection_created.connect(_note_connection)
+
+    def release(self) -> None:
+        """Do what Django does before and after a request, which follows ``CONN_MAX_AGE``."""
+        for connection in db.connections.all(initialized_only=True):
+            if not connection.in_atomic_block:  # a server may keep a transaction open on purpose
+                connection.queries_log.clear()
+                _logging_errors(connection.close_if_unusable_or_obsolete)
+
+    def close(self) -> None:
+        """Close the connections of this thread, or return them to the pool."""
+        for connection in db.connections.all(initialized_only=True):
+            _logging_errors(connection.close)
+
+    @asynccontextmanager
+    async def scope(self) -> AsyncGenerator[None, None]:
+        """Give the async ORM a thread, as for a request. It starts with the first query."""
+        opened: list[object] = []
+        outer = _OPENED.get()
+        _OPENED.set(opened)
+        try:
+            async with ThreadSensitiveContext():  # type: ignore[no-untyped-call,unused-ignore]
+                try:
+                    yield
+                except GeneratorExit:  # the event loop is gone
+                    opened.clear()
+                    raise
+                finally:
+                    if opened:
+                        await sync_to_async(self.close)()
+        finally:
+            _OPENED.set(outer)
+
+    def default_ledger(self) -> DatabaseLedger:
+        """Return the ledger in the default database."""
+        return self._ledger
+
+    def cron_options(self, name: object) -> dict[str, Any] | None:
+        """Return the ledger and the schema of the ``Cron`` that the settings' tree has."""
+        settings = read_settings()
+        if self._crons is None or self._crons[0] != settings:  # a test may override them
+            found = {
+                options.get("name", NAME): {
+                    "crontab": [],
+                    "ledger": options.get("ledger") or self._ledger,
+                    "schema": options.get("schema"),
+                }
+                for options in crons_in([] if settings.children is None else settings.tree())
+            }
+            self._crons = settings, {**found}
+        return self._crons[1].get(name)
+
+
+def _note_connection(connection: object, **_: object) -> None:
+    if (opened := _OPENED.get()) is not None and not opened:
+        opened.append(connection)
+
+
+def _logging_errors(close: Any) -> None:
+    try:
+        close()
+    except Exception:
+        LOG.exception("a connection of Django could not be closed")

@@ -1,0 +1,215 @@
+"""The ledger of cron in a database of ``DATABASES``."""
+
+import re
+from collections.abc import Generator
+from contextlib import AbstractContextManager, contextmanager
+from datetime import datetime
+from typing import Any
+
+from django import db
+from django.db import transaction
+
+from otpy.cron import mysql, postgres
+from otpy.cron.database import TABLES, Database, Row, Transaction
+from otpy.cron.mysql_dialect import translated
+from otpy.cron.sqlite import MemoryDatabase, SqliteDatabase
+from otpy.django._databases import address_of
+from otpy.django._settings import is_testing
+from otpy.runtime.logger import logger
+from otpy.terms.errors import BadArgument, StoreError
+
+LOG = logger("otpy.cron")
+# What the ledger writes in a job's transaction locks the row of the slot, for which others wait.
+# So from then on the server must not wait long for a job whose program is frozen.
+IDLE_LIMITS = {
+    "postgresql": "SET LOCAL idle_in_transaction_session_timeout = "
+    f"{round(postgres.IDLE_TIMEOUT * 1000)}",
+    "mysql": f"SET SESSION wait_timeout = {mysql.IDLE_TIMEOUT}",
+}
+# SQLite does not wait for the lock if a transaction has read before it writes.
+LOCK_FILE = "UPDATE otpy_cron_number SET value = value WHERE FALSE"
+
+
+class DatabaseLedger(Database):
+    """A ledger in the database ``using``: ``{"ledger": DatabaseLedger("jobs")}``.
+
+    It is the ledger of every ``Cron`` that names none, with "default". ``slot.transaction()`` is
+    then a ``transaction.atomic()`` of that database, so it covers changes to models.
+    """
+
+    has_snapshots = True
+
+    def __init__(self, using: str = db.DEFAULT_DB_ALIAS) -> None:
+        self.using = using
+        self._schema: object = None
+        self._own: Database | None = None  # otpy's connection
+        self._address: tuple[str, str] | None = None  # of that
+        self._origin: DatabaseLedger | None = None  # whose clock serves until this one connects
+
+    def __repr__(self) -> str:
+        return f"DatabaseLedger({self.using!r})"
+
+    def _resolved(self) -> Database:
+        """Return otpy's connection, a new one if the settings have another password or database."""
+        address = address_of(self.using)
+        if self._own is None or address != self._address:
+            self.close()
+            own = _database(*address)
+            self._own = own if self._schema is None else own.in_schema(self._schema)
+            self._address = address
+        return self._own
+
+    @property
+    def _inner(self) -> Database:
+        inner = self._own or self._resolved()
+        inner.request_timeout = self.request_timeout
+        return inner
+
+    def open(self) -> None:
+        self._resolved().open()
+
+    def exists(self) -> bool:
+        return self._inner.exists()
+
+    def transaction(self, exclusive: bool = True) -> AbstractContextManager[Transaction]:
+        return self._briefly(self._inner.transaction()) if exclusive else self._of_job()
+
+    def turn(self) -> AbstractContextManager[Transaction]:
+        return self._briefly(self._inner.turn())
+
+    def reading(self) -> AbstractContextManager[Transaction]:
+        return self._briefly(self._inner.reading())
+
+    @contextmanager
+    def _briefly(
+        self, made: AbstractContextManager[Transaction]
+    ) -> Generator[Transaction, None, None]:
+        """Keep no connection in a test, because its database could not be dropped."""
+        try:
+            with made as opened:
+                yield opened
+        finally:
+            if is_testing():
+                self.close()
+
+    @contextmanager
+    def _of_job(self) -> Generator["JobTransaction", None, None]:
+        """Return a transaction on Django's connection of this thread, and raise Django's errors."""
+        connection: Any = db.connections[self.using]
+        if connection.in_atomic_block:
+            raise BadArgument(
+                "slot.transaction() must commit, so it cannot be inside transaction.atomic(); "
+                "put it around that block, or in its place"
+            )
+        connection.close_if_unusable_or_obsolete()
+        made = JobTransaction(connection, self._source._inner)
+        has_begun, committed = False, list[None]()
+        self.is_lost = False
+        try:
+            with transaction.atomic(self.using):
+                made.begin()
+                has_begun, driver = True, connection.connection
+                transaction.on_commit(lambda: committed.append(None), self.using)
+                yield made
+        except Exception as error:
+            if committed:
+                LOG.exception("a function of on_commit has failed after slot.transaction()")
+            elif not isinstance(error, db.Error):
+                raise
+            elif not has_begun:
+                raise StoreError(f"DATABASES[{self.using!r}]: {error}") from error
+            else:  # Django gives up a connection on which it cannot roll back
+                self.is_lost = connection.connection is not driver  # pyright: ignore[reportPossiblyUnboundVariable]
+                raise
+        finally:
+            if made.is_limited and connection.vendor == "mysql":
+                connection.close()  # its short limit belongs to the session
+
+    @property
+    def may_conflict(self) -> bool:
+        return True  # the settings may ask for repeatable read
+
+    def in_schema(self, schema: object) -> "DatabaseLedger":
+        other = self.again()
+        other._schema = schema
+        return other
+
+    @property
+    def _source(self) -> "DatabaseLedger":
+        """This ledger, or the one that it was made from if only that has been connected."""
+        origin = self._origin
+        return origin if self._own is None and origin is not None and origin._own else self
+
+    def now(self) -> datetime:
+        return self._source._inner.now()
+
+    def again(self) -> "DatabaseLedger":
+        other = DatabaseLedger(self.using)
+        other._schema, other._origin = self._schema, self
+        return other
+
+    def close(self) -> None:
+        if self._own is not None:
+            self._own.close()
+
+
+class JobTransaction:
+    """The statements of the ledger inside the transaction of a job."""
+
+    def __init__(self, connection: Any, database: Database) -> None:
+        self.connection = connection
+        self.is_limited = False
+        self._database = database
+
+    def begin(self) -> None:
+        """Take the lock of an SQLite file."""
+        if self.connection.vendor == "sqlite":
+            self.write(LOCK_FILE)
+
+    def rows(self, sql: str, *values: Any) -> list[Row]:
+        """Return the rows of a query."""
+        with self._executed(sql, values) as cursor:
+            return list(cursor.fetchall())
+
+    def change(self, sql: str, *values: Any) -> int:
+        """Make a change, and return the number of rows."""
+        with self._executed(sql, values) as cursor:
+            return int(cursor.rowcount)
+
+    def write(self, sql: str, *values: Any) -> None:
+        """Make a change."""
+        self.change(sql, *values)
+
+    @contextmanager
+    def _executed(self, sql: str, values: tuple[Any, ...]) -> Generator[Any, None, None]:
+        vendor = self.connection.vendor
+        if isinstance(self._database, postgres.PostgresDatabase):
+            sql = self._database.qualified(sql)
+        with self.connection.cursor() as cursor:
+            if vendor in IDLE_LIMITS and not self.is_limited:
+                self.is_limited = True
+                cursor.execute(IDLE_LIMITS[vendor])
+            text = sql.replace("%", "%%").replace("?", "%s")
+            cursor.execute(translated(sql) if vendor == "mysql" else text, values)
+            yield cursor
+
+
+def _database(vendor: str, address: str) -> Database:
+    if vendor == "postgresql":
+        return postgres.PostgresDatabase(address)
+    if vendor == "mysql":
+        return mysql.MySQLDatabase(address)
+    return sqlite_database(address)
+
+
+def sqlite_database(name: str) -> SqliteDatabase:
+    """Return the SQLite database that Django has under this name, which may be in memory."""
+    return MemoryDatabase(name) if re.match(r"file:|:memory:$", name) else SqliteDatabase(name)
+
+
+def empty_stores(using: str) -> None:
+    """Remove otpy's rows from a test database, when Django has removed those of the models."""
+    connection = db.connections[using]
+    with connection.cursor() as cursor:
+        for table in {*TABLES, "otpy_elections"} & {*connection.introspection.table_names(cursor)}:
+            cursor.execute(f"DELETE FROM {table}")

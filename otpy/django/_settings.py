@@ -1,0 +1,81 @@
+"""The setting ``OTPY``."""
+
+from dataclasses import dataclass
+from datetime import timedelta
+from difflib import get_close_matches
+from importlib import import_module
+from typing import Any
+
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.utils.module_loading import import_string
+
+from otpy.supervisor import Supervisor
+from otpy.terms.texts import shown
+from otpy.terms.values import is_list, is_mapping, is_seconds, is_tuple
+
+DEFAULTS = {"CHILDREN": None, "IN_WORKERS": True, "NODE": "web", "SHUTDOWN": 25.0}
+EXAMPLE = 'OTPY = {"CHILDREN": "shop.jobs.children"}'
+TREES = "a list of children, a Supervisor class, or a function that returns one of these"
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """The checked setting. ``node`` has the arguments of ``worker_node``."""
+
+    children: Any
+    in_workers: bool
+    node: dict[str, Any]
+    shutdown: float
+
+    def tree(self) -> Any:
+        """Import the children. Raises ``ImproperlyConfigured``."""
+        found = given = self.children
+        if given is None:
+            raise ImproperlyConfigured(f"the settings name no children; add {EXAMPLE}")
+        if isinstance(given, str):
+            try:
+                found = import_string(given.replace(":", "."))
+            except ImportError as error:
+                raise ImproperlyConfigured(
+                    f'OTPY["CHILDREN"] = {given!r} cannot be imported ({error}); expected the '
+                    f"dotted path of {TREES}"
+                ) from error
+        if callable(found) and not isinstance(found, type):
+            found = found()
+        is_supervisor = isinstance(found, type) and issubclass(found, Supervisor)
+        tree: Any = found  # pyright: ignore[reportUnknownVariableType]
+        if not (is_supervisor or is_list(tree) or is_tuple(tree)):
+            raise ImproperlyConfigured(f'OTPY["CHILDREN"] is {shown(tree, 60)}; expected {TREES}')
+        return tree
+
+
+def read_settings() -> Settings:
+    """Return the setting ``OTPY``. Raises ``ImproperlyConfigured``."""
+    given: object = getattr(settings, "OTPY", {})
+    if not is_mapping(given):
+        raise ImproperlyConfigured(f"OTPY is a {type(given).__name__}; expected {EXAMPLE}")
+    for key in given:
+        if key not in DEFAULTS:
+            near = get_close_matches(str(key).upper(), DEFAULTS, 1) or DEFAULTS
+            raise ImproperlyConfigured(f"OTPY has the key {key!r}; expected {', '.join(near)}")
+    children, in_workers, node, shutdown = (given.get(*pair) for pair in DEFAULTS.items())
+    if isinstance(shutdown, timedelta):
+        shutdown = shutdown.total_seconds()
+    if not is_seconds(shutdown):
+        raise ImproperlyConfigured(f'OTPY["SHUTDOWN"] is {shown(shutdown)}; expected seconds')
+    if not isinstance(in_workers, bool):
+        raise ImproperlyConfigured(f'OTPY["IN_WORKERS"] is {shown(in_workers)}; expected a bool')
+    if isinstance(node, str):
+        node = {"name": node}
+    if not is_mapping(node):
+        raise ImproperlyConfigured(
+            f'OTPY["NODE"] is {shown(node)}; expected a name such as "web@10.0.0.5", or a dict of '
+            "the arguments of asgi.worker_node"
+        )
+    return Settings(children, in_workers, {"name": DEFAULTS["NODE"], **node}, shutdown)
+
+
+def is_testing() -> bool:
+    """Return whether Django's test runner or pytest-django has set up its environment."""
+    return hasattr(import_module("django.test.utils")._TestState, "saved_data")

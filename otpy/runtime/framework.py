@@ -1,0 +1,96 @@
+"""The place where a web framework joins in, to do around a callback what it does around a request.
+
+A framework keeps resources for each thread, above all connections to databases, and returns them at
+the end of a request. Like the framework's own settings, its entry here belongs to the whole
+program. Without one this costs a comparison when a process begins or ends, and none per message.
+``otpy/django`` has the entry for Django.
+"""
+
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+if TYPE_CHECKING:
+    from otpy.runtime.node import Node
+    from otpy.runtime.process_state import BehaviourLoop
+
+T = TypeVar("T")
+
+
+class Framework(Protocol):
+    """The part of a framework that otpy calls. The first three methods must not raise."""
+
+    def release(self) -> None:
+        """Return what this thread should not keep between two callbacks."""
+
+    def close(self) -> None:
+        """Return all that this thread has, because its work is over."""
+
+    def scope(self) -> AbstractAsyncContextManager[object]:
+        """Return a context at whose end all that the coroutine inside has taken is returned."""
+        ...
+
+    def default_ledger(self) -> object:
+        """Return the ledger of a ``Cron`` that names none."""
+
+    def cron_options(self, name: object) -> dict[str, Any] | None:
+        """Return the ledger and the schema of the project's ``Cron`` with this name, or None."""
+
+
+class Joined:
+    """The framework of this program."""
+
+    __slots__ = ("framework",)
+
+    def __init__(self) -> None:
+        self.framework: Framework | None = None
+
+    def on(self, node: "Node") -> Framework | None:
+        """Return the framework, unless the node is simulated and so has no threads of its own."""
+        return None if self.framework is None or node.simulated else self.framework
+
+
+JOINED = Joined()
+
+
+def closing(node: "Node", work: Callable[[], T]) -> T:
+    """Do work on this thread, and then return what the framework has given the thread."""
+    framework = JOINED.on(node)
+    try:
+        return work()
+    finally:
+        if framework is not None:
+            framework.close()
+
+
+def scoped(node: "Node", work: Callable[[], Awaitable[T]]) -> Awaitable[T]:
+    """Return ``work()``, at whose end what the framework has given the coroutine is returned."""
+    framework = JOINED.on(node)
+    return work() if framework is None else _in_scope(framework, work)
+
+
+async def _in_scope(framework: Framework, work: Callable[[], Awaitable[T]]) -> T:
+    async with framework.scope():
+        return await work()
+
+
+class Surrounded:
+    """The loop of a behaviour as its executor sees it, with ``handle`` replaced."""
+
+    def __init__(self, loop: "BehaviourLoop", handle: Callable[[Any], Any]) -> None:
+        self._loop, self.handle = loop, handle
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._loop, name)
+
+
+def on_thread(framework: Framework, loop: "BehaviourLoop") -> Any:
+    """Return a loop that releases the thread's resources now, and around each item."""
+
+    def handle(item: Any) -> None:
+        framework.release()  # a connection may have become too old meanwhile
+        loop.handle(item)
+        framework.release()
+
+    framework.release()
+    return Surrounded(loop, handle)

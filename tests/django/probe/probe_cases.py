@@ -1,0 +1,293 @@
+"""Tests that need Django in their program. ``test_inside.py`` runs them with pytest-django."""
+
+import pytest
+from django import db
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connection, transaction
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
+
+import otpy.django
+from billing.models import Subscription
+from otpy import (
+    GenServer,
+    GenStatem,
+    Leader,
+    Ok,
+    Reply,
+    StartError,
+    StoreRefused,
+    agent,
+    aio,
+    cron,
+    gen_server,
+    gen_statem,
+    process,
+    task,
+)
+from otpy.django import DatabaseElection, DatabaseLedger
+from otpy.django._databases import _mysql_url
+from otpy.election._mysql_url import mysql_url
+from otpy.testing import assert_receive, eventually, suites
+
+commits = pytest.mark.django_db(transaction=True)
+RARELY = "0 0 29 2 *"
+
+
+def query():
+    return Subscription.objects.count()
+
+
+@pytest.fixture
+def opened(node):
+    """The connections that other threads than the test's have opened."""
+    found, own = [], db.connections["default"]
+
+    def note(connection, **_):
+        if connection is not own:
+            found.append(connection)
+
+    connection_created.connect(note)
+    yield found
+    connection_created.disconnect(note)
+
+
+def all_are_returned(opened, count=1):
+    eventually(lambda: len(opened) >= count and not any(one.connection for one in opened))
+    opened.clear()
+
+
+class Plain(GenServer):
+    def init(self, arg):
+        return Ok(query())
+
+    def handle_call(self, function, from_, state):
+        return Reply(function())
+
+    def terminate(self, reason, state):
+        query()
+
+
+class Green(GenServer, green=True):
+    def init(self, arg):
+        return Ok(process.blocking(query))
+
+    def handle_call(self, function, from_, state):
+        return Reply(process.blocking(function))
+
+    def terminate(self, reason, state):
+        process.blocking(query)
+
+
+class Async(GenServer):
+    async def init(self, arg):
+        return Ok(await Subscription.objects.acount())
+
+    async def handle_call(self, function, from_, state):
+        return Reply(await Subscription.objects.acount() + await aio.blocking(function))
+
+    async def terminate(self, reason, state):
+        await Subscription.objects.acount()
+
+
+@commits
+@pytest.mark.parametrize("server", [Plain, Green, Async])
+def test_a_server_returns_its_connection_after_each_callback(opened, server):
+    pid = gen_server.start_link(server, None)
+    all_are_returned(opened)
+    for _ in range(6):  # more than the pool has
+        assert gen_server.call(pid, query) == 0
+        all_are_returned(opened)
+    gen_server.stop(pid)
+    all_are_returned(opened)
+
+
+@commits
+def test_other_processes_return_their_connections(opened):
+    class Machine(GenStatem, callback_mode="handle_event_function"):
+        def init(self, arg):
+            return gen_statem.Ok("idle", None)
+
+        def handle_event(self, *event):
+            query()
+            return gen_statem.KeepState(None)
+
+    counter, machine = agent.start_link(int), gen_statem.start_link(Machine, None)
+    for work in (
+        lambda: agent.get(counter, lambda _: query()),
+        lambda: gen_statem.cast(machine, "query"),
+        lambda: task.await_(task.async_(query)),
+    ):
+        work()
+        all_are_returned(opened)
+
+
+@commits
+def test_a_transaction_or_conn_max_age_keeps_a_connection_until_the_end(opened, monkeypatch):
+    pid, block = gen_server.start_link(Plain, None), transaction.atomic()
+    all_are_returned(opened)
+    gen_server.call(pid, block.__enter__)
+    assert gen_server.call(pid, lambda: connection.in_atomic_block and not query())
+    gen_server.call(pid, lambda: block.__exit__(None, None, None))
+    all_are_returned(opened)
+    if "pool" not in connection.settings_dict["OPTIONS"]:
+        monkeypatch.setitem(connection.settings_dict, "CONN_MAX_AGE", None)
+        for _ in range(3):
+            gen_server.call(pid, query)
+        assert len(opened) == 1
+    gen_server.stop(pid)
+    all_are_returned(opened)
+
+
+@pytest.fixture
+def run(start_supervised):
+    """Run a job to its end; return its row."""
+
+    def run_job(job, **options):
+        name = f"cron{id(job)}"
+        crontab = [(RARELY, job, {"name": name, **options})]
+        start_supervised((cron.Cron, {"crontab": crontab, "name": name}))
+        cron.run_now(name, cron=name)
+        return eventually(lambda: (row := cron.last_run(name, cron=name)).finished and row)
+
+    return run_job
+
+
+@commits
+def test_jobs_of_each_kind_return_their_connections(opened, run):
+    async def awaiting():
+        await Subscription.objects.acount()
+
+    async def hangs():
+        await awaiting()
+        await aio.sleep(3600)
+
+    jobs = {query: "done", awaiting: "done", lambda: awaiting(): "done", hangs: "failed"}
+    for job, state in {**jobs, lambda: query() / 0: "failed"}.items():
+        assert run(job, timeout=1.0 if job is hangs else None).state == state
+        all_are_returned(opened)
+
+
+@commits
+def test_models_are_committed_with_the_end_of_the_slot_or_not_at_all(run, caplog):
+    me = process.self_pid()
+
+    def job(customer, inside=lambda: None, before=lambda slot: None):
+        def write(slot):
+            before(slot)
+            with slot.transaction():
+                Subscription.objects.create(customer=customer)
+                inside()
+            raise LookupError("too late to fail")
+
+        return write
+
+    def take_away(slot):
+        with connection.cursor() as cursor:
+            sql = "UPDATE otpy_cron_slot SET state = 'skipped', finished = 1 WHERE name = %s"
+            cursor.execute(sql, [slot.name])
+        process.send(me, process.self_pid())
+
+    def nested(slot):
+        with transaction.atomic():
+            job("nested")(slot)
+
+    assert run(job("good")).state == "done"
+    assert run(job("hook", lambda: transaction.on_commit(lambda: 1 / 0))).state == "done"
+    eventually(lambda: "a function of on_commit has failed" in caplog.text)
+    assert run(job("raises", lambda: 1 / 0)).state == "failed"
+    assert run(job("rolls back", lambda: transaction.set_rollback(True))).state == "failed"
+    assert "cannot be inside transaction.atomic()" in run(nested).reason
+    assert run(job("late", before=take_away)).state == "skipped"
+    late = assert_receive(type(me))
+    eventually(lambda: not process.alive(late))
+    assert {one.customer for one in Subscription.objects.all()} == {"good", "hook"}
+
+
+@commits
+@pytest.mark.skipif(connection.vendor == "sqlite", reason="a file has no connection to lose")
+def test_a_slot_whose_transaction_loses_its_connection_runs_again(run):
+    ending = {
+        "postgresql": "SELECT pg_terminate_backend(pg_backend_pid())",
+        "mysql": "KILL CONNECTION_ID()",
+    }
+
+    def job(slot):
+        with slot.transaction():
+            Subscription.objects.create(customer=f"attempt {slot.attempt}")
+            if slot.attempt == 1:
+                connection.cursor().execute(ending[connection.vendor])
+
+    assert run(job, promise="at_least_once").state == "done"
+    assert [one.customer for one in Subscription.objects.all()] == ["attempt 2"]
+
+
+@pytest.mark.skipif(connection.vendor != "sqlite", reason="the others have their own suites")
+@commits
+class TestElectionInSqlite(suites.ElectionSuite):
+    class Server(suites.StoreServer):
+        def election(self, name, ttl):
+            return DatabaseElection(name, ttl=ttl)
+
+    @pytest.fixture
+    def server(self):
+        return self.Server()
+
+    def test_a_server_that_never_answers_costs_one_deadline(self):
+        pytest.skip("a file has no server")
+
+    test_tokens_grow_over_a_crash_of_the_server = (
+        test_a_server_that_never_answers_costs_one_deadline
+    )
+
+
+def test_a_test_that_may_not_use_the_database_does_not_get_the_real_one():
+    with pytest.raises(RuntimeError, match="Database access not allowed"):
+        DatabaseLedger().open()
+
+
+def test_an_unknown_database_or_engine_is_refused(node, monkeypatch):
+    class Job(Leader, election=DatabaseElection("job", "replica")):
+        def init(self, arg):
+            return Ok(arg)
+
+    with pytest.raises(StartError, match="DATABASES has no 'replica'; expected one of 'default'"):
+        gen_server.start(Job, None)
+    monkeypatch.setattr(BaseDatabaseWrapper, "ensure_connection", lambda self: None)
+    monkeypatch.setattr(type(db.connections["default"]), "vendor", "oracle")
+    with pytest.raises(StoreRefused, match="otpy needs PostgreSQL, MySQL, MariaDB or SQLite"):
+        DatabaseLedger().open()
+
+
+@pytest.mark.parametrize(
+    ("setting", "why"),
+    [
+        ("shop.children", "OTPY is a str; expected OTPY = "),
+        ({}, "the settings name no children"),
+        ({"children": []}, "the key 'children'; expected CHILDREN"),
+        ({"CHILDREN": "billing.jobs.none"}, "cannot be imported .* expected the dotted path"),
+        ({"CHILDREN": "billing.jobs:Mailer"}, "expected a list of children"),
+        ({"SHUTDOWN": "soon"}, "expected seconds"),
+        ({"IN_WORKERS": "no"}, "expected a bool"),
+        ({"NODE": 1}, "expected a name such as"),
+    ],
+)
+def test_a_bad_setting_is_refused(settings, setting, why):
+    settings.OTPY = setting
+    with pytest.raises(ImproperlyConfigured, match=why):
+        otpy.django.children()
+
+
+def test_a_view_uses_the_ledger_that_the_tree_names(node, settings):
+    ledger = cron.MemoryLedger()
+    settings.OTPY = {"CHILDREN": [(cron.Cron, {"jobs": [query], "ledger": ledger})]}
+    cron.add("one", query, RARELY)
+    assert [one.name for one in cron.find(ledger=ledger)] == ["one"]
+
+
+def test_the_options_of_mysql_become_a_url(tmp_path):
+    (file := tmp_path / "my.cnf").write_text('[client]\nuser = me\npassword = "p@/%s"\nport = 7\n')
+    url = mysql_url(_mysql_url({"database": "a b", "host": "::1", "read_default_file": str(file)}))
+    assert (url.user, url.password, url.hosts, url.database) == ("me", "p@/%s", [("::1", 7)], "a b")
+    url = mysql_url(_mysql_url({"db": "a", "unix_socket": "/s", "ssl_mode": "REQUIRED"}))
+    assert (url.hosts, url.needs_tls) == ([("/s", 0)], True)

@@ -1,0 +1,56 @@
+"""A server that writes down its start and its end, and views that call it."""
+
+import os
+from pathlib import Path
+
+from django.http import HttpResponse
+from django.urls import path
+
+from otpy import GenServer, Global, Ok, Reply, aio, cron, gen_server, process
+
+
+def note(text):
+    with Path(os.environ["HOME"], "events").open("a") as events:
+        events.write(f"{text}\n")
+
+
+class Probe(GenServer):
+    @classmethod
+    def start_link(cls, arg):
+        return gen_server.start_link(cls, arg, name=Global("probe"))
+
+    def init(self, arg):
+        process.flag(trap_exit=True)
+        note("started")
+        return Ok(None)
+
+    def handle_call(self, request, from_, state):
+        return Reply(os.getpid())
+
+    def terminate(self, reason, state):
+        process.await_coroutine(aio.blocking(note, f"stopped: {reason}"))  # needs new threads
+
+
+def job():
+    note("ran")
+
+
+def children():
+    return [(Probe, None), (cron.Cron, {"jobs": [job]})]
+
+
+def plain(request):
+    return HttpResponse(f"{gen_server.call(Global('probe'), 'pid')} {os.getpid()}")
+
+
+async def awaiting(request):
+    await aio.cron.add("once", job, every=1)
+    return HttpResponse(await aio.call(Global("probe"), "pid"))
+
+
+def give_up(request):
+    process.exit(process.info(gen_server.whereis(Global("probe")), "links")["links"][0], "kill")
+    return HttpResponse("ended")
+
+
+urlpatterns = [path("plain", plain), path("async", awaiting), path("give-up", give_up)]

@@ -1,0 +1,107 @@
+"""The tree runs under each server or beside it, stops gracefully, and runs in no other command."""
+
+import os
+import signal
+from pathlib import Path
+
+import pytest
+
+from tests.django.projects import WAIT, fetch, soon
+from tests.ports import free_port
+
+GRACEFUL = ["started", "stopped: shutdown"]
+USUAL = {
+    "runserver": "manage.py runserver {port}",
+    "uvicorn": "-m uvicorn --port {port} billing.asgi:application",
+}
+OTHERS = {
+    "runserver without reloader": "manage.py runserver --noreload {port}",
+    "gunicorn": "-m gunicorn -b 127.0.0.1:{port} --threads 2 billing.wsgi",
+    "gunicorn with preload": "-m gunicorn -b 127.0.0.1:{port} --preload billing.wsgi",
+    "uvicorn_worker": "-m gunicorn -b 127.0.0.1:{port} -k uvicorn_worker.UvicornWorker "
+    "billing.asgi",
+    "uvicorn with workers": "-m uvicorn --port {port} --workers 2 billing.asgi:application",
+    "hypercorn": "-m hypercorn -b 127.0.0.1:{port} billing.asgi:application",
+    "granian": "-m granian --interface asginl --port {port} billing.asgi:application",
+    "daphne": "-m daphne -b 127.0.0.1 -p {port} billing.asgi:application",
+}
+UNKNOWN_SERVER = """
+import sys
+from wsgiref.simple_server import make_server
+from billing.wsgi import application
+make_server("127.0.0.1", int(sys.argv[1]), application).serve_forever()
+"""
+
+
+@pytest.fixture
+def probe(project):
+    folder = Path(__file__).with_name("probe")
+    return project("sqlite", PYTHONPATH=folder, DJANGO_SETTINGS_MODULE="probe_settings")
+
+
+def events(probe):
+    file = probe.home / "events"
+    return file.read_text().splitlines() if file.exists() else []
+
+
+def lives(probe):
+    return [event for event in events(probe) if event != "ran"]
+
+
+@pytest.mark.parametrize(
+    "server", [*USUAL, *(pytest.param(name, marks=pytest.mark.long) for name in OTHERS)]
+)
+def test_the_tree_starts_before_any_request_and_stops_gracefully(probe, server):
+    if not server.startswith("runserver"):
+        pytest.importorskip(server.split()[0])
+    port = free_port()
+    program = probe.start((USUAL | OTHERS)[server].format(port=port))
+    soon(lambda: events(probe))
+    holder = soon(lambda: fetch(port, "/plain")).split()[0]
+    assert fetch(port, "/async") == holder
+    soon(lambda: "ran" in events(probe))
+    os.kill(int(holder) if server == "runserver" else program.pid, signal.SIGTERM)
+    program.wait(WAIT)
+    assert lives(probe) in (GRACEFUL, GRACEFUL * 2 if "workers" in server else None)
+    assert "Traceback" not in probe.log
+
+
+def test_an_unknown_server_starts_the_tree_with_its_first_request(probe):
+    (script := probe.home / "serve.py").write_text(UNKNOWN_SERVER)
+    port, path = free_port(), f"{probe.env['PYTHONPATH']}{os.pathsep}{probe.folder}"
+    program = probe.start(f"{script} {port}", PYTHONPATH=path)
+    assert soon(lambda: fetch(port, "/plain")) == f"{program.pid} {program.pid}"
+    fetch(port, "/give-up")
+    assert program.wait(WAIT) == 1
+    assert "the supervision tree ended" in probe.log
+
+
+def test_the_command_runs_the_tree_beside_workers_that_reach_it(probe):
+    setting, port = {"SETTING": '{"IN_WORKERS": false}'}, free_port()
+    command = probe.start("manage.py otpy run --settings probe_settings", **setting)
+    soon(lambda: events(probe))
+    probe.start(f"-m gunicorn -b 127.0.0.1:{port} billing.wsgi", **setting)
+    holder, worker = soon(lambda: fetch(port, "/plain")).split()
+    assert holder != worker
+    fetch(port, "/async")  # the worker has no Cron, and writes to the ledger
+    soon(lambda: "ran" in events(probe))
+    assert "once" in probe.run("manage.py", "otpy", "cron", "list")
+    command.terminate()
+    assert command.wait(WAIT) == 0
+    assert lives(probe) == GRACEFUL
+
+
+def test_no_other_command_runs_the_tree_even_if_it_loads_the_application(probe):
+    code = (
+        "import billing.wsgi, threading, django.test, django.core.management as commands; "
+        "commands.call_command('migrate'); django.test.Client().get('/none'); "
+        "print('threads:', threading.active_count())"
+    )
+    assert "threads: 1" in probe.run("manage.py", "shell", "-c", code)
+    assert events(probe) == []
+
+
+def test_a_tree_that_cannot_start_fails_the_start_of_the_server(probe):
+    words = ["-m", "gunicorn", "-b", f"127.0.0.1:{free_port()}", "billing.wsgi"]
+    output = probe.run(*words, check=False, SETTING='{"CHILDREN": "probe_tree.none"}')
+    assert "'probe_tree.none' cannot be imported" in output
