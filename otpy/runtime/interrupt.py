@@ -65,6 +65,7 @@ LIBRARY = ("<frozen ", os.path.dirname(os.__file__) + os.sep)
 # The installed packages that otpy calls for its own purposes.
 DEPENDENCIES = frozenset(
     (
+        "asgiref",
         *("django", "dns", "greenlet", "msgspec", "numpy", "opentelemetry", "prometheus_client"),
         *("psycopg", "pykka", "pymysql", "pytest", "redis", "starlette", "tenacity", "uvicorn"),
         "zmq",
