@@ -293,7 +293,7 @@ class Locator(InternalServer[State]):
 
 def _add(found: Horde, key: Key, child: KeyedChild) -> None:
     """Add the child of a key. The exit reason has the answer to routers, or None if it started."""
-    restart = child[0]._otpy_child_options.get("restart", "temporary")
+    restart = getattr(child[0], "_otpy_child_options", {}).get("restart", "temporary")
     spec = child_spec(
         child,
         id=child[1],

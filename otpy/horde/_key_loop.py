@@ -9,6 +9,7 @@
 
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -18,9 +19,9 @@ from otpy.behaviours._loop import BehaviourLoop
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours._start import LOOP_MAKER
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply
-from otpy.distribution.codec import DecodeError, decode, encode_stored
+from otpy.distribution.codec import DecodeError, decode, decode_exact, encode_stored
 from otpy.horde._key_saving import Saving, StoreFailed, Superseded, digest_of
-from otpy.horde._key_values import KeyedChild, Posted, described, key_text
+from otpy.horde._key_values import Displaced, KeyedChild, Posted, described, key_text
 from otpy.horde._supervisor_server import Horde, find
 from otpy.horde._tenure import tenure_of
 from otpy.runtime._current import current
@@ -41,7 +42,7 @@ LOG = logger("otpy.horde")
 TAKEN = "$horde_taken"  # begins the acknowledgement of a ``Posted``
 HAND_OFF = "otpy key 1"  # begins a hand-off
 LOAD_FAILED = "load_failed"  # begins the reason of a start that is worth repeating
-IDLE, SUPERSEDED = (SHUTDOWN, "idle"), (SHUTDOWN, "superseded")
+IDLE, OUTDATED, SUPERSEDED = (SHUTDOWN, "idle"), (SHUTDOWN, "outdated"), (SHUTDOWN, "superseded")
 FIRST_PAUSE = 0.1  # seconds between a failed save and the next attempt
 LONGEST_PAUSE = 2.0  # seconds
 LAST_REQUESTS_TIME = 0.5  # seconds for which a process that is to move still takes requests
@@ -62,7 +63,7 @@ def start_key(horde: str, child: KeyedChild) -> Any:
     tenure = tenure_of(current())
     assert tenure is not None
     hand_off, tenure.handed_over = tenure.handed_over, None  # only the loop knows its form
-    setup = find(current().node, horde), horde, child, hand_off
+    setup = find(current().node, horde), horde, child, tenure.key, hand_off
     used: list[bool] = []
 
     def make(module: CallbackModule, *arguments: Any) -> BehaviourLoop | None:
@@ -91,12 +92,14 @@ class KeyLoop(Loop):
         "child",
         "handed_off",
         "horde",
+        "identity",
         "inherited",
+        "init_asks",
+        "is_blank",
         "is_quick",
         "key_text",
         "last_request",
         "now",
-        "options",
         "pause",
         "refuses_from",
         "replies",
@@ -106,19 +109,23 @@ class KeyLoop(Loop):
         "taken",
     )
 
-    def of_key(self, found: Horde, horde: str, child: KeyedChild, hand_off: Any) -> "KeyLoop":
+    def of_key(
+        self, found: Horde, horde: str, child: KeyedChild, identity: Any, hand_off: Any
+    ) -> "KeyLoop":
         """Set up a new loop, and return it."""
         self.horde, self.child, self.key_text = horde, child, key_text(child[1])
-        self.options, self.supervisor = found.options, found.pid
+        self.supervisor, self.identity = found, identity
         self.saving = Saving(child[1]) if hasattr(child[0], "save_state") else None
-        self.inherited: tuple[Any, ...] = ()  # the state to begin with, until ``init`` asks for it
+        self.inherited: tuple[Any, ...] = ()  # the state to begin with, if there is one
+        self.init_asks = False  # for that state
+        self.is_blank = True  # it has neither inherited a state nor had a request
         self.handed_off: bytes | None = None
         self.taken: dict[Pid, int] = {}  # the latest cast of each router
         self.replies: list[tuple[From, Any]] = []  # that wait for a save
         self.save_is_due = False  # a timer is armed for it
         self.pause = 0.0  # after the latest failed save; 0 while saves succeed
         self.refuses_from: float | None = None  # when it leaves requests to its successor
-        self.is_quick = self.saving is None  # a call needs nothing but its callback
+        self.is_quick = False  # True while a call needs nothing but its callback
         if hand_off is not None:
             _, state, saved = hand_off[:3]
             self.inherited = (state,)
@@ -134,7 +141,7 @@ class KeyLoop(Loop):
             self._hold_replies()
 
     def _hold_replies(self) -> None:
-        if self.saving is not None and self.options.save_interval is None:
+        if self.saving is not None and self.supervisor.options.save_interval is None:
             self.handle_call = partial(self._holding_reply, self.handle_call)
 
     def attach(self, proc: Process) -> None:
@@ -168,18 +175,19 @@ class KeyLoop(Loop):
 
     def handed_over(self, default: Any) -> Any:
         """Give ``init`` the state to begin with. What ``init`` returns then counts."""
-        if not self.inherited:
-            return default
-        self.inherited = (self.inherited[0], "asked")
-        return self.inherited[0]
+        self.init_asks = True
+        return self.inherited[0] if self.inherited else default
 
     def init_done(self, result: Any) -> Any:
         inherited, self.inherited = self.inherited, ()
-        if isinstance(result, Ok):
-            state = inherited[0] if len(inherited) == 1 else result.state
+        self.is_blank = not inherited
+        continues = False
+        if type_of(result) is Ok:
+            state: Any = inherited[0] if inherited and not self.init_asks else result.state
             result = Ok(state, result.timeout, result.continue_)
-            if self.options.idle_timeout is not None:
-                self._arm(self.options.idle_timeout, self._stop_if_idle)
+            continues = result.continue_ is not UNSET
+            if self.supervisor.options.idle_timeout is not None:
+                self._arm(self.supervisor.options.idle_timeout, self._stop_if_idle)
             if self.save_is_due:
                 self._arm(0.0, self._save_on_time)
             elif self.saving is not None:
@@ -189,7 +197,7 @@ class KeyLoop(Loop):
                 except Exception as error:  # noqa: BLE001 - of ``hand_off``; the starter gets it
                     self._init_failed(error)
         outcome = Loop.init_done(self, result)
-        return self._then(outcome, self._changed) if result.continue_ is not UNSET else outcome
+        return self._then(outcome, self._changed) if continues else outcome
 
     # Messages.
 
@@ -201,8 +209,10 @@ class KeyLoop(Loop):
             return self._call(item)
         is_post = kind is Posted
         is_request = is_post or issubclass(kind, (Call, Cast))
-        if self.suspended and (is_post or kind is Alarm):
+        if self.suspended and (is_post or kind is Alarm or kind is Displaced):
             return self._hold(item)
+        if kind is Displaced:
+            return self._succeed(item)
         if kind is Alarm:
             return item.step()
         if is_request:
@@ -212,6 +222,10 @@ class KeyLoop(Loop):
                 return self._hold(item)
         if is_post and (item := self._take(item)) is None:
             return None
+        if is_request:
+            self.is_blank = False
+            if self.saving is None:
+                self.is_quick = self.refuses_from is None
         outcome = Loop.handle(self, item)
         return outcome if self.saving is None else self._then(outcome, self._changed)
 
@@ -246,9 +260,9 @@ class KeyLoop(Loop):
         """Call ``handle_call``, and keep its reply until the state is saved."""
 
         def held(result: Any) -> Any:
-            if not isinstance(result, Reply):
-                return result
             reply: Reply[Any] = result
+            if not issubclass(type_of(result), Reply):
+                return result
             self.replies.append((args[1], reply.reply))
             return NoReply(reply.state, reply.timeout, reply.continue_)
 
@@ -262,7 +276,7 @@ class KeyLoop(Loop):
         """Save the state, now or later, because a callback may have changed it."""
         if self.saving is None or self.save_is_due:
             return None
-        interval = self.options.save_interval
+        interval = self.supervisor.options.save_interval
         if interval is None:
             return self._waiting(self._save_or_stop)
         self.save_is_due, self.is_quick = True, self.refuses_from is None
@@ -308,7 +322,7 @@ class KeyLoop(Loop):
         return self.state if hand_off is None else hand_off(self.state)
 
     def _problem(self) -> Problem:
-        return Problem(self.proc.node, LOG, "horde_store", self.horde, owner=self.supervisor)
+        return Problem(self.proc.node, LOG, "horde_store", self.horde, owner=self.supervisor.pid)
 
     def _report(self, error: StoreFailed) -> None:
         text = f"the store fails for {self._described()}: {error}"
@@ -325,7 +339,7 @@ class KeyLoop(Loop):
     # The end.
 
     def _stop_if_idle(self) -> Any:
-        timeout = self.options.idle_timeout
+        timeout = self.supervisor.options.idle_timeout
         assert timeout is not None
         left = self.last_request + timeout - self.now()
         if left > 0 or self.proc.mailbox or self.proc.deferred:
@@ -369,6 +383,8 @@ class KeyLoop(Loop):
             self._fail_call(("not_saved", str(failure)))
         if self.refuses_from is not None:
             self._encode(failure is not None)
+        else:
+            self._tell_winner()
         if failure is not None:
             fate = "are lost" if self.handed_off is None else "are lost unless it has a successor"
             level = logging.ERROR if self.handed_off is None else logging.WARNING
@@ -393,6 +409,27 @@ class KeyLoop(Loop):
                     self._described(),
                     error,
                 )
+
+    # Two processes of one key, after a long split. The horde stops one, whatever their states are.
+
+    def _tell_winner(self) -> None:
+        entry = self.supervisor.children.entry(self.identity)
+        winner = None if entry is None else entry.pid
+        if winner is None or self.proc.node.is_here(winner):
+            return
+        if self.saving is not None:
+            process.send(winner, Displaced(self.saving.version, None))
+        elif not self.is_blank and not self.init_asks:
+            with suppress(NotSendable):  # the horde logs that it has stopped this process
+                process.send(winner, Displaced(0, encode_stored(self.state)))
+
+    def _succeed(self, loser: Displaced) -> Any:
+        """Take the loser's state if this process has none; end if the store has a newer one."""
+        if self.saving is not None and self.saving.version < loser.version:
+            self.stop(OUTDATED, None)
+        if loser.state is not None and self.is_blank and not self.init_asks:
+            with suppress(DecodeError):
+                self.state, self.is_blank = decode_exact(loser.state), False
 
     # Helpers.
 

@@ -156,7 +156,8 @@ class Router(InternalServer[State]):
 
     def _located(self, state: State, route: Route, ok: bool, answer: Any) -> Effects:
         machine, now = state.machine, _now()
-        word, *rest = answer if ok else ("elsewhere", None)
+        answer = answer if ok else ("elsewhere", None)
+        word, rest = answer[0], answer[1:]
         if word != "elsewhere" and route.asked is not None:
             state.hosts[route.key[0]] = route.asked
         match word, rest:

@@ -12,7 +12,7 @@ from otpy.terms.messages import Notice
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name
 from otpy.terms.texts import shown
-from otpy.terms.values import is_tuple
+from otpy.terms.values import is_tuple, type_of
 
 KeyedChild = tuple[type[GenServer[Any]], Any]
 # Two values of these types are equal exactly if their bytes are, in every release of a program.
@@ -31,12 +31,22 @@ class Posted(DataClass, Notice, frozen=True):
     body: bytes | None
 
 
+class Displaced(DataClass, Notice, frozen=True):
+    """The last message of a process that has lost to another one of its key, after a long split.
+
+    It has the ``version`` that the loser has saved, or its ``state`` if its class does not save.
+    """
+
+    version: int
+    state: bytes | None
+
+
 def identity(child: object) -> bytes:
     """Return the bytes that stand for ``(class, key)``. Raises ``BadArgument``, ``NotSendable``."""
     if not (is_tuple(child) and len(child) == 2 and isinstance(child[0], type)):
         raise BadArgument(f"{shown(child):.80} is not a key; expected (class, key)")
     cls, key = child
-    if not issubclass(cls, GenServer) or cls._otpy_loop is not Loop:
+    if getattr(cls, "_otpy_loop", None) is not Loop:
         raise BadArgument(f"{class_name(cls)} cannot have keys; expected a plain GenServer class")
     missing = [name for name in CALLBACKS if not hasattr(cls, name)]
     if len(missing) == 1:
@@ -49,12 +59,13 @@ def identity(child: object) -> bytes:
 
 
 def _check_key(key: object) -> None:
-    if type(key) is tuple and is_tuple(key):
+    kind = type_of(key)
+    if kind is tuple and is_tuple(key):
         for part in key:
             _check_key(part)
-    elif type(key) not in KEY_TYPES:
+    elif kind not in KEY_TYPES:
         raise BadArgument(
-            f"{shown(key):.80} is a {type(key).__name__}; a key is a str, an int, bytes, a UUID, "
+            f"{shown(key):.80} is a {kind.__name__}; a key is a str, an int, bytes, a UUID, "
             "None, or a tuple of these"
         )
 

@@ -374,6 +374,22 @@ def test_a_short_split_starts_no_second_process_and_loses_no_cast(shop, seed):
     assert [sorted(s.call(A, "items", key)) for key in range(10)] == [[b"a", b"b", b"c"]] * 10
 
 
+@pytest.mark.parametrize("cls", [Cart, SavedCart])
+def test_a_long_split_loses_no_state_of_keys_that_only_their_own_side_has_used(shop, cls):
+    s = shop(cls)
+    homes = {key: s.places(key)[0] for key in range(12)}
+    s.sim.partition([A], [B, C])
+    s.sim.let_pass(20.0)
+    assert len(processes(s.sim)) == 24
+    for key, home in homes.items():
+        s.call(home, 1, key)
+    s.sim.heal()
+    s.sim.wait(s.sim.meshed)
+    s.sim.let_pass(5.0)
+    assert [s.call(B, "items", key) for key in homes] == [[1]] * 12
+    assert len(processes(s.sim)) == 12
+
+
 def test_a_crash_fails_only_the_request_that_was_being_handled(shop):
     s = shop(SavedCart)
     s.cast(A, ("slow", 1.0, 1))

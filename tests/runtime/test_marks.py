@@ -137,8 +137,8 @@ def of_calls(kind: type[Server]) -> list[bool]:
 
 
 def of_key() -> list[bool]:
-    otpy.horde.dynamic_supervisor.start_link(name="keys")
-    return [*otpy.horde.call("keys", (Server, None), "which")]
+    otpy.horde.dynamic_supervisor.start_link(name="rooms")
+    return [*otpy.horde.call("rooms", (Server, None), "which")]
 
 
 def of_entered(green: bool) -> list[bool]:

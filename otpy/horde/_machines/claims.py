@@ -15,8 +15,8 @@ horde, and adds the child only if all agree. Rules:
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
+from otpy.horde._machines.entries import score
 from otpy.horde._machines.routes import Key
-from otpy.horde._machines.supervisor import score
 
 AGREEMENT_KEPT_TIME = 60.0  # seconds for which a node remembers that it has agreed to a claim
 
