@@ -12,17 +12,27 @@ from msgspec.structs import replace
 
 from otpy import dynamic_supervisor, gen_server, process
 from otpy.behaviours._callback_module import SupervisorClass, name_of
-from otpy.behaviours._children import LOG, ChildCount, ChildInfo, become_supervisor
+from otpy.behaviours._children import (
+    LOG,
+    ChildCount,
+    ChildInfo,
+    accepted,
+    become_supervisor,
+    start_result,
+)
 from otpy.behaviours._internal_server import as_request
 from otpy.behaviours._machines.supervision import Dynamic
 from otpy.behaviours._requests import waits_as
 from otpy.behaviours.child_spec import ChildSpec, child_spec, of_class
-from otpy.behaviours.results import Ignore, NoReply
+from otpy.behaviours.results import Ignore, NoReply, Reply
 from otpy.dynamic_supervisor import Driver
 from otpy.dynamic_supervisor import init as check_flags
 from otpy.gen_stage import GenStage, ask
-from otpy.gen_stage._loop import Consumer, Manual, StageLoop, subscriptions
+from otpy.gen_stage._loop import StageLoop
 from otpy.gen_stage._messages import Options, Subscription
+from otpy.gen_stage._options import subscriptions
+from otpy.gen_stage._results import Consumer, Manual
+from otpy.process import Dest
 from otpy.runtime._current import current_for_blocking
 from otpy.supervisor import flags_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
@@ -33,6 +43,7 @@ from otpy.terms.texts import shown
 
 count_children = waits_as("consumer_supervisor", dynamic_supervisor.count_children)
 stop = waits_as("consumer_supervisor", dynamic_supervisor.stop)
+terminate_child = waits_as("consumer_supervisor", dynamic_supervisor.terminate_child)
 which_children = waits_as("consumer_supervisor", dynamic_supervisor.which_children)
 
 
@@ -96,11 +107,17 @@ class ConsumerSupervisor(SupervisorClass, kernel=True):
 class _ConsumerLoop(StageLoop):
     """The loop of a stage that does not end before its children."""
 
+    keeps_asking = True
+
     def is_empty(self) -> bool:
         return super().is_empty() and not self.module.jobs
 
+    def events_left(self) -> int:
+        return super().events_left() + len(self.module.jobs)
+
     def _done(self, result: Any, item: Any) -> Any:
         again = super()._done(result, item)
+        self.progress += type(item) is Exit
         self.end_when_empty()
         return again
 
@@ -152,6 +169,10 @@ class _ConsumerDriver(Driver, GenStage[Dynamic]):
 
     def handle_call(self, request: Any, from_: Any, state: Dynamic) -> Any:
         match as_request(request):
+            case ("start_with", tuple() as more):
+                function, args = self.template.start
+                spec = replace(self.template, start=(function, (*args, *more)))
+                return Reply(self.start_one(spec, state))
             case ("terminate_child", Pid() as pid):
                 # Handled after the reply, because the end of the last child may end this process.
                 process.send(process.self_pid(), ("$terminated", pid))
@@ -204,6 +225,17 @@ def start_link(module: type[ConsumerSupervisor], arg: Any, *, name: Any = None) 
     return gen_server.start_link(driver, (module, arg), name=name_of(module, arg, name))
 
 
+def start_child(supervisor: Dest, args: list[Any] | tuple[Any, ...]) -> Any:
+    """Start a child with ``args`` in place of an event; it does not count towards the demand.
+
+    Returns and raises as ``dynamic_supervisor.start_child``.
+    """
+    current_for_blocking("consumer_supervisor.start_child")
+    if not isinstance(args, (list, tuple)):
+        raise BadArgument(f"start_child: args={shown(args)}; expected a list, such as [event]")
+    return start_result(accepted(gen_server.call(supervisor, ("start_with", (*args,)), None)))
+
+
 __all__ = [
     "ChildCount",
     "ChildInfo",
@@ -212,7 +244,9 @@ __all__ = [
     "Flags",
     "count_children",
     "init",
+    "start_child",
     "start_link",
     "stop",
+    "terminate_child",
     "which_children",
 ]

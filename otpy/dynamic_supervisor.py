@@ -216,6 +216,7 @@ class Driver(InternalServer[Dynamic]):
         report(child, label, reason, what, self.extra)
 
     def terminate(self, reason: Any, state: Dynamic) -> None:
+        self.is_stopping = True
         self._stop(list(state.children.values()))
 
     def _stop(self, children: list[Child]) -> None:

@@ -615,18 +615,18 @@ def exit(target: Any = "normal", *reason: Any) -> None:
         me.raise_dead()
 
 
-def shut_down(pid: Pid) -> None:
+def shut_down(pid: Pid, seconds: float | None = None) -> None:
     """Ask a child to end with "shutdown" after its current callback; for supervisors.
 
-    The caller must kill the child when its shutdown time is over. A child on another node is ended
-    at once, as by ``exit``.
+    The caller must kill the child when its shutdown time of ``seconds`` is over. A child on another
+    node is ended at once, as by ``exit``.
     """
     me = current()
     proc = me.node.procs.get(pid)
     if proc is None:
         exit(pid, SHUTDOWN)
     else:
-        proc.submit(Leave(me.pid, pid, SHUTDOWN))
+        proc.submit(Leave(me.pid, pid, SHUTDOWN, seconds))
 
 
 def limit_mailbox(max_queue: int, overflow: Overflow = "wait") -> None:

@@ -348,6 +348,7 @@ class Driver(InternalServer[Restarts]):
         return None
 
     def terminate(self, reason: Any, state: Restarts) -> None:
+        self.is_stopping = True
         for child in reversed(state.running()):
             _stop(child)
             child.pid = None
@@ -439,7 +440,7 @@ def _stop(child: Child) -> None:
     if timeout == 0.0:
         process.exit(pid, KILL)
     else:
-        process.shut_down(pid)
+        process.shut_down(pid, timeout)
     expected = KILLED if timeout == 0.0 else SHUTDOWN
     try:
         down = _down(ref, None if timeout == 0.0 else timeout)

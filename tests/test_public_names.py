@@ -90,11 +90,14 @@ MODULES = [
         consumer_supervisor,
         """
         ChildCount ChildInfo ChildSpec ConsumerSupervisor Flags count_children init start_link stop
-        which_children
+        which_children start_child terminate_child
         """,
     ),
-    (aio.consumer_supervisor, "count_children start_link stop which_children"),
-    (aio.gen_stage, "call from_enumerable start start_link stop sync_subscribe"),
+    (
+        aio.consumer_supervisor,
+        "count_children start_child start_link stop terminate_child which_children",
+    ),
+    (aio.gen_stage, "call demand from_enumerable start start_link stop sync_subscribe"),
     (
         process,
         """

@@ -75,8 +75,10 @@ class _beam_pg:
 class _consumer_supervisor:
     def __init__(self) -> None:
         self.count_children = _types.awaited(otpy.consumer_supervisor.count_children)
+        self.start_child = _types.awaited(otpy.consumer_supervisor.start_child)
         self.start_link = _types.on_node(otpy.consumer_supervisor.start_link)
         self.stop = _types.awaited(otpy.consumer_supervisor.stop)
+        self.terminate_child = _types.awaited(otpy.consumer_supervisor.terminate_child)
         self.which_children = _types.awaited(otpy.consumer_supervisor.which_children)
 
 class _cron:
@@ -142,6 +144,7 @@ class _gen_server:
 class _gen_stage:
     def __init__(self) -> None:
         self.call = _types.call
+        self.demand = _types.awaited(otpy.gen_stage.demand)
         self.from_enumerable = _types.on_node(otpy.gen_stage.from_enumerable)
         self.start = _types.on_node(otpy.gen_stage.start)
         self.start_link = _types.on_node(otpy.gen_stage.start_link)

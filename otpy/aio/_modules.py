@@ -27,7 +27,8 @@ MEMBERS = {
     "beam": "global_ pg",
     "beam.global_": "del_lock register_name send set_lock unregister_name whereis_name",
     "beam.pg": "join leave start_link",
-    "consumer_supervisor": "count_children start_link stop which_children",
+    "consumer_supervisor": """count_children start_child start_link stop terminate_child
+        which_children""",
     "cron": """add add_many backfill entries explain find get last_run next_runs pause remove
         reschedule resume run_now runs""",
     "dynamic_supervisor": """count_children start_child start_link stop terminate_child
@@ -38,7 +39,7 @@ MEMBERS = {
     "ets.Table": "start_link",
     "gen_server": """call cast enter_loop multi_call receive_response start start_link
         start_monitor stop wait_response""",
-    "gen_stage": "call from_enumerable start start_link stop sync_subscribe",
+    "gen_stage": "call demand from_enumerable start start_link stop sync_subscribe",
     "gen_statem": """call cast enter_loop receive_response reply start start_link start_monitor
         stop wait_response""",
     "global_": """add_member del_lock disconnect members re_register_name register_name

@@ -171,6 +171,9 @@ class Face:
         """Return False: an exit signal ends a face at once."""
         return False
 
+    def prepare_leave(self, signal: object) -> None:
+        """Return None: a face has nothing to finish."""
+
 
 @dataclass(frozen=True, slots=True)
 class Unlink:

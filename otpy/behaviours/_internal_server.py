@@ -32,6 +32,7 @@ class InternalServer(GenServer[S], kernel=True):
     survives_bad_reply = True
     log: ClassVar[Logger] = logger("otpy.gen_server")
     title: ClassVar[str]
+    is_stopping = False  # True while a supervisor stops all its children, because it ends
 
     def children(self, state: S, /) -> Iterable[Child]:
         """Return the children of a supervisor, for the inspection of the tree."""

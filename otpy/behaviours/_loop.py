@@ -27,8 +27,10 @@ from otpy.runtime.mailbox import hold, put_back
 from otpy.runtime.process_state import (
     Call,
     Cast,
+    Effects,
     From,
     LastWork,
+    Leave,
     Process,
     System,
     failed_call,
@@ -264,6 +266,13 @@ class BehaviourLoop:
     def ends_in_order(self, sender: Pid) -> bool:
         """Return whether ``terminate`` runs on an exit signal of ``sender`` without trap_exit."""
         return self.module._otpy_ends_in_order is True and sender == self.parent
+
+    def prepare_leave(self, signal: Leave) -> Effects:
+        """Return None for the usual shutdown, or signals to send; then a ``LEAVE`` item follows.
+
+        This runs on the thread of the supervisor, maybe while a callback runs.
+        """
+        return None
 
     # Start.
 

@@ -31,7 +31,7 @@ from otpy.distribution._machines.session import PROTOCOL
 from otpy.runtime.remote_limits import LIMITS
 from otpy.runtime.unreadable import READS_GAPS
 from otpy.runtime.view import NodeView
-from otpy.terms.handover import PROVES
+from otpy.terms.handover import DRAINS, PROVES
 from otpy.terms.pid import Creation
 
 T = TypeVar("T")
@@ -42,6 +42,7 @@ UNDERSTOOD = (
     NAMED_FIELDS,
     READS_GAPS,
     PROVES,
+    DRAINS,
     DIGESTS,
     LIMITS,
 )

@@ -5,7 +5,8 @@ Both are read from the records of the processes, so a stage that hangs has an an
 
 from typing import Any
 
-from otpy.gen_stage._loop import Downstream, StageLoop, Upstream
+from otpy.gen_stage._loop import StageLoop
+from otpy.gen_stage._subscriptions import Downstream, Upstream
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.terms.pid import Pid

@@ -21,6 +21,7 @@ Rules of a dispatcher:
 
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable
+from itertools import islice
 from typing import Any, Literal
 
 from otpy.terms.errors import BadArgument
@@ -66,13 +67,14 @@ class Notice:
 class Queue:
     """The events that wait for a consumer. Taking them costs no copy if whole lists fit."""
 
-    __slots__ = ("_begin", "notices", "parcels", "size")
+    __slots__ = ("_begin", "_returned", "notices", "parcels", "size")
 
     def __init__(self, notices: list[Any]) -> None:
         self.parcels: deque[Parcel | Notice] = deque()
         self.size = 0  # events
         self.notices = notices  # receives the messages that have passed
         self._begin = 0  # of the first parcel: the events before this index are taken
+        self._returned = 0  # parcels in front that were put back, so their numbers have no order
 
     def put(self, events: list[Any], number: int) -> None:
         """Append events."""
@@ -91,6 +93,7 @@ class Queue:
             self.parcels.appendleft(first)
             self.size += len(first.events)
         self.parcels.extendleft(reversed(parcels))
+        self._returned += len(parcels) + 1
         self.size += sum(len(parcel.events) for parcel in parcels)
 
     def take(self, most: float) -> Parcel:
@@ -99,12 +102,13 @@ class Queue:
         if first.deliveries == 0:
             left = most - len(first.events)
             if left and self._goes_on():
-                events = [*first.events]
+                events, number = [*first.events], first.number
                 while left and self._goes_on():
-                    more = self._cut(left).events
-                    events += more
-                    left -= len(more)
-                first = Parcel(events, first.number)
+                    more = self._cut(left)
+                    events += more.events
+                    left -= len(more.events)
+                    number = min(number, more.number)
+                first = Parcel(events, number)
         self._pass()
         return first
 
@@ -121,7 +125,8 @@ class Queue:
 
     def oldest(self) -> float:
         """Return the lowest number of a queued event."""
-        return min((one.number for one in self.parcels if type(one) is Parcel), default=NO_LIMIT)
+        numbers = (one.number for one in self.parcels if type(one) is Parcel)
+        return min(islice(numbers, self._returned + 1), default=NO_LIMIT)
 
     def _goes_on(self) -> bool:
         """Return whether the next events may be sent together with those before them."""
@@ -142,6 +147,8 @@ class Queue:
             return Parcel(events[begin:end], first.number)
         self.parcels.popleft()
         self.size -= left
+        if self._returned:
+            self._returned -= 1
         if begin == 0:
             return first
         self._begin = 0
@@ -387,6 +394,10 @@ class Dispatcher:
     def buffered(self) -> int:
         """Return how many events are queued."""
         return sum(queue.size for queue in self.queues()) + self.set_aside()
+
+    def unconfirmed(self) -> int:
+        """Return how many events in flight are kept until they are confirmed."""
+        return sum(one.in_flight() or 0 for one in self.subscribers.values())
 
     def buffered_for(self, key: Any) -> int:
         """Return how many events are queued that a subscriber may get."""

@@ -8,9 +8,10 @@
 | ``Cancel``  | any process | producer    | end the subscription                                   |
 | ``Closed``  | producer    | consumer    | no more events come                                    |
 | ``Leave``   | consumer    | producer    | the consumer takes no more                             |
+| ``Drain``   | either      | the other   | the sender is being shut down                          |
 """
 
-from typing import Any, Literal
+from typing import Any, ClassVar, Literal
 
 import msgspec
 
@@ -39,6 +40,11 @@ class Options(msgspec.Struct, frozen=True):
     rate: tuple[int, float] | None = None
     partition: Any = None
     selector: Any = None
+    extra: dict[str, Any] = {}  # the options that are the user's own
+    __released_fields__: ClassVar[int] = 8
+
+    def __hash__(self) -> int:
+        return hash(msgspec.structs.astuple(self)[: self.__released_fields__])
 
     def intake(self) -> Intake:
         """Return the consumer's end of a subscription with these options."""
@@ -104,3 +110,14 @@ class Leave(msgspec.Struct, Notice, frozen=True):
     ref: Ref
     reason: Any
     handled: int = 0
+
+
+class Drain(msgspec.Struct, Notice, frozen=True):
+    """The sender is being shut down. Only nodes with ``DRAINS`` in their hello get this.
+
+    A producer answers with ``Closed``: at once, or with ``more`` after its last event if it stops,
+    too. A consumer handles its incomplete batch.
+    """
+
+    ref: Ref
+    more: bool = True

@@ -83,7 +83,7 @@ def end_holders(holders: list[Pid], seconds: float) -> None:
     node = current().node
     waiting = {process.monitor(pid): pid for pid in holders}
     for pid in holders:
-        process.shut_down(pid)
+        process.shut_down(pid, seconds / 2)
     _wait(waiting, seconds / 2)
     for pid in waiting.values():
         process.exit(pid, "kill")

@@ -306,7 +306,7 @@ class Runner(InternalServer[Running]):
         elif child.spec.shutdown_timeout == 0.0:
             process.exit(pid, KILL)
         else:
-            process.shut_down(pid)
+            process.shut_down(pid, child.spec.shutdown_timeout)
         process.unlink(pid)
         child.pid = None
         return self._end(state, "leaves", leaving)

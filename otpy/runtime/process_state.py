@@ -21,7 +21,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator, Reversible
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeGuard
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol, TypeGuard
 
 import msgspec
 
@@ -255,6 +255,8 @@ class Leave(msgspec.Struct, frozen=True, gc=False):
     sender: Pid
     dest: Pid
     reason: Any
+    seconds: float | None = None  # until it is killed
+    __released_fields__: ClassVar[int] = 3
 
 
 class Overflowed(msgspec.Struct, frozen=True, gc=False):
@@ -277,6 +279,7 @@ class BehaviourLoop(Protocol):
     def begin(self) -> Any: ...
     def handle(self, item: Any) -> Any: ...
     def ends_in_order(self, sender: Pid) -> bool: ...
+    def prepare_leave(self, signal: Leave) -> Effects: ...
 
 
 class LastWork(BaseException):
@@ -672,6 +675,10 @@ class Process:
 
     def _on_leave(self, signal: Leave) -> Effects:
         self.spared = True
+        effects = None if self.server is None else self.server.prepare_leave(signal)
+        if effects is not None:
+            self._queue_leave(signal.reason)
+            return effects
         calls = [self.handling, *list((self.deferred or {}).values())]
         if not self._traps(signal.sender) and self.finishes_first(calls, signal.reason):
             return None
@@ -688,8 +695,11 @@ class Process:
         """
         if self.server is None or not any(one is not None and one.tag < 0 for one in calls):
             return False
-        self.append(System(From(self.pid, 0, self.pid), LEAVE, reason))
+        self._queue_leave(reason)
         return True
+
+    def _queue_leave(self, reason: Any) -> None:
+        self.append(System(From(self.pid, 0, self.pid), LEAVE, reason))
 
     def interrupt_wait(self) -> None:
         """Interrupt a wait outside otpy, such as on a socket, if the executor can."""

@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 PROVES = "unhandled"
+DRAINS = "drain"  # in the hello of a node whose stages know ``Drain``
 
 
 class Proof(enum.IntEnum):

@@ -188,6 +188,17 @@ MOVED: tuple[tuple[str, str, str], ...] = (
         "otpy.gen_stage._messages",
         "Ask Cancel Closed Events Leave Options Subscribe Subscription",
     ),
+    (
+        "otpy.behaviours._stage_loop",
+        "otpy.gen_stage._items",
+        "Again Due Inform SetDemand SubscribeTo",
+    ),
+    (
+        "otpy.behaviours._stage_loop",
+        "otpy.gen_stage._results",
+        "Consumer Emit Manual Producer ProducerConsumer",
+    ),
+    ("otpy.behaviours.gen_stage", "otpy.gen_stage._stream", "Stream"),
     ("otpy.cron.entry", "otpy.cron.callables", "Call"),
     ("otpy.cron.scheduler", "otpy.cron.options", "CronOptions"),
     ("otpy.cron.scheduler", "otpy.cron.slot", "Slot SlotLost"),

@@ -1,0 +1,223 @@
+"""The graceful end of a stage: it finishes the events under way before it stops.
+
+A supervisor stops a pipeline from its end, so the last consumer begins. It sends ``Drain`` to its
+producers, and ends when each has answered ``Closed`` and all events are handled.
+
+- A producer that goes on running closes the subscription at once, and keeps its buffer.
+- A producer whose tree or node is stopping *flushes*: it asks for no new events, sends ``Drain`` to
+  its own producers, and closes the subscription after the last event.
+
+A producer that is shut down flushes, too, and ends when its consumers have confirmed all events. A
+stage gives up shortly before its supervisor would kill it, and logs the number of events left.
+"""
+
+from typing import (
+    Any,
+    NoReturn,
+)
+
+from otpy import process
+from otpy.behaviours._internal_server import InternalServer
+from otpy.gen_stage._consuming import LOG
+from otpy.gen_stage._items import (
+    DrainCheck,
+)
+from otpy.gen_stage._machine import (
+    NO_LIMIT,
+)
+from otpy.gen_stage._messages import (
+    Cancel,
+    Drain,
+)
+from otpy.gen_stage._producing import ProducingLoop
+from otpy.gen_stage._subscriptions import (
+    Upstream,
+    knows_drain,
+)
+from otpy.runtime import process_state
+from otpy.runtime.process_state import (
+    LEAVE,
+    Effects,
+    System,
+)
+from otpy.terms.errors import ProcessExit
+from otpy.terms.plain import pid_text
+from otpy.terms.reasons import is_shutdown
+from otpy.terms.signals import Message
+
+DRAIN_SHARE = 0.8  # of a child's shutdown time
+STOP_TIMEOUT = 5.0  # seconds for which ``gen_stage.stop`` lets a consumer drain
+STALL_TIMEOUT = 2.0  # seconds without progress that end a drain which no supervisor limits
+
+
+class DrainingLoop(ProducingLoop):
+    """The part of a stage's loop that ends it gracefully."""
+
+    __slots__ = ("draining", "progress")
+    keeps_asking = False  # True if it goes on asking for the events of a manual subscription
+
+    def __init__(self, module: Any, *rest: Any) -> None:
+        super().__init__(module, *rest)
+        self.draining: System | None = None  # the request to end, once it is being carried out
+        self.progress = 0  # counts what shows that a drain goes on, beside ``number``
+
+    def prepare_leave(self, signal: process_state.Leave) -> Effects:
+        """Notify the producers at once, because a callback may run until the stage is killed."""
+        proc = self.proc
+        if self.starter is not None or self.standby is not None or self.suspended:
+            return None
+        if (proc.trap_exit and signal.sender != self.parent) or self._waits_for_its_source():
+            return None
+        if signal.seconds is not None and signal.seconds < NO_LIMIT and self.stop_by is None:
+            self.stop_by = self._now() + DRAIN_SHARE * signal.seconds
+        return [
+            Message(proc.pid, upstream.subscription.pid, self._drain_of(upstream))
+            for upstream in list(self.upstreams.values())
+            if knows_drain(proc.node, upstream.subscription.pid)
+        ]
+
+    def _waits_for_its_source(self) -> bool:
+        """Return whether this is a producer without events that waits, maybe for ever."""
+        if self.role != "producer" or self.emitted is not None or not self.proc.waiting:
+            return False
+        try:
+            return self.is_empty()
+        except RuntimeError:  # it has woken, and changed its queue
+            return False
+
+    def _drain_of(self, upstream: Upstream) -> Drain:
+        return Drain(upstream.subscription.ref, self.keeps_asking or not upstream.intake.manual)
+
+    def _drains_on(self, item: System) -> bool:
+        """Return whether the stage drains before it ends as a system message asks."""
+        if item.kind == LEAVE:
+            return True
+        stops = item.kind == "terminate" and is_shutdown(item.request)
+        consumes = self.dispatcher is None and bool(self.upstreams)
+        return stops and consumes and not self.suspended and self.draining is None
+
+    def _begin_drain(self, item: System) -> Any:
+        if item.kind == LEAVE:
+            self.proc.handling = None
+        else:
+            self.defer(item.from_)  # the exit reason is its answer
+        if self.draining is not None:
+            return None
+        self.draining = item
+        if self.suspended:
+            self._end_drain()
+        if self.stop_by is None:
+            process.send_after(
+                self.proc.pid, DrainCheck(self.number + self.progress), STALL_TIMEOUT
+            )
+            if item.kind != LEAVE:
+                self.stop_by = self._now() + STOP_TIMEOUT
+        if self.stop_by is not None:
+            process.send_after(self.proc.pid, DrainCheck(-1), self.stop_by, abs=True)
+        self._flush()
+        for downstream in self.downstreams.values():
+            if knows_drain(self.proc.node, downstream.address):
+                process.send(downstream.address, Drain(downstream.subscription.ref))
+        self._later()
+        return None
+
+    def _flush(self) -> None:
+        """Take no new events from now on, and ask the producers for their last ones."""
+        if self.flushing:
+            return
+        self.flushing = True
+        if self.dispatcher is not None:
+            self._set_demand("forward")
+        for ref, upstream in self.upstreams.items():
+            producer = upstream.subscription.pid
+            upstream.intake.ended = True  # no batch waits for more events
+            if knows_drain(self.proc.node, producer):
+                process.send(producer, self._drain_of(upstream))
+            elif producer is not None:
+                process.send(producer, Cancel(ref, "shutdown"))
+
+    def _on_drain(self, item: Drain) -> Any:
+        """Handle the notice that a producer or a consumer of this stage is being shut down."""
+        if item.ref in self.upstreams:
+            self.upstreams[item.ref].intake.ended = True
+            return self._take()
+        downstream = self.downstreams.get(item.ref)
+        if downstream is None or downstream.drain is not None:
+            return None
+        downstream.drain = item
+        if item.more and (self.flushing or self.stop_by is not None or self._is_about_to_stop()):
+            self._flush()
+            self._later()
+            return None
+        return self._cancel(Cancel(item.ref, "shutdown"))
+
+    def _is_about_to_stop(self) -> bool:
+        """Return whether the node, or a supervisor above this stage, is stopping."""
+        node = self.proc.node
+        above: Any = self
+        while hasattr(above, "parent") and (proc := node.procs.get(above.parent)) is not None:
+            above = proc.server
+            module = getattr(above, "module", None)
+            if isinstance(module, InternalServer) and module.is_stopping:
+                return True
+        return node.readiness.phase == "stopping"
+
+    def _check_flush(self) -> None:
+        """Close the subscriptions that have had their last event, and end if the drain is over."""
+        dispatcher = self.dispatcher
+        if dispatcher is not None:
+            self._dispatch()
+        if dispatcher is not None and not any(
+            one.end is None or one.intake.size for one in self.upstreams.values()
+        ):
+            for ref, subscriber in list(dispatcher.subscribers.items()):
+                drains = self.downstreams[ref].drain is not None and not subscriber.closed
+                if drains and not dispatcher.buffered_for(ref):
+                    self._cancel(Cancel(ref, "shutdown"))
+        if self.draining is not None and self._is_drained():
+            self._end_drain()
+
+    def _is_drained(self) -> bool:
+        """Return whether nothing is left that this stage or its consumers could still finish."""
+        dispatcher = self.dispatcher
+        if dispatcher is None:
+            return not self.upstreams and self.is_empty()
+        if self.reports or dispatcher.failed or len(self.downstreams) > len(dispatcher.subscribers):
+            return False
+        return not dispatcher.subscribers or not (
+            self.upstreams
+            or dispatcher.unconfirmed()
+            or any(map(dispatcher.buffered_for, dispatcher.subscribers))
+        )
+
+    def _check_drain(self, item: DrainCheck) -> None:
+        progress = self.number + self.progress
+        if self.draining is not None and item.progress in (-1, progress):
+            self._end_drain()
+        process.send_after(self.proc.pid, DrainCheck(progress), STALL_TIMEOUT)
+
+    def _end_drain(self) -> NoReturn:
+        item = self.draining
+        assert item is not None
+        if item.kind != LEAVE or self.proc.trap_exit:
+            self.stop(item.request, None)
+        self._warn_of_events_left()
+        raise ProcessExit(item.request)
+
+    def run_terminate(self, reason: Any) -> Any:
+        if is_shutdown(reason):
+            self._warn_of_events_left()
+        return super().run_terminate(reason)
+
+    def events_left(self) -> int:
+        """Return how many events end with this stage, because no producer keeps them."""
+        left = sum(one.intake.size for one in self.upstreams.values() if not one.intake.confirms)
+        if self.dispatcher is not None and not self.inputs:
+            left += self.dispatcher.buffered() + self.dispatcher.unconfirmed()
+        return left
+
+    def _warn_of_events_left(self) -> None:
+        if left := self.events_left():
+            name = type(self.module).__qualname__
+            text = "%s %s stops with %d events that no consumer is known to have finished"
+            LOG.warning(text, name, pid_text(self.proc.pid), left)

@@ -1,0 +1,359 @@
+"""The producer's side of a stage: it keeps its consumers' demand, and sends them events.
+
+It runs a dispatcher of ``_machine.py``.
+"""
+
+import logging
+from collections import deque
+from typing import Any
+
+from otpy import process
+from otpy.behaviours._loop import OwnItem
+from otpy.behaviours.results import UNSET
+from otpy.gen_stage._consuming import LOG, ConsumingLoop
+from otpy.gen_stage._items import (
+    Asking,
+    Done,
+    Ending,
+    Failing,
+    Subscribing,
+)
+from otpy.gen_stage._machine import (
+    NO_LIMIT,
+    PartitionDispatcher,
+    Send,
+)
+from otpy.gen_stage._messages import (
+    Ask,
+    Cancel,
+    Closed,
+    Events,
+    Leave,
+    Subscribe,
+    Subscription,
+)
+from otpy.gen_stage._results import (
+    Emit,
+)
+from otpy.gen_stage._subscriptions import (
+    Downstream,
+)
+from otpy.gen_stage._unreadable import (
+    GiveBack,
+    Keeps,
+    OfferAgain,
+)
+from otpy.runtime.problems import Problem
+from otpy.runtime.unreadable import READS_GAPS, RETRY_INTERVAL
+from otpy.terms.messages import Down
+from otpy.terms.pid import Ref
+from otpy.terms.plain import pid_text
+from otpy.terms.reasons import NORMAL
+from otpy.terms.texts import shown
+from otpy.terms.values import (
+    is_list,
+    is_tuple,
+    type_of,
+)
+
+
+class ProducingLoop(ConsumingLoop):
+    """The part of a stage's loop that emits events."""
+
+    __slots__ = (
+        "demand_mode",
+        "downstreams",
+        "emitted",
+        "monitors",
+        "problem",
+        "reports",
+        "warned",
+    )
+
+    def __init__(self, module: Any, *rest: Any) -> None:
+        super().__init__(module, *rest)
+        self.demand_mode: str = "forward"
+        self.downstreams: dict[Ref, Downstream] = {}
+        self.monitors: dict[Ref, Ref] = {}  # the subscription of each monitor on a consumer
+        self.problem: Problem | None = None  # while events wait that were given back
+        # With ``handle_done``: the lists that it has not been called for, with their numbers.
+        self.emitted: deque[tuple[int, list[Any]]] | None = None
+        self.reports = 0  # items for ``handle_failed`` and ``handle_done`` in the mailbox
+        self.warned = False  # True once it has warned of a full partition
+
+    def _subscribe_consumer(self, item: Subscribe) -> Any:
+        dispatcher, options = self.dispatcher, item.options
+        if dispatcher is None:
+            process.send(item.consumer, Closed(item.ref, "not_a_producer"))
+            return None
+        if self.emitted is not None and options.max_deliveries is None:
+            text = "%s has handle_done, so it refuses %r, whose subscription has no max_deliveries"
+            LOG.error(text, type(self.module).__qualname__, item.consumer)
+            process.send(item.consumer, Closed(item.ref, "needs_max_deliveries"))
+            return None
+        self._forget_dead()
+        place = options.selector if options.partition is None else options.partition
+        intake = options.intake()
+        refusal = dispatcher.subscribe(item.ref, intake.most, options.max_deliveries, place)
+        if refusal is not None:
+            process.send(item.consumer, Closed(item.ref, refusal))
+            return None
+        monitor = process.monitor(item.consumer)
+        subscription = Subscription(item.consumer, item.ref)
+        address = item.ref if item.alias else item.consumer
+        self.downstreams[item.ref] = Downstream(subscription, monitor, options, address)
+        self.downstreams[item.ref].proc = self.proc.node.procs.get(item.consumer)
+        self.monitors[monitor] = item.ref
+        router = self.proc.node.router
+        keeps = dispatcher.subscribers[item.ref].flight is not None
+        if keeps and router is not None and router.understands(item.consumer.node, READS_GAPS):
+            process.send(address, Keeps(item.ref))
+
+        def callback(_: Any, state: Any) -> Any:
+            return self.module.handle_subscribe("consumer", options, subscription, state)
+
+        return self._run(callback, None, Subscribing(None))
+
+    def _forget_dead(self) -> None:
+        """Free the places of dead consumers whose ``Down`` is still on its way.
+
+        The successor of a consumer may subscribe before that.
+        """
+        node = self.proc.node
+        assert self.dispatcher is not None
+        for ref, downstream in self.downstreams.items():
+            pid = downstream.subscription.pid
+            if node.is_here(pid) and pid not in node.procs and ref in self.dispatcher.subscribers:
+                reason = None if downstream.proc is None else downstream.proc.reason
+                self.dispatcher.cancel(ref, downstream.is_to_blame(reason, node))
+
+    def _asked(self, item: Ask) -> Any:
+        dispatcher = self.dispatcher
+        if dispatcher is None:
+            return None
+        if (
+            self.role == "producer"
+            and self.demand_mode == "forward"
+            and not (self.ending or item.held or self.flushing)
+            and self.emitted is None
+        ):
+            demand = dispatcher.ask_alone(item.ref, item.demand, item.handled)
+            if demand >= 0:
+                return self._request_events(demand) if demand else None
+        if item.ref not in dispatcher.subscribers:
+            return None
+        demand = item.demand
+        if self.demand_mode != "forward" and self.role == "producer":
+            self.downstreams[item.ref].accumulated += demand
+            demand = 0
+        dispatcher.ask(item.ref, demand, item.handled, item.held)
+        return self._go_on()
+
+    def _set_demand(self, mode: str) -> None:
+        """Hold demand back from now on, or pass on what was held back."""
+        assert self.dispatcher is not None
+        self.demand_mode = mode
+        for ref, downstream in self.downstreams.items():
+            if mode == "forward" and ref in self.dispatcher.subscribers:
+                self.dispatcher.ask(ref, downstream.accumulated, 0)
+                downstream.accumulated = 0
+
+    def _given_back(self, item: GiveBack) -> Any:
+        if self.dispatcher is None or item.ref not in self.dispatcher.subscribers:
+            return None
+        self.dispatcher.give_back(item.ref, item.positions)
+        name = type(self.module).__qualname__
+        self.problem = Problem(self.proc.node, LOG, "stage_events_wait", name)
+        text = f"{name} has events that wait for a consumer that can read them: {item.why}"
+        self.problem.report(text, logging.ERROR, after=RETRY_INTERVAL)
+        return self._go_on()
+
+    def _offer_again(self, item: OfferAgain) -> Any:
+        if self.dispatcher is None:
+            return None
+        self.dispatcher.offer_again(item.ref)
+        return self._go_on()
+
+    def _go_on(self) -> Any:
+        """Send what can be sent, and call ``handle_demand`` if events are missing."""
+        dispatcher = self.dispatcher
+        if dispatcher is None:
+            return self._take()
+        self._dispatch()
+        if self.inputs:
+            self._confirm()
+        if self.ending is not None:
+            self.end_when_empty()
+            return None
+        if self.role != "producer":
+            return self._take()
+        if self.demand_mode != "forward" or self.flushing:
+            return None
+        demand = dispatcher.request()
+        return self._request_events(demand) if demand else None
+
+    def _request_events(self, demand: int) -> Any:
+        """Call ``handle_demand``."""
+        try:
+            result = self.module.handle_demand(demand, self.state)
+        except BaseException as error:  # noqa: BLE001 - ends this process, with a report
+            self.crash(error, Asking(demand))
+        # A single consumer gets the events without a detour through the queue.
+        if (
+            type_of(result) is Emit
+            and result.continue_ is UNSET
+            and not result.last
+            and self.emitted is None
+        ):
+            events = result.events
+            assert self.dispatcher is not None
+            if type_of(events) is list and (key := self.dispatcher.emit_alone(events)) is not None:
+                if result.state is not UNSET:
+                    self.state = result.state
+                self.idle_timeout = result.timeout
+                if events:
+                    process.send(self.downstreams[key].address, Events(key, events))
+                return None
+        return self._returned(result, Asking(demand))
+
+    def _dispatch(self) -> None:
+        """Send all events that consumers have asked for."""
+        dispatcher = self.dispatcher
+        assert dispatcher is not None
+        sends: list[Send] = []
+        if self.problem is not None:
+            sends = dispatcher.step_aside()
+            if not dispatcher.aside:
+                self.problem.clear()
+                self.problem = None
+        sends += dispatcher.step()
+        for key, events, alone in sends:
+            process.send(self.downstreams[key].address, Events(key, events, alone))
+        if (
+            dispatcher.notices
+            or dispatcher.failed
+            or dispatcher.broken
+            or dispatcher.filled
+            or (self.emitted and self.emitted[0][0] < dispatcher.oldest())
+        ):
+            self._report()
+
+    def _report(self) -> None:
+        """Hand on what the dispatcher has noted besides events to send."""
+        dispatcher = self.dispatcher
+        assert dispatcher is not None
+        reports: list[OwnItem] = [Failing(events, reason) for events, reason in dispatcher.failed]
+        if done := self._take_done():
+            reports.append(Done(done))
+        self.reports += len(reports)
+        self.proc.put_first([*dispatcher.notices, *reports])  # so that no stop comes between
+        if not self.warned and any(reason == "buffer_full" for _, reason in dispatcher.failed):
+            self._warn_of_full_partition()
+        for partition in dispatcher.filled:
+            self.proc.node.events.emit(
+                "stage_buffer_full",
+                pid=pid_text(self.proc.pid),
+                partition=None if partition is None else shown(partition),
+                limit=int(dispatcher.limit),
+            )
+        for key, error in dispatcher.broken:
+            LOG.error("the selector of %r raised %r", self.downstreams[key].address, error)
+            process.send(self.downstreams[key].address, Closed(key, ("selector", str(error))))
+        for noted in (dispatcher.notices, dispatcher.failed, dispatcher.filled, dispatcher.broken):
+            noted.clear()
+
+    def _take_done(self) -> list[Any]:
+        """Remove and return the oldest emitted events of which nothing is left in the pipeline."""
+        emitted, done = self.emitted, list[Any]()
+        if emitted and self.dispatcher is not None:
+            oldest = self.dispatcher.oldest()
+            while emitted and emitted[0][0] < oldest:
+                done += emitted.popleft()[1]
+        return done
+
+    def _warn_of_full_partition(self) -> None:
+        self.warned = True
+        if isinstance(self.dispatcher, PartitionDispatcher):
+            LOG.warning(
+                "%s %s drops events, because the buffer of a partition is full. With "
+                'PartitionDispatcher(..., when_full="wait") it waits for the slowest '
+                "consumer instead",
+                type(self.module).__qualname__,
+                pid_text(self.proc.pid),
+            )
+
+    def _cancel(self, item: Cancel) -> Any:
+        if item.ref in self.upstreams:
+            return self._end(self.upstreams[item.ref], ("cancel", item.reason))
+        downstream = self.downstreams.get(item.ref)
+        if downstream is not None and self.dispatcher is not None:
+            self.dispatcher.close(item.ref)
+            process.send(downstream.address, Closed(item.ref, item.reason))
+        return None
+
+    def _leave(self, item: Leave) -> Any:
+        if item.ref not in self.downstreams:
+            return None
+        assert self.dispatcher is not None
+        if item.handled and item.ref in self.dispatcher.subscribers:
+            self.dispatcher.ask(item.ref, 0, item.handled)
+        subscription = self._drop(item.ref, crashed=False)
+        return self._cancelled(subscription, Ending(("cancel", item.reason), None))
+
+    def _drop(self, ref: Ref, crashed: bool) -> Subscription:
+        """Forget a consumer; the events that it has not confirmed are queued again."""
+        downstream = self.downstreams.pop(ref)
+        del self.monitors[downstream.monitor]
+        process.demonitor(downstream.monitor, flush=True)
+        assert self.dispatcher is not None
+        if ref in self.dispatcher.subscribers:
+            self.dispatcher.cancel(ref, crashed)
+        return downstream.subscription
+
+    def _down(self, item: Down) -> Any:
+        if item.ref in self.upstreams:
+            return self._end(self.upstreams[item.ref], ("down", item.reason))
+        ref = self.monitors[item.ref]
+        subscription = self._drop(
+            ref, self.downstreams[ref].is_to_blame(item.reason, self.proc.node)
+        )
+        return self._cancelled(subscription, Ending(("down", item.reason), None))
+
+    def is_empty(self) -> bool:
+        """Return whether this stage has no events left that a consumer still needs."""
+        return self.dispatcher is None or (
+            self.dispatcher.oldest() == NO_LIMIT and not self.reports and not self.emitted
+        )
+
+    def end_when_empty(self) -> None:
+        """End if a subscription or a last event demands it, and no events are left."""
+        if self.ending is not None and self.is_empty():
+            reason, item = self.ending
+            self.stop(reason, item)
+
+    def _emit(self, result: Emit[Any], item: Any) -> None:
+        """Send or queue the events of a result, and go on later if consumers want more."""
+        dispatcher = self.dispatcher
+        events: Any = result.events
+        if dispatcher is None or not (is_tuple(events) or is_list(events)):
+            self.bad_return(result, item)
+        if events:
+            if self.emitted is not None:
+                self.number += self.role == "producer"
+                self.emitted.append((self.number, [*events]))
+            dispatcher.emit(events if is_list(events) else [*events], self.number)
+            self._dispatch()
+        if result.last:
+            self.ending = (NORMAL, item)
+            self._later()
+        elif self.role == "producer" and dispatcher.missing() > 0:
+            self._later()
+
+    def _failing(self, item: Failing) -> Any:
+        def callback(events: Any, state: Any) -> Any:
+            return self.module.handle_failed(events, item.reason, state)
+
+        return self._run(callback, item.events, item)
+
+    def _done_events(self, item: Done) -> Any:
+        return self._run(self.module.handle_done, item.events, item)

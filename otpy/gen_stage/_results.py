@@ -1,0 +1,140 @@
+"""The results of a stage's callbacks, beside those of a GenServer."""
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
+
+import msgspec
+
+from otpy.behaviours.results import UNSET, NoReply, Ok
+from otpy.gen_stage._machine import BUFFER_SIZE, NO_LIMIT, DemandDispatcher, Dispatcher, Keep
+from otpy.gen_stage._options import subscriptions
+from otpy.terms.errors import BadArgument
+from otpy.terms.texts import shown
+from otpy.terms.values import is_whole
+
+S = TypeVar("S")
+DemandMode = Literal["forward", "accumulate"]
+
+if TYPE_CHECKING:
+
+    class Emit(NoReply[S], Generic[S]):
+        """A ``NoReply`` for type checkers, so that callbacks may return it wherever that fits."""
+
+        events: list[Any] = UNSET
+        reply: Any = UNSET
+        last: bool = False
+
+        @overload
+        def __init__(
+            self: "Emit[Any]",
+            events: list[Any],
+            *,
+            reply: Any = ...,
+            last: bool = ...,
+            timeout: float | None = ...,
+            continue_: Any = ...,
+        ) -> None: ...
+        @overload
+        def __init__(
+            self,
+            events: list[Any],
+            state: S,
+            reply: Any = ...,
+            last: bool = ...,
+            timeout: float | None = ...,
+            continue_: Any = ...,
+        ) -> None: ...
+        def __init__(self, *_: Any, **__: Any) -> None: ...
+
+else:  # the fields of a subclass would come after ``state``
+
+    class Emit(msgspec.Struct, Generic[S], gc=False):
+        """Emit ``events``; every callback except ``init`` and ``terminate`` may return it.
+
+        It is ``{:noreply, events, state}``, and with ``reply`` ``{:reply, reply, events, state}``.
+        With ``last`` the stage ends with "normal" as soon as its consumers have all events.
+        """
+
+        events: list[Any]
+        state: S = UNSET
+        reply: Any = UNSET
+        last: bool = False
+        timeout: float | None = None
+        continue_: Any = UNSET
+
+
+class Manual(NoReply[S], Generic[S]):
+    """The result of ``handle_subscribe`` in a consumer that calls ``gen_stage.ask`` itself."""
+
+
+class Producer(Ok[S], Generic[S]):
+    """The result of ``init`` of a producer.
+
+    ``dispatcher`` is a new ``DemandDispatcher()``, ``BroadcastDispatcher()`` or
+    ``PartitionDispatcher(...)``. Up to ``buffer_size`` events without demand are buffered; then the
+    oldest fail, or with ``buffer_keep="first"`` the newest. ``demand="accumulate"`` holds demand
+    back until ``gen_stage.demand(stage, "forward")``. Raises ``BadArgument``.
+    """
+
+    dispatcher: Dispatcher | None = None
+    buffer_size: float = BUFFER_SIZE
+    buffer_keep: Keep = "last"
+    demand: DemandMode = "forward"
+
+    def __post_init__(self) -> None:
+        check_demand(self.demand)
+        self.dispatcher = _dispatcher(self.dispatcher, self.buffer_size, self.buffer_keep)
+
+
+class Consumer(Ok[S], Generic[S]):
+    """The result of ``init`` of a consumer.
+
+    ``subscribe_to`` lists producers, each alone or as ``(producer, options)`` with the options of
+    ``gen_stage.sync_subscribe``. Raises ``BadArgument``.
+    """
+
+    subscribe_to: Sequence[Any] = ()
+
+    def __post_init__(self) -> None:
+        self.subscribe_to = subscriptions(self.subscribe_to)
+
+
+class ProducerConsumer(Ok[S], Generic[S]):
+    """The result of ``init`` of a stage in the middle; its buffer has no limit by default.
+
+    The fields are those of ``Producer`` and ``Consumer``. Raises ``BadArgument``.
+    """
+
+    subscribe_to: Sequence[Any] = ()
+    dispatcher: Dispatcher | None = None
+    buffer_size: float = NO_LIMIT
+    buffer_keep: Keep = "last"
+
+    def __post_init__(self) -> None:
+        self.subscribe_to = subscriptions(self.subscribe_to)
+        self.dispatcher = _dispatcher(self.dispatcher, self.buffer_size, self.buffer_keep)
+
+
+def check_demand(mode: object) -> None:
+    """Raise ``BadArgument`` unless ``mode`` is "forward" or "accumulate"."""
+    if mode not in ("forward", "accumulate"):
+        raise BadArgument(f"demand={shown(mode)}; expected 'forward' or 'accumulate'")
+
+
+def _dispatcher(given: Any, size: object, keep: Any) -> Dispatcher:
+    """Return the dispatcher of a new stage, with the limit of its buffer."""
+    dispatcher: Any = DemandDispatcher() if given is None else given
+    if not isinstance(dispatcher, Dispatcher) or dispatcher.used:
+        raise BadArgument(
+            f"dispatcher={shown(given)}; expected a new DemandDispatcher(), BroadcastDispatcher() "
+            "or PartitionDispatcher(...)"
+        )
+    limit: Any = size
+    if not (is_whole(size, 0) or size == NO_LIMIT):
+        raise BadArgument(f"buffer_size={shown(size)}; expected an int of at least 0, or infinity")
+    if keep not in ("first", "last"):
+        raise BadArgument(f"buffer_keep={shown(keep)}; expected 'first' or 'last'")
+    dispatcher.used = True
+    dispatcher.limit = limit
+    dispatcher.keep = keep
+    return dispatcher

@@ -1,0 +1,107 @@
+"""The records that the two ends keep of a subscription."""
+
+from typing import Any
+
+from otpy.behaviours._departure import Departures
+from otpy.behaviours._machines.supervision import is_demotion
+from otpy.gen_stage._items import FIRST_PAUSE, LAST_PAUSE, Again, SubscribeTo
+from otpy.gen_stage._messages import (
+    Drain,
+    Options,
+    Subscription,
+)
+from otpy.gen_stage._unreadable import (
+    UnreadableEvents,
+)
+from otpy.runtime.names import where
+from otpy.runtime.node import Node
+from otpy.runtime.process_state import (
+    Process,
+)
+from otpy.terms.handover import DRAINS
+from otpy.terms.names import At
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.reasons import KILLED, NOCONNECTION, NORMAL, is_shutdown, is_word
+
+
+def located(me: Process, producer: Any) -> Pid | At | None:
+    """Return where to send to a producer; None if no process has its name."""
+    return producer if isinstance(producer, At) else where(me, producer)
+
+
+def knows_drain(node: Node, dest: Pid | At | Ref | None) -> bool:
+    """Return whether the stage at ``dest`` knows the message ``Drain``."""
+    if dest is None:
+        return False
+    return node.is_here(dest) or (
+        node.router is not None and node.router.understands(dest.node, DRAINS)
+    )
+
+
+def announce_stop_to(node: Node, producer: Pid | At) -> None:
+    """Let the node of a producer learn of a graceful stop of this one, so it blames no event."""
+    if not node.is_here(producer):
+        node.own(Departures).hook(node)
+
+
+class Upstream:
+    """The consumer's record of a subscription to a producer."""
+
+    __slots__ = (
+        "__weakref__",
+        "end",
+        "intake",
+        "options",
+        "request",
+        "since",
+        "subscription",
+        "timer",
+        "unreadable",
+    )
+
+    def __init__(self, subscription: Subscription, request: SubscribeTo, since: float) -> None:
+        self.subscription = subscription
+        self.request = request
+        self.since = since
+        self.options = request.options
+        self.intake = request.options.intake()
+        self.end: tuple[str, Any] | None = None  # why it ends, once its events are handled
+        self.timer: Ref | None = None
+        self.unreadable = UnreadableEvents(subscription, self.intake)
+
+    def again(self, now: float) -> Again | None:
+        """Return when to subscribe again after the end; None if that is not wanted or possible."""
+        assert self.end is not None
+        if (
+            self.options.cancel != "resubscribe"
+            or self.end[0] != "down"
+            or isinstance(self.request.producer, Pid)
+        ):
+            return None
+        brief = now - self.since < LAST_PAUSE  # as if the producer crashed at each subscription
+        return Again(self.request, LAST_PAUSE if brief else FIRST_PAUSE)
+
+
+class Downstream:
+    """The producer's record of a subscription by a consumer."""
+
+    __slots__ = ("accumulated", "address", "drain", "monitor", "options", "proc", "subscription")
+
+    def __init__(
+        self, subscription: Subscription, monitor: Ref, options: Options, address: Pid | Ref
+    ) -> None:
+        self.address = address  # to which events are sent
+        self.subscription = subscription
+        self.monitor = monitor
+        self.options = options
+        self.accumulated = 0  # demand that is held back
+        self.drain: Drain | None = None  # once the consumer is being shut down
+        self.proc: Process | None = None  # the consumer, if it is on this node
+
+    def is_to_blame(self, reason: Any, node: Node) -> bool:
+        """Return whether an event may have ended the consumer, which ended with ``reason``."""
+        if self.drain is not None and is_word(reason, NORMAL, KILLED, NOCONNECTION):
+            return False
+        if is_word(reason, NOCONNECTION):
+            return not node.own(Departures).has_left(self.subscription.pid)
+        return is_word(reason, NORMAL) or not (is_shutdown(reason) or is_demotion(reason))

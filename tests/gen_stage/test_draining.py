@@ -1,0 +1,317 @@
+"""A pipeline that is shut down finishes its events, blames none, and says which are done."""
+
+import logging
+from contextlib import closing
+
+import pytest
+
+from otpy import (
+    ConsumerSupervisor,
+    Down,
+    GenStage,
+    Global,
+    StartError,
+    Task,
+    consumer_supervisor,
+    gen_stage,
+    process,
+    supervisor,
+)
+from otpy.gen_stage import (
+    BroadcastDispatcher,
+    Consumer,
+    Emit,
+    PartitionDispatcher,
+    Producer,
+    ProducerConsumer,
+)
+from otpy.runtime._current import current
+from otpy.testing import ClusterSimulation, Simulation, capture_log
+from tests.conformance.runner import run as run
+from tests.conformance.runner import until
+
+KEPT = {"max_deliveries": 1}
+
+
+class Book:
+    """The events that have reached each place."""
+
+    def __init__(self):
+        self.emitted, self.handled, self.failed, self.done = [], [], [], []
+
+
+class Source(GenStage, name="source"):
+    """It emits what it is called with, and with ``endless`` more than it is asked for."""
+
+    def init(self, arg):
+        self.book, options = arg
+        self.endless = options.pop("endless", False)
+        return Producer(None, **options)
+
+    def handle_demand(self, demand, state):
+        first = len(self.book.emitted)
+        return self.emit([*range(first, first + demand + 7)]) if self.endless else None
+
+    def handle_call(self, events, from_, state):
+        return self.emit(events, reply=None)
+
+    def emit(self, events, **more):
+        self.book.emitted += events
+        return Emit(events, **more)
+
+    def handle_failed(self, events, reason, state):
+        self.book.failed += events
+
+
+class Committing(Source):
+    def handle_done(self, events, state):
+        assert {*events} <= {*self.book.handled, *self.book.failed}
+        self.book.done += events
+
+
+class Middle(GenStage, name="middle"):
+    def init(self, options):
+        return ProducerConsumer(None, subscribe_to=[("source", options)])
+
+    def handle_events(self, events, from_, state):
+        return Emit(events)
+
+
+class Sink(GenStage):
+    def init(self, arg):
+        self.book, producer, options = arg
+        return Consumer(None, subscribe_to=[(producer, options)])
+
+    def handle_subscribe(self, kind, options, from_, state):
+        self.seconds = options.extra.get("seconds", 0.001)
+
+    def handle_events(self, events, from_, state):
+        process.sleep(self.seconds)
+        if "poison" in events:
+            process.exit("poisoned")
+        self.book.handled += events
+
+
+def sink(book, producer="source", id="sink", **options):
+    return supervisor.child_spec((Sink, (book, producer, options)), id=id)
+
+
+def simulated(body, seed=0):
+    with capture_log(logging.WARNING) as log:
+        Simulation(seed).run(body)
+    return log.text
+
+
+@pytest.mark.parametrize(
+    "options", [{}, KEPT, {**KEPT, "batch": (9, 60.0)}], ids=["plain", "kept", "batch"]
+)
+@pytest.mark.parametrize("nested", [False, True])
+def test_a_busy_pipeline_handles_every_emitted_event_before_it_ends(run, options, nested):
+    def body():
+        book = Book()
+        sinks = [sink(book, "middle", id, max_demand=10, **options) for id in "ab"]
+        if nested:
+            sinks = [{"id": 0, "start": (supervisor.start_link, (sinks,)), "type": "supervisor"}]
+        kept = {"max_demand": 40, "max_deliveries": options.get("max_deliveries")}
+        source = Committing if options else Source
+        top = supervisor.start_link([(source, (book, {"endless": True})), (Middle, kept), *sinks])
+        until(lambda: len(book.handled) > 50)
+        supervisor.stop(top)
+        assert sorted(book.handled) == book.emitted
+        assert book.done == (book.emitted if options else [])
+
+    with capture_log(logging.WARNING) as log:
+        run(body)
+    assert log.text == ""
+
+
+@pytest.mark.parametrize("how", ["terminate_child", "stop"])
+def test_a_consumer_that_stops_alone_finishes_its_batch_and_leaves_the_buffer(how):
+    def body():
+        book = Book()
+        first = sink(book, max_demand=10, batch=(8, 60.0), seconds=1.0)
+        top = supervisor.start_link(
+            [(Source, (book, {})), supervisor.child_spec(first, restart="temporary")]
+        )
+        gen_stage.call("source", [*range(100)])
+        process.sleep(0.5)
+        if how == "stop":
+            gen_stage.stop(supervisor.which_children(top)[0].pid)
+        else:
+            supervisor.terminate_child(top, "sink")
+        assert 10 <= len(book.handled) <= 18
+        supervisor.start_child(top, sink(book))
+        until(lambda: book.handled == book.emitted)
+
+    assert simulated(body) == ""
+
+
+def test_a_producer_that_stops_first_waits_for_the_batch_of_its_consumer():
+    def body():
+        book = Book()
+        top = supervisor.start_link([(Committing, (book, {}))])
+        gen_stage.start(Sink, (book, "source", {**KEPT, "batch": (100, 60.0)}))
+        gen_stage.call("source", [1, 2, 3])
+        began = process.monotonic_time()
+        supervisor.stop(top)
+        assert book.done == [1, 2, 3]
+        assert process.monotonic_time() - began < 1.0
+
+    assert simulated(body) == ""
+
+
+def test_a_drain_that_runs_out_of_time_ends_gracefully_and_counts_the_rest():
+    book = Book()
+
+    def body():
+        top = supervisor.start_link([(Source, (book, {})), sink(book, rate=(10, 1.0))])
+        gen_stage.call("source", [*range(1500)])
+        process.sleep(0.5)
+        process.monitor(supervisor.which_children(top)[0].pid)
+        supervisor.stop(top)
+        assert process.receive(Down).reason == "shutdown"
+
+    lines = simulated(body).splitlines()
+    left = [int(line.split(" stops with ")[1].split()[0]) for line in lines]
+    assert (len(left), sum(left), book.failed) == (2, 1500 - len(book.handled), [])
+
+
+def test_a_consumer_that_is_killed_in_its_shutdown_blames_no_event():
+    def body():
+        book = Book()
+        Source.start_link((book, {}))
+        gen_stage.call("source", ["tea"])
+        top = supervisor.start_link([sink(book, seconds=60.0, **KEPT)])
+        process.sleep(1.0)
+        supervisor.stop(top)
+        supervisor.start_link([sink(book, **KEPT)])
+        until(lambda: book.handled or book.failed)
+        assert (book.handled, book.failed) == (["tea"], [])
+
+    assert "killed" in simulated(body)
+
+
+@pytest.mark.parametrize("supervised", [True, False])
+def test_a_node_that_stops_gracefully_blames_no_event(supervised):
+    book, name = Book(), Global("source")
+    arg = (book, name, {**KEPT, "seconds": 60.0})
+
+    def consume():
+        if supervised:
+            process.unlink(supervisor.start_link([(Sink, arg)]))
+        else:
+            gen_stage.start(Sink, arg)
+
+    with closing(ClusterSimulation(0, ("a@sim", "b@sim"))) as sim:
+        sim.wait(sim.meshed)
+        sim.call("a@sim", lambda: gen_stage.start(Source, (book, {}), name=name))
+        sim.wait(lambda: sim.whereis("b@sim", "source"))
+        sim.call("b@sim", consume)
+        sim.call("a@sim", gen_stage.call, name, ["tea"])
+        sim.let_pass(1.0)
+        sim.call("b@sim", lambda: current().node.halt("normal", 10.0))
+        sim.let_pass(15.0)
+        sim.call("a@sim", gen_stage.start, Sink, (book, name, KEPT))
+        sim.wait(lambda: book.handled or book.failed)
+    assert (book.handled, book.failed) == (["tea"], [])
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_done_events_come_once_and_in_order_while_consumers_crash(seed):
+    def body():
+        book = Book()
+        sinks = [
+            sink(book, id=n, max_demand=2 + 3 * n, max_deliveries=3, seconds=0.01 * (n + 1))
+            for n in range(3)
+        ]
+        top = supervisor.start_link([(Committing, (book, {})), *sinks], max_restarts=100)
+        for first in range(0, 90, 3):
+            gen_stage.call("source", [first, first + 1, "poison" if first == 30 else first + 2])
+        process.sleep(0.015)
+        for row in supervisor.which_children(top)[:3]:
+            process.exit(row.pid, "kill")
+        process.sleep(5.0)
+        assert (book.done, book.failed) == (book.emitted, ["poison"])
+
+    simulated(body, seed)
+
+
+def test_handle_done_refuses_what_gives_no_confirmations():
+    def body():
+        process.flag(trap_exit=True)
+        with pytest.raises(StartError, match="a broadcast has none"):
+            Committing.start_link((Book(), {"dispatcher": BroadcastDispatcher()}))
+        Committing.start_link((Book(), {}))
+        process.monitor(gen_stage.start(Sink, (Book(), "source", {})))
+        assert process.receive(Down).reason == "needs_max_deliveries"
+
+    assert "has no max_deliveries" in simulated(body)
+
+
+class Job(Task):
+    @classmethod
+    def run(cls, event):
+        book, seconds = event
+        process.sleep(seconds)
+        book.handled.append(seconds)
+
+
+class Jobs(ConsumerSupervisor):
+    def init(self, arg):
+        return consumer_supervisor.init(Job, subscribe_to=[("source", {"max_demand": 2})])
+
+
+@pytest.mark.parametrize(("last", "log"), [(1.0, ""), (3600.0, "stops with 1 events")])
+def test_a_consumer_supervisor_lets_its_children_finish_while_some_do(last, log):
+    def body():
+        book = Book()
+        top = supervisor.start_link([(Source, (book, {})), Jobs])
+        gen_stage.call("source", [(book, seconds) for seconds in (*[1.0] * 9, last)])
+        process.sleep(0.5)
+        supervisor.stop(top)
+        assert book.handled == [1.0] * (9 if log else 10)
+
+    text = simulated(body)
+    assert log in text
+    assert bool(text) == bool(log)
+
+
+def test_a_consumer_supervisor_starts_and_terminates_children_on_request():
+    def body():
+        book = Book()
+        Source.start_link((book, {}))
+        jobs = consumer_supervisor.start_link(Jobs, None)
+        pids = [consumer_supervisor.start_child(jobs, [(book, seconds)]) for seconds in (1, 2, 3)]
+        consumer_supervisor.terminate_child(jobs, pids[1])
+        process.sleep(5.0)
+        assert book.handled == [1, 3]
+
+    assert simulated(body) == ""
+
+
+def test_accumulate_holds_back_buffered_events_and_can_be_read():
+    def body():
+        books = Book(), Book()
+        Source.start_link((Book(), {"dispatcher": BroadcastDispatcher(), "demand": "accumulate"}))
+        gen_stage.call("source", [1, 2, 3])
+        for book in books:
+            Sink.start_link((book, "source", {}))
+            process.sleep(1.0)
+        assert (gen_stage.demand("source"), books[0].handled) == ("accumulate", [])
+        gen_stage.demand("source", "forward")
+        process.sleep(1.0)
+        assert gen_stage.demand("source") == "forward"
+        assert [book.handled for book in books] == [[1, 2, 3]] * 2
+
+    assert simulated(body) == ""
+
+
+def test_the_first_event_that_a_partition_drops_is_a_warning():
+    def body():
+        book = Book()
+        Source.start_link((book, {"dispatcher": PartitionDispatcher(1), "buffer_size": 2}))
+        for events in ([1, 2, 3], [4], []):
+            gen_stage.call("source", events)
+        assert book.failed == [1, 2]
+
+    assert simulated(body).count('when_full="wait"') == 1
