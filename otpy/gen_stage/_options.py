@@ -13,7 +13,7 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import in_seconds, is_list, is_mapping, is_seconds, is_tuple, is_whole
 
-LIKENESS = 0.8  # from 0 to 1: an unknown option that is so like a known one is a typing error
+LIKENESS = 0.75  # from 0 to 1: an unknown option that is so like a known one is a typing error
 
 
 def subscriptions(given: object) -> list[tuple[Any, Options]]:
