@@ -138,7 +138,9 @@ if TYPE_CHECKING:
     from otpy import horde as horde
     from otpy import node as node
     from otpy import partition_supervisor as partition_supervisor
+    from otpy import peer as peer
     from otpy import pg as pg
+    from otpy import pool as pool
     from otpy import presence as presence
     from otpy import process as process
     from otpy import pubsub as pubsub
@@ -410,8 +412,10 @@ __all__ = [
     "minutes",
     "node",
     "partition_supervisor",
+    "peer",
     "pg",
     "phash2",
+    "pool",
     "presence",
     "process",
     "pubsub",

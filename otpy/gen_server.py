@@ -39,6 +39,7 @@ from otpy.behaviours._requests import (
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours._start import TIMED_OUT, await_reply, enter_loop, forget_call, start_and_wait
 from otpy.behaviours._ticker import TICKING_CHILD, checked_interval
+from otpy.behaviours.isolation import isolation_of
 from otpy.behaviours.results import CallResult, InitResult, Next, Ok, Stop
 from otpy.process import Dest
 from otpy.runtime._current import THREAD, current, current_for_blocking
@@ -98,6 +99,8 @@ class GenServer(CallbackModule, Generic[S]):
     - ``green``: run on the node's user scheduler instead of a thread of its own. A class with any
       ``async def`` callback runs as a task on the node's event loop.
     - ``max_queue`` and ``overflow``: a limit of the mailbox, as in ``process.limit_mailbox``.
+    - ``isolated``: run in an OS process of its own, which a crash in C ends alone and a kill really
+      ends. It is killed if it has more than ``max_memory`` bytes resident. Values are copied.
     - ``hide_state``: keep the state and the start argument out of crash reports, ``sys.get_status``
       and ``otpy inspect``.
     - ``interrupt="never"``: do not interrupt the thread, even if it is still busy after the process
@@ -108,11 +111,21 @@ class GenServer(CallbackModule, Generic[S]):
     if not TYPE_CHECKING:
         loop = Loop  # its name in otpy 0.2, which a subclass is free to use
 
-    _otpy_own_options: ClassVar[tuple[str, ...]] = ("every", *CallbackModule._otpy_own_options)
+    _otpy_own_options: ClassVar[tuple[str, ...]] = (
+        "every",
+        "isolated",
+        "max_memory",
+        *CallbackModule._otpy_own_options,
+    )
     _otpy_every: ClassVar[float | None] = None
 
     def __init_subclass__(
-        cls, *, every: float | Duration | None = UNSET, **options: Unpack[ClassOptions]
+        cls,
+        *,
+        every: float | Duration | None = UNSET,
+        isolated: bool | None = None,
+        max_memory: int | None = None,
+        **options: Unpack[ClassOptions],
     ) -> None:
         if every is not UNSET:
             cls._otpy_every = None if every is None else checked_interval(cls, every)
@@ -120,6 +133,16 @@ class GenServer(CallbackModule, Generic[S]):
             cls._otpy_child_options = {**TICKING_CHILD, **cls._otpy_child_options}
             cls._otpy_ends_in_order = True  # so that a shutdown does not cut a job that waits
         super().__init_subclass__(**options)
+        what, green = f"class {cls.__name__}: ", options.get("green")
+        inherited = cls._otpy_isolation
+        cls._otpy_isolation = isolation_of(
+            isolated, max_memory, green, inherited=inherited, what=what
+        )
+        if cls._otpy_isolation is not None and cls._otpy_loop is not Loop:
+            raise BadArgument(
+                f"{what}only a plain GenServer can be isolated; let this class call one, or start "
+                "a task with isolated=True"
+            )
 
     @classmethod
     def _otpy_callbacks(cls) -> Iterable[str]:

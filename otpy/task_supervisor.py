@@ -11,8 +11,10 @@ from contextvars import copy_context
 from typing import Any, Literal, TypeVar, Unpack, overload
 
 from otpy import dynamic_supervisor, gen_server, task
+from otpy.behaviours import isolation
 from otpy.behaviours._children import ChildInfo
 from otpy.behaviours.child_spec import ChildSpec, keywords, of_class
+from otpy.behaviours.isolation import marked
 from otpy.dynamic_supervisor import DynamicSupervisor, Flags
 from otpy.process import Dest
 from otpy.runtime._current import current, current_for_blocking
@@ -120,6 +122,8 @@ def spec(
     ):  # context variables stay on their node
         given += (context,)
     start = (_task.start_child, given)
+    if isinstance(fn, isolation.IsolatedFunction):
+        isolation.functions().check(fn.fn, args)  # here, because the supervisor will pack them
     return dynamic_supervisor.check_child(
         ChildSpec(Task, start, restart=restart, shutdown=shutdown, backoff=backoff)
     )
@@ -163,6 +167,8 @@ def async_(
     *args: Any,
     shutdown: Shutdown = ...,
     green: bool = ...,
+    isolated: bool = ...,
+    max_memory: int | None = ...,
 ) -> Task[T]: ...
 @overload
 def async_(
@@ -171,6 +177,8 @@ def async_(
     *args: Any,
     shutdown: Shutdown = ...,
     green: bool = ...,
+    isolated: bool = ...,
+    max_memory: int | None = ...,
 ) -> Task[T]: ...
 def async_(
     supervisor: Dest,
@@ -178,6 +186,8 @@ def async_(
     *args: Any,
     shutdown: Shutdown = SHUTDOWN_TIMEOUT,
     green: bool = False,
+    isolated: bool = False,
+    max_memory: int | None = None,
 ) -> Task[Any]:
     """Start a task as ``task.async_`` does, but as a temporary child of ``supervisor``.
 
@@ -185,6 +195,7 @@ def async_(
     has to end when the supervisor stops, "brutal_kill" or "infinity". Raises
     ``ChildError("max_children")``, ``CallExit``, ``BadArgument``. ``Task.Supervisor.async``.
     """
+    fn = marked("task_supervisor.async_", fn, green, isolated, max_memory)
     return _async("async_", supervisor, fn, args, True, shutdown, green)
 
 
@@ -195,6 +206,8 @@ def async_nolink(
     *args: Any,
     shutdown: Shutdown = ...,
     green: bool = ...,
+    isolated: bool = ...,
+    max_memory: int | None = ...,
 ) -> Task[T]: ...
 @overload
 def async_nolink(
@@ -203,6 +216,8 @@ def async_nolink(
     *args: Any,
     shutdown: Shutdown = ...,
     green: bool = ...,
+    isolated: bool = ...,
+    max_memory: int | None = ...,
 ) -> Task[T]: ...
 def async_nolink(
     supervisor: Dest,
@@ -210,11 +225,14 @@ def async_nolink(
     *args: Any,
     shutdown: Shutdown = SHUTDOWN_TIMEOUT,
     green: bool = False,
+    isolated: bool = False,
+    max_memory: int | None = None,
 ) -> Task[Any]:
     """Start a task as ``async_`` does, but without a link to the caller.
 
     If the task fails, the caller only receives a ``Down``. ``Task.Supervisor.async_nolink``.
     """
+    fn = marked("task_supervisor.async_nolink", fn, green, isolated, max_memory)
     return _async("async_nolink", supervisor, fn, args, False, shutdown, green)
 
 
@@ -225,6 +243,8 @@ def start_child(
     restart: Restart = "temporary",
     shutdown: Shutdown = SHUTDOWN_TIMEOUT,
     green: bool = False,
+    isolated: bool = False,
+    max_memory: int | None = None,
     backoff: BackoffOption = None,
 ) -> Pid:
     """Start ``fn(*args)`` as a child that sends no reply; return its pid.
@@ -235,6 +255,7 @@ def start_child(
     ``Task.Supervisor.start_child``.
     """
     called = "task_supervisor.start_child"
+    fn = marked(called, fn, green, isolated, max_memory)
     me = current_for_blocking(called)
     child = spec(
         called,
@@ -269,7 +290,9 @@ def _stream(
         child = spec(called, supervisor, origin, me.pid, fn, args, shutdown=shutdown, green=green)
         return adopt(me, _start(supervisor, child, FULL_STREAM), fn, link)
 
-    return Stream(enumerable, Options(called=called, fn=fn, args=args, start=start, **given))
+    is_local = not given.get("isolated") or _is_local(supervisor)
+    options = Options(called=called, fn=fn, args=args, start=start, is_local=is_local, **given)
+    return Stream(enumerable, options)
 
 
 @options_of(task.async_stream)

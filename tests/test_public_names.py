@@ -37,7 +37,9 @@ from otpy import (
     node,
     observer,
     partition_supervisor,
+    peer,
     pg,
+    pool,
     presence,
     process,
     pubsub,
@@ -71,7 +73,7 @@ Reply Request Response SHUTDOWN SpawnReply StartError Static Stop StoreError Sto
 Task TaskSupervisor Timeout TimerCancelled TimerFired TimerRead Via WeakCookie WouldBlockLoop
 __version__ actor_ref agent aio application asgi cluster_ready cron discovery dynamic_supervisor
 election erpc gen_server gen_statem global_ horde hours make_ref minutes node partition_supervisor
-pg presence process pubsub pykka_child ra registry rpc seconds self_pid start_mesh start_node
+peer pg pool presence process pubsub pykka_child ra registry rpc seconds self_pid start_mesh start_node
 supervisor sys task task_supervisor telemetry timer
 ConsumerSupervisor GenStage NoTable beam consumer_supervisor counters ets formerly gen_stage phash2
 Backoff MaybeHandled NotHandled
@@ -173,6 +175,8 @@ MODULES = [
         Counters add add_get compare_exchange exchange get new put sub sub_get
         """,
     ),
+    (peer, "call cast child_spec os_pid random_name send start start_link stop"),
+    (pool, "child_spec start_link status stop"),
     (
         pg,
         """
@@ -209,7 +213,7 @@ MODULES = [
         agent application attached beam blocking call cast cluster_ready connect cron
         disconnect election ets gen_stage consumer_supervisor
         dynamic_supervisor enter_loop erpc gen_server gen_statem global_ horde multi_call
-        node partition_supervisor pg ping process ra receive receive_response registry rpc
+        node partition_supervisor peer pg ping pool process ra receive receive_response registry rpc
         sleep spawn
         spawn_link spawn_monitor start start_link start_monitor start_node stop supervisor sys
         sending

@@ -12,10 +12,11 @@ __all__ = [
     "Cron", "Node", "Presence", "PubSub", "agent", "application", "attached", "beam", "blocking",
     "call", "cast", "cluster_ready", "connect", "consumer_supervisor", "cron", "disconnect",
     "dynamic_supervisor", "election", "enter_loop", "erpc", "ets", "gen_server", "gen_stage",
-    "gen_statem", "global_", "horde", "multi_call", "node", "partition_supervisor", "pg", "ping",
-    "process", "ra", "receive", "receive_response", "registry", "rpc", "sending", "sleep", "spawn",
-    "spawn_link", "spawn_monitor", "start", "start_link", "start_monitor", "start_node", "stop",
-    "supervisor", "sys", "task", "task_supervisor", "timer", "view", "wait_response"
+    "gen_statem", "global_", "horde", "multi_call", "node", "partition_supervisor", "peer", "pg",
+    "ping", "pool", "process", "ra", "receive", "receive_response", "registry", "rpc", "sending",
+    "sleep", "spawn", "spawn_link", "spawn_monitor", "start", "start_link", "start_monitor",
+    "start_node", "stop", "supervisor", "sys", "task", "task_supervisor", "timer", "view",
+    "wait_response"
 ]  # fmt: skip
 
 class _Cron:
@@ -223,12 +224,26 @@ class _partition_supervisor:
         self.stop = _types.awaited(otpy.partition_supervisor.stop)
         self.which_children = _types.awaited(otpy.partition_supervisor.which_children)
 
+class _peer:
+    def __init__(self) -> None:
+        self.call = _types.on_node(otpy.peer.call)
+        self.os_pid = _types.awaited(otpy.peer.os_pid)
+        self.start = _types.awaited(otpy.peer.start)
+        self.start_link = _types.on_node(otpy.peer.start_link)
+        self.stop = _types.awaited(otpy.peer.stop)
+
 class _pg:
     def __init__(self) -> None:
         self.join = _types.awaited(otpy.pg.join)
         self.leave = _types.awaited(otpy.pg.leave)
         self.start = _types.awaited(otpy.pg.start)
         self.start_link = _types.awaited(otpy.pg.start_link)
+
+class _pool:
+    def __init__(self) -> None:
+        self.start_link = _types.on_node(otpy.pool.start_link)
+        self.status = _types.awaited(otpy.pool.status)
+        self.stop = _types.awaited(otpy.pool.stop)
 
 class _process:
     def __init__(self) -> None:
@@ -354,7 +369,9 @@ global_ = _global_()
 horde = _horde()
 node = _node()
 partition_supervisor = _partition_supervisor()
+peer = _peer()
 pg = _pg()
+pool = _pool()
 process = _process()
 ra = _ra()
 registry = _registry()

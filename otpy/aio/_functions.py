@@ -160,12 +160,17 @@ async def call_statem(
 
 
 def async_(
-    fn: Callable[..., Any], *args: Any, green: bool = False, node: Node | None = None
+    fn: Callable[..., Any],
+    *args: Any,
+    green: bool = False,
+    isolated: bool = False,
+    max_memory: int | None = None,
+    node: Node | None = None,
 ) -> Task[Any]:
     """Start ``fn(*args)`` as a task of this coroutine's process. ``await_`` returns its result."""
     check_function("task.async_", fn)
     persistent_process(node)
-    return task.async_(fn, *args, green=green)
+    return task.async_(fn, *args, green=green, isolated=isolated, max_memory=max_memory)
 
 
 def completed(result: T, *, node: Node | None = None) -> Task[T]:

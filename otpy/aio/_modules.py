@@ -50,7 +50,9 @@ MEMBERS = {
     "horde.registry": "start_link stop",
     "node": "connect disconnect ping spawn spawn_link spawn_monitor start stop view",
     "partition_supervisor": "count_children resize start_link stop which_children",
+    "peer": "call os_pid start start_link stop",
     "pg": "join leave start start_link",
+    "pool": "start_link status stop",
     "process": "await_coroutine blocking receive sleep",
     "ra": """add_member aux_command consistent_query delete_cluster fail_command force_delete_server
         force_shrink_to key_metrics leader_query leave_and_delete_server local_query members
@@ -80,7 +82,18 @@ MODULES = {path for path in MEMBERS if path.islower()}  # the other paths are cl
 # These import the whole cluster, so they are made when they are first used.
 MADE_LATER = {
     *("Cron", "Presence", "PubSub", "application", "beam", "cluster_ready", "cron", "election"),
-    *("consumer_supervisor", "ets", "gen_stage", "global_", "horde", "pg", "ra", "start_node"),
+    *(
+        "consumer_supervisor",
+        "ets",
+        "gen_stage",
+        "global_",
+        "horde",
+        "peer",
+        "pg",
+        "pool",
+        "ra",
+        "start_node",
+    ),
 }
 WRITTEN_OUT: dict[str, Callable[..., Any]] = {
     "Node.wait": _functions.wait_for_node,

@@ -158,7 +158,7 @@ def _with_node(signature: inspect.Signature) -> inspect.Signature:
         for parameter in signature.parameters.values()
     ]
     node = inspect.Parameter("node", inspect.Parameter.KEYWORD_ONLY, default=None)
-    return signature.replace(parameters=[*parameters, node])
+    return signature.replace(parameters=sorted([*parameters, node], key=lambda one: one.kind))
 
 
 def offloaded(fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:

@@ -103,9 +103,16 @@ def async_(
     fn: Callable[..., Coroutine[Any, Any, T]],
     *args: Any,
     green: bool = ...,
+    isolated: bool = ...,
+    max_memory: int | None = ...,
     node: Node | None = ...,
 ) -> Task[T]: ...
 @overload
 def async_(
-    fn: Callable[..., T], *args: Any, green: bool = ..., node: Node | None = ...
+    fn: Callable[..., T],
+    *args: Any,
+    green: bool = ...,
+    isolated: bool = ...,
+    max_memory: int | None = ...,
+    node: Node | None = ...,
 ) -> Task[T]: ...

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, ClassVar, Literal, Unpack, get_args
 
 from otpy.behaviours.child_spec import ChildOptions, ChildSpec, check, keyed, of_class
+from otpy.behaviours.isolation import Isolation
 from otpy.runtime.arguments import check_flag
 from otpy.runtime.limits import LimitOptions, Overflow, limit_options
 from otpy.runtime.logger import logger
@@ -193,6 +194,7 @@ class CallbackModule(ChildClass):
 
     _otpy_kind: ClassVar[str] = "thread"
     _otpy_is_async: ClassVar[bool] = False
+    _otpy_isolation: ClassVar[Isolation | None] = None  # only a plain GenServer can have it
     survives_bad_reply: ClassVar[bool] = False  # a reply that cannot be sent fails only the call
     _otpy_ends_in_order: ClassVar[bool] = False  # its parent's exit signal runs ``terminate``
     _otpy_interrupt: ClassVar[Interrupt] = "once"  # for a thread that outlives its process

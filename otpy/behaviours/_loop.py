@@ -95,7 +95,7 @@ def report_termination(
             _log_termination(loop, status, error, item)
         if isinstance(item, Cast) and is_tuple(last) and last[:1] == ("$gen_cast",):
             last = last[1]  # the event names the callback
-        note_crash(loop.proc, why, error, _callback(item), last)
+        note_crash(loop.proc, why, error, callback_for(item), last)
 
 
 def _log_termination(
@@ -145,7 +145,7 @@ def _client(item: Any) -> Pid | None:
     return None if from_ is None else from_.pid
 
 
-def _callback(item: Any) -> str | None:
+def callback_for(item: Any) -> str | None:
     """Return the name of the callback that handles an item; None for ``init`` or ``terminate``."""
     match item:
         case None:
@@ -164,7 +164,7 @@ def _callback(item: Any) -> str | None:
 
 def expected(loop: "BehaviourLoop", item: Any, result: Any) -> str:
     """Describe the results that the callback for ``item`` may return."""
-    callback = _callback(item)
+    callback = callback_for(item)
     name = f"{type(loop.module).__qualname__}.{callback}"
     if isinstance(item, Call) and result is None:
         return f"{name} returned None, so no case matches this request or a return is missing"

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from otpy import process
+from otpy.behaviours import isolation
 from otpy.behaviours._callback_module import CallbackModule, name_of
 from otpy.behaviours._causes import taken_cause
 from otpy.behaviours._loop import BehaviourLoop
@@ -115,9 +116,9 @@ def begin_start(
 ) -> tuple[Process, Ref | None]:
     """Start a process, which then answers ``me`` with the result of ``init``.
 
-    ``how``: "start", "start_link" or "start_monitor".
+    ``how``: "start", "start_link" or "start_monitor". ``name=UNSET`` overrides the class's name.
     """
-    name = name_of(module, arg, name)
+    name = None if name is UNSET else name_of(module, arg, name)
     if isinstance(name, At) or not (name is None or isinstance(name, (str, type, Global, Via))):
         raise NotAName(
             f"name={shown(name)}; expected None, a str, a class, Global(...) or Via(...)"
@@ -135,9 +136,19 @@ def begin_start(
     starter = From(me.pid, tag, me.pid)
     link = how == "start_link"
     parent = me.pid if link else None
-    arguments = (module(), arg, parent, starter, None if local else name)
     maker = me.dictionary.get(LOOP_MAKER) if me.dictionary else None
-    made: BehaviourLoop = (maker and maker(*arguments)) or loop(*arguments)
+    kind = module._otpy_kind
+    made: BehaviourLoop
+    try:
+        if module._otpy_isolation is None or me.node.simulated:
+            arguments = (module(), arg, parent, starter, None if local else name)
+            made = (maker and maker(*arguments)) or loop(*arguments)
+        else:
+            kind, isolated = "thread", isolation.servers().IsolatedLoop
+            made = isolated(module, arg, parent, starter, None if local else name)
+    except BaseException:
+        me.call_tag = 0  # no answer will come
+        raise
     made.restart = me.standby_allowed
     # Only a task needs the function: one without it is code that was a process for a while.
     fn = made.module.init if made.is_async else None
@@ -146,7 +157,7 @@ def begin_start(
             try:
                 return launch(
                     me,
-                    module._otpy_kind,
+                    kind,
                     fn,
                     server=made,
                     link=link,

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from difflib import get_close_matches
 from pathlib import Path
 from types import MethodType
-from typing import Any, TypedDict, get_args
+from typing import Any, ClassVar, TypedDict, get_args
 from zoneinfo import ZoneInfo
 
 from otpy.cron._machines.expressions import (
@@ -22,6 +22,7 @@ from otpy.cron._machines.expressions import (
 from otpy.cron._machines.intervals import Times, read_times, text_of
 from otpy.cron._machines.slots import YEAR, CatchUp, Overlap, Policy, Promise, Terms
 from otpy.cron.callables import Call, check_job
+from otpy.cron.isolated_jobs import check_isolated
 from otpy.cron.zones import doubt_about_zone, read_zone
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument
@@ -57,6 +58,8 @@ class EntryOptions(TypedDict, total=False):
     backoff: Backoff
     timeout: float | None
     queue: str
+    isolated: bool
+    max_memory: int | None
 
 
 @dataclass(frozen=True)
@@ -79,6 +82,8 @@ class Entry:
       two attempts, or a function of the attempt's number.
     - ``timeout``: the seconds after which the job is killed, and has failed.
     - ``queue``: jobs of one queue share a limit on how many run at once on a node.
+    - ``isolated``: the job runs in an OS process of its own, which ``timeout`` really ends, and
+      which may have ``max_memory`` bytes resident. It has no ``slot.transaction()``.
     """
 
     expression: Any = None
@@ -99,8 +104,13 @@ class Entry:
     backoff: Backoff = 15.0
     timeout: float | None = None
     queue: str = "default"
+    isolated: bool = False
+    max_memory: int | None = None
+    __released_fields__: ClassVar[int] = 16  # otpy 0.2 and earlier get only these
 
     def __post_init__(self, every: timedelta | None) -> None:
+        if self.isolated is not False or self.max_memory is not None:
+            check_isolated(self.job, self.isolated, self.max_memory)
         given = self.expression
         if every is not None and given is not None:
             raise BadArgument(
@@ -356,6 +366,8 @@ _CHECKS: Mapping[str, tuple[Callable[[Any], bool], str]] = {
     ),
     "timeout": (lambda value: value is None or is_seconds(value), "seconds, or None"),
     "queue": (lambda value: isinstance(value, str) and value != "", "a str"),
+    "isolated": (lambda value: isinstance(value, bool), "True or False"),
+    "max_memory": (lambda value: value is None or _at_least_1(value), "bytes, or None"),
 }
 
 

@@ -27,7 +27,7 @@ from otpy.cron.callables import (
     takes_slot,
 )
 from otpy.cron.default_hook import closing_connections
-from otpy.cron.slot import Slot
+from otpy.cron.slot import Slot, without_transaction
 from otpy.runtime._current import current, current_or_none
 from otpy.runtime.marks import expects_exit
 from otpy.runtime.spawning import launch
@@ -214,6 +214,8 @@ def _waiting(function: Callable[..., Any], *args: Any) -> Awaitable[Any]:
 
 def _elsewhere(kind: str, function: Callable[[], Any]) -> Any:
     """Call a function in a linked process, with the caller's context variables, and wait for it."""
+    if current_or_none() is None:  # the job is isolated, so no other process needs its thread
+        return process.await_coroutine(function()) if kind == "async" else function()
     me, context = current(), contextvars.copy_context()
     results: list[Any] = []
     errors: list[BaseException] = []
@@ -251,7 +253,8 @@ def _is_plain_task(job: Any) -> bool:
         return False
     kind: Any = job  # pyright: ignore[reportUnknownVariableType]
     is_inherited = inspect.getattr_static(kind, "start_link") is vars(Task)["start_link"]
-    return is_inherited and not kind.green and takes_slot(kind.run)
+    is_plain = not kind.green and kind._otpy_isolation is None
+    return is_inherited and is_plain and takes_slot(kind.run)
 
 
 def _call(job: Call) -> None:
@@ -260,7 +263,8 @@ def _call(job: Call) -> None:
 
 def _start(job: Any, slot: Slot) -> None:
     process.flag(trap_exit=True)
-    pid = job.start_link(slot)
+    is_isolated = getattr(job, "_otpy_isolation", None) is not None
+    pid = job.start_link(without_transaction(slot) if is_isolated else slot)
     if pid is IGNORE:
         return
     if not isinstance(pid, Pid):

@@ -20,6 +20,7 @@ from otpy.cron._machines.intervals import is_once
 from otpy.cron._machines.slots import MAX_NODE_DEATHS, YEAR
 from otpy.cron.arguments import with_arguments
 from otpy.cron.entry import Planned
+from otpy.cron.isolated_jobs import isolated_runner
 from otpy.cron.job_body import Attempt, Runner
 from otpy.cron.job_code import CODE_ENDED, CodeOfNode, JobCode
 from otpy.cron.job_problems import JobProblems
@@ -237,10 +238,13 @@ class Jobs:
     def runner(self, planned: Planned, slot: Slot) -> Runner:
         """Return the job of an entry, prepared for a call."""
         entry = planned.entry
+        make: Callable[[Any, Any], Runner] = Runner
+        if entry.isolated and not self.node.simulated:
+            make = partial(isolated_runner, max_memory=entry.max_memory)
         if planned.arguments is not None:
-            return Runner(with_arguments(entry.job, *planned.arguments, slot), self.around)
+            return make(with_arguments(entry.job, *planned.arguments, slot), self.around)
         if entry.name not in self.runners:
-            self.runners[entry.name] = Runner(entry.job, self.around)
+            self.runners[entry.name] = make(entry.job, self.around)
         return self.runners[entry.name]
 
     # The end.

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, TypedDict
 from otpy.cron._machines.slots import YEAR
 from otpy.cron.callables import check_hook
 from otpy.cron.entry import Entry, Planned, read_crontab, read_jobs
+from otpy.cron.isolated_jobs import check_sendable
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import is_mapping, is_seconds, is_whole
@@ -50,7 +51,11 @@ class Entries(NamedTuple):
 
 def read_entries(options: CronOptions) -> Entries:
     """Read the options ``crontab`` and ``jobs``. Raises ``BadArgument``."""
-    return Entries(read_crontab(options.get("crontab", ())), read_jobs(options.get("jobs", ())))
+    planned, jobs = read_crontab(options.get("crontab", ())), read_jobs(options.get("jobs", ()))
+    entries = [*(one.entry for one in planned.values()), *jobs.values()]
+    if options.get("around") is not None and any(entry.isolated for entry in entries):
+        check_sendable("beside an isolated job, around=", options.get("around"))
+    return Entries(planned, jobs)
 
 
 def check_options(arg: object) -> CronOptions:

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any, NoReturn, TypeVar
 
@@ -42,6 +42,18 @@ class Slot:
         exactly once, whatever fails.
         """
         return self._transaction()
+
+
+def without_transaction(slot: Slot) -> Slot:
+    """Return a slot as an isolated job gets it, in another OS process."""
+    return replace(slot, _transaction=_no_transaction)
+
+
+def _no_transaction() -> NoReturn:
+    raise BadArgument(
+        "an isolated job has no slot.transaction(); let a job that is not isolated run the heavy "
+        "part with task.async_(..., isolated=True), and commit the result itself"
+    )
 
 
 @dataclass(slots=True)

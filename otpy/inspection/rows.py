@@ -9,6 +9,8 @@ from types import FrameType
 from typing import Any, TypeVar
 
 from otpy import process
+from otpy.behaviours._loop import callback_for
+from otpy.behaviours.isolation import Sealed
 from otpy.runtime._current import current
 from otpy.runtime.frames import frames
 from otpy.runtime.interrupt import callback_of, frames_of, is_own, package_of
@@ -20,6 +22,7 @@ from otpy.runtime.reports import class_of, key_of, name_of, user_function
 from otpy.runtime.sampling import IDLE, Interval
 from otpy.runtime.scheduler import GreenProcess
 from otpy.runtime.source_lines import OTPY, place
+from otpy.runtime.threads import ThreadProcess
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name, name_text, pid_text, sendable
@@ -86,6 +89,8 @@ def message_text(message: Any) -> str:
     """Return the class of a message, or the beginning of a plain one."""
     if isinstance(message, (Call, Cast)):
         message = message.request
+    if isinstance(message, Sealed):
+        message = message.value
     shape: object = message
     kind = type(shape)
     if kind.__module__ == "builtins":
@@ -131,6 +136,8 @@ def work(node: Node, proc: Process) -> dict[str, Any]:
         own_module: object = server.module
         module = type(own_module)
         callback = callback_of(stack, module, None)
+        if os_process(proc) and (item := _in_hand(stack)) is not None:  # its code is not here
+            callback = callback_for(item)
         if server.starter is not None:
             callback, found["doing_seconds"] = "init", node.clock.now() - proc.born
         if callback is not None:
@@ -157,6 +164,15 @@ def _dest(node: Node, dest: Pid | At) -> str:
     proc = node.procs.get(dest)
     kind = None if proc is None else class_text(proc)
     return pid_text(dest) if kind is None else f"{kind} {pid_text(dest)}"
+
+
+def os_process(proc: Process) -> dict[str, Any]:
+    """Return ``os_process`` with the pid, memory and processor time, if the process has one."""
+    child = proc.os_process if isinstance(proc, ThreadProcess) else None
+    used = None if child is None else child.usage()
+    if child is None or used is None:
+        return {}
+    return {"os_process": {"pid": child.os_pid, "memory_bytes": used[0], "cpu_seconds": used[1]}}
 
 
 def restarts(node: Node, proc: Process) -> int:
@@ -187,4 +203,5 @@ def row(node: Node, proc: Process, interval: Interval | None) -> dict[str, Any]:
         "doing": did["doing"],
         "doing_seconds": did["doing_seconds"],
         "line": did["line"],
+        **os_process(proc),
     }

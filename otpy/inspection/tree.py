@@ -9,7 +9,7 @@ from typing import Any
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Child, Restarts
 from otpy.inspection.finding import PROCESSES_AT_ONCE, find
-from otpy.inspection.rows import class_text, in_parts, is_idle, living, work
+from otpy.inspection.rows import class_text, in_parts, is_idle, living, os_process, work
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
@@ -89,6 +89,7 @@ def _item(
         "doing": did["doing"],
         "doing_seconds": did["doing_seconds"],
         "queued": queue_length(proc),
+        **os_process(proc),
     }
     if (key := key_of(proc)) is not None:
         item["key"] = key
@@ -154,8 +155,11 @@ def _group(node: Node, children: list[Child]) -> dict[str, Any]:
     recent = node.clock.now() - STARTS_PERIOD
     restarts = lately = 0
     last: tuple[float, str] | None = None
+    isolated: list[dict[str, Any]] = []
     for part in in_parts(children, PROCESSES_AT_ONCE):
         for child in part:
+            if child.pid is not None and (proc := node.procs.get(child.pid)) is not None:
+                isolated += os_process(proc).values()
             if child.since > recent:
                 lately += 1
             if child.starts > 1:
@@ -164,7 +168,9 @@ def _group(node: Node, children: list[Child]) -> dict[str, Any]:
                 last = child.ends[-1]
     first = [node.procs.get(child.pid) for child in children[:SHOWN_KEYS] if child.pid is not None]
     keys = [key for proc in first if proc is not None and (key := key_of(proc)) is not None]
+    used = {key: sum(one[key] for one in isolated) for key in ("memory_bytes", "cpu_seconds")}
     return ({"keys": keys} if keys else {}) | {
+        **({"os_process": {"pid": None, **used}} if isolated else {}),
         "pid": None,
         "id": None,
         "name": None,

@@ -110,6 +110,7 @@ class Limit:
         self.on_lost: Callable[[Any], None] | None = (
             None  # gets a message that is refused or dropped
         )
+        self.seal: Callable[[Any], Any] | None = None  # copies an item in its sender; may raise
         self.lock: Any = proc.lock if isinstance(proc, LockedProcess) else threading.RLock()
         self.used = 0  # places of the messages that are counted or on their way
         self.waiters: OrderedDict[Any, tuple[Waiter, bool]] = OrderedDict()  # True: keep its place
@@ -138,6 +139,8 @@ class Limit:
     def send(self, me: Process, item: Any, deadline: float | None = None) -> None:
         """Deliver an item of the current process; drop it if ``deadline`` passes in the wait."""
         counts = not bypasses(item)
+        if self.seal is not None and counts and must_wait(me):  # otpy's own servers get no error
+            item = self.seal(item)
         if counts and not self._reserve():
             if self.overflow != "wait":
                 self._refuse(item)

@@ -116,7 +116,8 @@ class Sampling:
         handled, proc.counted = proc.handled - proc.counted, proc.handled
         ran: float | None = busy.get(pid, 0.0)
         if isinstance(proc, ThreadProcess):
-            ran = cpu_seconds(proc)
+            used = None if proc.os_process is None else proc.os_process.usage()
+            ran = cpu_seconds(proc) if used is None else used[1]
             if ran is not None:
                 self._cpu[pid] = ran
                 ran = min(ran - cpu.get(pid, ran), found.seconds)

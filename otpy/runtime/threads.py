@@ -5,7 +5,7 @@ import sys
 import threading
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 import pykka
 
@@ -15,6 +15,7 @@ from otpy.runtime.marks import begins_process
 from otpy.runtime.process_state import (
     ANY,
     RUNNING,
+    AtWork,
     BehaviourLoop,
     Call,
     Internal,
@@ -25,6 +26,7 @@ from otpy.runtime.process_state import (
 from otpy.runtime.reports import outcome
 from otpy.runtime.scheduler import TIMED_OUT, own_cpu_clock
 from otpy.terms.reasons import NORMAL, is_word
+from otpy.terms.signals import Signal
 from otpy.terms.values import type_of
 
 if TYPE_CHECKING:
@@ -307,10 +309,24 @@ class Parking(LockedProcess):
                 resources.body_over(self)  # for things that it was given at the last moment
 
 
+class OsProcess(Protocol):
+    """A child OS process that runs the code of a process, and ends with it."""
+
+    os_pid: int
+
+    def kill(self, ended: Callable[[], None]) -> bool:
+        """Have it killed. If it still runs, return True and call ``ended()`` when it has gone."""
+        ...
+
+    def usage(self) -> tuple[int, float] | None:
+        """Return its resident bytes and its processor time in seconds; None if it has ended."""
+        ...
+
+
 class ThreadProcess(Parking):
     """A process with an OS thread of its own; an implicit one borrows an existing thread."""
 
-    __slots__ = ("_wakeup_lock", "actor", "cpu_clock", "on_loop", "thread")
+    __slots__ = ("_wakeup_lock", "actor", "cpu_clock", "on_loop", "os_process", "thread")
     kind = "thread"
     turn = 0  # constant, because the thread runs only this process (see ``interrupt.Target``)
 
@@ -321,6 +337,7 @@ class ThreadProcess(Parking):
         self.actor: ThreadActor | None = None
         self.thread: threading.Thread | None = None
         self.cpu_clock: int | None = None
+        self.os_process: OsProcess | None = None
         self.on_loop: asyncio.AbstractEventLoop | None = None  # ran when the thread became this
 
     @property
@@ -332,6 +349,19 @@ class ThreadProcess(Parking):
     def has_body(self) -> bool:
         """True if a thread may still run this process's code after its death."""
         return self.actor is not None
+
+    def _names_wait(self, effects: list[Signal]) -> bool:
+        """Also kill the OS process that runs its code, and linger until that has ended."""
+        lingers, child = super()._names_wait(effects), self.os_process
+        if child is None:
+            return lingers
+        at_work = self.at_work or AtWork(self)
+        at_work.add(child)
+        if not child.kill(lambda: at_work.over(child)):
+            at_work.discard(child)
+            return lingers
+        self.at_work, self.held_names = at_work, self.held_names or []
+        return True
 
     def join_body(self, seconds: float) -> None:
         """Wait until no thread runs the code of this dead process, for ``seconds`` at most."""

@@ -16,6 +16,7 @@ from typing import Any, Final, Literal, TypeVar, overload
 
 from otpy import process
 from otpy.behaviours.child_spec import ChildSpec
+from otpy.behaviours.isolation import marked
 from otpy.behaviours.results import Done, Exited
 from otpy.process import active_monitor
 from otpy.runtime._current import current, current_for_blocking
@@ -40,16 +41,40 @@ ON_TIMEOUT = ("nothing", "ignore", "kill_task")
 
 
 @overload
-def async_(fn: Callable[..., Coroutine[Any, Any, T]], *args: Any, green: bool = ...) -> Task[T]: ...
+def async_(
+    fn: Callable[..., Coroutine[Any, Any, T]],
+    *args: Any,
+    green: bool = ...,
+    isolated: bool = ...,
+    max_memory: int | None = ...,
+) -> Task[T]: ...
 @overload
-def async_(fn: Callable[..., T], *args: Any, green: bool = ...) -> Task[T]: ...
-def async_(fn: Callable[..., Any], *args: Any, green: bool = False) -> Task[Any]:
+def async_(
+    fn: Callable[..., T],
+    *args: Any,
+    green: bool = ...,
+    isolated: bool = ...,
+    max_memory: int | None = ...,
+) -> Task[T]: ...
+def async_(
+    fn: Callable[..., Any],
+    *args: Any,
+    green: bool = False,
+    isolated: bool = False,
+    max_memory: int | None = None,
+) -> Task[Any]:
     """Start ``fn(*args)``, linked to the caller, which owns the task and its result.
 
     If the task fails, the caller ends with the same reason unless it traps exits.
-    Raises ``BadArgument`` if ``fn`` is not a function.
+
+    With ``isolated=True`` the function runs in an OS process of its own, which may have
+    ``max_memory`` bytes resident, and which a kill really ends. The function must be defined at the
+    top level of a module. Its arguments and its result are copied.
+
+    Raises ``BadArgument`` if ``fn`` is not a function, and ``NotSendable`` for an isolated task.
     """
     check_function("task.async_", fn)
+    fn = marked("task.async_", fn, green, isolated, max_memory)
     me = current()
     return _task.start_async(me, fn, args, green, _task.origin(me))
 
@@ -60,8 +85,11 @@ def start(
     green: bool = False,
     max_queue: int | None = None,
     overflow: Overflow | None = None,
+    isolated: bool = False,
+    max_memory: int | None = None,
 ) -> Pid:
     """Start ``fn(*args)`` without a link or a reply, for its side effects. ``Task.start``."""
+    fn = marked("task.start", fn, green, isolated, max_memory)
     return _task.start("start", fn, args, green, limit_options(max_queue, overflow))
 
 
@@ -71,8 +99,11 @@ def start_link(
     green: bool = False,
     max_queue: int | None = None,
     overflow: Overflow | None = None,
+    isolated: bool = False,
+    max_memory: int | None = None,
 ) -> Pid:
     """Start ``fn(*args)`` as ``start`` does, but linked to the caller. ``Task.start_link``."""
+    fn = marked("task.start_link", fn, green, isolated, max_memory)
     return _task.start("start_link", fn, args, green, limit_options(max_queue, overflow))
 
 
@@ -261,6 +292,8 @@ def async_stream(
     on_timeout: OnTaskTimeout = "exit",
     zip_input_on_exit: bool = False,
     green: bool = False,
+    isolated: bool = False,
+    max_memory: int | None = None,
 ) -> Stream[A, T]:
     """Return an iterator over ``Done(fn(item, *args))`` or ``Exited(reason)`` for each item.
 
@@ -272,6 +305,9 @@ def async_stream(
     (``on_timeout="exit"``), or the task is killed and its result is ``Exited("timeout")``
     (``"kill_task"``). A task that fails ends the caller, or its result is ``Exited(reason)`` if the
     caller traps exits; with ``zip_input_on_exit`` this is ``Exited((item, reason))``.
+
+    With ``isolated=True`` the tasks run in ``max_concurrency`` OS processes, which serve one item
+    after the other; see ``async_``. The ``timeout`` of the first items includes their start.
 
     When the caller stops early, with ``break``, ``close()``, or an exception under ``with``, the
     tasks that still run are killed. The process that takes the first result must take them all.
@@ -289,6 +325,8 @@ def async_stream(
             on_timeout=on_timeout,
             zip_input_on_exit=zip_input_on_exit,
             green=green,
+            isolated=isolated,
+            max_memory=max_memory,
         ),
     )
 

@@ -5,9 +5,10 @@ import logging
 from collections.abc import Callable
 from contextvars import Context, copy_context
 from dataclasses import dataclass
-from typing import Any, Generic, NoReturn, TypeVar
+from typing import Any, ClassVar, Generic, NoReturn, TypeVar
 
 from otpy import process
+from otpy.behaviours import isolation
 from otpy.behaviours._callback_module import FunctionClass
 from otpy.behaviours.child_spec import ChildSpec, of_class
 from otpy.runtime._current import TASK_PROCESS, current
@@ -58,14 +59,24 @@ class Task(FunctionClass, Generic[T_co]):
     function that runs. ``pid`` is None for a ``completed`` task.
 
     As a base class it is Elixir's ``use Task``: a child that runs ``run`` once. Class options as
-    for GenServer: ``restart`` ("temporary" unless given), ``shutdown``, ``id``, ``green``.
-    ``(Task, fn)`` is a child that runs ``fn()``.
+    for GenServer: ``restart`` ("temporary" unless given), ``shutdown``, ``id``, ``green``,
+    ``isolated``, ``max_memory``. ``(Task, fn)`` is a child that runs ``fn()``.
     """
 
     owner: Pid
     pid: Pid | None
     ref: Ref
     function: str
+    _otpy_isolation: ClassVar[isolation.Isolation | None] = None
+
+    def __init_subclass__(
+        cls, *, isolated: bool | None = None, max_memory: int | None = None, **options: Any
+    ) -> None:
+        super().__init_subclass__(**options)
+        what, inherited = f"class {cls.__name__}: ", cls._otpy_isolation
+        cls._otpy_isolation = isolation.isolation_of(
+            isolated, max_memory, options.get("green"), inherited=inherited, what=what
+        )
 
     @classmethod
     def run(cls, arg: Any, /) -> Any:
@@ -77,7 +88,10 @@ class Task(FunctionClass, Generic[T_co]):
         """Start the task linked to the caller; override to start it in another way."""
         if cls is Task:
             return start("start_link", arg, (), False)
-        return start("start_link", cls.run, (arg,), cls.green, cls._otpy_limit)
+        run: Any = cls.run
+        if cls._otpy_isolation is not None:
+            run = isolation.IsolatedFunction(run, cls._otpy_isolation.max_memory)
+        return start("start_link", run, (arg,), cls.green, cls._otpy_limit)
 
     @classmethod
     def child_spec(cls, arg: Any, /) -> ChildSpec:
@@ -115,7 +129,7 @@ class Body:
     The task begins with the variables of ``context``.
     """
 
-    __slots__ = ("__wrapped__", "args", "context", "is_async", "owner", "ref", "starter")
+    __slots__ = ("__wrapped__", "args", "call", "context", "is_async", "owner", "ref", "starter")
 
     def __init__(
         self,
@@ -127,8 +141,12 @@ class Body:
         ref: Ref | None = None,
         owner: Pid | None = None,
     ) -> None:
-        self.__wrapped__ = fn
-        self.is_async = inspect.iscoroutinefunction(fn)
+        self.__wrapped__ = isolation.unmarked(fn)
+        self.call: Callable[[], Any] | None = None  # runs the function in a child OS process
+        if isinstance(fn, isolation.IsolatedFunction) and not current().node.simulated:
+            wanted = ref is not None or owner is not None
+            self.call = isolation.functions().Call(fn.fn, args, fn.max_memory, wanted, fn.workers)
+        self.is_async = self.call is None and inspect.iscoroutinefunction(self.__wrapped__)
         self.args = args
         self.starter = starter
         self.context = context
@@ -137,7 +155,7 @@ class Body:
 
     def kind(self, green: bool) -> str:
         """Return the kind of process that runs the function."""
-        return kind_of(self.__wrapped__, green)
+        return kind_of(self.__wrapped__, green) if self.call is None else "thread"
 
     @expects_exit
     def __call__(self) -> Any:
@@ -148,7 +166,7 @@ class Body:
         if self.owner is not None:
             self._wait_for_order(self.owner)
         try:
-            result = self.__wrapped__(*self.args)
+            result = self.__wrapped__(*self.args) if self.call is None else self.call()
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
             self._fail(error)
         self._reply(result)
@@ -289,7 +307,7 @@ def start_async(
 
     body = Body(fn, args, origin.starter, copy_context(), ref=ref)
     proc, _ = launch(me, body.kind(green), body, link=True, attach=attach)
-    return Task(me.pid, proc.pid, ref, function_name(fn))
+    return Task(me.pid, proc.pid, ref, function_name(body.__wrapped__))
 
 
 def _watch(me: Process, pid: Pid, ref: Ref) -> None:
@@ -318,7 +336,7 @@ def adopt(me: Process, pid: Pid, fn: Callable[..., T], link: bool) -> Task[T]:
     except BaseException:
         me.node.delivery.signal(ExitSignal(me.pid, pid, KILL, False))
         raise
-    return Task(me.pid, pid, ref, function_name(fn))
+    return Task(me.pid, pid, ref, function_name(isolation.unmarked(fn)))
 
 
 def completed(me: Process, result: T) -> Task[T]:

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Generic, Literal, TypedDict, TypeVar
 
 from otpy import gen_server, process
+from otpy.behaviours import isolation
 from otpy.behaviours._closing import ClosingIterator
 from otpy.behaviours.results import Done, Exited, NoReply, Ok, Stop
 from otpy.gen_server import GenServer
@@ -68,6 +69,8 @@ class StreamOptions(TypedDict, total=False):
     on_timeout: OnTaskTimeout
     zip_input_on_exit: bool
     green: bool
+    isolated: bool
+    max_memory: int | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,7 +86,10 @@ class Options:
     on_timeout: OnTaskTimeout
     zip_input_on_exit: bool
     green: bool
+    isolated: bool
+    max_memory: int | None
     start: Start = start_async
+    is_local: bool = True  # False if a supervisor of another node starts the tasks
 
     def __post_init__(self) -> None:
         check_function(self.called, self.fn)
@@ -100,10 +106,13 @@ class Options:
         check_flag("ordered", self.ordered)
         check_flag("zip_input_on_exit", self.zip_input_on_exit)
         check_flag("green", self.green)
+        isolation.marked(self.called, self.fn, self.green, self.isolated, self.max_memory)
 
     @property
     def kind(self) -> str:
         """The kind of process that the stream's monitor is: a key of ``MONITORS``."""
+        if self.isolated:
+            return "thread"
         if self.start is start_async:
             return kind_of(self.fn, self.green)
         return "green" if self.green else "kernel"  # a supervisor starts the tasks: no blocking
@@ -147,6 +156,10 @@ class StreamMonitor(GenServer[None]):
         self.results: list[tuple[int, Any]] = []
         self.asked: From | None = None
         self.closing = False
+        self.fn = self.options.fn
+        if self.options.isolated:
+            reused = process.own(isolation.functions().Workers()) if self.options.is_local else None
+            self.fn = isolation.IsolatedFunction(self.fn, self.options.max_memory, reused)
         return Ok(None)
 
     def handle_call(self, request: Any, from_: From, state: None) -> Any:
@@ -194,7 +207,7 @@ class StreamMonitor(GenServer[None]):
         for position, value in inputs:
             try:
                 given = (value, *options.args)
-                task = options.start(me, options.fn, given, options.green, self.origin)
+                task = options.start(me, self.fn, given, options.green, self.origin)
             except OtpyError as error:
                 self.results.append((position, Failed(error)))
                 continue

@@ -5,23 +5,22 @@ The test's end of the channel is not a node, so no partition cuts it off. Frames
 ``("refuse", names)``. ``("stop",)`` has no answer but the end of the process.
 """
 
-import importlib
-import importlib.util
 import io
 import logging
 import os
 import socket
 import sys
-from pathlib import Path
-from types import ModuleType
+from collections.abc import Sequence
 from typing import Any
 
 from otpy import erpc, gen_server, process, supervisor
 from otpy.behaviours._requests import PendingResponse, RequestIds
 from otpy.cluster.start import start_node
 from otpy.distribution.codec import DecodeError, decode, encode, function_of
+from otpy.distribution.cookie import secret_key
 from otpy.distribution.mesh import Mesh
 from otpy.global_._server import SERVER
+from otpy.peer._loading import load
 from otpy.runtime._current import current
 from otpy.runtime.node import Node
 from otpy.terms.defaults import SWITCH_INTERVAL
@@ -37,9 +36,14 @@ FORMAT = "%(asctime)s.%(msecs)03d [%(levelname)s] %(name)s: %(message)s"
 REFUSAL_TIMEOUT = 5.0  # seconds for the sessions with refused nodes to end
 
 
-def main(sock: socket.socket, plan: dict[str, Any]) -> None:
+def prepare(plan: dict[str, Any]) -> None:
+    """Derive the cookie's key in the fork server, once for all nodes, because it takes long."""
+    secret_key(plan["cookie"])
+
+
+def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
     """Run the node of ``plan`` until the test says stop, or closes its end of the channel."""
-    channel = Channel(sock)
+    channel = Channel(socket.socket(fileno=fds[0]))
     _settle(plan)
     if plan["unshare"]:
         leave_network()
@@ -82,39 +86,6 @@ def _settle(plan: dict[str, Any]) -> None:
     sys.argv[:] = [plan["name"]]
     sys.setswitchinterval(SWITCH_INTERVAL)
     logging.basicConfig(level=logging.INFO, format=FORMAT, datefmt="%H:%M:%S", force=True)
-
-
-def load(module: str, file: str | None) -> ModuleType:
-    """Import a module of the test by name, or else from its file. Raises what its import raises.
-
-    pytest's import mode "importlib" loads test files that are not on the path.
-    """
-    if module in sys.modules:
-        return sys.modules[module]
-    if file is None or _leads_to(module, file):
-        return importlib.import_module(module)
-    spec = importlib.util.spec_from_file_location(module, file)
-    if spec is None or spec.loader is None:
-        raise ImportError(f"{file}, the file of {module}, is no Python module", name=module)
-    made = sys.modules[module] = importlib.util.module_from_spec(spec)
-    try:
-        spec.loader.exec_module(made)
-    except BaseException:
-        del sys.modules[module]
-        raise
-    return made
-
-
-def _leads_to(module: str, file: str) -> bool:
-    try:
-        spec = importlib.util.find_spec(module)
-    except ModuleNotFoundError:
-        return False  # its package is not found either
-    return (
-        spec is not None
-        and spec.origin is not None
-        and Path(spec.origin).resolve() == Path(file).resolve()
-    )
 
 
 def _serve(node: Node, channel: Channel, refused: list[str]) -> None:

@@ -41,12 +41,12 @@ class Program:
     def __init__(self, forks: ForkServer, plan: dict[str, Any]) -> None:
         self.name: str = plan["name"]
         self.refused: list[str] = plan["refused"]
-        self.forks = forks
         self.paused = False
         self.code: int | None = None  # the exit code, once the process has ended
         ours, theirs = socket.socketpair()
         with theirs:
-            self.pid = forks.fork(PROGRAM, theirs, plan)
+            self._forked = forks.fork(PROGRAM, [theirs.fileno()], plan)
+        self.pid = self._forked.pid
         try:
             self._handle: int | None = pidfd_open(self.pid)
         except ProcessLookupError:
@@ -160,7 +160,8 @@ class Program:
     def reap(self) -> None:
         """Wait until the process ends, so that its name is free."""
         if self.code is None:
-            self.code = self.forks.reap(self.pid)
+            self.code = self._forked.wait(START_TIMEOUT).code
+            self._forked.close()
             self.channel.close()
             if self._handle is not None:
                 os.close(self._handle)

@@ -54,6 +54,7 @@ from otpy.beam import _functions as beam_functions
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._loop import BehaviourLoop
 from otpy.election import Memory, MemoryServer
+from otpy.peer._server import IsolatedLoop
 from otpy.runtime import marks
 from otpy.runtime._current import current, ends_caller
 from otpy.runtime.actor_refs import ReplyReceiver
@@ -322,6 +323,7 @@ def test_each_behaviour_and_each_kind_of_process_has_a_place(node: Node) -> None
     wanted -= {otpy.Cron, otpy.TaskSupervisor}  # their ``init`` is not for users to override
     wanted |= subclasses(BehaviourLoop)
     wanted |= {one for one in subclasses(Process) if not issubclass(one, TaskProcess)}
+    wanted -= {IsolatedLoop}  # its callbacks run in an OS process, which is killed instead
     wanted -= {ReplyReceiver, SimulatedThreadProcess}  # they run no code on a real node
     assert {one for one in wanted if not any(issubclass(seen, one) for seen in OBJECTS)} == set()
 

@@ -300,10 +300,12 @@ def _made_collection(reader: Unpacking, items: list[Any]) -> Any:
 
 def _made_array(reader: Unpacking, items: list[Any]) -> Any:
     description, shape, fortran, data = items
-    if type(data) is not bytes:
-        raise DecodeError("an array without bytes")
     memory: Any
-    if any(data is part for part in reader.parts):  # nothing else has this bytes object
+    if type(data) is memoryview:  # a part that came from a parent or child on this machine
+        memory = data
+    elif type(data) is not bytes:
+        raise DecodeError("an array without bytes")
+    elif any(data is part for part in reader.parts):  # nothing else has this bytes object
         from otpy.distribution import raw_bytes  # ctypes takes 4 ms to import
 
         memory = raw_bytes.writable(data)

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { change, to } from "./address.js";
-import { number, percent, rate, shortNode, shortPid } from "./words.js";
+import { memory, number, percent, rate, shortNode, shortPid } from "./words.js";
 
 export const link = (address, text, attributes = {}) => h("a", { href: address, ...attributes }, text);
 export const pid = (text) => (text ? link(to("process", { of: text }), shortPid(text), { class: "pid", title: text }) : h("span", { class: "soft" }, "–"));
@@ -75,6 +75,9 @@ const IDLE = { waiting: "waits", standby: "stands by", stopped: "stopped", resta
 
 export const doing = (one) => one.doing in IDLE ? soft(IDLE[one.doing]) : h("span", {}, h("code", {}, one.doing ?? "–"), one.line && soft(` ${one.line.split(" ")[0]}`));
 
+// What the OS process of an isolated process uses.
+export const osProcess = ({ os_process: used }) => used && soft(` · ${used.pid == null ? "OS processes" : `OS process ${used.pid}`}: ${memory(used.memory_bytes)}, ${used.cpu_seconds.toFixed(1)} s CPU`);
+
 const PROCESS_COLUMNS = [
   ["Process", "pid"], ["Name", "name"], ["Class", "class"], ["Busy", "busy_ratio"], ["Messages/s", "messages_per_second"],
   ["Waiting", "queued"], ["Restarts", "restarts"], ["Doing"],
@@ -91,7 +94,7 @@ export function processTable(items, sorted, sort) {
   });
   return table(columns, items.map((one) => [
     one.pid, pid(one.pid), one.name ? h("b", {}, breakable(one.name)) : soft("–"), h("span", {}, breakable(one.class) ?? soft("–")), share(one.busy_ratio),
-    rate(one.messages_per_second), waiting(one.queued, one.queued_change), number(one.restarts), doing(one),
+    rate(one.messages_per_second), waiting(one.queued, one.queued_change), number(one.restarts), h("span", {}, doing(one), osProcess(one)),
   ]));
 }
 

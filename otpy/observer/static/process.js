@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { to } from "./address.js";
-import { doing, eventList, failed, link, pid, processTable, soft, title } from "./parts.js";
+import { doing, eventList, failed, link, osProcess, pid, processTable, soft, title } from "./parts.js";
 import { clock, duration, number, percent, rate, shortNode, shortPid } from "./words.js";
 import { stopButtons, tracePanel } from "./actions.js";
 
@@ -30,7 +30,7 @@ function alive(one, allowed) {
     ["Waiting", h("span", { class: one.queued_change > 0 ? "up" : "" }, number(one.queued))],
     ["Restarts", number(one.restarts)],
     ["Up", duration(one.uptime_seconds)],
-    ["Kind", one.kind],
+    ["Kind", one.os_process ? h("span", {}, "isolated", osProcess(one)) : one.kind],
     ["Traps exits", one.trap_exit ? "yes" : "no"],
   ];
   const waiting = Object.entries(one.messages ?? {}).slice(0, 12);

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { change, here, to } from "./address.js";
-import { doing, failed, link, nodePick, pid, soft, title } from "./parts.js";
+import { doing, failed, link, nodePick, osProcess, pid, soft, title } from "./parts.js";
 import { duration, number, plural, rate } from "./words.js";
 
 export function tree({ page, nodes }) {
@@ -41,6 +41,7 @@ function about(one) {
   else if (one.count > 1) parts.push(soft(one.started_per_second ? `${rate(one.started_per_second)} started a second` : "one line for all"));
   else parts.push(doing({ doing: one.doing }));
   if (one.keys) parts.push(soft(`, keys ${one.keys.join(", ")}, …`));
+  parts.push(osProcess(one));
   if (one.queued > 0) parts.push(`, ${plural(one.queued, "message")} waiting`);
   if (one.restarts > 0) {
     const ago = one.last_end == null ? "" : ` ${duration(Math.max(0, Date.now() / 1000 - one.last_end))} ago`;

@@ -21,7 +21,7 @@ from otpy.tools.look.text import (
     rate,
     share,
 )
-from otpy.tools.look.tree import doing
+from otpy.tools.look.tree import doing, os_process
 
 if TYPE_CHECKING:
     from otpy.inspection.cluster import Cluster
@@ -78,6 +78,7 @@ def described_process(about: dict[str, Any], short: Short) -> Iterator[Part]:
         yield from _report(about)
     else:
         yield "", f"{who}  {about['kind']}, {clean(doing(about))}"
+        yield from (("isolated", text) for text in os_process(about))
         yield from _living(about, short)
     for event in (about.get("events") or ())[-MAX_EVENTS:]:
         text = described({**event["data"], "pid": None, "class": None, "name": None}, short)

@@ -14,7 +14,7 @@ from otpy.tools.look.finding import Found, Short, the_node
 from otpy.tools.look.inspect import LABEL_WIDTH, described_process, details
 from otpy.tools.look.output import BOLD, DIM, RED, Output
 from otpy.tools.look.text import called, change, clean, count, pad, plural, rate, share, table
-from otpy.tools.look.tree import doing
+from otpy.tools.look.tree import doing, os_process
 
 if TYPE_CHECKING:
     from otpy.inspection.cluster import Cluster
@@ -119,7 +119,7 @@ def cells(row: Row, short: Short) -> tuple[str, ...]:
         count(row["queued"]),
         change(row["queued_change"]),
         count(row["restarts"]),
-        doing(row).removeprefix("running ") + line,
+        "; ".join([*os_process(row), doing(row).removeprefix("running ") + line]),
     )
 
 

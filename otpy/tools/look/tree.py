@@ -8,7 +8,18 @@ from otpy.tools.look.arguments import whole
 from otpy.tools.look.errors import AMISS, WELL, unanswered
 from otpy.tools.look.finding import Short, node_of, the_process
 from otpy.tools.look.output import BOLD, RED, Output
-from otpy.tools.look.text import ago, called, clean, columns, duration, pad, period, plural, rate
+from otpy.tools.look.text import (
+    ago,
+    called,
+    clean,
+    columns,
+    duration,
+    pad,
+    period,
+    plural,
+    rate,
+    size,
+)
 
 if TYPE_CHECKING:
     from otpy.inspection.cluster import Cluster
@@ -112,6 +123,7 @@ def _doing(item: dict[str, Any], leads: Leads) -> str:
         parts.append(f"{item['strategy']}, {limit}")
     if item["doing"] not in (None, "waiting") or not (parts or item["doing"] is None):
         parts.append(doing(item))
+    parts += os_process(item)
     parts += [f"leads {name}" for name in leads.get(item["pid"] or "", ())]
     if "keys" in item:
         parts.append(f"keys {', '.join(item['keys'])}, ...")
@@ -126,6 +138,15 @@ def _doing(item: dict[str, Any], leads: Leads) -> str:
     if item["children"] is None and item["count"] == 1:
         parts.append("its children are not shown")
     return clean("; ".join(parts))
+
+
+def os_process(item: dict[str, Any]) -> list[str]:
+    """Return the text for what the OS process of an isolated process uses, if it has one."""
+    used = item.get("os_process")
+    if used is None:
+        return []
+    which = "OS processes" if used["pid"] is None else f"OS process {used['pid']}"
+    return [f"{which}: {size(used['memory_bytes'])}, {used['cpu_seconds']:.1f} s CPU"]
 
 
 def doing(item: dict[str, Any]) -> str:

@@ -1,0 +1,106 @@
+"""The option ``isolated=True``, and the seam through which it loads ``otpy.peer`` on demand.
+
+A simulation has no OS processes, so the option has no effect there.
+"""
+
+from collections.abc import Callable
+from importlib import import_module
+from typing import Any, NamedTuple
+
+from otpy.runtime.arguments import check_flag, check_function
+from otpy.terms.data_class import DataClass
+from otpy.terms.errors import BadArgument
+from otpy.terms.texts import shown
+from otpy.terms.values import is_whole
+
+MIN_MEMORY = 10_000_000  # bytes; less than Python itself needs, so the unit must be wrong
+
+
+class Isolation(NamedTuple):
+    """The checked options of code that runs in an OS process of its own."""
+
+    max_memory: int | None = None
+
+
+class Sealed:
+    """A request in a mailbox, as its sender has packed it for a child. Reports show ``value``."""
+
+    __slots__ = ("packed", "value")
+
+    def __init__(self, value: Any, packed: Any) -> None:
+        self.value = value
+        self.packed = packed
+
+    def __repr__(self) -> str:
+        return shown(self.value)
+
+
+class IsolatedFunction(DataClass, frozen=True):
+    """The function of an isolated task. A stream has ``workers``, which reuse OS processes."""
+
+    fn: Callable[..., Any]
+    max_memory: int | None
+    workers: Any = None
+
+    def __call__(self, *args: Any) -> Any:
+        return self.fn(*args)
+
+
+def marked(what: str, fn: Any, green: Any, isolated: Any, max_memory: Any) -> Any:
+    """Return the function of a task with its options. Raises ``BadArgument``, ``NotSendable``."""
+    if isolated is False and max_memory is None:
+        return fn
+    check_function(what, fn)
+    check_flag("isolated", isolated)
+    isolation_of(isolated, max_memory, green)
+    functions().check(fn)
+    return IsolatedFunction(fn, max_memory)
+
+
+def unmarked(fn: Any) -> Any:
+    """Return the user's function."""
+    return fn.fn if type(fn) is IsolatedFunction else fn
+
+
+def check_max_memory(max_memory: Any, what: str = "") -> None:
+    """Raise ``BadArgument`` unless the value is None or a plausible number of bytes."""
+    if max_memory is not None and not is_whole(max_memory, MIN_MEMORY):
+        raise BadArgument(
+            f"{what}max_memory={shown(max_memory)}; expected a whole number of bytes, such as "
+            "500 * 2**20 for 500 MiB"
+        )
+
+
+def isolation_of(
+    isolated: Any,
+    max_memory: Any,
+    green: Any = False,
+    *,
+    inherited: Isolation | None = None,
+    what: str = "",
+) -> Isolation | None:
+    """Check the options of a class or a call; return None if the code is not isolated.
+
+    ``isolated=None`` keeps what is ``inherited``. Errors begin with ``what``.
+    """
+    if isolated is None:
+        isolated = inherited is not None
+    check_flag(f"{what}isolated", isolated)
+    check_max_memory(max_memory, what)
+    if not isolated:
+        if max_memory is not None:
+            raise BadArgument(f"{what}max_memory= limits an OS process; add isolated=True")
+        return None
+    if green is True:
+        raise BadArgument(f"{what}isolated code has an OS process of its own; remove green=True")
+    return inherited or Isolation() if max_memory is None else Isolation(max_memory)
+
+
+def servers() -> Any:
+    """Return the module that runs isolated servers."""
+    return import_module("otpy.peer._server")
+
+
+def functions() -> Any:
+    """Return the module that runs isolated functions."""
+    return import_module("otpy.peer._functions")

@@ -1,0 +1,159 @@
+"""The callbacks and the state of an isolated server, in its child OS process.
+
+The server's loop runs in the parent (``_server.py``). It gets each result without the state and the
+argument of ``continue_``, which stay here.
+"""
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from otpy.behaviours.results import IGNORE, UNSET, NoReply, Ok, Reply, Stop
+from otpy.distribution.codec import DecodeError
+from otpy.peer import _output
+from otpy.peer._conversation import Conversation, Handler, Result
+from otpy.peer._wire import NOTHING, Packed, or_text, pack
+from otpy.terms.awaitables import is_awaitable
+from otpy.terms.errors import NotSendable, ProcessExit
+from otpy.terms.pid import Pid
+from otpy.terms.signals import From
+from otpy.terms.values import is_seconds
+
+if TYPE_CHECKING:
+    from otpy.peer._child import Child
+
+MAX_REPORTED_BYTES = 1 << 20  # bytes of a state in a crash report; a larger one is shown as a text
+MAX_SHOWN_BYTES = 4_096  # the same for the argument of ``continue_``
+OK, REPLY, NO_REPLY, STOP, STOP_AND_REPLY, OTHER, UNREADABLE = range(7)  # the kinds of results
+
+
+class Callbacks:
+    """An object of the server's class, and its state."""
+
+    def __init__(self, child: "Child") -> None:
+        self.child = child
+        self.module: Any = None
+        self.state: Any = None
+        self.continue_: Any = UNSET
+        self.is_async = False
+        served: list[Handler] = [self.init, self.call, self.message, self.tick, self.go_on]
+        served += [self.terminate, self.get_state, self.set_state]
+        served += [self.format_status, self.change_code]
+        self.handlers = {one.__name__: one for one in served}
+
+    def _run(self, callback: Callable[..., Any], *args: Any) -> Any:
+        try:
+            if self.is_async:  # all callbacks of such a class run on the event loop
+                return self.child.run(_on_loop, callback, args)
+            return self.child.run(callback, *args)
+        finally:
+            _output.flush()
+
+    def init(self, talk: Conversation, value: Packed, pid: list[Any], is_async: bool) -> Result:
+        """Make the object and call its ``init``."""
+        talk.pid, self.is_async = Pid(*pid[1:]), is_async
+        try:
+            kind, arg = self.child.open(talk, value)
+        except DecodeError as error:
+            raise ProcessExit(("not_importable", str(error))) from None
+        self.module = kind()
+        result = self._run(self.module.init, arg)
+        if isinstance(result, Stop):
+            return (STOP,), _reason(result.reason)
+        return self._result(result, (Ok,))
+
+    def call(self, talk: Conversation, value: Packed, caller: list[Any], tag: int) -> Result:
+        """Call ``handle_call``."""
+        try:
+            request = self.child.open(talk, value)
+        except DecodeError as error:
+            return (UNREADABLE,), pack(str(error))
+        assert talk.pid is not None
+        from_ = From(Pid(*caller[1:]), tag, talk.pid)
+        result = self._run(self.module.handle_call, request, from_, self.state)
+        return self._result(result, (Reply, NoReply, Stop))
+
+    def message(self, talk: Conversation, value: Packed, callback: str) -> Result:
+        """Call ``handle_cast`` or ``handle_info``."""
+        try:
+            message = self.child.open(talk, value)
+        except DecodeError as error:
+            return (UNREADABLE,), pack(str(error))
+        return self._next(self._run(getattr(self.module, callback), message, self.state))
+
+    def tick(self, _talk: Conversation, _value: Packed) -> Result:
+        """Call ``handle_tick``."""
+        return self._next(self._run(self.module.handle_tick, self.state))
+
+    def go_on(self, _talk: Conversation, _value: Packed) -> Result:
+        """Call ``handle_continue``."""
+        arg, self.continue_ = self.continue_, UNSET
+        return self._next(self._run(self.module.handle_continue, arg, self.state))
+
+    def _next(self, result: Any) -> Result:
+        replies = isinstance(result, Stop) and result.reply is not UNSET
+        return self._result(result, () if replies else (NoReply, Stop))
+
+    def _result(self, result: Any, allowed: tuple[type, ...]) -> Result:
+        """Keep the state of a valid result. The loop in the parent judges any other."""
+        timeout = getattr(result, "timeout", None) if isinstance(result, allowed) else None
+        if not isinstance(result, allowed) or not (timeout is None or is_seconds(timeout)):
+            plain = result is None or result is IGNORE
+            return (OTHER,), pack(result if plain else or_text(result, MAX_REPORTED_BYTES))
+        valid: Any = result
+        if valid.state is not UNSET:
+            self.state = valid.state
+        if isinstance(result, Stop):
+            if valid.reply is UNSET:
+                return (STOP,), _reason(valid.reason)
+            return (STOP_AND_REPLY,), pack((_reason(valid.reason).open(), valid.reply), "value")
+        self.continue_ = valid.continue_
+        kind = REPLY if isinstance(result, Reply) else OK if isinstance(result, Ok) else NO_REPLY
+        shown = None
+        if valid.continue_ is not UNSET:
+            shown = pack(or_text(valid.continue_, MAX_SHOWN_BYTES)).data
+        head = (kind, None if timeout is None else float(timeout), shown)
+        return head, pack(valid.reply, "value") if kind == REPLY else NOTHING
+
+    def terminate(self, talk: Conversation, value: Packed) -> Result:
+        """Call ``terminate``."""
+        self._run(self.module.terminate, self.child.open(talk, value), self.state)
+        return (), NOTHING
+
+    def get_state(self, _talk: Conversation, _value: Packed) -> Result:
+        """Return a copy of the state."""
+        return (), pack(self.state, "state")
+
+    def set_state(self, talk: Conversation, value: Packed) -> Result:
+        """Replace the state."""
+        self.state = self.child.open(talk, value)
+        return (), NOTHING
+
+    def format_status(self, talk: Conversation, value: Packed, why: str) -> Result:
+        """Return the state, and the other fields that ``format_status`` has changed."""
+        status = self.child.open(talk, value)
+        if not self.module._otpy_hides_state:
+            status["state"] = self.state
+        shown = {**status, **self.module.format_status(why, dict(status))}
+        most = MAX_REPORTED_BYTES if why == "terminate" else float("inf")
+        changed = [key for key in status if key == "state" or shown[key] is not status[key]]
+        return (), pack({key: or_text(shown[key], most) for key in changed})
+
+    def change_code(self, talk: Conversation, value: Packed) -> Result:
+        """Let another class take over the state."""
+        kind, old_vsn, extra = self.child.open(talk, value)
+        self.module, self.state = self.module._otpy_changed_to(kind, old_vsn, self.state, extra)
+        return (), NOTHING
+
+
+async def _on_loop(callback: Callable[..., Any], args: tuple[Any, ...]) -> Any:
+    result = callback(*args)
+    while is_awaitable(result):
+        result = await result
+    return result
+
+
+def _reason(reason: Any) -> Packed:
+    try:
+        return pack(reason, "reason")
+    except NotSendable as error:
+        return pack(("not_sendable", str(error)))

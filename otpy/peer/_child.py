@@ -1,0 +1,173 @@
+"""The program of a child OS process, from the fork to its exit.
+
+Its main thread has the conversation with the owner, and the child exits when the parent ends that.
+A further thread waits for the conversations of guests, and starts a thread for each.
+"""
+
+import atexit
+import faulthandler
+import os
+import signal
+import socket
+import sys
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+
+from otpy.peer import _callbacks, _forwarding, _loading, _output, _system
+from otpy.peer._conversation import NOTE, Conversation, Gone, Result, Side
+from otpy.peer._fork_server import MEMORY_SIGNAL
+from otpy.peer._wire import NOTHING, Packed, Wire, pack
+from otpy.runtime import _current
+from otpy.terms.awaitables import is_coroutine
+from otpy.terms.errors import NodeForked
+from otpy.terms.pid import Pid
+
+if TYPE_CHECKING:
+    from otpy.peer._coroutines import Coroutines
+
+
+def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
+    """Serve the parent until it has ended the main conversation."""
+    first, control, faults, *streams = fds
+    faulthandler.enable(faults)
+    faulthandler.register(MEMORY_SIGNAL, faults, chain=True)
+    _system.prefer_for_oom_kill()
+    _loading.adopt(plan)
+    child = Child(Wire(socket.socket(fileno=control)), plan)
+    _output.redirect(child.notify, streams, plan["levels"])
+    if plan["forwards"]:
+        _forwarding.install(child)
+    threading.Thread(target=child.accept, name="otpy-guests", daemon=True).start()
+    child.serve(socket.socket(fileno=first))
+    vars(atexit)["_run_exitfuncs"]()
+
+
+class _ThreadState(threading.local):
+    talk: Conversation | None = None
+
+
+class Child(Side):
+    """The child's side of all conversations."""
+
+    def __init__(self, control: Wire, plan: dict[str, Any]) -> None:
+        super().__init__()
+        self.here = _ThreadState()
+        self._control = control
+        self._sending = threading.RLock()
+        self._max_memory: int | None = plan["max_memory"]
+        self._modules = _loading.Modules(plan["django"])
+        self._is_fork = False  # True in a process that code of the user has forked
+        self.handlers |= {"function": self._function, **_callbacks.Callbacks(self).handlers}
+        os.register_at_fork(after_in_child=self._forked)
+
+    def _forked(self) -> None:
+        self._is_fork = True
+
+    @cached_property
+    def coroutines(self) -> "Coroutines":
+        """The event loop of the child's coroutines, which starts with the first of them."""
+        from otpy.peer._coroutines import Coroutines
+
+        with self._sending:
+            return vars(self).get("coroutines") or Coroutines(self)
+
+    # Serving the parent.
+
+    def accept(self) -> None:
+        """Start a thread for each conversation that the parent begins."""
+        while True:
+            try:
+                sock = socket.socket(fileno=self._control.receive().fds[0])
+            except EOFError:  # the parent has ended, and perhaps the fork server with it
+                os.killpg(os.getpid(), signal.SIGKILL)
+            except OSError as error:
+                print(f"a process cannot run in OS process {os.getpid()}: {error}", file=sys.stderr)
+            else:
+                threading.Thread(target=self.serve, args=(sock,), daemon=True).start()
+
+    def serve(self, sock: socket.socket) -> None:
+        """Do what the parent asks in a conversation, until it ends that."""
+        talk = self.here.talk = Conversation(sock, self)
+        with suppress(Gone):
+            talk.serve()
+        self.here.talk = None
+
+    def open(self, talk: Conversation, value: Packed) -> Any:
+        return self._modules.open(talk, value)
+
+    def run(self, function: Callable[..., Any], *args: Any) -> Any:
+        """Call code of the user, and wait for its result if it is a coroutine function."""
+        result = function(*args)
+        if is_coroutine(result):
+            result = self.coroutines.wait_for(result)
+        if self._max_memory is not None and _system.own_peak_memory() > self._max_memory:
+            signal.raise_signal(MEMORY_SIGNAL)  # at once, so that the request fails that caused it
+        return result
+
+    def _function(self, talk: Conversation, value: Packed, pid: list[Any], wanted: bool) -> Result:
+        talk.pid = Pid(*pid[1:])
+        function, args = self.open(talk, value)
+        result = self.run(function, *args)
+        _output.flush()
+        return (), pack(result, "result") if wanted else NOTHING
+
+    # Asking the parent.
+
+    def talk(self) -> Conversation:
+        """Return the conversation of the current task or thread, which may begin now."""
+        if self._is_fork:
+            raise NodeForked("otpy cannot be called in a process that isolated code has forked")
+        if _current.running_task() is not None:
+            return self.coroutines.talk()
+        if self.here.talk is None:
+            self.here.talk = self.begin_talk()
+        return self.here.talk
+
+    def begin_talk(self) -> Conversation:
+        """Begin a conversation with a new process of the parent, which ends with it."""
+        ours, theirs = socket.socketpair()
+        with theirs, self._sending:
+            self._control.send((NOTE, "thread"), fds=[theirs.fileno()])
+        return Conversation(ours, self)
+
+    def ask(self, what: str, fields: Sequence[Any], value: Packed) -> Any:
+        return self.talk().value(what, fields, value)
+
+    def self_pid(self) -> Pid:
+        """Return the pid of the process that the calling code belongs to."""
+        if _current.running_task() is not None and (pid := self.coroutines.starter()) is not None:
+            return pid
+        return self.pid_of(self.talk())
+
+    def pid_of(self, talk: Conversation) -> Pid:
+        """Return the process at the other end of a conversation."""
+        if talk.pid is None:
+            talk.pid = talk.value("otpy", ("otpy.process", "self_pid"), pack(([], {})))
+        assert talk.pid is not None
+        return talk.pid
+
+    def notify(self, head: Sequence[Any], value: Packed = NOTHING) -> bool:
+        """Send a note, if possible in a conversation, so that it arrives before the result."""
+        if self._is_fork:
+            return False
+        talk = self.here.talk
+        if talk is None and "coroutines" in vars(self):
+            talk = self.coroutines.given_talk()
+        try:
+            if talk is not None and not talk.wire.sending:  # else a destructor interrupts a send
+                talk.wire.send((NOTE, *head), value)
+                return True
+        except OSError:
+            pass  # the conversation is over
+        return self.notify_watcher(head, value)
+
+    def notify_watcher(self, head: Sequence[Any], value: Packed = NOTHING) -> bool:
+        """Send a note outside of all conversations; return whether that was possible."""
+        with self._sending, suppress(OSError):
+            if not self._control.sending:
+                self._control.send((NOTE, *head), value)
+                return True
+        return False

@@ -1,0 +1,188 @@
+"""Coroutines in a child: their event loop, and the functions of ``aio`` for them.
+
+The task of a callback borrows the conversation of the thread that waits for it. Any other task gets
+a conversation of its own when it first calls otpy, but ``self_pid()`` stays that of its starter.
+"""
+
+import asyncio
+import concurrent.futures
+import threading
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from contextlib import asynccontextmanager, suppress
+from contextvars import ContextVar
+from operator import attrgetter
+from types import ModuleType
+from typing import TYPE_CHECKING, Any, Self
+
+import otpy
+from otpy import process
+from otpy.peer._conversation import Conversation
+from otpy.peer._wire import NOTHING
+from otpy.runtime._current import running_task
+from otpy.runtime.arguments import check_timeout
+from otpy.runtime.offload import Pool
+from otpy.terms.errors import ReceiveTimeout
+from otpy.terms.pid import Pid
+
+if TYPE_CHECKING:
+    from otpy.peer._child import Child
+
+CANCEL_INTERVAL = 0.05  # seconds after which a wait in the parent notices a cancellation
+NOT_AWAITED = ("task.async_", "task.completed")
+
+
+class Coroutines:
+    """The event loop of a child, on a thread of its own, and the conversations of its tasks."""
+
+    def __init__(self, child: "Child") -> None:
+        self._child = child
+        self._loop = asyncio.new_event_loop()
+        self._pool = Pool("otpy-blocking")
+        self._given: dict[asyncio.Task[Any] | None, Conversation] = {}
+        self._own: dict[asyncio.Task[Any] | None, Conversation] = {}
+        self._starter = ContextVar[Pid | None]("otpy_starter", default=None)
+        threading.Thread(target=self._loop.run_forever, name="otpy-loop", daemon=True).start()
+
+    def wait_for(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        """Run a coroutine as the process of the calling thread; return its result."""
+        talk = self._child.here.talk
+        pid = None if talk is None else self._child.pid_of(talk)
+
+        async def run() -> tuple[Any, BaseException | None]:
+            self._starter.set(pid)
+            if talk is not None:
+                self._given[running_task()] = talk
+            try:
+                return await coroutine, None
+            except BaseException as error:  # noqa: BLE001 - ``SystemExit`` would end the loop
+                return None, error
+            finally:
+                self._given.pop(running_task(), None)
+
+        result, error = asyncio.run_coroutine_threadsafe(run(), self._loop).result()
+        if error is not None:
+            raise error
+        return result
+
+    def starter(self) -> Pid | None:
+        """Return the process whose coroutine runs, or has started the running task."""
+        return self._starter.get()
+
+    def given_talk(self) -> Conversation | None:
+        """Return the conversation that the running task has borrowed, if it has one."""
+        return self._given.get(running_task())
+
+    def talk(self) -> Conversation:
+        """Return the conversation of the running task."""
+        task = running_task()
+        assert task is not None
+        talk = self._given.get(task) or self._own.get(task)
+        if talk is None:
+            talk = self._own[task] = self._child.begin_talk()
+            task.add_done_callback(lambda _: self._own.pop(task).wire.close())
+        return talk
+
+    async def waiting(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """Call a function that waits in the parent, on another thread."""
+        talk, here = self.talk(), self._child.here
+        pid = self._child.pid_of(talk)
+        done: concurrent.futures.Future[tuple[Any, Any]] = concurrent.futures.Future()
+
+        def work() -> None:
+            here.talk = talk
+            try:
+                outcome = function(*args, **kwargs), None
+            except BaseException as error:  # noqa: BLE001 - raised again in the task
+                outcome = None, error
+            here.talk = None
+            done.set_result(outcome)
+
+        self._pool.submit(work)
+        future = asyncio.wrap_future(done)
+        try:
+            result, error = await asyncio.shield(future)
+        except asyncio.CancelledError:
+            while not future.done():  # the conversation is of no use until then
+                self._child.notify_watcher(("cancel", pid, talk.asked))
+                with suppress(asyncio.CancelledError):
+                    await asyncio.wait([future], timeout=CANCEL_INTERVAL)
+            raise
+        if error is not None:
+            raise error
+        return result
+
+
+def replace_aio(child: "Child", names: ModuleType) -> None:
+    """Give ``aio`` the functions for a child; ``names`` is its module that has their table."""
+
+    def awaited(path: str) -> Callable[..., Any]:
+        async def function(*args: Any, **kwargs: Any) -> Any:
+            return await child.coroutines.waiting(attrgetter(path)(otpy), *args, **kwargs)
+
+        return function
+
+    def streamed(path: str) -> Callable[..., Any]:
+        return lambda *args, **kwargs: _Stream(child, attrgetter(path)(otpy)(*args, **kwargs))  # pyright: ignore[reportUnknownLambdaType, reportUnknownVariableType, reportUnknownArgumentType]
+
+    async def receive(*types: type, where: Any = None, timeout: float | None = None) -> Any:
+        # The wait takes no message, so that a cancellation loses none.
+        check_timeout(timeout)
+        now, seen = asyncio.get_running_loop().time, -1
+        deadline = now() + (float("inf") if timeout is None else timeout)
+        while True:
+            fields = (seen, max(0.0, min(CANCEL_INTERVAL, deadline - now())))
+            seen = await child.coroutines.waiting(child.ask, "await_mail", fields, NOTHING)
+            try:
+                return process.receive(*types, where=where, timeout=0)
+            except ReceiveTimeout:
+                if now() >= deadline:
+                    raise process.no_message(types, timeout) from None
+
+    @asynccontextmanager
+    async def attached() -> AsyncGenerator[Pid, None]:
+        yield child.pid_of(child.talk())
+
+    async def sending(fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        return await child.coroutines.waiting(fn, *args, **kwargs)
+
+    made: dict[str, Any] = {"attached": attached, "sending": sending}
+    for owner, members in names.MEMBERS.items():
+        for path in (f"{owner}.{name}" for name in members.split() if owner != "Node"):
+            wrapper = names.wrapper_of(path)
+            if path in NOT_AWAITED:
+                made[path] = attrgetter(path)(otpy)
+            elif wrapper != "unchanged" and path not in names.MEMBERS:
+                made[path] = streamed(path) if wrapper == "streamed" else awaited(path)
+    made |= {"process.sleep": asyncio.sleep, "timer.sleep": asyncio.sleep}
+    names.WRITTEN_OUT.update(made, **{"process.receive": receive, "process.blocking": _blocking})
+
+
+async def _blocking(fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    return await asyncio.to_thread(fn, *args, **kwargs)
+
+
+class _Stream:
+    """A stream of the parent, for ``async for``."""
+
+    def __init__(self, child: "Child", stream: Any) -> None:
+        self._waiting = child.coroutines.waiting
+        self._stream = stream
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Any:
+        result = await self._waiting(next, self._stream, None)
+        if result is None:
+            raise StopAsyncIteration
+        return result
+
+    async def aclose(self) -> None:
+        """Kill the tasks that still run."""
+        await self._waiting(self._stream.close)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()

@@ -1,0 +1,140 @@
+"""Starting OS processes from a prepared fork server: the side of the program that wants them."""
+
+import json
+import os
+import select
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Sequence
+from typing import Any, Literal, NamedTuple
+
+from otpy.peer._wire import Wire, pack
+
+ANSWER_TIMEOUT = 60.0  # seconds for the server to start, to fork or to end
+START = """
+import json, sys
+sys.path[:], *arguments = json.loads(sys.argv.pop())
+from otpy.peer import _fork_server
+_fork_server.main(*arguments)
+"""
+Cause = Literal["max_memory", "out_of_memory"] | None
+
+
+class Ending(NamedTuple):
+    """The end of an OS process. ``code`` is minus the number of the signal that killed it."""
+
+    code: int
+    cause: Cause
+
+
+class ForkServer:
+    """A server process that has loaded the modules ``preload``, and forks children on request.
+
+    ``prefix`` is a command that runs the server, such as ``("unshare", "-n")``. With ``contains``
+    the programs that a child has started end with it. Raises ``OSError``.
+    """
+
+    def __init__(
+        self, preload: Sequence[str], prefix: Sequence[str] = (), contains: bool = False
+    ) -> None:
+        ours, theirs = socket.socketpair()
+        self._control = Wire(ours)
+        self._lock = threading.Lock()
+        path = [os.fspath(folder) for folder in sys.path]
+        arguments = json.dumps([path, list(preload), theirs.fileno(), contains])
+        flags: list[str] = vars(subprocess)["_args_from_interpreter_flags"]()
+        with theirs:
+            self._process = subprocess.Popen(
+                [*prefix, sys.executable, *flags, "-P", "-c", START, arguments],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                pass_fds=[theirs.fileno()],
+                start_new_session=True,  # so that Ctrl-C reaches the program only
+            )
+        self.pid = self._process.pid
+        try:
+            _answer(self._control, self.pid, ANSWER_TIMEOUT)  # now ``prefix`` has taken effect
+        except BaseException:
+            self._process.kill()
+            self.close()
+            raise
+
+    @property
+    def runs(self) -> bool:
+        """True until the server has ended."""
+        return self._process.poll() is None
+
+    def fork(
+        self, program: str, fds: Sequence[int], plan: dict[str, Any], max_memory: int | None = None
+    ) -> "Forked":
+        """Fork a child that runs ``main(fds, plan)`` of the module ``program``.
+
+        If the module has ``prepare(plan)``, the server calls that first. Raises ``OSError``.
+        """
+        ours, theirs = socket.socketpair()
+        status = Wire(ours)
+        try:
+            with self._lock:
+                with theirs:
+                    try:
+                        request = (program, max_memory), pack(plan), [theirs.fileno(), *fds]
+                        self._control.send(*request)
+                    except ConnectionError:
+                        raise _ended(self.pid) from None
+                pid, *error = _answer(self._control, self.pid, ANSWER_TIMEOUT)
+            if pid is None:
+                raise OSError(*error)
+        except BaseException as failed:
+            status.close()
+            if isinstance(failed, TimeoutError):
+                self._process.kill()  # its late answer would pass for that of the next request
+            raise
+        return Forked(pid, status, self.pid)
+
+    def close(self) -> None:
+        """End the server, and every child that is left."""
+        self._control.shut_down()
+        try:
+            self._process.wait(ANSWER_TIMEOUT)
+        except subprocess.TimeoutExpired:
+            self._process.kill()
+            self._process.wait()
+        self._control.close()
+
+
+class Forked:
+    """A child of the fork server. The server kills it when this object is closed or dropped."""
+
+    def __init__(self, pid: int, status: Wire, server: int) -> None:
+        self.pid = pid
+        self.status = status
+        self._server = server
+
+    def kill(self) -> None:
+        """Have the child killed, without waiting. This never hits a process that got its pid."""
+        self.status.shut_down(socket.SHUT_WR)
+
+    def wait(self, timeout: float | None = None) -> Ending:
+        """Wait until the child has ended. Raises ``OSError`` if the server has ended first."""
+        return Ending(*_answer(self.status, self._server, timeout))
+
+    def close(self) -> None:
+        """Forget the child."""
+        self.status.close()
+
+
+def _answer(wire: Wire, server: int, timeout: float | None) -> list[Any]:
+    poll = select.poll()  # ``select.select`` fails from 1,024 open files on
+    poll.register(wire.sock, select.POLLIN)
+    if not poll.poll(None if timeout is None else 1000 * timeout):
+        raise TimeoutError(f"the fork server, process {server}, does not answer")
+    try:
+        return wire.receive().head
+    except EOFError:
+        raise _ended(server) from None
+
+
+def _ended(server: int) -> OSError:
+    return OSError(f"the fork server, process {server}, has ended; see stderr")

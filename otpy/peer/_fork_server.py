@@ -1,0 +1,253 @@
+"""The fork server: a process that has otpy loaded and forks children, so that they start fast.
+
+It has a single thread and loads no code of the user, so it may fork; a program with a node may not.
+It also watches its children from outside, whatever they or the program do:
+
+- Each child has a status socket. The server kills the child when the program shuts that socket
+  down, and writes to it how the child has ended.
+- The server kills all children and ends when the program ends, for any reason.
+- A contained child leads a process group, which is killed when the child ends. On Linux the server
+  also inherits and kills the descendants that have left the group.
+"""
+
+import gc
+import os
+import select
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, NoReturn
+
+from otpy.peer import _system
+from otpy.peer._fork_client import Cause
+from otpy.peer._wire import Wire
+
+PARENT_INTERVAL = 0.25  # seconds between two checks that the program lives
+MEMORY_INTERVAL = 0.05 if _system.LINUX else 0.5  # seconds between two checks of ``max_memory``
+OOM_WINDOW = 5.0  # seconds for which a kill by the kernel may explain the end of a child
+STRAY_TIMEOUT = 2.0  # seconds for the descendants of a child to end
+STRAY_INTERVAL = 0.001  # seconds between two checks whether they have
+MEMORY_SIGNAL = signal.SIGVTALRM  # a child writes its traceback and ends; programs rarely use it
+IGNORED = (signal.SIGINT, signal.SIGTERM)  # the program decides when the server ends
+
+
+def main(preload: list[str], control: int, contains: bool) -> None:
+    """Serve until the process that started the server ends, or closes its side of ``control``."""
+    parent = os.getppid()
+    for number in IGNORED:
+        signal.signal(number, signal.SIG_IGN)
+    for module in preload:
+        __import__(module)
+    _system.prctl(_system.PR_SET_CHILD_SUBREAPER, contains)
+    gc.freeze()  # a collection in a child would copy the memory that it shares with the others
+    server = Server(Wire(socket.socket(fileno=control)), parent, contains)
+    try:
+        server.serve()
+    finally:
+        server.end_children()
+    os._exit(0)  # the program may wait for this, and there is nothing to clean up
+
+
+class Child:
+    """A child that runs. ``cause`` is set once it has been signalled for its memory."""
+
+    def __init__(self, pid: int, status: Wire, max_memory: int | None) -> None:
+        self.pid = pid
+        self.status = status
+        self.max_memory = max_memory
+        self.cause: Cause = None
+        self.killed = False
+
+
+class OomKills:
+    """The kernel's kills for lack of memory. It counts them, but does not say whom they hit."""
+
+    def __init__(self, count: Callable[[], int]) -> None:
+        self._count = count
+        self._settled = self._seen = count()  # settled: explained, or too old
+        self._due = 0.0
+
+    def age(self, now: float) -> None:
+        """Forget the kills that have not explained the end of a child for ``OOM_WINDOW``."""
+        if now >= self._due:
+            self._due = now + OOM_WINDOW
+            self._settled, self._seen = max(self._settled, self._seen), self._count()
+
+    def explain(self) -> bool:
+        """Return whether a recent kill is left that explains a SIGKILL, and use it up."""
+        left = self._count() > self._settled
+        self._settled += left
+        return left
+
+
+class Server:
+    """The server with its children."""
+
+    def __init__(self, control: Wire, parent: int, contains: bool) -> None:
+        self.control = control
+        self.parent = parent
+        self.contains = contains
+        self.children: dict[int, Child] = {}  # by pid
+        self.watched: dict[int, Child] = {}  # by the descriptor of the status socket
+        self.oom_kills = OomKills(_system.oom_kills)
+        self.wakeup, self.waker = socket.socketpair()
+        self.waker.setblocking(False)
+        signal.signal(signal.SIGCHLD, lambda *_: None)
+        signal.set_wakeup_fd(self.waker.fileno(), warn_on_full_buffer=False)
+        self.poll = select.poll()
+        for sock in (control.sock, self.wakeup):
+            self.poll.register(sock, select.POLLIN)
+
+    def serve(self) -> None:
+        """Serve until the program ends."""
+        with suppress(EOFError, ConnectionError):
+            self.control.send(())
+            due = 0.0
+            while os.getppid() == self.parent:  # a forked copy of the program keeps sockets open
+                limited = any(child.max_memory for child in self.children.values())
+                interval = MEMORY_INTERVAL if limited else PARENT_INTERVAL
+                ready = {fd for fd, _ in self.poll.poll(1000 * interval)}
+                for fd in ready & self.watched.keys():
+                    self._kill(self.watched[fd])
+                if self.wakeup.fileno() in ready:
+                    self.wakeup.recv(4096)
+                    self._reap()
+                if self.control.sock.fileno() in ready:
+                    self._obey()
+                if self.contains and time.monotonic() >= due:
+                    due = time.monotonic() + MEMORY_INTERVAL
+                    self._check_memory()
+
+    def end_children(self) -> None:
+        """Kill all children, and wait until they have ended."""
+        for child in self.children.values():
+            self._kill(child)
+        while self.children:
+            self._reap(0)
+
+    # Starting a child.
+
+    def _obey(self) -> None:
+        try:
+            frame = self.control.receive()
+        except OSError as error:
+            self.control.send((None, str(error)))
+            return
+        program, max_memory = frame.head
+        status, fds = Wire(socket.socket(fileno=frame.fds[0])), frame.fds[1:]
+        module, plan = sys.modules[program], frame.value.open()
+        if hasattr(module, "prepare"):
+            module.prepare(plan)
+        server = os.getpid()
+        try:
+            pid = os.fork()
+        except OSError as error:
+            status.close()
+            self.control.send((None, error.errno, error.strerror))
+        else:
+            if pid == 0:
+                status.close()
+                self._run_child(server, module, fds, plan)
+            if self.contains:
+                with suppress(OSError):  # as the child does, because either may be first
+                    os.setpgid(pid, pid)
+            child = self.children[pid] = Child(pid, status, max_memory)
+            self.watched[status.sock.fileno()] = child
+            self.poll.register(status.sock, select.POLLIN)
+            self.control.send((pid,))
+        finally:
+            for fd in fds:
+                os.close(fd)
+
+    def _run_child(self, server: int, module: Any, fds: Sequence[int], plan: Any) -> NoReturn:
+        """Run a child from the fork to its end."""
+        code = 1
+        try:
+            _system.prctl(_system.PR_SET_PDEATHSIG, signal.SIGKILL)
+            if os.getppid() != server:  # the server ended before the call of prctl
+                os._exit(1)
+            if self.contains:
+                os.setpgid(0, 0)
+                _system.prctl(_system.PR_SET_CHILD_SUBREAPER, 1)  # keeps its daemons while it lives
+            signal.set_wakeup_fd(-1)
+            signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+            signal.signal(
+                signal.SIGINT, signal.SIG_DFL if self.contains else signal.default_int_handler
+            )
+            others = [child.status for child in self.children.values()]
+            for one in (self.control, self.wakeup, self.waker, *others):
+                one.close()
+            module.main(fds, plan)
+            code = 0
+        except BaseException as error:  # noqa: BLE001 - a child must not return into the server's code
+            sys.excepthook(type(error), error, error.__traceback__)
+        finally:
+            try:
+                sys.stdout.flush()
+                sys.stderr.flush()
+            finally:
+                os._exit(code)
+
+    # Ending a child.
+
+    def _kill(self, child: Child) -> None:
+        child.killed = True
+        self._unwatch(child)
+        os.kill(child.pid, signal.SIGKILL)  # it is not reaped yet, so the pid is still its own
+
+    def _unwatch(self, child: Child) -> None:
+        if self.watched.pop(child.status.sock.fileno(), None) is not None:
+            self.poll.unregister(child.status.sock)
+
+    def _check_memory(self) -> None:
+        for child in self.children.values():
+            if child.cause is not None:
+                self._kill(child)  # it has had its time for the traceback
+            elif child.max_memory is not None:
+                used = _system.usage(child.pid)
+                if used is not None and used.memory > child.max_memory:
+                    child.cause = "max_memory"
+                    os.kill(child.pid, MEMORY_SIGNAL)
+        self.oom_kills.age(time.monotonic())
+
+    def _reap(self, options: int = os.WNOHANG) -> None:
+        """Report the children that have ended. Without ``WNOHANG``, wait for the first."""
+        while self.children:
+            pid, status = os.waitpid(-1, options)
+            if pid == 0:
+                return
+            options = os.WNOHANG
+            child = self.children.pop(pid, None)
+            if child is not None:
+                self._ended(child, os.waitstatus_to_exitcode(status))
+
+    def _ended(self, child: Child, code: int) -> None:
+        self._unwatch(child)
+        if self.contains:
+            with suppress(ProcessLookupError, PermissionError):  # the group is empty
+                os.killpg(child.pid, signal.SIGKILL)
+            self._kill_strays()
+        if code == -MEMORY_SIGNAL and child.max_memory is not None:
+            child.cause = "max_memory"  # the child has noticed it first
+        elif code == -signal.SIGKILL and not child.killed and self.oom_kills.explain():
+            child.cause = "out_of_memory"
+        with suppress(ConnectionError):  # the program does not care
+            child.status.send((code, child.cause))
+        child.status.close()
+
+    def _kill_strays(self) -> None:
+        """Kill the descendants of children that have ended, and wait for them."""
+        until = time.monotonic() + STRAY_TIMEOUT
+        while _system.LINUX and time.monotonic() < until:
+            strays = [pid for pid in _system.own_children() if pid not in self.children]
+            if not strays:
+                return
+            for pid in strays:
+                with suppress(PermissionError):  # it runs as another user now
+                    os.kill(pid, signal.SIGKILL)
+                os.waitpid(pid, os.WNOHANG)
+            time.sleep(STRAY_INTERVAL)

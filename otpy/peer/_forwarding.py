@@ -1,0 +1,229 @@
+"""otpy's functions in isolated code: each runs in the parent, as the process that calls it.
+
+An isolated process has its record in the parent, like any other: its mailbox, links, monitors and
+names. The child has no node. So the child replaces the functions of otpy's public modules by stubs
+before it loads code of the user. A stub sends its arguments to the parent, where the process's own
+thread calls the real function. Functions and iterators among the arguments are lent, so all code of
+the user runs in the child.
+"""
+
+import atexit
+import importlib
+import inspect
+import sys
+from collections.abc import Callable, Sequence
+from functools import partial, wraps
+from importlib.machinery import ModuleSpec, PathFinder
+from types import FunctionType, ModuleType
+from typing import TYPE_CHECKING, Any, NoReturn
+
+import otpy
+from otpy.peer._conversation import Conversation, Handler, Lent, Proxy, Result, Side
+from otpy.peer._loading import IMPORTING, Unguarded
+from otpy.peer._wire import NOTHING, Packed, pack
+from otpy.runtime import _default
+from otpy.runtime._current import current, current_or_none
+from otpy.runtime.process_state import ANY
+from otpy.terms.errors import BadArgument, NodeError, NotSendable
+from otpy.terms.texts import shown
+
+if TYPE_CHECKING:
+    from otpy.peer._child import Child
+
+# The modules whose functions are forwarded. Those of the first group call the functions that they
+# get on this node. The others send them to other nodes, so they need their names.
+LENDING = "agent ets global_ horde.registry presence process registry task task_supervisor timer"
+SENDING = """application consumer_supervisor cron dynamic_supervisor election erpc gen_server
+    gen_stage gen_statem horde.dynamic_supervisor node partition_supervisor peer pg pool pubsub ra
+    rpc supervisor sys"""
+MODULES = {f"otpy.{name}": name in LENDING.split() for name in f"{LENDING} {SENDING}".split()}
+# Functions that need no node, and those that cannot work in a child.
+LOCAL = ("child_spec", "enter_loop", "hms", "hours", "init", "minutes", "seconds", "tc", "try_out")
+AT_IMPORT = frozenset(("get_env", "fetch_env", "fetch_env_", "get_all_env"))  # a module may call
+FUNCTIONS = ("fn", "callback", "where")  # the parameters that are lent
+NO_RESULT = ("spawn", "start", "apply", "dispatch")  # these ignore what ``fn`` returns
+LENT_CLASSES = ("RequestIds", "Stream", "Table")  # of otpy: results that stay in the parent
+INTERNAL = {"otpy.gen_server": ("_me",)}  # what the default callbacks need
+
+
+# In the parent.
+
+
+def _call(talk: Conversation, value: Packed, module: str, name: str) -> Result:
+    side = talk.side
+    args, kwargs = value.open()
+    args = [side.received(one) for one in args]
+    kwargs = {key: side.received(one) for key, one in kwargs.items()}
+    result = getattr(importlib.import_module(module), name)(*args, **kwargs)
+    if module == "otpy.process" and name == "send" and not kwargs:
+        return (), NOTHING  # it returns the message, which the child has
+    if type(result) is tuple:
+        return (), pack(tuple(_outward(side, one) for one in result), "result")  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
+    return (), pack(_outward(side, result), "result")
+
+
+def _outward(side: Side, value: object) -> Any:
+    kind = type(value)
+    if kind.__name__ in LENT_CLASSES and kind.__module__.startswith("otpy."):
+        return side.lend(value, kind)
+    return value
+
+
+def _await_mail(_talk: Conversation, _value: Packed, seen: int, seconds: float) -> Result:
+    """Wait until the mailbox has more than ``seen`` items, and return how many it has."""
+    me = current()
+    me.park(ANY, me.node.clock.now() + seconds, seen)
+    return (), pack(len(me.mailbox))
+
+
+HANDLERS: dict[str, Handler] = {"otpy": _call, "await_mail": _await_mail}
+
+
+# In the child.
+
+
+def install(child: "Child") -> None:
+    """Replace otpy's functions by stubs, also in the modules that are imported later."""
+    for name in MODULES.keys() & sys.modules.keys():
+        _replace(child, sys.modules[name])
+    for name, value in list(vars(otpy).items()):
+        if isinstance(value, FunctionType) and name in otpy.__all__:
+            delattr(otpy, name)  # ``otpy.self_pid`` is looked up again
+    sys.meta_path.insert(0, _Finder(child))
+    vars(_default)["default_node"] = _no_node
+
+
+def _no_node() -> NoReturn:
+    raise NodeError(
+        "this part of otpy needs the node, which isolated code does not have; let a process that "
+        "is not isolated do it"
+    )
+
+
+class _Finder:
+    """Has the functions of a module replaced as soon as it is imported."""
+
+    def __init__(self, child: "Child") -> None:
+        self.child = child
+
+    def find_spec(self, name: str, path: Any, target: Any = None) -> ModuleSpec | None:
+        if name not in MODULES and name != "otpy.aio._modules":
+            return None
+        spec: Any = PathFinder.find_spec(name, path)
+        run = spec.loader.exec_module
+
+        def exec_module(module: ModuleType) -> None:
+            run(module)
+            if name in MODULES:
+                _replace(self.child, module)
+            else:
+                importlib.import_module("otpy.peer._coroutines").replace_aio(self.child, module)
+
+        spec.loader.exec_module = exec_module
+        found: ModuleSpec = spec
+        return found
+
+
+def _replace(child: "Child", module: ModuleType) -> None:
+    own = _process_functions(child) if module.__name__ == "otpy.process" else {}
+    for name in (*module.__all__, *INTERNAL.get(module.__name__, ())):
+        original = getattr(module, name)
+        if isinstance(original, FunctionType) and name not in LOCAL:
+            instead = own.get(name) or partial(forward, child, module.__name__, name, original)
+            stub, home = _stub(name, original, instead), sys.modules[original.__module__]
+            setattr(module, name, stub)
+            if vars(home).get(name) is original:  # a function that the parent sends is found there
+                setattr(home, name, stub)
+
+
+def _stub(name: str, original: Callable[..., Any], instead: Callable[..., Any]) -> Any:
+    @wraps(original)
+    def stub(*args: Any, **kwargs: Any) -> Any:
+        if IMPORTING.active and name not in AT_IMPORT:
+            raise Unguarded(f"it calls {original.__module__}.{name}")
+        if current_or_none() is not None:  # the code has started a node of its own
+            return original(*args, **kwargs)
+        return instead(*args, **kwargs)
+
+    vars(stub)["travels_as"] = {stub: original}
+    return stub
+
+
+def forward(
+    child: "Child", module: str, name: str, original: Any, /, *args: Any, **kwargs: Any
+) -> Any:
+    """Call a function in the parent."""
+    given: Sequence[Any] = args
+    if MODULES[module] and any(map(callable, (*args, *kwargs.values()))):
+        given, kwargs = _lend_functions(child, original, args, kwargs)
+    given = [_handed_back(one) for one in given]
+    named = {key: _handed_back(one) for key, one in kwargs.items()}
+    try:
+        request = pack((given, named))
+    except NotSendable:
+        for one in (*given, *named.values()):
+            pack(one)  # raises with a path that begins at the argument
+        raise
+    result = child.ask("otpy", (module, name), request)
+    if module == "otpy.process" and name == "send" and not kwargs:
+        return args[1]
+    if type(result) is tuple:
+        return tuple(map(child.received, result))  # pyright: ignore[reportUnknownArgumentType]
+    return child.received(result)
+
+
+def _handed_back(value: Any) -> Any:
+    return Lent(value.lent.number, "", None) if type(value) is Proxy else value
+
+
+def _lend_functions(
+    child: "Child", original: Any, args: tuple[Any, ...], kwargs: dict[str, Any]
+) -> tuple[Sequence[Any], dict[str, Any]]:
+    if kwargs.get("isolated") or kwargs.get("node"):  # the function runs in a third OS process
+        return args, kwargs
+    bound = inspect.signature(original).bind(*args, **kwargs)
+    arguments = bound.arguments
+    wanted = original.__module__ == "otpy.agent" or not original.__name__.startswith(NO_RESULT)
+    for name in FUNCTIONS:
+        if callable(function := arguments.get(name)):
+            # The function's own arguments stay here, so they may be anything.
+            body = partial(_run, child, function, arguments.pop("args", ()), wanted)
+            arguments[name] = child.lend(body, function)
+    if "enumerable" in arguments:
+        items = iter(arguments["enumerable"])
+        arguments["enumerable"] = child.lend(items, type(items))
+    arguments.pop("green", None)  # each process whose code runs here has a thread
+    return bound.args, bound.kwargs
+
+
+def _run(
+    child: "Child", function: Callable[..., Any], last: tuple[Any, ...], wanted: bool, *first: Any
+) -> Any:
+    result = child.run(function, *first, *last)
+    return result if wanted else None
+
+
+def _process_functions(child: "Child") -> dict[str, Callable[..., Any]]:
+    """Return the functions of ``process`` that work on what the child has."""
+    owned: dict[int, Callable[[], Any]] = {}
+
+    def own(resource: Any, close: Callable[[], Any] | None = None) -> Any:
+        close = close or getattr(resource, "close", None)
+        if not callable(close):
+            raise BadArgument(f"own({shown(resource)}): it has no method close, and none was given")
+        owned[id(resource)] = atexit.register(partial(child.run, close))
+        return resource
+
+    def disown(resource: object) -> None:
+        if id(resource) not in owned:
+            raise BadArgument(f"disown({shown(resource)}): it belongs to nobody")
+        atexit.unregister(owned.pop(id(resource)))
+
+    def blocking(fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        return fn(*args, **kwargs)
+
+    def await_coroutine(coro: Any) -> Any:
+        return child.run(lambda: coro)
+
+    made = (own, disown, blocking, await_coroutine)
+    return {"self_pid": child.self_pid, **{one.__name__: one for one in made}}

@@ -1,0 +1,102 @@
+"""Isolated functions, for tasks and jobs: the current process runs one in a child OS process."""
+
+import threading
+from collections.abc import Callable
+from typing import Any
+
+from otpy.distribution.codec import Form, encode, encode_apart
+from otpy.peer._program import Program
+from otpy.peer._wire import Packed, pack
+from otpy.runtime._current import current
+from otpy.runtime.reports import function_name
+from otpy.runtime.threads import ThreadProcess
+from otpy.terms.errors import NotSendable, ProcessExit, StartError
+
+
+class Workers:
+    """The OS processes of a stream that wait for its next item, so that each starts only once."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._idle: list[Program] | None = []  # None once the stream is over
+
+    def take(self) -> Program | None:
+        """Return an OS process that has no owner, if there is one."""
+        with self._lock:
+            while self._idle:
+                program = self._idle.pop()
+                if program.runs:
+                    return program
+        return None
+
+    def keep(self, program: Program) -> bool:
+        """Take an OS process from its owner; return False if it is not needed any more."""
+        program.release()
+        with self._lock:
+            if self._idle is not None:
+                self._idle.append(program)
+            return self._idle is not None
+
+    def close(self) -> None:
+        """End the OS processes, and wait for that."""
+        with self._lock:
+            idle, self._idle = self._idle or [], None
+        for program in idle:
+            program.close()
+
+
+def check(fn: Callable[..., Any], args: tuple[Any, ...] = ()) -> None:
+    """Raise ``NotSendable`` unless a child could get the function and its arguments."""
+    encode(fn, "function")
+    encode_apart(args, Form.MESSAGE)
+
+
+class Call:
+    """A call that the process which makes it runs in a child. Raises ``NotSendable`` when made.
+
+    The arguments are copied at once. Without ``wanted`` the result stays in the child. Reports
+    show the function ``named``, if that is given.
+    """
+
+    def __init__(
+        self,
+        fn: Callable[..., Any],
+        args: tuple[Any, ...],
+        max_memory: int | None,
+        wanted: bool = True,
+        workers: Workers | None = None,
+        named: Any = None,
+    ) -> None:
+        try:
+            self._packed: Packed | None = pack((fn, args))
+        except NotSendable:
+            check(fn, args)  # raises with the path from the function or the arguments
+            raise
+        self._name = function_name(named or fn)
+        self._max_memory = max_memory
+        self._wanted = wanted
+        self._workers = workers
+
+    def __call__(self) -> Any:
+        """Run the function and return its result, or raise an exception like its own."""
+        me, workers = current(), self._workers
+        packed, self._packed = self._packed, None
+        assert isinstance(me, ThreadProcess)
+        assert packed is not None
+        program = None if workers is None else workers.take()
+        if program is not None:
+            program.belong_to(me)
+        else:
+            try:
+                program = Program(me, self._max_memory)
+            except StartError as error:
+                raise ProcessExit(error.reason) from None
+        program.doing = lambda: f"Function: {self._name}"
+        reused = False
+        try:
+            result = program.request("function", (me.pid, self._wanted), packed)[1]
+            reused = workers is not None and not program.guests and workers.keep(program)
+        finally:
+            if not reused:
+                program.close(graceful=me.alive)
+        return result

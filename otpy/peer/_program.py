@@ -1,0 +1,394 @@
+"""A child OS process as its parent sees it: its start, its conversations and its end.
+
+It belongs to one process of the node, its *owner*, and they end together:
+
+- When the owner dies, the OS process is killed. The owner lingers until it has gone, so links,
+  monitors and a successor never find it still running.
+- When the OS process ends by itself, the owner dies with a ``Crash`` that says how.
+
+Other processes whose code runs in it are *guests*: those that its code has spawned, and one for
+each of its further threads that calls otpy. They end with it, too.
+
+A thread, the *watcher*, waits for the end and handles what the child sends outside a conversation.
+"""
+
+import errno
+import os
+import select
+import signal
+import socket
+import sys
+import threading
+from collections.abc import Callable, Generator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from typing import Any
+
+from otpy.peer import _forwarding, _loading, _output, _system
+from otpy.peer._conversation import MAIN_IN_CHILD, Conversation, Gone, Side
+from otpy.peer._fork_client import Ending, Forked, ForkServer
+from otpy.peer._wire import NOTHING, Frame, Packed, Wire, unnamed_file
+from otpy.runtime._current import current
+from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
+from otpy.runtime.offload import as_own_process, offload
+from otpy.runtime.reports import called, facts, note_crash, shown_reason, with_report
+from otpy.runtime.threads import ThreadProcess
+from otpy.terms.errors import NotSimulated, ProcessExit, StartError
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import SHUTDOWN, Crash
+from otpy.terms.secrets import redacted
+from otpy.terms.signals import ReplySignal
+
+LOG = logger("otpy.peer")
+CHILD = "otpy.peer._child"
+PRELOAD = (CHILD, "otpy.peer._callbacks", "otpy.supervisor", "otpy.task", "ctypes")
+EXIT_TIMEOUT = 5.0  # seconds for a child's ``atexit`` functions, and then for its end
+MAX_FAULT_BYTES = 1 << 20  # bytes that are read of what ``faulthandler`` has written
+MAX_TRACEBACK = 20_000  # characters of that in an exit reason
+LIMITS = {
+    errno.EMFILE: "raise the limit of open files (ulimit -n)",
+    errno.ENFILE: "raise the system's limit of open files",
+    errno.EAGAIN: "raise the limit of processes (ulimit -u, or pids.max of the container)",
+    errno.ENOMEM: "the machine lacks memory",
+}
+
+
+class Programs:
+    """The fork server of a node, which starts with its first child, and the children that run."""
+
+    def __init__(self) -> None:
+        self.running: dict[Program, None] = {}
+        self._lock = threading.Lock()
+        self._server: ForkServer | None = None
+        self._closes = False
+
+    def server(self, node: Node) -> ForkServer:
+        """Return a fork server that runs. Raises ``OSError`` and ``NodeStopped``."""
+        with self._lock:
+            node.check()
+            if not self._closes:
+                self._closes = True
+                node.stopping.after.insert(0, self._close)  # a later hook may end the program
+            if self._server is not None and not self._server.runs:
+                self._server.close()
+                self._server = None
+            if self._server is None:
+                self._server = ForkServer(PRELOAD, contains=True)
+            return self._server
+
+    def _close(self, _reason: Any) -> None:
+        with self._lock:
+            if self._server is not None:
+                self._server.close()
+        for program in list(self.running):
+            program.join()
+
+
+class Program(Side):
+    """A child OS process. Raises ``StartError``.
+
+    With ``forwards`` its code calls otpy on this node; without, it may have a node of its own.
+    """
+
+    def __init__(self, owner: ThreadProcess, max_memory: int | None, forwards: bool = True) -> None:
+        super().__init__()
+        if owner.node.simulated:
+            raise NotSimulated("a simulation has no OS processes")
+        if _loading.IMPORTING.active:
+            raise _loading.Unguarded("an OS process is started")
+        self.handlers |= {"module": _loading.locate, **_forwarding.HANDLERS}
+        self.node = owner.node
+        self.owner: ThreadProcess | None = None
+        self.max_memory = max_memory
+        self.doing: Callable[[], str | None] = lambda: None  # for the report of a crash
+        self.take_back: Callable[[], None] = lambda: None  # the request that was not sent
+        self.guests: dict[Pid, tuple[ThreadProcess, Conversation]] = {}
+        self.crash: Crash | None = None  # why it has ended, unless the parent wanted that
+        self._lock = threading.RLock()  # a leaf; a death may take it under a process's lock
+        self._sending = threading.Lock()
+        self._wanted = True
+        self._waiters: list[Callable[[], None]] | None = []  # None once it has ended
+        self._watcher = threading.Thread(target=self._watch, name="otpy-peer", daemon=True)
+        sys.modules.setdefault(MAIN_IN_CHILD, sys.modules["__main__"])
+        try:
+            self._start(forwards)
+        except (OSError, RuntimeError) as error:
+            remedy = LIMITS.get(getattr(error, "errno", errno.EAGAIN))
+            text = f"no OS process could be started: {error}" + (f"; {remedy}" if remedy else "")
+            raise StartError(("system_limit", text), text) from error
+        self.belong_to(owner)
+
+    def _start(self, forwards: bool) -> None:
+        programs = self.node.own(Programs)
+        server = programs.server(self.node)
+        with ExitStack() as theirs, ExitStack() as ours:
+            main, control = _socket_pair(ours, theirs), _socket_pair(ours, theirs)
+            self._faults = unnamed_file()
+            ours.callback(os.close, self._faults)
+            fds = [main[1].fileno(), control[1].fileno(), self._faults, *_output.streams(theirs)]
+            plan = {
+                **_loading.surroundings(),
+                "levels": _output.levels(),
+                "max_memory": self.max_memory,
+                "forwards": forwards,
+            }
+            self._forked: Forked = server.fork(CHILD, fds, plan, self.max_memory)
+            ours.callback(self._forked.close)
+            self.os_pid = self._forked.pid
+            self.main = Conversation(main[0], self)
+            self._control = Wire(control[0])
+            programs.running[self] = None
+            try:
+                self._watcher.start()
+            except RuntimeError:
+                del programs.running[self]
+                self._forked.kill()
+                self._forked.wait(EXIT_TIMEOUT)
+                raise
+            ours.pop_all()
+
+    def belong_to(self, owner: ThreadProcess) -> None:
+        """Make the current process the owner. Raises ``ProcessExit`` if one of them has ended."""
+        with owner.lock:
+            alive = owner.alive
+            if alive:
+                self.owner, owner.os_process = owner, self
+        if not alive:
+            self.close(graceful=False)
+            owner.raise_dead()
+
+    def release(self) -> None:
+        """Leave the OS process without an owner, until ``belong_to`` is called."""
+        owner = self.owner
+        if owner is not None:
+            with owner.lock:
+                self.owner = owner.os_process = None
+
+    @property
+    def runs(self) -> bool:
+        """True until the OS process has ended or is told to."""
+        return self._wanted and self._waiters is not None
+
+    def usage(self) -> _system.Usage | None:
+        """Return its memory and processor time; None if it has ended."""
+        return _system.usage(self.os_pid) if self._waiters is not None else None
+
+    # Conversations.
+
+    def request(
+        self, what: str, fields: Sequence[Any] = (), value: Packed = NOTHING
+    ) -> tuple[list[Any], Any]:
+        """Ask the child's main thread, as the owner; return the answer's head and its value."""
+        try:
+            frame = self.main.ask(what, fields, value)
+        except Gone as gone:
+            raise self._lost(gone) from None
+        return frame.head, frame.value.open()
+
+    def ask(self, what: str, fields: Sequence[Any], value: Packed) -> Any:
+        me = current()
+        if me is self.owner:
+            return self.request(what, fields, value)[1]
+        if not isinstance(me, ThreadProcess):  # it shares its thread, so it must not wait here
+            return offload(me, as_own_process(me.node, partial(self.ask, what, fields, value)))
+        try:
+            if me.pid in self.guests:
+                return self.guests[me.pid][1].value(what, fields, value)
+            ours, theirs = socket.socketpair()
+            with self._as_guest(me, ours) as talk:
+                with theirs:
+                    self._tell("talk", [theirs.fileno()])
+                return talk.value(what, fields, value)
+        except Gone as gone:
+            raise self._lost(gone) from None
+
+    @contextmanager
+    def _as_guest(
+        self, me: ThreadProcess, sock: socket.socket
+    ) -> Generator[Conversation, None, None]:
+        talk = Conversation(sock, self)
+        self.guests[me.pid] = me, talk
+        try:
+            if not self.runs:
+                raise Gone
+            yield talk
+        finally:
+            del self.guests[me.pid]
+            talk.wire.close()
+
+    def _serve_thread(self, sock: socket.socket) -> None:
+        """Be the process of a thread that the child's code has started."""
+        with suppress(Gone, ProcessExit), self.node.attached():
+            me = current()
+            assert isinstance(me, ThreadProcess)
+            with self._as_guest(me, sock) as talk:
+                talk.serve()
+
+    def _tell(self, what: str, fds: Sequence[int] = ()) -> None:
+        with self._sending, suppress(OSError):  # it has ended, which the watcher will notice
+            self._control.send((what,), fds=fds)
+
+    def _lost(self, gone: Gone) -> ProcessExit:
+        """Wait for the end of an OS process that has left a conversation; return the exit."""
+        if gone.unsent and current() is self.owner:
+            self.take_back()
+        if not self.join():  # it lives, but has closed the socket
+            self._forked.kill()
+            self.join()
+        return ProcessExit(self.crash or SHUTDOWN)
+
+    def note(self, frame: Frame) -> None:
+        match frame.head:
+            case [_, "log"]:
+                _output.log(frame.value)
+            case [_, "write", str(stream)]:
+                _output.write(stream, frame.value.open())
+            case [_, "thread"]:
+                sock = socket.socket(fileno=frame.fds[0])
+                try:
+                    self.node.pool.submit(partial(self._serve_thread, sock))
+                except RuntimeError:  # no thread is left; the child's thread gets ``Gone``
+                    sock.close()
+            case [_, "cancel", list(pid), int(request)]:
+                self._cancel(Pid(*pid[1:]), request)
+            case _:
+                super().note(frame)
+
+    def _cancel(self, pid: Pid, request: int) -> None:
+        """Fail the call that a process waits in for a coroutine which has been cancelled."""
+        owner = self.owner
+        is_owner = owner is not None and owner.pid == pid
+        proc, talk = (owner, self.main) if is_owner else self.guests.get(pid, (None, None))
+        if proc is not None and talk is not None:
+            tag = proc.call_tag
+            if tag and talk.served == request:
+                proc.submit(ReplySignal(pid, pid.request(tag), False, "cancelled"))
+
+    # The end.
+
+    def kill(self, ended: Callable[[], None] | None = None) -> bool:
+        """Have the OS process killed. If it still runs, return True and call ``ended()`` later."""
+        with self._lock:
+            self._wanted = False
+            if self._waiters is None:
+                return False
+            if ended is not None:
+                self._waiters.append(ended)
+            self._forked.kill()
+            return True
+
+    def close(self, graceful: bool = True) -> None:
+        """End the OS process and wait for that. The owner lives on."""
+        owner, self._wanted = self.owner, False
+        if owner is not None:
+            with owner.lock:
+                for pid in list(self.guests):  # their ends must not change the owner's exit reason
+                    (owner.links or {}).pop(pid, None)
+        if graceful:
+            self.main.wire.shut_down(socket.SHUT_WR)
+        if not (graceful and self.join()):
+            self.kill()
+            self.join()
+        self.release()
+
+    def join(self) -> bool:
+        """Wait until the OS process has ended; return False after ``EXIT_TIMEOUT``."""
+        if self._watcher is not threading.current_thread():
+            self._watcher.join(EXIT_TIMEOUT)
+        return self._waiters is None
+
+    def _watch(self) -> None:
+        try:
+            self._ended(self._await_end())
+        finally:
+            with self._lock:
+                waiters, self._waiters = self._waiters or [], None
+                self._forked.close()
+            for talk in (self.main, *(talk for _, talk in list(self.guests.values()))):
+                talk.wire.shut_down()
+            with self._sending:
+                self._control.close()
+            os.close(self._faults)
+            for proc, _ in list(self.guests.values()):
+                _end(proc, self.crash or SHUTDOWN)
+            for ended in waiters:
+                ended()
+            self.handlers.clear()  # they refer to this object, whose sockets close when it is freed
+            self.lent.clear()
+            del self.node.own(Programs).running[self]
+
+    def _await_end(self) -> Ending | None:
+        """Handle notes until the OS process has ended. None: its fork server has ended first."""
+        poll, control = select.poll(), self._control
+        for wire in (control, self._forked.status):
+            poll.register(wire.sock, select.POLLIN)
+        try:
+            while control.has_data or control.sock.fileno() in dict(poll.poll()):
+                try:
+                    self.note(control.receive())
+                except OSError as error:
+                    LOG.error("a note of the OS process %d is lost: %s", self.os_pid, error)
+        except EOFError:
+            pass
+        try:
+            return self._forked.wait()
+        except OSError:
+            with suppress(OSError):  # Linux has killed the child, but not its programs
+                os.killpg(self.os_pid, signal.SIGKILL)
+            return None
+
+    def _ended(self, ending: Ending | None) -> None:
+        """Report an end that nobody has asked for, and end the owner."""
+        if not self._wanted or self.node.state != "running":
+            return
+        faults = _traceback(os.pread(self._faults, MAX_FAULT_BYTES, 0))
+        crash = self.crash = Crash(*explained(ending, self.max_memory), redacted(faults))
+        self._wanted = False
+        owner = self.owner
+        if owner is None or not owner.alive:
+            return
+        doing = self.doing()
+        lines = [f"Process {called(owner)} has lost its OS process {self.os_pid}"]
+        lines += [
+            f"** {shown_reason(crash)}",
+            *filter(None, (doing, crash.traceback_text.rstrip())),
+        ]
+        report = {"label": "os_process_ended", **facts(owner), "os_pid": self.os_pid}
+        LOG.error("\n".join(lines), extra=with_report(report | {"reason": crash}))
+        note_crash(owner, crash, None, None)
+        _end(owner, crash)
+
+
+def _socket_pair(ours: ExitStack, theirs: ExitStack) -> tuple[socket.socket, socket.socket]:
+    pair = socket.socketpair()
+    return ours.enter_context(pair[0]), theirs.enter_context(pair[1])
+
+
+def _end(proc: ThreadProcess, reason: Any) -> None:
+    """End a process whose code has gone, even if it traps exits."""
+    with proc.lock:
+        effects = proc.die(reason)
+    proc.node.delivery.emit_after_sends(proc, effects)
+
+
+def _traceback(dump: bytes) -> str:
+    """Return the dump of ``faulthandler`` with the thread that has failed before the others."""
+    parts = dump.decode(errors="replace").strip().split("\n\n")
+    parts.sort(key=lambda part: not part.startswith(("Fatal", "Current thread")))
+    return "\n\n".join(parts)[:MAX_TRACEBACK]
+
+
+def explained(ending: Ending | None, max_memory: int | None) -> tuple[str, str]:
+    """Return the type and the message of the ``Crash`` for the end of an OS process."""
+    if ending is None:
+        return "ForkServerEnded", "the OS process was killed because its fork server has ended"
+    if ending.cause == "max_memory":
+        return "MaxMemory", f"the OS process used more than max_memory={max_memory} bytes"
+    if ending.cause == "out_of_memory":
+        return "OutOfMemory", "the kernel killed the OS process because memory ran out"
+    if ending.code >= 0:
+        return "ExitCode", f"the OS process exited with code {ending.code}"
+    names = {number.value: number.name for number in signal.Signals}
+    name = names.get(-ending.code, f"SIG{-ending.code}")
+    return name, f"the OS process was ended by a signal: {signal.strsignal(-ending.code)}"

@@ -1,0 +1,298 @@
+"""An isolated server in its parent: a GenServer's loop, whose callbacks run in a child OS process.
+
+The server is an ordinary process with a thread, so its mailbox, links, names and ``sys`` need
+nothing special. Its callback object is a *stand-in*: an instance of the user's class that no
+``__init__`` has seen, and whose callbacks ask the child (``_callbacks.py``).
+"""
+
+from collections.abc import Callable
+from functools import wraps
+from types import MethodType
+from typing import Any, NoReturn
+
+import msgspec
+
+from otpy.behaviours._callback_module import CodeChangeRefused
+from otpy.behaviours._handover import decline
+from otpy.behaviours._server_loop import Loop
+from otpy.behaviours.isolation import Sealed
+from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
+from otpy.distribution.codec import DecodeError
+from otpy.gen_server import GenServer
+from otpy.peer import _callbacks as results
+from otpy.peer._program import Program
+from otpy.peer._wire import Packed, Text, or_text, pack
+from otpy.runtime.delivery import answer
+from otpy.runtime.limits import limit_of
+from otpy.runtime.logger import logger
+from otpy.runtime.marks import handles_message
+from otpy.runtime.process_state import Call, Cast, From, Process, System, Timed
+from otpy.runtime.reports import MAX_TEXT, called
+from otpy.runtime.threads import ThreadProcess
+from otpy.terms.errors import NotSendable, ProcessExit, StartError
+from otpy.terms.messages import Down, Exit
+from otpy.terms.pid import Pid
+from otpy.terms.texts import shown
+from otpy.terms.values import type_of
+
+LOG = logger("otpy.gen_server")
+IN_CHILD = Text("<in its OS process>")  # the state, as the loop has it
+IMMUTABLE = frozenset((bool, int, float, bytes, type(None), Pid))
+
+
+def seal(item: Any) -> Any:
+    """Return the item that enters the mailbox; called by its sender. Raises ``NotSendable``.
+
+    What the sender does to the value afterwards has no effect.
+    """
+    kind = type_of(item)
+    if issubclass(kind, (Call, Cast)):
+        if type_of(item.request) not in IMMUTABLE and type_of(item.request) is not Sealed:
+            item.request = Sealed(item.request, pack(item.request))
+        return item
+    return item if kind in IMMUTABLE else pack(item).open()
+
+
+class IsolatedLoop(Loop):
+    """The loop of an isolated server. Raises ``StartError`` for what cannot reach the child."""
+
+    __slots__ = ("changing", "item", "program", "sealed")
+
+    def __init__(
+        self, kind: Any, arg: Any, parent: Pid | None, starter: From | None, name: Any
+    ) -> None:
+        self.program: Program | None = None
+        self.item: Any = None  # that is being handled
+        self.sealed: Sealed | None = None
+        self.changing = False
+        try:
+            pack(kind, "class")
+        except NotSendable:
+            why = (
+                f"the isolated class {kind.__qualname__} cannot be imported in another OS process; "
+                "define it at the top level of a module"
+            )
+            raise StartError(("not_importable", why)) from None
+        try:
+            packed = pack((kind, arg), "arg")
+        except NotSendable as error:
+            why = f"the argument cannot be sent: {str(error).replace('arg[1]', 'arg', 1)}"
+            raise StartError(("not_sendable", why)) from None
+        super().__init__(self._stand_in(kind), packed, parent, starter, name)
+        self.is_async = False  # the child has the event loop
+        self.state = IN_CHILD
+
+    def _stand_in(self, kind: Any) -> Any:
+        made: Any = object.__new__(kind)
+        own: dict[str, Callable[..., Any]] = {
+            "init": self._init,
+            "handle_call": self._handle_call,
+            "handle_cast": self._handle_cast,
+            "handle_info": self._handle_info,
+            "handle_continue": self._handle_continue,
+            "handle_tick": self._handle_tick,
+            "terminate": self._terminate,
+            "format_status": self._format_status,
+            "_otpy_changed_to": self._changed_to,
+            "_otpy_succeeded_by": self._succeeded_by,
+        }
+        for name, function in own.items():
+            vars(made)[name] = _as_method(function, getattr(kind, name), made)
+        return made
+
+    def attach(self, proc: Process) -> None:
+        super().attach(proc)
+        seal_mailbox(proc)
+
+    # The callbacks of the stand-in.
+
+    def _init(self, packed: Packed) -> Any:
+        proc, kind = self.proc, type(self.module)
+        assert isinstance(proc, ThreadProcess)
+        try:
+            program = self.program = Program(proc, kind._otpy_isolation.max_memory)
+        except StartError as error:
+            raise ProcessExit(error.reason) from None
+        program.doing, program.take_back = self._doing, self._take_back
+        return self._result("init", (proc.pid, kind._otpy_is_async), packed)
+
+    def _handle_call(self, request: Any, from_: From, _state: Any) -> Any:
+        return self._result("call", (from_.pid, from_.tag), self._packed(request))
+
+    def _handle_cast(self, request: Any, _state: Any) -> Any:
+        return self._result("message", ("handle_cast",), self._packed(request))
+
+    def _handle_info(self, message: Any, _state: Any) -> Any:
+        try:
+            packed = pack(message)
+        except NotSendable as error:  # of a timer, or with the exit reason of another process
+            if type_of(message) not in (Exit, Down):
+                return self._unread(str(error))
+            packed = pack(msgspec.structs.replace(message, reason=("not_sendable", str(error))))
+        return self._result("message", ("handle_info",), packed)
+
+    def _handle_continue(self, _arg: Any, _state: Any) -> Any:
+        return self._result("go_on", (), pack(None))
+
+    def _handle_tick(self, _state: Any) -> Any:
+        return self._result("tick", (), pack(None))
+
+    def _terminate(self, reason: Any, _state: Any) -> None:
+        self._request("terminate", (), pack(or_text(reason)))
+
+    def _format_status(self, why: str, status: dict[str, Any]) -> dict[str, Any]:
+        if self.program is None or not self.program.runs or self.starter is not None:
+            return {"state": None}  # ``init`` has not returned one
+        sendable = {key: or_text(value) for key, value in status.items()}
+        changed: dict[str, Any] = self._request("format_status", (why,), pack(sendable))[1]
+        return changed
+
+    def _succeeded_by(self, kind: Any) -> Any:
+        if getattr(kind, "_otpy_isolation", None) is None or not issubclass(kind, GenServer):
+            raise CodeChangeRefused(("bad_module", f"{shown(kind)} is not an isolated GenServer"))
+        if self.standby is not None:
+            self.arg = pack((kind, self.arg.open()[1]))
+        return self._stand_in(kind)
+
+    def _changed_to(self, kind: Any, old_vsn: Any, _state: Any, extra: Any) -> Any:
+        self._request("change_code", (), pack((kind, old_vsn, extra)))
+        return self._stand_in(kind), IN_CHILD
+
+    def _packed(self, request: Any) -> Packed:
+        sealed, self.sealed = self.sealed, None
+        if sealed is None or sealed.value is not request:
+            return pack(request)
+        packed: Packed = sealed.packed
+        return packed
+
+    def _request(self, what: str, fields: tuple[Any, ...], value: Packed) -> tuple[list[Any], Any]:
+        assert self.program is not None
+        return self.program.request(what, fields, value)
+
+    def _result(self, what: str, fields: tuple[Any, ...], packed: Packed) -> Any:
+        """Run a callback in the child, and return its result without the state."""
+        head, value = self._request(what, fields, packed)
+        kind = head[1]
+        if kind == results.OTHER:
+            return value
+        if kind == results.STOP:
+            return Stop(value)
+        if kind == results.STOP_AND_REPLY:
+            return Stop(value[0], reply=value[1])
+        if kind == results.UNREADABLE:
+            return self._unread(value)
+        timeout, then = head[2], UNSET if head[3] is None else _opened(head[3])
+        if kind == results.REPLY:
+            return Reply(value, UNSET, timeout, then)
+        return (Ok if kind == results.OK else NoReply)(IN_CHILD, timeout, then)
+
+    def _unread(self, why: str) -> NoReply[Any]:
+        """Refuse an item that the child cannot get. It is not the server's mistake."""
+        if isinstance(self.item, Call):
+            decline(self.proc, self.item.from_, ("not_sendable", why))
+        else:
+            LOG.error("%s has dropped a message: %s", called(self.proc), why)
+        return NoReply(timeout=self.idle_timeout)
+
+    # The loop.
+
+    @handles_message
+    def handle(self, item: Any) -> Any:
+        kind = type_of(item)
+        if kind is System:
+            return self._system(item)
+        if issubclass(kind, (Call, Cast)) and type_of(item.request) is Sealed:
+            sealed: Sealed = item.request
+            if self.suspended or self.standby is not None:
+                return super().handle(item)  # it is kept for later, or refused
+            self.sealed, item.request = sealed, sealed.value
+        self.item = item
+        super().handle(item)
+        self.item = None
+        return None
+
+    def _system(self, item: System) -> None:
+        self.changing = item.kind == "change_code"
+        try:
+            super().handle(item)
+        except (NotSendable, DecodeError) as error:  # the state, for ``sys.get_state``
+            answer(self.proc, item.from_, False, ("not_sendable", str(error)))
+            self.proc.handling = None
+
+    def get_state(self) -> Any:
+        if self.program is None:
+            return None  # it is a standby
+        return IN_CHILD if self.changing else self._request("get_state", (), pack(None))[1]
+
+    def replace_state(self, state: Any) -> None:
+        if state is not IN_CHILD and self.program is not None:
+            self._request("set_state", (), pack(state, "state"))
+        super().replace_state(IN_CHILD)
+
+    def shown(self) -> dict[str, Any]:
+        return {"state": IN_CHILD}  # ``format_status`` puts the real one there
+
+    def _doing(self) -> str | None:
+        item = self.item
+        if item is None:
+            return None
+        kind = type_of(item)
+        message = item.request if issubclass(kind, (Call, Cast)) else item
+        message = item.message if kind is Timed else message
+        own: Any = type(self.module)
+        if own._otpy_hides_state or own.format_status is not vars(GenServer)["format_status"]:
+            return f"Last message: a {type_of(message).__name__}"  # it may hide the content
+        return f"Last message: {shown(message, MAX_TEXT)}"
+
+    def _take_back(self) -> None:
+        """Return a call to the mailbox that the child has not seen, so its caller learns that."""
+        proc, item = self.proc, self.item
+        with proc.owned:
+            if proc.alive and isinstance(item, Call) and proc.handling is item.from_:
+                proc.handling = None
+                proc.put_first([item])
+
+    # The end. The OS process has gone before anybody learns of it.
+
+    def _close(self) -> None:
+        if self.program is not None:
+            self.program.close(graceful=self.proc.alive)
+
+    def _init_failed(self, error: BaseException) -> NoReturn:
+        self._close()
+        super()._init_failed(error)
+
+    def quit(self, reason: Any, start_error: Any) -> NoReturn:
+        self._close()
+        super().quit(reason, start_error)
+
+    def _exit(
+        self, reason: Any, item: Any, then: Callable[[], None] | None, error: BaseException | None
+    ) -> NoReturn:
+        try:
+            super()._exit(reason, item, then, error)
+        finally:
+            self._close()
+
+
+def _as_method(function: Callable[..., Any], like: Any, instance: Any) -> MethodType:
+    """Return a method of ``instance`` that calls ``function``, annotated as ``like``."""
+
+    @wraps(like)
+    def method(_: Any, *args: Any) -> Any:
+        return function(*args)
+
+    return MethodType(method, instance)
+
+
+def _opened(data: bytes) -> Any:
+    """Return the argument of ``continue_``, which only reports show."""
+    try:
+        return Packed(data).open()
+    except DecodeError:
+        return IN_CHILD
+
+
+def seal_mailbox(proc: Process) -> None:
+    """Have the senders of this node pack what they send to a process."""
+    limit_of(proc).seal = seal

@@ -1,0 +1,107 @@
+"""Figures and settings of OS processes. Linux has ``/proc``; other systems have ``ps``."""
+
+import os
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+LINUX = sys.platform == "linux"
+PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
+OOM_SCORE = "500"  # of 1000: the kernel takes such a process before its parent
+PS_TIMEOUT = 5.0  # seconds
+
+
+class Usage(NamedTuple):
+    """The resident bytes of an OS process, and its processor time in seconds."""
+
+    memory: int
+    cpu_seconds: float
+
+
+def usage(pid: int) -> Usage | None:
+    """Return what an OS process uses; None if it has ended."""
+    if not LINUX:
+        return usage_by_ps(pid)
+    try:
+        fields = _status_fields(pid)
+    except OSError:
+        return None
+    ticks = sum(map(int, fields[11:15]))  # with those of the children that it has waited for
+    return Usage(int(fields[21]) * os.sysconf("SC_PAGE_SIZE"), ticks / os.sysconf("SC_CLK_TCK"))
+
+
+def usage_by_ps(pid: int) -> Usage | None:
+    """Do as ``usage``, on a system without ``/proc``."""
+    command = ["ps", "-o", "rss=", "-o", "time=", "-p", str(pid)]
+    try:
+        done = subprocess.run(
+            command, capture_output=True, text=True, timeout=PS_TIMEOUT, check=True
+        )
+    except (OSError, subprocess.SubprocessError):
+        return None
+    kilobytes, time = done.stdout.split()
+    days, _, clock = time.rpartition("-")
+    seconds = 0.0
+    for part in clock.split(":"):
+        seconds = 60 * seconds + float(part)
+    return Usage(1024 * int(kilobytes), seconds + 86_400 * int(days or 0))
+
+
+def own_peak_memory() -> int:
+    """Return the most bytes that this process has had resident."""
+    import resource  # Windows lacks it
+
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1024 if LINUX else 1)
+
+
+def _status_fields(pid: int | str) -> list[bytes]:
+    """Return the fields of ``/proc/PID/stat`` behind the command, which may have any character."""
+    return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+
+
+def own_children() -> list[int]:
+    """Return the children of this process, which has one thread. Linux only."""
+    me = os.getpid()
+    with suppress(FileNotFoundError):  # not every kernel has this file
+        return [int(pid) for pid in Path(f"/proc/{me}/task/{me}/children").read_bytes().split()]
+    found: list[int] = []
+    for pid in filter(str.isdecimal, os.listdir("/proc")):
+        with suppress(OSError):  # it has just ended
+            if int(_status_fields(pid)[1]) == me:
+                found.append(int(pid))
+    return found
+
+
+def oom_kills() -> int:
+    """Return how many processes the kernel has killed for lack of memory, or 0 if that is unknown.
+
+    It counts those of this control group if it can, else those of the machine.
+    """
+    files = ["/proc/vmstat"]
+    with suppress(OSError):
+        for line in Path("/proc/self/cgroup").read_text().splitlines():
+            if line.startswith("0::"):
+                files.insert(0, f"/sys/fs/cgroup{line[3:]}/memory.events")
+    for file in files:
+        with suppress(OSError):
+            for line in Path(file).read_text().splitlines():
+                if line.startswith("oom_kill "):
+                    return int(line.split()[1])
+    return 0
+
+
+def prefer_for_oom_kill() -> None:
+    """Have the kernel kill this process before its parent when memory runs out."""
+    with suppress(OSError):  # only Linux has it, and the score may be higher already
+        Path("/proc/self/oom_score_adj").write_text(OOM_SCORE)
+
+
+def prctl(option: int, value: int) -> None:
+    """Set an option of this process on Linux; elsewhere do nothing. Raises ``OSError``."""
+    if LINUX:
+        import ctypes  # takes 4 ms, and only the fork server and its children need it
+
+        if ctypes.CDLL(None, use_errno=True).prctl(option, value, 0, 0, 0):
+            raise OSError(ctypes.get_errno(), f"prctl({option}) failed")

@@ -1,0 +1,378 @@
+"""The process of a pool: it passes requests to its workers, and replaces those that end.
+
+It never waits for a worker, not even for its start. Answers and the results of starts arrive as
+``Response`` messages.
+"""
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+from otpy import gen_server, process
+from otpy.behaviours import isolation
+from otpy.behaviours._children import KEPT_ENDS
+from otpy.behaviours._internal_server import InternalServer, reply
+from otpy.behaviours._machines.supervision import Child
+from otpy.behaviours._start import begin_start
+from otpy.behaviours.child_spec import ChildSpec
+from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
+from otpy.pool._machine import Dispatcher, Effects, Give, Retire
+from otpy.runtime._current import current
+from otpy.runtime.delivery import answer
+from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
+from otpy.runtime.process_state import CallRequest, From
+from otpy.runtime.reports import called, reason_of
+from otpy.runtime.traces import TRACING
+from otpy.terms.backoff import Backoff, backoff_of
+from otpy.terms.errors import ReceiveTimeout, StartError
+from otpy.terms.handover import Proof, Unhandled, unhandled
+from otpy.terms.messages import Exit, Response
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.plain import reason_text
+from otpy.terms.reasons import KILL, NORMAL
+from otpy.terms.signals import CallSignal
+from otpy.terms.values import in_seconds, is_seconds, type_of
+
+LOG = logger("otpy.pool")
+SHUTDOWN_TIMEOUT = 5.0  # seconds for a worker to stop, unless its class says otherwise
+BACKOFF = Backoff()  # for a worker that fails without a request, unless its class has its own
+
+
+class Options(msgspec.Struct, frozen=True):
+    """The checked arguments of ``pool.start_link``."""
+
+    module: Any
+    arg: Any
+    size: int
+    max_waiting: int
+    max_requests: int | None
+    timeout: float | None
+
+
+class GetStatus(msgspec.Struct, frozen=True):
+    """The request of ``pool.status``, which no worker gets."""
+
+
+class Due(msgspec.Struct, frozen=True):
+    """The message of a worker's timer."""
+
+    number: int
+    ref: Ref
+
+
+class Job(msgspec.Struct, eq=False):
+    """A request; a cast has no ``from_``."""
+
+    request: Any
+    from_: From | None
+
+
+class Worker:
+    """A place in the pool, and the process that fills it now."""
+
+    def __init__(self, number: int, spec: ChildSpec) -> None:
+        self.number = number
+        self.child = Child(number + 1, spec=spec)
+        self.starting = False
+        self.excused = False  # its end is no sign that the next one will fail, too
+        self.overdue = False  # it was killed because of ``timeout``
+        self.timer: tuple[Ref, Ref] | None = None  # the timer, and the reference in its message
+
+
+class Pool(InternalServer[Dispatcher], green=False):
+    """The server of a pool."""
+
+    title = "Pool"
+    log = LOG
+    supervises = True
+
+    def init(self, arg: Options, /) -> Any:
+        process.flag(trap_exit=True)
+        self.me, self.options = current(), arg
+        module, node = arg.module, self.me.node
+        chosen = module._otpy_child_options
+        self.shutdown = _seconds(chosen.get("shutdown"))
+        self.backoff = backoff_of(chosen.get("backoff")) or BACKOFF
+        spec = ChildSpec(module, (module.start_link, ()), modules=(module,))
+        self.workers = [Worker(number, spec) for number in range(arg.size)]
+        self.by_pid: dict[Pid, Worker] = {}
+        self.asked: dict[Ref, Worker] = {}
+        self.refused = 0
+        subject = self.me.name or module.__qualname__
+        self.failing = Problem(node, LOG, "pool_worker_fails", subject)
+        self.full = Problem(node, LOG, "pool_full", subject)
+        self.dispatcher = Dispatcher(arg.max_waiting, arg.max_requests, self._is_wanted)
+        if module._otpy_isolation is not None and not node.simulated:
+            isolation.servers().seal_mailbox(self.me)
+        try:
+            for worker in self.workers:
+                self._start(worker)
+            while self.asked:
+                response = process.receive(Response, where=lambda one: one.ref in self.asked)
+                if not response.ok:
+                    raise StartError(response.value)
+                self._answered(response)
+        except StartError as error:
+            self._stop_workers(0.0)
+            return Stop(error.reason)
+        return Ok(self.dispatcher)
+
+    def children(self, state: Dispatcher, /) -> Iterable[Child]:
+        return [worker.child for worker in self.workers]
+
+    def handle_call(self, request: Any, from_: From, state: Dispatcher, /) -> Any:
+        if type_of(request.value if type_of(request) is isolation.Sealed else request) is GetStatus:
+            return Reply(self._status())
+        self._carry_out(state.submit(Job(request, from_)))
+        return NoReply()
+
+    def handle_cast(self, request: Any, state: Dispatcher, /) -> Any:
+        self._carry_out(state.submit(Job(request, None)))
+
+    def handle_info(self, message: Any, state: Dispatcher, /) -> Any:
+        kind = type_of(message)
+        if kind is Response:
+            self._answered(message)
+        elif kind is Exit and message.pid in self.by_pid:
+            self._ended(self.by_pid.pop(message.pid), message.reason)
+        elif kind is Due:
+            self._due(self.workers[message.number], message.ref)
+        elif kind is not Exit:
+            super().handle_info(message, state)
+
+    def terminate(self, reason: Any, state: Dispatcher, /) -> None:
+        while state.waiting:
+            job = state.waiting.popleft()
+            if job.from_ is not None:
+                self._fail(job.from_, unhandled(job.from_.tag, reason))
+        self._stop_workers(self.shutdown)
+
+    def _status(self) -> dict[str, Any]:
+        state = self.dispatcher
+        return {
+            "size": len(self.workers),
+            "workers": [one.child.pid for one in self.workers if one.child.pid is not None],
+            "free": len(state.free),
+            "busy": len(state.busy),
+            "waiting": sum(map(self._is_wanted, state.waiting)),
+            "refused": self.refused,
+        }
+
+    # Requests.
+
+    def _is_wanted(self, job: Job) -> bool:
+        from_, node = job.from_, self.me.node
+        if from_ is None:
+            return True
+        if not node.is_here(from_.pid):
+            return from_.ref in (self.me.deferred or ())
+        caller = node.procs.get(from_.pid)
+        return caller is not None and caller.awaits(from_.tag)
+
+    def _carry_out(self, effects: Effects) -> None:
+        for effect in effects:
+            if isinstance(effect, Give):
+                self._give(self.workers[effect.worker], effect.job)
+            elif isinstance(effect, Retire):
+                self._retire(self.workers[effect.worker])
+            else:
+                self._refuse(effect.job)
+
+    def _give(self, worker: Worker, job: Job) -> None:
+        assert worker.child.pid is not None
+        if job.from_ is None:
+            gen_server.cast(worker.child.pid, job.request)
+            self._ask(worker, "statistics", "get")  # it answers when the cast is handled
+        else:
+            self._ask(worker, "call", job.request)
+        self._set_timer(worker, self.options.timeout)
+
+    def _ask(self, worker: Worker, kind: str, request: Any) -> None:
+        """Send a call whose failure says whether the worker has seen it."""
+        me, pid = self.me, worker.child.pid
+        assert pid is not None
+        ref = me.pid.request(me.tag_for(pid, Proof.ANY))
+        self._expect(worker, pid, ref)
+        sending = None if TRACING.tracer is None else TRACING.tracer.sending(me)
+        trace = None if sending is None or kind != "call" else sending.to(pid)
+        me.node.delivery.send_signal(me, CallSignal(me.pid, pid, ref, kind, request, trace))
+
+    def _expect(self, worker: Worker, pid: Pid, ref: Ref) -> None:
+        me = self.me
+        self.asked[ref] = worker
+        with me.owned:
+            if me.monitors is None:
+                me.monitors = {}
+            me.monitors[ref] = CallRequest(pid, None)
+
+    def _refuse(self, job: Job) -> None:
+        most = self.options.max_waiting
+        self.refused += 1
+        self.full.report(
+            f"The pool {called(self.me)} refuses requests, because all workers are busy and "
+            f"{most} requests wait. Send less, or raise size= or max_waiting="
+        )
+        if job.from_ is not None:
+            self._fail(job.from_, unhandled(job.from_.tag, ("pool_full", most), final=True))
+
+    def _fail(self, from_: From, reason: Any) -> None:
+        me = self.me
+        answer(me, from_, False, reason)
+        (me.deferred or {}).pop(from_.ref, None)
+        if me.handling is from_:
+            me.handling = None
+
+    def _answered(self, response: Response) -> None:
+        worker, state = self.asked.pop(response.ref, None), self.dispatcher
+        if worker is None:
+            return
+        if worker.starting:
+            self._started(worker, response)
+            return
+        job: Job | None = state.busy.get(worker.number)
+        if job is None:
+            return  # it was asked to stop
+        self._set_timer(worker, None)
+        proc = self.me.node.procs.get(worker.child.pid)  # type: ignore[arg-type]  # None: not found
+        lives, value = proc is not None and proc.alive, response.value
+        unseen = not response.ok and type(value) is Unhandled
+        again = unseen and not lives and not worker.overdue and job.from_ is not None
+        if job.from_ is not None and response.ok:
+            reply(job.from_, value)
+        elif job.from_ is not None and not again:
+            reason = value.reason if unseen else value
+            late = ("worker_timeout", self.options.timeout)
+            self._fail(job.from_, late if worker.overdue else reason)
+        worker.excused = not (again or lives)
+        if lives:
+            worker.child.failures = 0
+        self._carry_out(
+            state.finished(worker.number) if lives else state.lost(worker.number, not again)
+        )
+        if state.free:
+            self.full.clear()
+
+    # Workers.
+
+    def _start(self, worker: Worker) -> None:
+        """Begin the start of a worker. Raises ``StartError``."""
+        me, module = self.me, self.options.module
+        proc, _ = begin_start(
+            me, "start_link", module._otpy_loop, module, self.options.arg, UNSET, module._otpy_limit
+        )
+        child = worker.child
+        child.pid, child.restarting, child.paused_until = proc.pid, False, None
+        child.starts, child.since = child.starts + 1, me.node.clock.now()
+        if child.starts > 1:
+            me.node.counts.restarted[proc.pid] = child
+        worker.starting, worker.excused, worker.overdue = True, False, False
+        self.by_pid[proc.pid] = worker
+        with me.owned:  # from now on the result of the start arrives as a message
+            tag, me.call_tag = me.call_tag or next(me.node.numbers), 0
+            self._expect(worker, proc.pid, me.pid.request(tag))
+            early, me.reply = me.reply, None
+            if early is not None:
+                me.take_reply(tag, *early)
+
+    def _started(self, worker: Worker, response: Response) -> None:
+        worker.starting = False
+        if not response.ok:
+            self._report_failure(worker, response.value)
+            return
+        if all(one.child.pid is not None and not one.starting for one in self.workers):
+            self.failing.clear()
+        self._carry_out(self.dispatcher.started(worker.number))
+
+    def _report_failure(self, worker: Worker, reason: Any) -> None:
+        self.failing.report(
+            f"Worker {worker.child.id} of the pool {called(self.me)} cannot start, and is tried "
+            f"again: {StartError(reason)}"
+        )
+
+    def _retire(self, worker: Worker) -> None:
+        worker.excused = True
+        self._ask(worker, "terminate", NORMAL)
+        self._set_timer(worker, self.shutdown or SHUTDOWN_TIMEOUT)
+
+    def _ended(self, worker: Worker, reason: Any) -> None:
+        for ref in [ref for ref, one in self.asked.items() if one is worker]:
+            self._answered(process.receive(Response, where=lambda one, ref=ref: one.ref == ref))
+        child, node = worker.child, self.me.node
+        child.pid = None
+        child.ends = (*child.ends, (node.clock.wall(), reason_text(reason)))[-KEPT_ENDS:]
+        self._set_timer(worker, None)
+        self._carry_out(self.dispatcher.lost(worker.number))
+        if not worker.excused:
+            child.failures = self.backoff.count(child.failures, node.clock.now() - child.since)
+        if worker.excused or child.failures == 1:
+            self._restart(worker)
+        else:
+            self._pause(worker)
+
+    def _restart(self, worker: Worker) -> None:
+        try:
+            self._start(worker)
+        except Exception as error:  # noqa: BLE001 - the class's ``__init__`` is user code
+            worker.child.failures += 1
+            self._report_failure(worker, getattr(error, "reason", None) or reason_of(error))
+            self._pause(worker)
+
+    def _pause(self, worker: Worker) -> None:
+        child, node = worker.child, self.me.node
+        seconds = self.backoff.pause(max(1, child.failures - 1), node.entropy.random())
+        child.restarting, child.paused_until = True, node.clock.now() + seconds
+        self._set_timer(worker, seconds)
+
+    def _set_timer(self, worker: Worker, seconds: float | None) -> None:
+        if worker.timer is not None:
+            process.cancel_timer(worker.timer[0])
+            worker.timer = None
+        if seconds is not None and seconds < float("inf"):
+            ref = process.make_ref()
+            worker.timer = process.send_after(self.me.pid, Due(worker.number, ref), seconds), ref
+
+    def _due(self, worker: Worker, ref: Ref) -> None:
+        if worker.timer is None or worker.timer[1] != ref:
+            return
+        worker.timer = None
+        if worker.child.pid is None:
+            self._restart(worker)
+            return
+        if worker.number in self.dispatcher.busy:
+            worker.overdue = True
+            text = "The pool %s kills its worker %r, because a request took more than %g s"
+            LOG.error(text, called(self.me), worker.child.pid, self.options.timeout)
+        process.exit(worker.child.pid, KILL)
+
+    def _stop_workers(self, seconds: float) -> None:
+        """Stop all workers at once. Those that have a request may answer it first."""
+        now = self.me.node.clock.now
+        deadline = now() + seconds
+        self.dispatcher.max_requests = None
+        for pid in self.by_pid if seconds else ():
+            process.shut_down(pid)
+        with suppress(ReceiveTimeout):
+            while self.by_pid and seconds:
+                self._take_end(None if seconds == float("inf") else max(0.0, deadline - now()))
+        for pid in self.by_pid:
+            process.exit(pid, KILL)
+        while self.by_pid:
+            self._take_end(None)
+
+    def _take_end(self, timeout: float | None) -> None:
+        message = process.receive(Exit, Response, timeout=timeout)
+        if isinstance(message, Exit):
+            self.by_pid.pop(message.pid, None)
+        elif (worker := self.asked.get(message.ref)) is not None and not worker.starting:
+            self._answered(message)
+
+
+def _seconds(shutdown: Any) -> float:
+    """Return the seconds that the class option ``shutdown`` gives a worker."""
+    shutdown = in_seconds(shutdown)
+    if is_seconds(shutdown):
+        return float(shutdown)
+    return {"brutal_kill": 0.0, "infinity": float("inf")}.get(shutdown, SHUTDOWN_TIMEOUT)

@@ -1,0 +1,29 @@
+"""Lets lambdas and local classes travel to isolated servers, for the conformance tests only.
+
+These tests tell a server what to do by sending it functions. otpy refuses those that have no name,
+so here they are pickled. The fork server of these tests imports this module, too.
+"""
+
+import types
+
+import cloudpickle
+
+from otpy.distribution.codec import format as tags
+from otpy.distribution.codec import packing
+from otpy.distribution.codec.naming import names_of
+from otpy.distribution.codec.text_values import FROM_TEXT
+
+FROM_TEXT["closure"] = cloudpickle.loads
+
+
+def _put(out, value, depth):
+    try:
+        names_of(value)
+    except tags.Unfit:
+        out.open(tags.TEXT, 2)
+        out.items += ("closure", cloudpickle.dumps(value))
+    else:
+        packing._put_other(out, value, depth)
+
+
+PACKERS = {types.FunctionType: _put, type: _put}

@@ -1,0 +1,165 @@
+"""Isolated tasks, streams and cron jobs."""
+
+import os
+import threading
+from contextlib import contextmanager
+from functools import partial
+
+import pytest
+
+from otpy import (
+    BadArgument,
+    Cron,
+    Done,
+    NotSendable,
+    cron,
+    process,
+    self_pid,
+    supervisor,
+    task,
+    task_supervisor,
+)
+from otpy.testing import eventually
+from tests.peer import jobs
+from tests.peer.forks import children_of, exists
+from tests.peer.servers import (
+    MAX_MEMORY,
+    Job,
+    async_os_pid,
+    fail,
+    hang,
+    leak,
+    os_pid,
+    segfault,
+    square_or_crash,
+    unsendable,
+)
+
+pytestmark = pytest.mark.usefixtures("forks")
+
+
+@pytest.mark.parametrize("function", [os_pid, async_os_pid])
+def test_a_task_runs_in_an_os_process_that_ends_with_it(function):
+    child = task.await_(task.async_(function, isolated=True), 60)
+    assert child != os.getpid()
+    assert not exists(child)
+
+
+def test_a_task_class_is_an_isolated_child():
+    supervisor.start_link([(Job, self_pid())], strategy="one_for_one")
+    assert process.receive(int, timeout=60) != os.getpid()
+
+
+@pytest.mark.parametrize(
+    ("order", "kind"),
+    [
+        ((segfault,), "SIGSEGV"),
+        ((fail,), "ValueError"),
+        ((leak, 160), "MaxMemory"),
+        ((unsendable,), "otpy.terms.errors.NotSendable"),
+    ],
+)
+def test_a_task_that_fails_has_an_exit_reason(order, kind):
+    boss = task_supervisor.start_link()
+    one = task_supervisor.async_nolink(boss, *order, isolated=True, max_memory=MAX_MEMORY)
+    assert task.yield_(one, 60).reason.type == kind
+
+
+def test_shutdown_ends_a_task_that_hangs():
+    one = task.async_(hang, self_pid(), isolated=True)
+    _, child = process.receive(tuple, timeout=60)
+    assert task.shutdown(one) is None
+    assert not exists(child)
+
+
+def test_what_cannot_be_sent_is_refused_at_the_start():
+    boss = task_supervisor.start_link()
+    for start in (task.async_, task.start, partial(task_supervisor.start_child, boss)):
+        with pytest.raises(NotSendable, match="move it to a module"):
+            start(lambda: 1, isolated=True)
+        with pytest.raises(NotSendable, match="lock"):
+            start(os_pid, threading.Lock(), isolated=True)
+    with pytest.raises(BadArgument, match="add isolated=True"):
+        task.async_stream([1], os_pid, max_memory=MAX_MEMORY)
+
+
+def test_a_long_stream_reuses_one_os_process_for_each_task_at_once(forks):
+    results = task.async_stream(range(40), os_pid, isolated=True, max_concurrency=2, timeout=60)
+    children = {done.value for done in results}
+    assert len(children) == 2
+    assert os.getpid() not in children
+    eventually(lambda: not children_of(forks.pid))
+
+
+def test_an_item_that_crashes_fails_alone():
+    boss = task_supervisor.start_link()
+    results = task_supervisor.async_stream_nolink(
+        boss, [1, 2, 3], square_or_crash, isolated=True, timeout=60
+    )
+    first, crashed, last = results
+    assert (first, crashed.reason.type, last) == (Done(1), "SIGSEGV", Done(9))
+
+
+def test_the_timeout_of_a_stream_ends_an_item_that_hangs(forks):
+    options = {"isolated": True, "timeout": 0.5, "on_timeout": "kill_task"}
+    (late,) = task.async_stream([4], square_or_crash, **options)
+    assert late.reason == "timeout"
+    assert children_of(forks.pid) == []
+
+
+# Cron.
+
+
+@contextmanager
+def crontab(tmp_path, entries, **options):
+    process.register(self_pid(), "test")
+    ledger = f"sqlite:///{tmp_path}/ledger.db"
+    boss = supervisor.start_link(
+        [(Cron, {"crontab": entries, "ledger": ledger, **options})], strategy="one_for_one"
+    )
+    yield
+    supervisor.stop(boss)
+
+
+def outcome(name):
+    eventually(lambda: [run for run in cron.runs(name) if run.state in ("done", "failed")])
+    return cron.runs(name)[0]
+
+
+def test_the_timeout_of_a_job_really_ends_it(tmp_path, forks):
+    options = {"name": "stuck", "isolated": True, "timeout": 0.5}
+    with crontab(tmp_path, [("@reboot", partial(hang), options)]):
+        assert outcome("stuck").reason == "it ran for more than 0.5 s"
+        assert children_of(forks.pid) == []
+
+
+@pytest.mark.parametrize("hook", [jobs.hook, jobs.async_hook])
+def test_a_job_and_its_hook_run_in_the_child(tmp_path, hook):
+    entries = [
+        ("@reboot", partial(jobs.report, kind="daily"), {"name": "report", "isolated": True}),
+        ("@reboot", jobs.commit, {"name": "commit", "isolated": True}),
+    ]
+    with crontab(tmp_path, entries, around=hook):
+        assert process.receive(tuple, timeout=60) == ("daily", "report", True)
+        assert outcome("report").state == "done"
+        assert "an isolated job has no slot.transaction()" in outcome("commit").reason
+
+
+def test_a_stored_entry_of_an_isolated_job_gets_its_arguments_and_its_slot(tmp_path):
+    with crontab(tmp_path, [], jobs=[(jobs.report, {"isolated": True})]):
+        cron.add("once", jobs.report, "0 0 1 1 *", kwargs={"kind": "stored"})
+        cron.run_now("once")
+        assert process.receive(tuple, timeout=60) == ("stored", "once", False)
+
+
+@pytest.mark.parametrize(
+    ("job", "options", "text"),
+    [
+        (lambda: None, {}, "top level of a module"),
+        (cron.Call("report", "make"), {}, "put isolated=True on the server's class"),
+        (os_pid, {"around": lambda: None}, "around= must be a function at the top level"),
+    ],
+)
+def test_a_job_that_cannot_be_isolated_is_refused_at_the_start(job, options, text):
+    with pytest.raises(BadArgument, match=text):
+        Cron.start_link({"crontab": [("@daily", job, {"name": "a", "isolated": True})], **options})

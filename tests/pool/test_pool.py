@@ -1,0 +1,174 @@
+"""A pool of servers under one name."""
+
+import os
+import threading
+
+import pytest
+
+from otpy import (
+    BadArgument,
+    CallExit,
+    CallTimeout,
+    NotHandled,
+    NotSendable,
+    StartError,
+    gen_server,
+    pool,
+    process,
+    self_pid,
+    supervisor,
+    task,
+)
+from otpy.runtime.arguments import usable_cpus
+from otpy.testing import eventually
+from tests.peer.forks import children_of, exists
+from tests.peer.servers import Plain, Polite, Server, ask, block, fail, hang, os_pid, segfault
+
+
+def occupy(name):
+    """Give a worker a request that lasts until it gets "go"; return the caller and the worker."""
+    caller = task.async_(ask, name, block, self_pid())
+    return caller, process.receive(tuple, where=lambda one: one[0] == "blocks", timeout=60)[1]
+
+
+def await_status(name, **wanted):
+    eventually(lambda: wanted.items() <= pool.status(name).items())
+
+
+def test_a_request_goes_to_a_free_worker(node):
+    pool.start_link(Plain, name="ocr", size=2)
+    caller, busy = occupy("ocr")
+    (free,) = {ask("ocr", self_pid) for _ in range(3)}
+    assert {busy, free} == set(pool.status("ocr")["workers"])
+    process.send(busy, "go")
+    assert task.await_(caller) == "went"
+
+
+def test_a_cast_occupies_a_worker_too(node):
+    pool.start_link(Plain, name="ocr", size=1)
+    gen_server.cast("ocr", (block, self_pid()))
+    gen_server.cast("ocr", (process.send, self_pid(), "second"))
+    _, worker = process.receive(tuple, timeout=60)
+    await_status("ocr", busy=1, waiting=1)
+    process.send(worker, "go")
+    assert process.receive(timeout=60) == "second"
+
+
+def test_waiting_requests_are_bounded(node):
+    pool.start_link(Plain, name="ocr", size=1, max_waiting=1)
+    first, worker = occupy("ocr")
+    second = task.async_(gen_server.call, "ocr", "second", 60)
+    await_status("ocr", waiting=1)
+    with pytest.raises(NotHandled) as refused:
+        gen_server.call("ocr", "third", wait=True)
+    assert refused.value.reason == ("pool_full", 1)
+    assert [problem["kind"] for problem in node.problems.current()] == ["pool_full"]
+    process.send(worker, "go")
+    assert task.await_many([first, second]) == ["went", "second"]
+    eventually(lambda: not node.problems.current())
+
+
+def test_a_request_whose_caller_gave_up_is_never_handled_and_takes_no_place(node):
+    pool.start_link(Plain, name="ocr", size=1, max_waiting=1)
+    first, worker = occupy("ocr")
+    for _ in range(2):
+        with pytest.raises(CallTimeout):
+            gen_server.call("ocr", (fail,), 0.01)
+    process.send(worker, "go")
+    assert (task.await_(first), ask("ocr", self_pid)) == ("went", worker)
+
+
+def test_a_worker_is_replaced_after_so_many_requests(forks):
+    pool.start_link(Polite, self_pid(), name="ocr", size=1, max_requests=2)
+    first, second, third = (ask("ocr", os_pid) for _ in range(3))
+    assert first == second != third
+    assert process.receive(timeout=0) == ("terminate", "normal")
+
+
+def test_crashes_fail_only_their_own_requests_however_many_they_are(forks):
+    boss = supervisor.start_link(
+        [pool.child_spec(Server, name="ocr", size=1)], strategy="one_for_one", max_restarts=0
+    )
+
+    def attempt(request):
+        try:
+            return gen_server.call("ocr", request, 60)
+        except CallExit as error:
+            return error.reason.type
+
+    requests = [(segfault,), "a", (fail,), "b", (segfault,), (segfault,), (segfault,), "c"]
+    answers = task.await_many([task.async_(attempt, one) for one in requests], 120)
+    assert answers == ["SIGSEGV", "a", "ValueError", "b", "SIGSEGV", "SIGSEGV", "SIGSEGV", "c"]
+    supervisor.stop(boss)
+    assert children_of(forks.pid) == []
+
+
+def test_a_request_that_a_dying_worker_has_not_seen_goes_to_the_next(node):
+    pool.start_link(Plain, name="ocr", size=1)
+    worker = ask("ocr", self_pid)
+    gen_server.cast(worker, (block, self_pid()))  # behind the pool's back, so it counts as free
+    process.receive(tuple, timeout=60)
+    caller = task.async_(ask, "ocr", self_pid)
+    await_status("ocr", busy=1)
+    process.exit(worker, "kill")
+    assert task.await_(caller, 60) != worker
+
+
+def test_a_worker_that_hangs_is_killed_after_the_timeout(forks):
+    pool.start_link(Server, name="ocr", size=1, timeout=0.5)
+    (worker,) = pool.status("ocr")["workers"]
+    child = ask(worker, os_pid)
+    with pytest.raises(CallExit) as failed:
+        ask("ocr", hang)
+    assert failed.value.reason == ("worker_timeout", 0.5)
+    await_status("ocr", free=1)
+    assert not exists(child)
+
+
+def test_isolated_workers_are_one_for_each_core_and_get_only_what_can_be_sent(forks, monkeypatch):
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1, 2})
+    pid = pool.start_link(Server)
+    assert len({ask(pid, os_pid) for _ in range(3)}) == usable_cpus() == 3
+    with pytest.raises(NotSendable):
+        gen_server.call(pid, threading.Lock())
+
+
+def test_a_worker_that_cannot_restart_is_a_problem_until_it_can(node, tmp_path):
+    model = tmp_path / "model"
+    model.touch()
+    pool.start_link(Plain, (os.stat, str(model)), name="ocr", size=1)
+    model.unlink()
+    with pytest.raises(CallExit):
+        ask("ocr", fail)
+    eventually(lambda: any("FileNotFound" in one["text"] for one in node.problems.current()))
+    model.touch()
+    assert gen_server.call("ocr", "again", 60) == "again"
+    assert not node.problems.current()
+
+
+def test_a_stop_lets_a_request_finish_and_refuses_those_that_wait(node):
+    pid = pool.start_link(Plain, size=1)
+    first, worker = occupy(pid)
+    second = gen_server.send_request(pid, "second")
+    await_status(pid, waiting=1)
+    stopping = task.async_(pool.stop, pid)
+    assert gen_server.receive_response(second, 60) == ("error", ("normal", pid))
+    process.send(worker, "go")
+    assert task.await_many([first, stopping], 60) == ["went", None]
+
+
+def test_the_start_fails_as_that_of_a_worker_and_leaves_none(forks):
+    process.flag(trap_exit=True)
+    with pytest.raises(StartError, match="broken"):
+        pool.start_link(Server, (fail,), size=2)
+    assert children_of(forks.pid) == []
+    with pytest.raises(StartError, match="cannot be sent"):
+        pool.start_link(Server, threading.Lock())
+
+
+@pytest.mark.parametrize(
+    "options", [{"size": 0}, {"max_waiting": None}, {"max_requests": 0}, {"timeout": "soon"}]
+)
+def test_bad_options(options):
+    with pytest.raises(BadArgument, match=next(iter(options))):
+        pool.child_spec(Plain, **options)
