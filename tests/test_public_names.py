@@ -73,7 +73,8 @@ Reply Request Response SHUTDOWN SpawnReply StartError Static Stop StoreError Sto
 Task TaskSupervisor Timeout TimerCancelled TimerFired TimerRead Via WeakCookie WouldBlockLoop
 __version__ actor_ref agent aio application asgi cluster_ready cron discovery dynamic_supervisor
 election erpc gen_server gen_statem global_ horde hours make_ref minutes node partition_supervisor
-peer pg pool presence process pubsub pykka_child ra registry rpc seconds self_pid start_mesh start_node
+peer pg pool
+    presence process pubsub pykka_child ra registry rpc seconds self_pid start_mesh start_node
 supervisor sys task task_supervisor telemetry timer
 ConsumerSupervisor GenStage NoTable beam consumer_supervisor counters ets formerly gen_stage phash2
 Backoff MaybeHandled NotHandled
