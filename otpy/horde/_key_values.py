@@ -46,6 +46,11 @@ def identity(child: object) -> bytes:
     if not (is_tuple(child) and len(child) == 2 and isinstance(child[0], type)):
         raise BadArgument(f"{shown(child):.80} is not a key; expected (class, key)")
     cls, key = child
+    if getattr(cls, "_otpy_isolation", None) is not None:
+        raise BadArgument(
+            f"the process of a key cannot be isolated; let {class_name(cls)} call a pool of "
+            "isolated servers instead"
+        )
     if getattr(cls, "_otpy_loop", None) is not Loop:
         raise BadArgument(f"{class_name(cls)} cannot have keys; expected a plain GenServer class")
     missing = [name for name in CALLBACKS if not hasattr(cls, name)]

@@ -37,7 +37,7 @@ class Callbacks:
         self.is_async = False
         served: list[Handler] = [self.init, self.call, self.message, self.tick, self.go_on]
         served += [self.terminate, self.get_state, self.set_state]
-        served += [self.format_status, self.change_code]
+        served += [self.format_status, self.change_code, self.hand_off]
         self.handlers = {one.__name__: one for one in served}
 
     def _run(self, callback: Callable[..., Any], *args: Any) -> Any:
@@ -137,6 +137,10 @@ class Callbacks:
         most = MAX_REPORTED_BYTES if why == "terminate" else float("inf")
         changed = [key for key in status if key == "state" or shown[key] is not status[key]]
         return (), pack({key: or_text(shown[key], most) for key in changed})
+
+    def hand_off(self, _talk: Conversation, _value: Packed) -> Result:
+        """Return what a child of a horde hands over to its successor."""
+        return (), pack(self.child.run(self.module.hand_off, self.state), "hand-off")
 
     def change_code(self, talk: Conversation, value: Packed) -> Result:
         """Let another class take over the state."""

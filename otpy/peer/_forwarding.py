@@ -34,8 +34,8 @@ if TYPE_CHECKING:
 # get on this node. The others send them to other nodes, so they need their names.
 LENDING = "agent ets global_ horde.registry presence process registry task task_supervisor timer"
 SENDING = """application consumer_supervisor cron dynamic_supervisor election erpc gen_server
-    gen_stage gen_statem horde.dynamic_supervisor node partition_supervisor peer pg pool pubsub ra
-    rpc supervisor sys"""
+    gen_stage gen_statem horde horde.dynamic_supervisor node partition_supervisor peer pg pool
+    pubsub ra rpc supervisor sys"""
 MODULES = {f"otpy.{name}": name in LENDING.split() for name in f"{LENDING} {SENDING}".split()}
 # Functions that need no node, and those that cannot work in a child.
 LOCAL = ("child_spec", "enter_loop", "hms", "hours", "init", "minutes", "seconds", "tc", "try_out")

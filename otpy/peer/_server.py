@@ -22,6 +22,7 @@ from otpy.gen_server import GenServer
 from otpy.peer import _callbacks as results
 from otpy.peer._program import Program
 from otpy.peer._wire import Packed, Text, or_text, pack
+from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
 from otpy.runtime.limits import limit_of
 from otpy.runtime.logger import logger
@@ -96,6 +97,8 @@ class IsolatedLoop(Loop):
             "_otpy_changed_to": self._changed_to,
             "_otpy_succeeded_by": self._succeeded_by,
         }
+        if hasattr(kind, "hand_off"):
+            own["hand_off"] = self._hand_off
         for name, function in own.items():
             vars(made)[name] = _as_method(function, getattr(kind, name), made)
         return made
@@ -146,6 +149,11 @@ class IsolatedLoop(Loop):
         sendable = {key: or_text(value) for key, value in status.items()}
         changed: dict[str, Any] = self._request("format_status", (why,), pack(sendable))[1]
         return changed
+
+    def _hand_off(self, _state: Any) -> Any:
+        """Call the class's ``hand_off``. A horde does that while the server is suspended."""
+        assert self.program is not None
+        return self.program.ask("hand_off", (), pack(None))
 
     def _succeeded_by(self, kind: Any) -> Any:
         if getattr(kind, "_otpy_isolation", None) is None or not issubclass(kind, GenServer):
@@ -207,9 +215,10 @@ class IsolatedLoop(Loop):
                 return super().handle(item)  # it is kept for later, or refused
             self.sealed, item.request = sealed, sealed.value
         self.item = item
-        super().handle(item)
-        self.item = None
-        return None
+        try:
+            return super().handle(item)
+        finally:
+            self.item = self.sealed = None
 
     def _system(self, item: System) -> None:
         self.changing = item.kind == "change_code"
@@ -222,7 +231,9 @@ class IsolatedLoop(Loop):
     def get_state(self) -> Any:
         if self.program is None:
             return None  # it is a standby
-        return IN_CHILD if self.changing else self._request("get_state", (), pack(None))[1]
+        if self.changing or current() is not self.proc:
+            return IN_CHILD  # the callback that is to get it has it already
+        return self._request("get_state", (), pack(None))[1]
 
     def replace_state(self, state: Any) -> None:
         if state is not IN_CHILD and self.program is not None:

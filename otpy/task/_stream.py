@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from contextvars import Context, copy_context
 from dataclasses import dataclass
-from typing import Any, Final, Generic, Literal, TypedDict, TypeVar
+from typing import Any, ClassVar, Final, Generic, Literal, TypedDict, TypeVar
 
 from otpy import gen_server, process
 from otpy.behaviours import isolation
@@ -86,10 +86,11 @@ class Options:
     on_timeout: OnTaskTimeout
     zip_input_on_exit: bool
     green: bool
-    isolated: bool
-    max_memory: int | None
     start: Start = start_async
+    isolated: bool = False
+    max_memory: int | None = None
     is_local: bool = True  # False if a supervisor of another node starts the tasks
+    __released_fields__: ClassVar[int] = 10  # otpy 0.2 and earlier have only these
 
     def __post_init__(self) -> None:
         check_function(self.called, self.fn)

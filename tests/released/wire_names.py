@@ -82,7 +82,8 @@ def fields(value: Any) -> str | None:
         known = getattr(value, "__released_fields__", None)  # the codec leaves out later ones
         return " ".join(["fields", *value.__struct_fields__[:known]])
     if dataclasses.is_dataclass(value):
-        return " ".join(["fields", *(field.name for field in dataclasses.fields(value))])
+        known = getattr(value, "__released_fields__", None)
+        return " ".join(["fields", *(field.name for field in dataclasses.fields(value)[:known])])
     if issubclass(value, tuple) and hasattr(value, "_fields"):
         return " ".join(["fields", *value._fields])
     if issubclass(value, otpy.Request):
