@@ -10,14 +10,15 @@ from contextlib import suppress
 from typing import Any, NoReturn, ParamSpec, TypeVar
 
 from otpy import gen_server, gen_statem, task
-from otpy.aio._run import own_process, persistent_process, process, receiver
+from otpy.aio._run import leave, own_process, persistent_process, process, receiver
 from otpy.behaviours._start import entered, entered_server
 from otpy.behaviours.results import UNSET
 from otpy.gen_server import GenServer, call_exit
 from otpy.gen_statem import Actions, GenStatem, Ok
 from otpy.gen_statem._loop import StatemLoop
 from otpy.process import Dest, no_message, scan
-from otpy.runtime._default import check_node
+from otpy.runtime._current import TASK_PROCESS
+from otpy.runtime._default import check_node, surrounding_node
 from otpy.runtime.arguments import (
     LONGEST_WAIT,
     check_function,
@@ -27,7 +28,7 @@ from otpy.runtime.arguments import (
 )
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import ANY, NO_REPLY, REPLY, Call, From
-from otpy.runtime.tasks import TaskProcess, await_step, run_sync
+from otpy.runtime.tasks import TaskProcess, await_step, run_sync, task_process
 from otpy.runtime.threads import LockedProcess, put_from
 from otpy.runtime.traces import TRACING
 from otpy.task import Task
@@ -53,9 +54,20 @@ async def call(
     if timeout != 5.0 and not wait:
         check_timeout(timeout)
     me = own_process()
-    if me is None or node is not None:
+    if node is not None:
         async with process(node):  # the task is a process now
             return await call(server, request, timeout, wait)
+    if me is None:  # as above, in less time: this is the call of a web handler
+        me = task_process(surrounding_node())
+        me.is_temporary = not me.node.simulated
+        token = TASK_PROCESS.set(me)
+        try:
+            value = await call(server, request, timeout, wait)
+        except BaseException as error:
+            await leave(me, token, error)
+            raise
+        await leave(me, token, None)
+        return value
     if TRACING.tracer is not None or (wait and type(wait) is not Proof):
         return await run_sync(gen_server.call, server, request, timeout, wait)
     try:

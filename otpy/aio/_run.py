@@ -60,17 +60,17 @@ async def process(node: Node | None = None) -> AsyncGenerator[TaskProcess, None]
     token = TASK_PROCESS.set(proc)
     try:
         yield proc
-    except GeneratorExit:  # its loop is gone, and what runs here now has another context
-        proc.stranded()
-        raise
     except BaseException as error:
-        await _leave(proc, token, error)
+        await leave(proc, token, error)
         raise
-    await _leave(proc, token, None)
+    await leave(proc, token, None)
 
 
-async def _leave(proc: TaskProcess, token: Token[Any], error: BaseException | None) -> None:
+async def leave(proc: TaskProcess, token: Token[Any], error: BaseException | None) -> None:
     """End the process that the current task was for a block, which ``error`` has ended."""
+    if isinstance(error, GeneratorExit):  # its loop is gone; what runs here has another context
+        proc.stranded()
+        return
     try:
         if proc.node.resources.table:
             await proc.node.resources.task_over(proc)

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any, TypeGuard
 from otpy.runtime._current import THREAD, shares_thread
 from otpy.runtime.limits import Limit
 from otpy.runtime.marks import uninterrupted
-from otpy.runtime.process_state import RUNNING, Effects, From, Process, Timed, absent, with_reason
+from otpy.runtime.process_state import Effects, From, Process, Timed, absent, with_reason
 from otpy.runtime.remote_limits import LIMITS, RemoteLimits
 from otpy.runtime.scheduler import put_to_all
 from otpy.runtime.spawning import spawn_here
-from otpy.runtime.threads import LockedProcess, reply_from
+from otpy.runtime.threads import LockedProcess
 from otpy.terms.errors import NotSendable
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
@@ -58,16 +58,12 @@ def answer(me: Process, from_: From, ok: bool, value: Any) -> None:
     pid = from_.pid
     caller = node.procs.get(pid)
     if caller is not None and me.sched is not None and caller.sched is me.sched:
-        if caller.call_tag == from_.tag:  # ``take_reply``, inlined for each answer
-            caller.call_tag = 0
-            caller.reply = (ok, value)
-            if caller.waiting:
-                caller.waiting = RUNNING
-                me.sched.ready.append(caller)  # type: ignore[arg-type]  # it is green
-        else:
-            caller.take_reply(from_.tag, ok, value)
-    elif isinstance(caller, LockedProcess) and caller.direct and isinstance(me, LockedProcess):
-        reply_from(me, caller, from_.tag, ok, value)
+        caller.take_reply(from_.tag, ok, value)
+    elif isinstance(caller, LockedProcess) and caller.direct:
+        with me.sending:
+            if not me.alive:
+                me.raise_dead()
+            caller.submit_reply(from_.tag, ok, value)
     elif caller is not None or not node.is_here(pid):
         node.delivery.send_signal(me, ReplySignal(pid, from_.ref, ok, value))
 

@@ -966,6 +966,8 @@ class Process:
         self.dictionary = None
 
     def _fail_calls(self, reason: Any, effects: list[Signal]) -> None:
+        if not (self.mailbox or self.held or self.deferred) and self.handling is None:
+            return
         waiting = [self.handling] if self.handling is not None else []
         waiting.extend((self.deferred or {}).values())
         mailbox, self.mailbox = self.mailbox, deque()

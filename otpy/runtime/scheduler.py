@@ -169,7 +169,7 @@ class GreenProcess(Process):
     def turn_is_over(self) -> bool:
         sched = self.sched
         self.steps += 1
-        over = self.steps >= MAX_DISPATCH_MESSAGES or sched.now() - sched.turn_began >= TIME_SLICE
+        over = self.steps >= MAX_DISPATCH_MESSAGES or sched.now() >= sched.turn_ends
         return over and THREAD.pending_signals is None  # else a destructor interrupts a send
 
     def yield_now(self) -> None:
@@ -329,7 +329,7 @@ class Scheduler:
         self._max_deadlines = MAX_DEADLINES
         self.running: GreenProcess | None = None
         self.turn = 0  # changes with every dispatch, so that the watchdog detects a held scheduler
-        self.turn_began = 0.0  # by ``now``
+        self.turn_ends = 0.0  # by ``now``
         self._next_poll = 0.0
         self.on_wake: Callable[[], None] | None = None  # called when the thread has slept
         self.after_dispatch: dict[Any, Callable[[Any], None]] = {}  # to call after the dispatch
@@ -467,7 +467,7 @@ class Scheduler:
                     break
                 self._next_poll = now() + TIME_SLICE
                 continue
-            self.turn_began = began
+            self.turn_ends = began + TIME_SLICE
             proc = ready.popleft()
             body = proc.body
             here.proc = self.running = proc
@@ -518,7 +518,7 @@ class Scheduler:
         if new := not proc.started:
             proc.started = True
             server.begin()
-            if mailbox and now() - self.turn_began >= TIME_SLICE:
+            if mailbox and now() >= self.turn_ends:
                 self.ready.append(proc)
                 return True
         budget = MAX_DISPATCH_MESSAGES
@@ -526,8 +526,8 @@ class Scheduler:
             while mailbox and proc.alive:
                 budget -= 1
                 server.handle(mailbox.popleft() if proc.limit is None else proc.next_item())
-                # A callback that has waited is in a later turn, so ``turn_began`` is read anew.
-                if not budget or (mailbox and now() - self.turn_began >= TIME_SLICE):
+                # A callback that has waited is in a later turn, so ``turn_ends`` is read anew.
+                if not budget or (mailbox and now() >= self.turn_ends):
                     self.ready.append(proc)
                     return True
         finally:
@@ -539,7 +539,7 @@ class Scheduler:
             proc.deadline = None
         elif idle <= 0.0:
             is_first = budget == MAX_DISPATCH_MESSAGES and not new  # callback of this turn
-            if now() - self.turn_began < TIME_SLICE or is_first:
+            if now() < self.turn_ends or is_first:
                 server.handle(TIMED_OUT)
             if proc.alive:
                 self.ready.append(proc)

@@ -5,6 +5,7 @@ import concurrent.futures
 import contextvars
 import sys
 import threading
+import weakref
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
@@ -30,6 +31,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 AWAITABLE = (asyncio.Future, asyncio.TaskGroup)
 CLEAN_UP = 1.0  # seconds for which a loop that stops waits for the tasks that it has cancelled
+ARM_DELAY = 0.05  # seconds for which the wait of a temporary process needs no timer of its own
 MAX_SEARCHED_AWAITABLES = 1_000  # objects that are searched for the thread jobs of a task
 
 
@@ -80,12 +82,42 @@ def _close(code: SyncCode) -> None:
         pass  # the garbage collector runs on another thread; greenlet ends the code on its own
 
 
+class NewDeadlines:
+    """The waits that have just begun on one event loop, with one timer for all of them.
+
+    A web handler's call has a process of its own, and is mostly answered at once. A timer for its
+    time-out would take a quarter of the call. So it gets one only if it waits for longer.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop = weakref.ref(loop)  # the thread keeps this object, and may outlive the loop
+        self.waiting: dict[TaskProcess, None] = {}
+        self._armed = False
+
+    @staticmethod
+    def add(proc: "TaskProcess") -> "NewDeadlines":
+        """Add a process, on its loop's thread; return the object from which it removes itself."""
+        new = THREAD.deadlines
+        if new is None or new.loop() is not proc.loop:
+            new = THREAD.deadlines = NewDeadlines(proc.loop)
+        if not new._armed:
+            new._armed = True
+            proc.loop.call_later(ARM_DELAY, new._fire, context=contextvars.Context())
+        new.waiting[proc] = None
+        return new
+
+    def _fire(self) -> None:
+        self._armed, waiting, self.waiting = False, self.waiting, {}
+        for proc in waiting:
+            proc.check_wait()
+
+
 class TaskProcess(LockedProcess):
     """A process that is a task; blocking calls in it are ``await aio.…``."""
 
     __slots__ = (
         *("_alarm", "_due", "_future", "_jobs", "_steps", "_turn_began", "_until", "implicit"),
-        *("loop", "task"),
+        *("is_temporary", "loop", "task"),
     )
     kind = "async"
     is_task = True
@@ -110,17 +142,31 @@ class TaskProcess(LockedProcess):
         self._jobs: list[concurrent.futures.Future[Any]] = []  # awaited when it was cancelled
         self._turn_began = self.born  # when it last waited in otpy, or yielded
         self._steps = 0  # calls of ``turn_is_over`` since then
+        self.is_temporary = False  # made for one call
         self.implicit = False  # made for a plain task; the tasks that it starts are plain
 
     def wake(self) -> None:
         self.waiting = RUNNING
         future, self._future = self._future, None
         if future is not None:
-            if asyncio._get_running_loop() is self.loop:
-                if not future.done():
-                    future.set_result(None)
-            else:
-                self._on_loop(_finish, future)
+            self._resume(future)
+
+    def _resume(self, future: "asyncio.Future[None]") -> None:
+        if asyncio._get_running_loop() is not self.loop:
+            self._on_loop(_finish, future)
+        elif not future.done():
+            future.set_result(None)
+
+    def submit_reply(self, tag: int, ok: bool, value: Any) -> None:
+        # The loop's thread runs as soon as it is woken, and would have to wait for the lock.
+        future = None
+        THREAD.at = self
+        with self.lock:
+            if self.call_tag == tag:
+                future, self._future = self._future, None
+            self.take_reply(tag, ok, value)
+        if future is not None:
+            self._resume(future)
 
     def abandon(self) -> None:
         if self.waiting:
@@ -200,13 +246,20 @@ class TaskProcess(LockedProcess):
         if leaves:
             self.leave()
             return
+        new = None
         if deadline is not None:
             self._until = deadline
-            if deadline < self._due:
+            if deadline >= self._due:
+                pass
+            elif self.is_temporary and deadline - self.node.clock.now() > ARM_DELAY:
+                new = NewDeadlines.add(self)
+            else:
                 self._arm(deadline)
         try:
             await future
         finally:
+            if new is not None:
+                new.waiting.pop(self, None)
             self._until = None
             self._steps, self._turn_began = 0, self.node.clock.now()
             if self.waiting:  # ``wake`` has not ended this wait
@@ -221,11 +274,14 @@ class TaskProcess(LockedProcess):
         if self._alarm is not None:
             self._alarm.cancel()
         left = max(0.0, deadline - self.node.clock.now())
-        self._alarm, self._due = self.loop.call_later(left, self._check_wait), deadline
+        self._alarm, self._due = self.loop.call_later(left, self._ring), deadline
 
-    def _check_wait(self) -> None:
-        """End the wait if its deadline has passed."""
+    def _ring(self) -> None:
         self._alarm, self._due = None, FOREVER
+        self.check_wait()
+
+    def check_wait(self) -> None:
+        """End the wait if its deadline has passed, or else set the timer for it."""
         future, until = self._future, self._until
         if future is None or until is None:
             return
@@ -297,7 +353,9 @@ class TaskProcess(LockedProcess):
     def end(self, reason: Any) -> None:
         super().end(reason)
         alarm, self._alarm = self._alarm, None
-        if alarm is not None:  # it would keep this record until it is due
+        if alarm is not None and asyncio._get_running_loop() is self.loop:
+            alarm.cancel()  # it would keep this record until it is due
+        elif alarm is not None:
             try:
                 self.loop.call_soon_threadsafe(alarm.cancel)
             except RuntimeError:

@@ -3,6 +3,7 @@
 import contextvars
 import sys
 import threading
+from _thread import RLock  # ``threading.RLock`` is a function that calls this
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Protocol
@@ -60,9 +61,9 @@ class LockedProcess(Process):
 
     def __init__(self, node: "Node", pid: Any, fn: Callable[..., Any] | None, args: Any) -> None:
         super().__init__(node, pid, fn, args)
-        self.lock: Any = threading.RLock()  # a signal handler may run while it is held
+        self.lock: Any = RLock()  # a signal handler may run while it is held
         self.body_over = False  # pyright: ignore[reportIncompatibleVariableOverride]
-        self.send_lock: Any = threading.RLock()
+        self.send_lock: Any = RLock()
 
     @property  # a fixed field elsewhere
     def owned(self) -> AbstractContextManager[Any]:  # type: ignore[override]
@@ -90,6 +91,12 @@ class LockedProcess(Process):
             self.node.delivery.emit_after_sends(self, effects)
         else:
             self.node.delivery.emit(effects)
+
+    def submit_reply(self, tag: int, ok: bool, value: Any) -> None:
+        """Do what ``submit`` does with a ``ReplySignal``."""
+        THREAD.at = self
+        with self.lock:
+            self.take_reply(tag, ok, value)
 
     def send_lock_is_free(self) -> bool:
         """Return whether no send of this process is under way."""
@@ -192,16 +199,6 @@ def put_from(me: LockedProcess, target: LockedProcess, item: Any) -> bool:
             if alive:
                 target.append(item)
     return alive
-
-
-def reply_from(me: LockedProcess, caller: LockedProcess, tag: int, ok: bool, value: Any) -> None:
-    """Deliver an answer of the current process to its caller, as ``put_from`` does a request."""
-    with me.send_lock:
-        if not me.alive:
-            me.raise_dead()
-        THREAD.at = caller
-        with caller.lock:
-            caller.take_reply(tag, ok, value)
 
 
 def was_interrupted(me: LockedProcess) -> bool:
@@ -425,9 +422,17 @@ class ThreadActor(pykka.ThreadingActor):
 
     use_daemon_thread = True
 
-    def __init__(self, proc: ThreadProcess) -> None:
-        super().__init__()
+    def __init__(self, proc: ThreadProcess) -> None:  # pyright: ignore[reportMissingSuperCall]
         self.proc = proc
+
+    def __getattr__(self, name: str) -> Any:
+        # Pykka's attributes take a fifth of a process's start, and otpy does not read them.
+        if not name.startswith(("actor_", "_actor_")) or "actor_urn" in vars(self):
+            raise AttributeError(name)
+        super().__init__()
+        if self.proc.body_over:
+            self.actor_stopped.set()
+        return getattr(self, name)
 
     def begin(self) -> None:
         """Start the thread; the actor does not enter ``pykka.ActorRegistry``."""
@@ -438,7 +443,8 @@ class ThreadActor(pykka.ThreadingActor):
         # The thread asks for itself, because asking for a thread that ends may crash the program.
         self.proc.cpu_clock = own_cpu_clock()
         self.proc.run()
-        self.actor_stopped.set()
+        if "actor_stopped" in vars(self):
+            self.actor_stopped.set()
 
 
 # The pooled executor: a behaviour borrows a thread of the pool while it has items to handle.

@@ -31,6 +31,7 @@ KEPT_RECORDS = 360  # records: those of an hour
 PROCESSES_AT_ONCE = 4_000  # processes that are read in one go, in less than a millisecond
 READ_PAUSE = 0.01  # seconds before the next ones
 LONG_QUEUE, SHORT_QUEUE = 1_000, 500  # messages at which a queue begins and ceases to be long
+WARNING_DELAY = 1.0  # seconds for which a queue stays long before the warning; a burst does not
 NOTICED_QUEUE = 100  # messages from which on a queue's length is remembered until the next check
 
 
@@ -70,18 +71,6 @@ def _page() -> int:
 PAGE = _page()
 
 
-def _warn(proc: "Process", count: int) -> None:
-    """Warn of a long queue, unless the process has a limit that allows it."""
-    kind, limit = commonest(proc), proc.limit
-    if kind is not None and (limit is None or not count <= limit.size < UNBOUNDED):
-        LOG.warning(
-            "Process %s (%s) has %d messages in its mailbox; the commonest is %s. If messages keep "
-            "arriving faster than it handles them, the node runs out of memory; "
-            "max_queue= sets a limit",
-            *(called(proc), initial_call(proc) or proc.kind, count, kind),
-        )
-
-
 class Vitals:
     """The latest check of a node's queues, and the records of the last hour."""
 
@@ -107,6 +96,7 @@ class Vitals:
         self.longest = 0
         self.noticed: dict[Pid, int] = {}  # the longer queues of the last check
         self.long: dict[Pid, Process] = {}  # processes for which ``queue_long`` was emitted
+        self._warned: set[Pid] = set()
         self.records: deque[Record] = deque(maxlen=kept_records)
 
     def check(self, now: float, submit: Callable[[Callable[[], None]], Any]) -> float:
@@ -149,7 +139,6 @@ class Vitals:
                         if count >= LONG_QUEUE and proc.pid not in self.long:
                             self.long[proc.pid] = proc
                             submit(self._event("queue_long", proc, count))
-                            submit(partial(_warn, proc, count))
                     elif count > longest:
                         longest = count
             yield
@@ -157,10 +146,28 @@ class Vitals:
             count = queue_length(proc) if proc.alive else 0
             if count < SHORT_QUEUE:
                 del self.long[pid]
+                self._warned.discard(pid)
                 submit(self._event("queue_short", proc, count))
+            elif count >= LONG_QUEUE and pid not in self._warned:
+                node, when = self._node, self._node.clock.now() + WARNING_DELAY
+                node.timers.arm(when, node.new_ref(), None, action=partial(self._warn, proc))
         self.queued, self.longest, self.noticed = queued, longest, noticed
         # Processes that ended during the check count among the dead.
         self.handled = max(self.handled, handled + sum(list(self._node.counts.handled.values())))
+
+    def _warn(self, proc: "Process") -> None:
+        """Warn of a queue that is still long, unless the process has a limit that allows it."""
+        count, limit = queue_length(proc), proc.limit
+        allowed = limit is not None and count <= limit.size < UNBOUNDED
+        if count < LONG_QUEUE or allowed or proc.pid in self._warned:
+            return
+        self._warned.add(proc.pid)
+        LOG.warning(
+            "Process %s (%s) has %d messages in its mailbox; the commonest is %s. If messages keep "
+            "arriving faster than it handles them, the node runs out of memory; max_queue= sets a "
+            "limit",
+            *(called(proc), initial_call(proc) or proc.kind, count, commonest(proc)),
+        )
 
     def _event(self, event: str, proc: "Process", count: int) -> Callable[[], None]:
         kind = class_of(proc)

@@ -7,6 +7,7 @@ import pytest
 from otpy import Down, Node, aio, gen_server, process, self_pid, sys, task
 from otpy.runtime import vitals
 from otpy.runtime._current import current
+from otpy.simulation.scheduler import Simulation
 from otpy.testing import capture_log
 from tests.runtime.limited import SERVERS, Thread, got, length, paused, suspended, until
 from tests.work import counted
@@ -82,12 +83,15 @@ def test_a_send_to_a_full_mailbox_costs_the_same_whatever_its_limit(overflow):
         assert node.run(steps, 2_000) == node.run(steps, 10)
 
 
-def warnings_of_checks(node, count):
-    """Return the lines that so many checks of all queues log."""
-    checker, now = vitals.Vitals(node, check_interval=0.0), node.clock.now
+def warnings_of_checks(count, meanwhile=lambda: None):
+    """Return the lines that so many checks of all queues log, in a simulation."""
+    node = current().node
     with capture_log() as log:
-        for _ in range(2 * count):  # each has two parts
-            checker.check(now(), lambda job: job())
+        for _ in range(count):
+            while node.vitals.check(node.clock.now(), lambda job: job()) == vitals.READ_PAUSE:
+                pass
+            meanwhile()
+            process.sleep(vitals.CHECK_INTERVAL)
     return log.text.splitlines()
 
 
@@ -101,24 +105,30 @@ def warnings_of_checks(node, count):
     ],
 )
 def test_a_long_mailbox_is_warned_of_once_with_its_commonest_message(halted, send, message, named):
-    with Node(watchdog=False) as node, node.attached():
+    def body():
         pid = gen_server.start(Thread, None, name="sink")
         with halted(pid):
             for number in range(vitals.LONG_QUEUE):
                 send(pid, message if number % 4 else number)
             if halted is suspended:
                 sys.get_state(pid)
-            (line,) = warnings_of_checks(node, 3)
+            return warnings_of_checks(3)
+
+    (line,) = Simulation(1).run(body)
     assert f"'sink' ({Thread.__module__}.Thread.init) has 1000 messages" in line
     assert f"the commonest is {named} (75%)" in line
 
 
-def test_a_mailbox_within_its_limit_is_not_warned_of():
-    with Node(watchdog=False) as node, node.attached():
-        process.limit_mailbox(vitals.LONG_QUEUE)
+@pytest.mark.parametrize("is_limited", [True, False])
+def test_neither_a_mailbox_within_its_limit_nor_a_burst_is_warned_of(is_limited):
+    def body():
+        if is_limited:
+            process.limit_mailbox(vitals.LONG_QUEUE)
         for number in range(vitals.LONG_QUEUE):
             process.send(self_pid(), number)
-        assert warnings_of_checks(node, 1) == []
+        return warnings_of_checks(1, int if is_limited else process.receive)
+
+    assert Simulation(1).run(body) == []
 
 
 @pytest.mark.parametrize("cls", SERVERS.values(), ids=SERVERS)
