@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from tests.benchmarks import (
+    backlog,
     beam,
     border,
     cluster,
@@ -46,6 +47,9 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "cast": local.cast,
     "start_stop": local.start_stop,
     "restart_latency": restarts.restart_latency,
+    "call_from_coroutine": local.call_from_coroutine,
+    "beside_backlog": backlog.beside,
+    "overload": backlog.overload,
     "hogs": local.beside_hogs,
     "savina": savina.savina,
     "computing_call": computing.call,

@@ -24,6 +24,7 @@ CALLS: dict[str, tuple[Measure, int]] = {
 }
 CASTS: dict[str, tuple[Measure, int]] = {
     "otpy green": (peers.green_cast, 50_000),
+    "otpy green, empty": (peers.empty_green_cast, 50_000),
     "otpy thread": (peers.thread_cast, 20_000),
     "otpy async": (peers.async_cast, 20_000),
     "Pykka": (peers.pykka_cast, 10_000),
@@ -46,8 +47,12 @@ REACHES: dict[str, dict[str, tuple[Reach, ...]]] = {
     },
     "cast": {
         "otpy green": (Reach(">= 1 M/s", 1e-6), Reach("<= Pykka / 4", 1 / 4, "Pykka")),
+        "otpy thread": (Reach("<= Pykka", 1.0, "Pykka"),),
     },
-    "start_stop": {"otpy green": (Reach("<= 4 x BEAM", 4.0, "BEAM"),)},
+    "start_stop": {
+        "otpy green": (Reach("<= 4 x BEAM", 4.0, "BEAM"),),
+        "otpy thread": (Reach("<= 1.25 x Pykka", 1.25, "Pykka"),),
+    },
 }
 ROWS = {"call": CALLS, "cast": CASTS, "start_stop": STARTS}
 BEAM_COUNT = 100_000
@@ -118,6 +123,23 @@ def measured(row: str, plan: Plan, busy: int) -> list[Figure]:
 
 def call(plan: Plan) -> list[Figure]:
     return measured("call", plan, 0)
+
+
+def call_from_coroutine(plan: Plan) -> list[Figure]:
+    """A call from a task that is a process, and from a plain one, as a web handler is."""
+    count, bare = plan.count(3_000), "bare loop and thread"
+    candidates: dict[str, Callable[[], float]] = {
+        f"otpy {'process' if attached else 'handler'} to {cls.__name__.lower()}": partial(
+            peers.task_call, cls, attached, count
+        )
+        for attached in (True, False)
+        for cls in (peers.Thread, peers.Green)
+    }
+    taken = alternate({**candidates, bare: partial(peers.bare_loop_call, count)}, plan.rounds)
+    made = figures("call_from_coroutine", "op", taken)
+    for name in candidates:
+        judge(made, name, Reach(f"<= 1.3 x {bare}", 1.3, bare))
+    return made
 
 
 def cast(plan: Plan) -> list[Figure]:

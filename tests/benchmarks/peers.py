@@ -1,9 +1,11 @@
 """The candidates: the same work on otpy, Pykka and a bare asyncio actor."""
 
 import asyncio
+import queue as queues
 import threading
 import time
 from collections.abc import Callable, Coroutine
+from contextlib import nullcontext
 from typing import Any
 
 import pykka
@@ -20,6 +22,11 @@ class Green(GenServer[int], green=True):
 
     def handle_cast(self, request: Any, state: int) -> Any:
         return NoReply(state + 1)
+
+
+class Empty(Green):
+    def handle_cast(self, request: Any, state: int) -> Any:
+        pass
 
 
 class Thread(Green, green=False):
@@ -107,18 +114,57 @@ def async_to_async_call(count: int) -> float:
     return on_node(run, green=False)
 
 
-def coroutine_call(count: int) -> float:
-    """Calls from a coroutine to a green server."""
+def task_call(cls: type[GenServer[int]], attached: bool, count: int) -> float:
+    """Calls from a coroutine, which is a process or has a temporary one for each call."""
 
-    async def main() -> float:
-        async with aio.attached():
-            pid = await aio.start(Green, 0)
+    async def main(pid: Pid) -> float:
+        async with aio.attached() if attached else nullcontext():
             start = time.perf_counter()
             for _ in range(count):
                 await aio.call(pid, "x")
             return (time.perf_counter() - start) / count
 
-    return on_node(lambda: asyncio.run(main()), green=False)
+    return on_node(lambda: asyncio.run(main(gen_server.start(cls, 0))), green=False)
+
+
+def coroutine_call(count: int) -> float:
+    return task_call(Green, True, count)
+
+
+def bare_loop_call(count: int) -> float:
+    """An event loop that hands futures to a thread: the least that such a call can cost."""
+    asked: queues.SimpleQueue[asyncio.Future[None]] = queues.SimpleQueue()
+
+    def serve(loop: asyncio.AbstractEventLoop) -> None:
+        for _ in range(count):
+            loop.call_soon_threadsafe(asked.get().set_result, None)
+
+    async def main() -> float:
+        loop = asyncio.get_running_loop()
+        threading.Thread(target=serve, args=(loop,), daemon=True).start()
+        start = time.perf_counter()
+        for _ in range(count):
+            asked.put(future := loop.create_future())
+            await future
+        return (time.perf_counter() - start) / count
+
+    return asyncio.run(main())
+
+
+def empty_green_cast(count: int) -> float:
+    """Casts whose callback does nothing, so that the scheduler's reading of the clock shows."""
+
+    def body() -> float:
+        pid = gen_server.start(Empty, 0)
+
+        def work() -> None:
+            for _ in range(count):
+                gen_server.cast(pid, None)
+            gen_server.call(pid, "get", timeout=60)
+
+        return timed(count, work)
+
+    return on_node(body, green=True)
 
 
 def green_cast(count: int) -> float:

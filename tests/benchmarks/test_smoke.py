@@ -15,6 +15,7 @@ from tests.benchmarks.table import Reach, document, figures, head, judge, line, 
 from tests.released.released import FIRST, REPOSITORY, unpack_for_tests
 
 SHORT = (
+    "beside_backlog",
     "call",
     "cast",
     "start",
