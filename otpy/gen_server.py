@@ -361,7 +361,7 @@ def call(server: Dest, request: Any, timeout: float | None = 5.0, wait: int = Fa
     tag = me.tag_for(pid, wait) if wait else next(node.numbers)
     me.reply = NO_REPLY
     me.call_tag = tag
-    deadline = None if timeout is None else node.clock.now() + timeout
+    deadline = None
     if target is not None and target.limit is not None:
         target = None
     if sched is not None and target is not None and target.sched is sched:
@@ -372,12 +372,16 @@ def call(server: Dest, request: Any, timeout: float | None = 5.0, wait: int = Fa
             raise unsent(NOPROC, server, request, timeout, wait)
     else:
         me.call_to = (tag, pid)
+        if node.delivery.is_limited(pid):  # the time-out includes the wait for room
+            deadline = deadline_of(me, timeout)
         signal = CallSignal(me.pid, pid, me.pid.request(tag), "call", request)
         try:
             node.delivery.send_signal(me, signal, deadline)
         except BaseException:
             me.call_tag = 0  # no answer will come, because the request was not sent
             raise
+    if deadline is None and timeout is not None:
+        deadline = node.clock.now() + timeout
     while me.reply is None:
         try:
             me.park(REPLY, deadline)
@@ -408,9 +412,9 @@ def _traced_call(
         pid = resolve(me, server, request, timeout, wait) if type(server) is not Pid else server
         if pid == me.pid:
             raise unsent("calling_self", server, request, timeout, wait)
-        deadline = deadline_of(me, timeout)
+        deadline = deadline_of(me, timeout) if me.node.delivery.is_limited(pid) else None
         tag = me.ask(pid, "call", request, sending.to(pid), wait, deadline)
-        left = None if deadline is None else deadline - me.node.clock.now()
+        left = timeout if deadline is None else deadline - me.node.clock.now()
         ok, value = await_reply(me, left, lambda: give_up(me, pid, tag))
         if ok:
             return value

@@ -82,10 +82,8 @@ async def call(
     target = here.procs.get(dest)  # type: ignore[arg-type]  # an At is simply not found
     if target is me:
         raise gen_server.unsent("calling_self", server, request, timeout, wait)
-    if here.delivery.limited and (dest in here.delivery.credits or (target and target.limit)):
-        return await run_sync(
-            gen_server.call, server, request, timeout, wait
-        )  # it may wait for room
+    if here.delivery.is_limited(dest) or (target is None and here.connections.busy):
+        return await run_sync(gen_server.call, server, request, timeout, wait)  # the send may wait
     if isinstance(target, LockedProcess):  # as ``ask``, in less time
         tag = me.call_tag = me.tag_for(dest, wait) if wait else next(here.numbers)
         me.reply, me.call_to = NO_REPLY, (tag, dest)

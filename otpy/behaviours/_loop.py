@@ -11,7 +11,6 @@ Rules:
 """
 
 import logging
-from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar, NoReturn
 
@@ -290,8 +289,8 @@ class BehaviourLoop:
     def mark(self) -> None:
         """Update ``special`` after suspension, standby or debugging began or ended."""
         self.special = self.suspended or self.standby is not None or self.debug is not None
-        if self.proc.held is None and (self.suspended or self.standby is not None):
-            self.proc.held = deque()
+        if self.proc.limit is not None:
+            self.proc.limit.is_holding = self.suspended or self.standby is not None
 
     def run_init(self) -> Any:
         """Run ``init`` in the process itself."""

@@ -27,7 +27,7 @@ from otpy.horde._tenure import tenure_of
 from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
-from otpy.runtime.mailbox import hold
+from otpy.runtime.mailbox import hold, queue_length
 from otpy.runtime.marks import handles_message
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import Call, Cast, From, Process
@@ -342,12 +342,12 @@ class KeyLoop(Loop):
         timeout = self.supervisor.options.idle_timeout
         assert timeout is not None
         left = self.last_request + timeout - self.now()
-        if left > 0 or self.proc.mailbox or self.proc.deferred:
+        if left > 0 or queue_length(self.proc) or self.proc.deferred:
             self._arm(left if left > 0 else timeout, self._stop_if_idle)
             return None
 
         def stop() -> None:
-            if self.pause or self.proc.mailbox:  # the store has failed, or has taken a while
+            if self.pause or queue_length(self.proc):  # the store has failed, or has taken a while
                 self._arm(timeout, self._stop_if_idle)
             else:
                 self.stop(IDLE, None)

@@ -40,6 +40,7 @@ from otpy.horde._tenure import ChildName, Tenure
 from otpy.horde._values import named_spec, released_entry
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
+from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Call, From, Process
 from otpy.terms.defaults import NET_TICKTIME
@@ -417,7 +418,7 @@ class HordeServer(InternalServer[State]):
         """Settle now, or after the messages that wait."""
         if state.settles:
             return
-        if current().mailbox:
+        if queue_length(current()):
             self._settle_later(state)
         else:
             self._settle(state)

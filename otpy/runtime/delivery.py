@@ -226,9 +226,13 @@ class Delivery:
 
     def limit_at(self, dest: Pid | Ref | At) -> Limit | None:
         """Return the limit of the process of this node that ``dest`` leads to, or None."""
-        pid = self.leads_to(dest)
+        pid = self.leads_to(dest) if self.node.is_here(dest) else None
         proc = None if pid is None else self.node.procs.get(pid)
         return None if proc is None else proc.limit
+
+    def is_limited(self, dest: Pid | At) -> bool:
+        """Return whether the mailbox at ``dest`` is known to have a limit."""
+        return self.limited and (dest in self.credits or self.limit_at(dest) is not None)
 
     def is_full(self, dest: Pid | Ref | At) -> bool:
         """Return whether a message to ``dest`` is known to have to wait, or to be refused."""

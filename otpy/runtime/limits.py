@@ -112,6 +112,7 @@ class Limit:
         )
         self.seal: Callable[[Any], Any] | None = None  # copies an item in its sender; may raise
         self.lock: Any = proc.lock if isinstance(proc, LockedProcess) else threading.RLock()
+        self.is_holding = False  # True if the process calls ``settle_held`` after each item
         self.used = 0  # places of the messages that are counted or on their way
         self.waiters: OrderedDict[Any, tuple[Waiter, bool]] = OrderedDict()  # True: keep its place
         self.remote: dict[Any, int] = {}  # see ``remote_limits.py``
@@ -378,10 +379,10 @@ class Limit:
         self._in_hand = NOTHING
         if self._counted and self._counted[0] is item:
             self._counted.popleft()
-            if self.proc.held is None:
-                self._freed += 1
-            else:
+            if self.is_holding:
                 self._in_hand = item
+            else:
+                self._freed += 1
 
     def keep(self, item: Any) -> None:
         """Let the item that was just taken keep its place, because the process holds it."""

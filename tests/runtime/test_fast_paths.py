@@ -1,8 +1,10 @@
 """Each fast path does what the plain signals do, and only the core touches a mailbox."""
 
 import ast
+import re
 import signal
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -250,14 +252,18 @@ MAY_TOUCH = (
     *("runtime/", "process.py", "simulation/", "distribution/"),
     *("gen_server.py", "aio/_functions.py", "behaviours/"),
 )
+SUSPECT = re.compile(r"\.(mailbox(?! import)|call_tag|call_to|ready|inbound)\b")
 ADDING = ("append", "appendleft", "extend", "extendleft", "insert")
 
 
+@cache
 def trees():
+    found = []
     for path in PACKAGE.rglob("*.py"):
         text = path.read_text()
-        if any(word in text for word in ("mailbox", "call_t", ".ready", ".inbound")):
-            yield path.relative_to(PACKAGE).as_posix(), ast.parse(text)
+        if SUSPECT.search(text):
+            found.append((path.relative_to(PACKAGE).as_posix(), ast.parse(text)))
+    return found
 
 
 def touched(tree):

@@ -3,6 +3,7 @@
 import asyncio
 import threading
 from functools import partial
+from itertools import islice
 
 import pykka
 import pytest
@@ -16,7 +17,9 @@ from otpy import (
     CallTimeout,
     Down,
     Exit,
+    GenStage,
     GenStatem,
+    Global,
     Node,
     NotHandled,
     Supervisor,
@@ -24,17 +27,20 @@ from otpy import (
     agent,
     aio,
     gen_server,
+    gen_stage,
     gen_statem,
     process,
     pubsub,
     pykka_child,
     self_pid,
+    supervisor,
     sys,
     task,
     timer,
 )
 from otpy.runtime._current import current
 from otpy.runtime.limits import REPORT_INTERVAL
+from otpy.simulation.cluster import ClusterSimulation
 from otpy.simulation.scheduler import Simulation
 from otpy.testing import capture_log
 from tests.conformance.runner import run as run
@@ -164,6 +170,29 @@ def test_the_limit_holds_while_a_server_is_suspended(run, cls, overflow, kept):
         until(lambda: got(pid) == kept)
 
     run(body)
+
+
+@pytest.mark.parametrize(
+    ("overflow", "kept"), [("refuse", MANY[:LIMIT]), ("drop_oldest", MANY[-LIMIT:])]
+)
+def test_the_limit_holds_for_a_standby_and_the_calls_that_it_declines_take_no_place(overflow, kept):
+    class Job(Green, name=Global("job"), max_queue=LIMIT, overflow=overflow):
+        pass
+
+    def body():
+        holder = gen_server.start(Job, None)
+        ((_, standby, *_),) = supervisor.which_children(supervisor.start_link([(Job, None)]))
+        for _ in MANY:
+            with pytest.raises(CallExit, match="standby"):
+                gen_server.call(standby, "got")
+        for number in MANY:
+            gen_server.cast(standby, number)
+            process.sleep(0.01)
+        gen_server.stop(holder)
+        process.sleep(1)
+        return got(standby)
+
+    assert ClusterSimulation(1, ("a@sim",)).run(body) == kept
 
 
 @each_server
@@ -532,3 +561,20 @@ def test_the_future_of_a_refused_message_to_a_pykka_actor_fails(start_supervised
         third.get(timeout=30)
     done.set()
     assert second.get(timeout=30)
+
+
+class Numbers(GenStage, max_queue=1, overflow="exit"):
+    def init(self, arg):
+        return gen_stage.Producer(0)
+
+    def handle_demand(self, demand, first):
+        return gen_stage.Emit(list(range(first, first + demand)), first + demand)
+
+
+def test_the_demand_and_the_events_of_stages_pass_any_limit(run):
+    def consume():
+        process.limit_mailbox(1, "exit")
+        producer = (gen_stage.start_link(Numbers, None), {"max_demand": 4, "min_demand": 3})
+        return list(islice(gen_stage.stream([producer]), 100))
+
+    assert run(lambda: task.await_(task.async_(consume, green=run.green), 30)) == list(range(100))
