@@ -1,7 +1,11 @@
 """Timers and time-outs that are far away take no memory once their process has ended."""
 
-from otpy import GenServer, Ok, gen_server, process
+import asyncio
+
+from otpy import CallTimeout, GenServer, Ok, aio, gen_server, process
 from otpy.runtime import scheduler, timers
+from otpy.runtime.tasks import ARM_DELAY
+from tests.runtime.limited import Thread, paused
 
 FAR = 3600.0  # seconds
 
@@ -38,3 +42,20 @@ def test_a_time_out_is_kept_while_others_are_forgotten(node):
 def expire(parent):
     process.sleep(0.5)
     process.send(parent, process.self_pid())
+
+
+def test_the_calls_of_plain_tasks_share_a_timer_and_still_time_out(node):
+    async def handler(pid):
+        loop, timers = asyncio.get_running_loop(), []
+        call_at = loop.call_at
+        loop.call_at = lambda *args, **options: timers.append(args) or call_at(*args, **options)
+        calls = [aio.call(pid, number, 4 * ARM_DELAY) for number in range(20)]
+        waiting = asyncio.gather(*calls, return_exceptions=True)
+        await asyncio.sleep(0)
+        assert len(timers) == 1
+        return await waiting
+
+    pid = gen_server.start_link(Thread, None)
+    with paused(pid):
+        errors = asyncio.run(handler(pid))
+    assert {type(error) for error in errors} == {CallTimeout}

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import weakref
 
+import pykka
 import pytest
 
 from otpy import Down, GenServer, Node, Ok, gen_server, process
@@ -13,6 +14,8 @@ from otpy.testing import eventually
 
 SENDING = """
 import time
+import pykka
+from otpy.testing import eventually
 from otpy import process, self_pid
 main = self_pid()
 def feed():
@@ -114,3 +117,15 @@ def test_a_stopped_node_is_freed():
         return freed() is None
 
     assert eventually(is_freed)
+
+
+def test_a_thread_process_is_a_pykka_actor_that_stops_with_it(node):
+    pids = [process.spawn(process.receive) for _ in range(2)]
+    early, late = (node.procs[pid].actor for pid in pids)
+    assert isinstance(early, pykka.ThreadingActor)
+    assert early.actor_ref.is_alive()
+    for pid in pids:
+        process.send(pid, "stop")
+    assert early.actor_stopped.wait(30)
+    eventually(lambda: late.proc.body_over)
+    assert not late.actor_ref.is_alive()

@@ -86,6 +86,7 @@ def test_a_send_to_a_full_mailbox_costs_the_same_whatever_its_limit(overflow):
 def warnings_of_checks(count, meanwhile=lambda: None):
     """Return the lines that so many checks of all queues log, in a simulation."""
     node = current().node
+    node.vitals._next_record = float("inf")  # a record reads a file
     with capture_log() as log:
         for _ in range(count):
             while node.vitals.check(node.clock.now(), lambda job: job()) == vitals.READ_PAUSE:
