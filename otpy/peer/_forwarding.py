@@ -23,6 +23,7 @@ from otpy.peer._loading import IMPORTING, Unguarded
 from otpy.peer._wire import NOTHING, Packed, pack
 from otpy.runtime import _default
 from otpy.runtime._current import current, current_or_none
+from otpy.runtime.mailbox import end_position
 from otpy.runtime.process_state import ANY
 from otpy.terms.errors import BadArgument, NodeError, NotSendable
 from otpy.terms.texts import shown
@@ -70,10 +71,10 @@ def _outward(side: Side, value: object) -> Any:
 
 
 def _await_mail(_talk: Conversation, _value: Packed, seen: int, seconds: float) -> Result:
-    """Wait until the mailbox has more than ``seen`` items, and return how many it has."""
+    """Wait until the mailbox has items from position ``seen`` on, and return its end."""
     me = current()
     me.park(ANY, me.node.clock.now() + seconds, seen)
-    return (), pack(len(me.mailbox))
+    return (), pack(end_position(me))
 
 
 HANDLERS: dict[str, Handler] = {"otpy": _call, "await_mail": _await_mail}

@@ -38,7 +38,6 @@ from otpy.terms.errors import NotSimulated, ProcessExit, StartError
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN, Crash
 from otpy.terms.secrets import redacted
-from otpy.terms.signals import ReplySignal
 
 LOG = logger("otpy.peer")
 CHILD = "otpy.peer._child"
@@ -261,9 +260,9 @@ class Program(Side):
         is_owner = owner is not None and owner.pid == pid
         proc, talk = (owner, self.main) if is_owner else self.guests.get(pid, (None, None))
         if proc is not None and talk is not None:
-            tag = proc.call_tag
-            if tag and talk.served == request:
-                proc.submit(ReplySignal(pid, pid.request(tag), False, "cancelled"))
+            failure = proc.failure_of_call("cancelled")
+            if failure is not None and talk.served == request:
+                proc.submit(failure)
 
     # The end.
 

@@ -270,12 +270,7 @@ class Pool(InternalServer[Dispatcher], green=False):
             me.node.counts.restarted[proc.pid] = child
         worker.starting, worker.excused, worker.overdue = True, False, False
         self.by_pid[proc.pid] = worker
-        with me.owned:  # from now on the result of the start arrives as a message
-            tag, me.call_tag = me.call_tag or next(me.node.numbers), 0
-            self._expect(worker, proc.pid, me.pid.request(tag))
-            early, me.reply = me.reply, None
-            if early is not None:
-                me.take_reply(tag, *early)
+        me.detach_call(lambda ref: self._expect(worker, proc.pid, ref))
 
     def _started(self, worker: Worker, response: Response) -> None:
         worker.starting = False

@@ -548,6 +548,23 @@ class Process:
         self.reply, self.call_tag, self.call_to = NO_REPLY, tag, (tag, dest)
         return tag
 
+    def detach_call(self, expect: Callable[[Ref], None]) -> None:
+        """Stop waiting for the answer to the open call, so that it arrives as a ``Response``.
+
+        ``expect(ref)`` must enter a ``CallRequest`` among the monitors.
+        """
+        with self.owned:
+            tag, self.call_tag = self.call_tag or next(self.node.numbers), 0
+            expect(self.pid.request(tag))
+            early, self.reply = self.reply, None
+            if early is not None:
+                self.take_reply(tag, *early)
+
+    def failure_of_call(self, reason: Any) -> ReplySignal | None:
+        """Return the signal that fails the call in which the process waits now, if there is one."""
+        tag = self.call_tag
+        return ReplySignal(self.pid, self.pid.request(tag), False, reason) if tag else None
+
     @property
     def is_calling(self) -> bool:
         """True from a call until its answer is read, as a signal handler may find it."""
