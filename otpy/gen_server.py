@@ -15,7 +15,7 @@ from otpy.behaviours._callback_module import (
     successor,
 )
 from otpy.behaviours._causes import taken_cause
-from otpy.behaviours._handover import call_name
+from otpy.behaviours._handover import call_name, note_timeout
 from otpy.behaviours._requests import (
     KINDS,
     PendingResponse,
@@ -47,7 +47,7 @@ from otpy.runtime.arguments import check_timeout, listed
 from otpy.runtime.delivery import answer
 from otpy.runtime.limits import Overflow, limit_options
 from otpy.runtime.logger import ASIDE, logger
-from otpy.runtime.mailbox import end_position, queue_length
+from otpy.runtime.mailbox import end_position
 from otpy.runtime.names import where
 from otpy.runtime.process_state import (
     NO_REPLY,
@@ -58,7 +58,7 @@ from otpy.runtime.process_state import (
     Interrupted,
     Process,
 )
-from otpy.runtime.reports import called, class_of
+from otpy.runtime.reports import called
 from otpy.runtime.scheduler import GreenProcess
 from otpy.runtime.threads import LockedProcess, put_from
 from otpy.runtime.traces import TRACING, Sending
@@ -72,7 +72,6 @@ from otpy.terms.errors import (
 from otpy.terms.handover import Proof, Unhandled
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.plain import class_name, name_text, pid_text, plain
 from otpy.terms.reasons import NOPROC, NORMAL, is_word, same_reason
 from otpy.terms.signals import CallSignal, CancelCallSignal, CastSignal
 from otpy.terms.texts import shown
@@ -427,19 +426,7 @@ def timed_out(
     me: Process, dest: Pid | At, server: Any, request: Any, timeout: float | None
 ) -> CallTimeout:
     """Emit ``call_timed_out``; return the error for the caller."""
-    node = me.node
-    target = node.procs.get(dest) if isinstance(dest, Pid) else None
-    kind = None if target is None else class_of(target)
-    node.counts.add("call_timeouts")
-    node.events.emit(
-        "call_timed_out",
-        pid=pid_text(me.pid),
-        server=pid_text(server) if type(server) is Pid else name_text(server),
-        request=plain(request) if type(request) is str else class_name(type(request)),
-        seconds=timeout,
-        queued=None if target is None else queue_length(target),
-        **{"class": None if kind is None else class_name(kind)},
-    )
+    note_timeout(me, dest, server, request, timeout)
     return CallTimeout("timeout", ("gen_server", "call", (server, request, timeout)))
 
 

@@ -13,8 +13,10 @@ from otpy.process import sleep_until
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag, check_timeout
 from otpy.runtime.delivery import answer
+from otpy.runtime.mailbox import queue_length
 from otpy.runtime.names import where
 from otpy.runtime.process_state import From, Process
+from otpy.runtime.reports import class_of
 from otpy.terms.errors import (
     CallExit,
     MaybeHandled,
@@ -26,6 +28,7 @@ from otpy.terms.errors import (
 from otpy.terms.handover import Proof, unhandled
 from otpy.terms.names import At, Global
 from otpy.terms.pid import Pid
+from otpy.terms.plain import class_name, name_text, pid_text, plain
 from otpy.terms.reasons import NOPROC
 from otpy.terms.values import INFINITE, in_seconds
 
@@ -130,5 +133,23 @@ def _attempt(
 def _timed_out(me: Process, called: tuple[Any, ...], timeout: float | None, why: Any) -> CallExit:
     error = NotHandledTimeout("timeout", called)
     error.add_note(f"No process took the request in {timeout} seconds; the last attempt: {why!r}")
-    me.node.counts.add("call_timeouts")
+    server, request, *_ = called[2]
+    note_timeout(me, None, server, request, timeout)
     return error
+
+
+def note_timeout(me: Process, dest: Any, server: Any, request: Any, timeout: float | None) -> None:
+    """Count a call to ``dest`` that has timed out, and emit ``call_timed_out``."""
+    node = me.node
+    target = node.procs.get(dest) if isinstance(dest, Pid) else None
+    kind = None if target is None else class_of(target)
+    node.counts.add("call_timeouts")
+    node.events.emit(
+        "call_timed_out",
+        pid=pid_text(me.pid),
+        server=pid_text(server) if type(server) is Pid else name_text(server),
+        request=plain(request) if type(request) is str else class_name(type(request)),
+        seconds=timeout,
+        queued=None if target is None else queue_length(target),
+        **{"class": None if kind is None else class_name(kind)},
+    )

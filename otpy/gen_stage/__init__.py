@@ -159,13 +159,11 @@ class GenStage(GenServer[S], Generic[S]):
     def handle_done(self, events: list[Any], state: S, /) -> Next[S]:
         """Note that these events, and all emitted before them, have gone through the pipeline.
 
-        A producer defines this to commit an offset. It gets each event once and in the order of
-        emission, also after ``handle_failed`` has got it. Every subscription of the pipeline needs
-        ``max_deliveries``; this stage refuses others.
+        A producer with ``track_done=True`` implements this, to commit an offset. It gets each event
+        once and in the order of emission, also after ``handle_failed`` has got it. Every
+        subscription of the pipeline needs ``max_deliveries``; this stage refuses others.
         """
-        return None
-
-    vars(handle_done)["_otpy_default"] = True
+        raise RuntimeError(f"{type(self).__name__} has track_done=True, but no handle_done")
 
 
 def start_link(

@@ -37,7 +37,6 @@ from otpy.gen_stage._items import (
     SubscribeTo,
     Subscribing,
 )
-from otpy.gen_stage._machine import BroadcastDispatcher
 from otpy.gen_stage._messages import (
     Ask,
     Cancel,
@@ -97,22 +96,13 @@ class StageLoop(DrainingLoop):
             self.role = ROLES[kind]
             if kind is Producer:
                 self.demand_mode = result.demand
+                self.emitted = deque() if result.track_done else None
             if kind is not Consumer:
                 self.dispatcher = result.dispatcher
-                self._track_if_wanted()
             if kind is not Producer:
                 for producer, options in result.subscribe_to:
                     self.proc.put(Cast(SubscribeTo(producer, options)))
         return super().init_done(result)
-
-    def _track_if_wanted(self) -> None:
-        """Keep the emitted events until they are done, if the class has ``handle_done``."""
-        if getattr(self.module.handle_done, "_otpy_default", False):
-            return
-        if isinstance(self.dispatcher, BroadcastDispatcher):
-            why = ("bad_dispatcher", "handle_done needs confirmations, and a broadcast has none")
-            self.quit(why, why)
-        self.emitted = deque()
 
     @handles_message
     def handle(self, item: Any) -> Any:

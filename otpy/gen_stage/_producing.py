@@ -76,7 +76,7 @@ class ProducingLoop(ConsumingLoop):
         self.downstreams: dict[Ref, Downstream] = {}
         self.monitors: dict[Ref, Ref] = {}  # the subscription of each monitor on a consumer
         self.problem: Problem | None = None  # while events wait that were given back
-        # With ``handle_done``: the lists that it has not been called for, with their numbers.
+        # With ``track_done``: the lists that ``handle_done`` has yet to get, with their numbers.
         self.emitted: deque[tuple[int, list[Any]]] | None = None
         self.reports = 0  # items for ``handle_failed`` and ``handle_done`` in the mailbox
         self.warned = False  # True once it has warned of a full partition
@@ -87,7 +87,9 @@ class ProducingLoop(ConsumingLoop):
             process.send(item.consumer, Closed(item.ref, "not_a_producer"))
             return None
         if self.emitted is not None and options.max_deliveries is None:
-            text = "%s has handle_done, so it refuses %r, whose subscription has no max_deliveries"
+            text = (
+                "%s has track_done=True, so it refuses %r, whose subscription has no max_deliveries"
+            )
             LOG.error(text, type(self.module).__qualname__, item.consumer)
             process.send(item.consumer, Closed(item.ref, "needs_max_deliveries"))
             return None
@@ -339,7 +341,7 @@ class ProducingLoop(ConsumingLoop):
             self.bad_return(result, item)
         if events:
             if self.emitted is not None:
-                self.number += self.role == "producer"
+                self.number += 1
                 self.emitted.append((self.number, [*events]))
             dispatcher.emit(events if is_list(events) else [*events], self.number)
             self._dispatch()

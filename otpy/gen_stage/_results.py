@@ -1,13 +1,21 @@
 """The results of a stage's callbacks, beside those of a GenServer."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, TypeVar, overload
 
 import msgspec
 
 from otpy.behaviours.results import UNSET, NoReply, Ok
-from otpy.gen_stage._machine import BUFFER_SIZE, NO_LIMIT, DemandDispatcher, Dispatcher, Keep
+from otpy.gen_stage._machine import (
+    BUFFER_SIZE,
+    NO_LIMIT,
+    BroadcastDispatcher,
+    DemandDispatcher,
+    Dispatcher,
+    Keep,
+)
 from otpy.gen_stage._options import subscriptions
+from otpy.runtime.arguments import check_flag
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import is_whole
@@ -73,16 +81,25 @@ class Producer(Ok[S], Generic[S]):
     ``dispatcher`` is a new ``DemandDispatcher()``, ``BroadcastDispatcher()`` or
     ``PartitionDispatcher(...)``. Up to ``buffer_size`` events without demand are buffered; then the
     oldest fail, or with ``buffer_keep="first"`` the newest. ``demand="accumulate"`` holds demand
-    back until ``gen_stage.demand(stage, "forward")``. Raises ``BadArgument``.
+    back until ``gen_stage.demand(stage, "forward")``. With ``track_done=True`` the stage's
+    ``handle_done`` gets the events that have gone through the pipeline. Raises ``BadArgument``.
     """
 
     dispatcher: Dispatcher | None = None
     buffer_size: float = BUFFER_SIZE
     buffer_keep: Keep = "last"
     demand: DemandMode = "forward"
+    track_done: bool = False
+    __released_fields__: ClassVar[int] = 8
 
     def __post_init__(self) -> None:
         check_demand(self.demand)
+        check_flag("track_done", self.track_done)
+        if self.track_done and isinstance(self.dispatcher, BroadcastDispatcher):
+            raise BadArgument(
+                "track_done=True needs the confirmations of consumers, and a broadcast has none; "
+                "use another dispatcher"
+            )
         self.dispatcher = _dispatcher(self.dispatcher, self.buffer_size, self.buffer_keep)
 
 

@@ -100,7 +100,7 @@ def test_no_exit_reason_passes_for_a_proof(run, reason):
     run(body)
 
 
-def test_a_request_that_a_suspended_server_has_set_aside_goes_to_the_successor(run):
+def test_a_request_that_a_suspended_server_holds_back_goes_to_the_successor(run):
     def body():
         handled = []
         _, first = tree(run, handled)

@@ -46,7 +46,7 @@ class Source(GenStage, name="source"):
     def init(self, arg):
         self.book, options = arg
         self.endless = options.pop("endless", False)
-        return Producer(None, **options)
+        return Producer(None, track_done=isinstance(self, Committing), **options)
 
     def handle_demand(self, demand, state):
         first = len(self.book.emitted)

@@ -16,6 +16,7 @@ from otpy import (
     ra,
     start_node,
 )
+from otpy import election as elections
 from otpy.testing import eventually
 from otpy.testing.suites import ElectionSuite
 
@@ -150,4 +151,4 @@ def test_rbet_25_a_later_leader_has_a_greater_token(nodes):
     assert token(second) is None
     before = token(first)
     nodes.run("a", gen_server.stop, first)
-    eventually(lambda: (token(second) or 0) > before)
+    assert nodes.run("c", elections.call, Warmer, "token", 30.0) > before

@@ -1,9 +1,9 @@
-"""A released node gives no proof that a request was not handled, and knows no ``backoff``."""
+"""A released node gives no proof that a request was not handled, and knows no backoff or drain."""
 
 import pytest
 
 from tests.released.members import ask_all
-from tests.released.released import RELEASES
+from tests.released.released import LATEST, RELEASES
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -28,3 +28,11 @@ def test_a_released_supervisor_starts_a_child_that_has_a_backoff(pair):
     old, new = pair
     old.ask("mixed_calls:start_supervisor")
     assert new.ask("mixed_calls:start_child", old.name) == old.name
+
+
+def test_a_consumer_drains_with_a_released_producer(start_members):
+    old, new = members = start_members()({"imports": "mixed_stages"}, old=LATEST, new="current")
+    ask_all(members, "sees", [member.name for member in members])
+    old.ask("mixed_stages:start_producer")
+    assert new.ask("mixed_stages:consume_and_stop", old.name) == [[0, 1], [2]]
+    assert old.complaints() == new.complaints() == ""
