@@ -13,6 +13,7 @@ release = otpy.__version__
 extensions = ["myst_parser", "sphinx_copybutton", "sphinxcontrib.mermaid"]
 myst_enable_extensions = ["colon_fence"]
 myst_fence_as_directive = ["mermaid"]
+smartquotes = False
 myst_heading_anchors = 3
 add_module_names = False
 highlight_language = "python"

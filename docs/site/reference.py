@@ -55,17 +55,18 @@ def api_page(path: str, module: ModuleType) -> Iterator[str]:
     if path == "otpy.aio":
         yield from awaitables(module)
         return
-    for name in getattr(module, "__all__", ()):
-        value = getattr(module, name)
-        if path != "otpy" and name in otpy.__all__ and getattr(otpy, name) is value:
-            yield from alias(name)
-        elif not isinstance(value, ModuleType):
-            yield from described(name, value, ":" * 5)
+    found = {name: getattr(module, name) for name in getattr(module, "__all__", ())}
+    found = {name: one for name, one in found.items() if not isinstance(one, ModuleType)}
+    shared = [] if module is otpy else [name for name in found if is_in_package(name, module)]
+    if shared:
+        yield f"See also {', '.join(f'`{name}`' for name in shared)}, which `otpy` itself has.\n"
+    for name in sorted(found.keys() - shared, key=lambda name: (not name.islower(), name)):
+        yield from described(name, found[name], ":" * 5)
 
 
-def alias(name: str) -> Iterator[str]:
-    """Yield the entry of a name that the package has, too."""
-    yield f":::{{py:data}} {name}\nThe same as {{py:obj}}`otpy.{name}`.\n:::\n"
+def is_in_package(name: str, module: ModuleType) -> bool:
+    """Return whether ``otpy`` exports a module's class, which is then described there."""
+    return name[0].isupper() and getattr(otpy, name, None) is getattr(module, name)
 
 
 def awaitables(aio: ModuleType) -> Iterator[str]:

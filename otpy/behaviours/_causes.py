@@ -6,7 +6,7 @@ traceback would keep the server's state alive. So it goes to the waiting callers
 
 from typing import Any
 
-from otpy.runtime._current import current_or_none
+from otpy.runtime._current import current
 from otpy.runtime.process_state import Call, Process
 
 
@@ -22,8 +22,8 @@ def pass_on_cause(proc: Process, reason: Any, error: BaseException) -> None:
 
 def taken_cause(reason: Any) -> BaseException | None:
     """Return the exception behind the reason with which the current process's call has failed."""
-    me = current_or_none()
-    if me is None or me.cause is None:
+    me = current()
+    if me.cause is None:
         return None
     (of, error), me.cause = me.cause, None
     return error if of is reason else None

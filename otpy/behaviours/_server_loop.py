@@ -96,8 +96,8 @@ class Loop(BehaviourLoop):
     def init_done(self, result: InitResult[Any]) -> Any:
         if isinstance(result, Ok) and (result.timeout is None or is_seconds(result.timeout)):
             self.state = result.state
-            self.answer_starter(True, self.proc.pid)
             self.begin_ticks()
+            self.answer_starter(True, self.proc.pid)
             return self._after(result)
         if isinstance(result, Ignore):
             self.quit(NORMAL, result)

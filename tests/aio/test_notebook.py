@@ -63,8 +63,13 @@ def test_a_coroutine_in_a_notebook_must_still_await(cell):
         cell("async def main():\n    process.sleep(0.1)\nawait main()")
 
 
-def test_the_example_of_the_readme_runs_in_a_cell(cell):
-    (text,) = re.findall(r"```python run\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[
-        :1
-    ]
-    assert cell(text).count("only one node of the cluster does this") >= 2
+def test_the_leader_of_the_readme_runs_in_a_cell(cell):
+    (text,) = re.findall(r"```python run\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+    run = """
+from otpy import start_node, supervisor, sys
+with start_node("a@127.0.0.1") as node, node.attached():
+    tree = supervisor.start_link(children)
+    sys.get_state(Global("report"))  # answered after the first tick
+    supervisor.stop(tree)
+"""
+    assert cell(text + run).count("only one node of the cluster does this") == 1
