@@ -99,6 +99,7 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "horde_join": horde.join,
     "horde_kill": horde.kill,
     "horde_call": keys.call,
+    "horde_stop": horde.stop,
     "pubsub_broadcast": pubsub.broadcast,
     "presence": pubsub.presence,
     "raft": raft.raft,

@@ -12,7 +12,7 @@ from tests.benchmarks.plan import Plan
 from tests.benchmarks.table import Figure, Reach, Unit, figures, judge
 
 SINGLE = 10  # names that are registered alone, in one round
-REGISTRATIONS, CHILDREN = 10_000, 300
+REGISTRATIONS, CHILDREN, CARTS = 10_000, 300, 10_000
 CONVERGE_TIMEOUT = 120.0  # seconds
 
 
@@ -114,3 +114,32 @@ def kill(plan: Plan) -> list[Figure]:
 
 def _all_run(cluster: Cluster, count: int) -> Callable[[], bool]:
     return lambda: sum(cluster.call(node, ends.children) for node in "ab") == count
+
+
+def stop(plan: Plan) -> list[Figure]:
+    """A graceful stop of a node with named children, until another node has all their states."""
+    count = plan.count(CARTS)
+    taken: list[float] = []
+    work: list[float] = []
+    running: list[float] = []
+    for _ in range(plan.few):
+        with _cluster() as cluster:
+            tree, *_ = cluster.start_all([(DynamicSupervisor, {"name": ends.JOBS})])
+            cluster.call("a", ends.start_carts, count, timeout=CONVERGE_TIMEOUT)
+            began = time.monotonic()
+            seconds, used = cluster.call("a", ends.stop_horde, tree, timeout=CONVERGE_TIMEOUT)
+            cluster.kill("a")
+            cluster.wait_for(_all_inherited(cluster, count), CONVERGE_TIMEOUT)
+            running.append(time.monotonic() - began)
+            taken.append(seconds)
+            work.append(used / count)
+    row = f"horde, stop with {count:,}"
+    return [
+        *_row(row, "s", taken, Reach("<= 8 s, the limit of otpy run", 8.0)),
+        *_row(f"{row}, a child", "s", work, Reach("<= 0.5 ms of processor time", 0.0005)),
+        *_row(f"{row}, all run", "s", running, Reach("<= 15 s", 15.0)),
+    ]
+
+
+def _all_inherited(cluster: Cluster, count: int) -> Callable[[], bool]:
+    return lambda: sum(cluster.call(node, ends.inherited) for node in "bc") == count

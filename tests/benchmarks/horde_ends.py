@@ -2,7 +2,7 @@
 
 import time
 
-from otpy import GenServer, NotRegistered, Ok, process
+from otpy import GenServer, NotRegistered, Ok, Pid, Via, gen_server, node, process, supervisor
 from otpy.distribution.outbox import Outbox
 from otpy.horde import dynamic_supervisor, registry
 from otpy.horde._registry_server import find
@@ -141,3 +141,51 @@ def children() -> int:
     """Return how many children run on this node."""
     processes = list(current().node.procs.values())
     return sum(getattr(proc.server, "module", None).__class__ is Child for proc in processes)
+
+
+# A graceful stop.
+
+INHERITED: list[int] = []  # the carts that have started on this node with their state
+
+
+class Cart(GenServer[list[str]], green=True):
+    """A named child with a state that it hands over."""
+
+    @classmethod
+    def start_link(cls, arg: int) -> Pid:
+        return gen_server.start_link(cls, arg, name=Via(registry, (NAMES, arg)))
+
+    def init(self, arg: int) -> Ok[list[str]]:
+        items = dynamic_supervisor.handed_over()
+        if items is not None:
+            INHERITED.append(arg)
+        return Ok(items or ["tea", "milk"])
+
+    def hand_off(self, items: list[str]) -> list[str]:
+        return items
+
+
+def _start_carts(numbers: range) -> None:
+    for number in numbers:
+        dynamic_supervisor.start_child(JOBS, (Cart, number), node=node.self_())
+
+
+def start_carts(count: int) -> None:
+    """Start so many carts on this node."""
+    ways = 50
+    for first in range(ways):
+        process.spawn_monitor(_start_carts, range(first, count, ways))
+    for _ in range(ways):
+        process.receive()
+
+
+def stop_horde(tree: Pid) -> tuple[float, float]:
+    """Stop the supervisor of this node; return the seconds and the processor time for that."""
+    began, used = time.monotonic(), time.process_time()
+    supervisor.stop(tree)
+    return time.monotonic() - began, time.process_time() - used
+
+
+def inherited() -> int:
+    """Return how many carts have started on this node with their state."""
+    return len(INHERITED)
