@@ -266,9 +266,12 @@ def send_request(server: Dest, request: Any, label: Any = UNSET, reqids: Any = U
 
 
 def request_until(
-    me: Process, server: Dest, request: Any, deadline: float | None
+    me: Process, server: Dest, request: Any, deadline: float | None, kind: str = "call"
 ) -> RequestId[Any]:
-    """Do as ``send_request``; the request is not sent if it finds no room before ``deadline``."""
+    """Do as ``send_request``; the request is not sent if it finds no room before ``deadline``.
+
+    Another ``kind`` is that of a request of the ``sys`` protocol.
+    """
     node, goal = me.node, _goal(me, server)
     ref = node.new_ref(me.pid.number)
     sent: RequestId[Any] = RequestId(ref, server)
@@ -283,7 +286,7 @@ def request_until(
             tracer = TRACING.tracer
             sending = None if tracer is None else tracer.sending(me)
             trace = None if sending is None else sending.to(goal)
-            signal = CallSignal(me.pid, goal, ref, "call", request, trace)
+            signal = CallSignal(me.pid, goal, ref, kind, request, trace)
             node.delivery.send_signal(me, signal, deadline)
         except BaseException:
             with me.owned:

@@ -39,6 +39,7 @@ class Replica:
         self.map = self.exchange.map
         self.lock = threading.RLock()
         self.watched: dict[Ref, Pid] = {}
+        self.flushing = 0  # processes that are sending own changes
         self.expects = False
         self.greeted: dict[str, Ref] = {}  # monitors that tell if a node has no replica
 
@@ -68,6 +69,7 @@ class Replica:
             case (str("horde"), body):
                 return self._receive(body, now)
             case (str("$tick"),):
+                self.flush()
                 with self.lock:
                     effects = self.exchange.tick(now)
                 self.do(effects)
@@ -102,7 +104,14 @@ class Replica:
         """Send the changes of this node to the others; ``ask`` them to say what they have seen."""
         with self.lock:
             effects = self.exchange.flush(ask)
-        self.do(effects)
+            if not effects:
+                return
+            self.flushing += 1
+        try:
+            self.do(effects)
+        finally:
+            with self.lock:
+                self.flushing -= 1
 
     def do(self, effects: Effects) -> None:
         """Carry out effects."""

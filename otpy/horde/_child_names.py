@@ -23,7 +23,7 @@ class ChildNames:
         self.node = node
         self.children = children
         self.registries = node.own(Registries)
-        self.writes = 0  # of the registries at the last check
+        self.unregistered = self.writes = 0  # of the registries at the last check
         self.suspects: dict[Key, None] = {}  # children that lacked a name at the last check
 
     def learn(self, keys: Iterable[Key]) -> None:
@@ -45,13 +45,15 @@ class ChildNames:
     def check(self, tenures: dict[Key, Tenure], members: list[Pid]) -> None:
         """Update the names, once per second. A name counts as given up at the second check."""
         tables = list(self.registries.table.values())
+        unregistered = sum(one.names.unregistered for one in tables)
         writes = sum(sum(list(one.replica.map.vector.values())) for one in tables)
-        if writes == self.writes and not self.suspects:
-            return
-        self.writes, before, self.suspects = writes, self.suspects, {}
-        self._check_own(tenures, before)
-        for owner in filter(self.children.is_released, members):
-            self._check_released(owner, before)
+        before, self.suspects = self.suspects, {}
+        if before or unregistered != self.unregistered:
+            self._check_own(tenures, before)
+        if before or writes != self.writes:
+            for owner in filter(self.children.is_released, members):
+                self._check_released(owner, before)
+        self.unregistered, self.writes = unregistered, writes
 
     def _check_own(self, tenures: dict[Key, Tenure], suspects: dict[Key, None]) -> None:
         children, node = self.children, self.node

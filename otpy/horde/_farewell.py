@@ -53,8 +53,8 @@ class Farewell:
 
     def report(self) -> None:
         """Log what is lost with this server. It may have been killed."""
-        left = [move for move in self.moves.all.values() if not move.secured]
-        left = [move for move in left if move.tenure.data is None]
+        moves = self.moves.all.values()
+        left = [move for move in moves if not move.secured and move.tenure.data is None]
         if left:
             LOG.error(
                 "%s ran out of time while it stopped: %d of its %s have moved, and %d start "

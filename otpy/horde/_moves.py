@@ -1,74 +1,90 @@
 """The children that a horde's server is stopping, so that they start again with their hand-offs.
 
-A move has three phases:
+The server takes each child from its runner and moves it itself, in batches, because waking a thread
+for each of thousands of runners takes too long. A move has these phases:
 
-1. It waits for its turn. Only ``AT_ONCE`` children are asked at a time, so that the first ones are
-   done early and keep their state if the node runs out of time. Slow ones do not count.
-2. The runner takes the hand-off, for which the child has its ``shutdown`` time.
-3. The child stops, in its ``shutdown`` time again. If it is slow, its hand-off is sent ahead.
+| phase | until | time limit |
+|---|---|---|
+| waiting | it is the child's turn | |
+| blocked | its runner is idle; the child may be starting | ``INIT_TIMEOUT`` |
+| asked | it is suspended, and a *collector* has called its ``hand_off`` | ``shutdown`` |
+| stopping | it has ended. If that is slow, its hand-off is sent ahead | ``shutdown`` |
+
+Only ``AT_ONCE`` children move at a time, so that the first ones are done early and keep their state
+if the node runs out of time. Slow ones do not count, and get more collectors.
 """
 
+from collections import deque
 from dataclasses import dataclass
-from typing import Literal
+from typing import Any, Literal
 
 from otpy import process
+from otpy.behaviours._machines.supervision import is_demotion, wants_restart
+from otpy.behaviours._requests import request_until
 from otpy.crdt._machines.replicated_map import Key
+from otpy.distribution.codec import encode_stored
 from otpy.horde._machines.supervisor import Children
-from otpy.horde._reports import Reports
-from otpy.horde._runner import Leaving
-from otpy.horde._tenure import Tenure
-from otpy.runtime._current import current
+from otpy.horde._reports import LOG, Reports
+from otpy.horde._tenure import Tenure, callback, is_standby
+from otpy.runtime._current import current, ends_caller
+from otpy.runtime.process_state import Leave
+from otpy.runtime.reports import reason_of, shown_reason
+from otpy.terms.messages import Down, Response
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import KILL
+from otpy.terms.reasons import KILL, SHUTDOWN
 
-AT_ONCE = 64  # children that are asked for their hand-offs at a time
+AT_ONCE = 200  # children that move at a time
 SLOW = 0.1  # seconds after which a child counts as slow
 CHECK_INTERVAL = 0.02  # seconds between two checks while children wait for their turn
+MAX_COLLECTORS = 256  # threads that call ``hand_off``
 HAND_OFF_TIMEOUT = 5.0  # seconds for a hand-off, unless the child's ``shutdown`` is longer
-INIT_TIMEOUT = 2.0  # seconds for an ``init`` to end; its hand-off moves on without it
+INIT_TIMEOUT = 2.0  # seconds for an ``init`` to end; the hand-off then moves on without it
 CHECK = ("$moves",)
 FOREVER = float("inf")
+BUSY = "it was still busy at the end of its shutdown time"
 Why = Literal["move", "offer", "no_quorum"]  # a child may refuse an "offer"
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Move:
     """One child that is to stop. ``since`` is when its present phase began."""
 
     tenure: Tenure
     why: Why
+    phase: Literal["waiting", "offered", "blocked", "asked", "stopping", "over"] = "waiting"
     since: float = 0.0
-    leaving: Leaving | None = None
+    loop: Any = None
+    collected: bytes | None = None
+    collector: Pid | None = None  # while that calls ``hand_off``
     secured: bool = False  # True if the entry has the hand-off already
+    killed: bool = False
+    finished: bool = False  # True if the child has ended by itself, and is not restarted
 
     @property
     def data(self) -> bytes | None:
         """The hand-off of the child, or else the one that it has not started with."""
-        if self.leaving is None:
-            return self.tenure.data
-        data: bytes | None = getattr(self.leaving.loop, "handed_off", self.leaving.data)
-        return data
-
-    def kill(self) -> None:
-        """Kill the child in the last phase."""
-        if self.leaving is not None and self.leaving.pid is not None:
-            process.exit(self.leaving.pid, KILL)
+        encoded: bytes | None = getattr(self.loop, "handed_off", None)
+        return encoded or self.collected
 
 
 class Moves:
     """The moves of one server, whose process calls all methods."""
 
     def __init__(self, children: Children, reports: Reports) -> None:
+        self.node = current().node
         self.children = children
         self.reports = reports
         self.all: dict[Key, Move] = {}
         self.waiting: dict[Key, Move] = {}
-        self.asked: dict[Key, Move] = {}
-        self.stopping: dict[Ref, Move] = {}  # by the monitor of the child
+        self.begun: dict[Move, float] = {}  # and when
+        self.by_ref: dict[Ref, Move] = {}  # by the monitor of the child, or the request to it
+        self.suspended: deque[Move] = deque()  # the collectors take them
+        self.collectors: dict[Ref, Pid] = {}
+        self.over: list[Move] = []
         self.armed = False
 
     def add(self, tenure: Tenure, why: Why) -> None:
-        """Let a child move. If it only got an offer so far, it must move after refusing that."""
+        """Let a child move. If it only had an offer so far, it can no longer refuse."""
         move = self.all.get(tenure.key)
         if move is None:
             self.all[tenure.key] = self.waiting[tenure.key] = Move(tenure, why)
@@ -76,80 +92,209 @@ class Moves:
             move.why = why
 
     def pop(self, key: Key) -> Move | None:
-        """End the move of a child, if it has one."""
+        """Forget the move of a child, if it has one."""
         self.waiting.pop(key, None)
-        self.asked.pop(key, None)
-        return self.all.pop(key, None)
+        move = self.all.pop(key, None)
+        if move is not None:
+            self.begun.pop(move, None)
+        return move
 
-    def is_stopping(self, key: Key) -> bool:
-        """Return whether a child is in the last phase, in which it has no runner."""
-        return key in self.all and self.all[key].leaving is not None
+    def answered(self, key: Key, may_move: bool) -> bool:
+        """Handle a child's answer to an offer; return whether it moves."""
+        move = self.all.get(key)
+        if move is None or (move.why == "offer" and not may_move):
+            self.pop(key)
+            return False
+        move.phase, move.since = "blocked", self.node.clock.now()
+        self._take(move)
+        return True
 
-    def leaves(self, key: Key, leaving: Leaving) -> bool:
-        """Begin the last phase; return whether the child has stopped already."""
-        move = self.all[key]
-        self.asked.pop(key, None)
-        node = current().node
-        move.leaving, move.since = leaving, node.clock.now()
-        if leaving.pid is None or (node.is_here(leaving.pid) and leaving.pid not in node.procs):
+    def runner_ended(self, key: Key) -> bool:
+        """Handle the end of a runner that has not reported; return whether its child moves."""
+        move = self.all.get(key)
+        if move is not None and move.phase in ("waiting", "offered", "blocked"):
+            move.collected = move.tenure.data
+            self._end(move)
+        return move is not None
+
+    def handle(self, message: Down | Response) -> bool:
+        """Handle a message to the server; return False if it is not about a move."""
+        if self.collectors.pop(message.ref, None) is not None:
             return True
-        self.stopping[process.monitor(leaving.pid)] = move
-        return False
+        move = self.by_ref.pop(message.ref, None)
+        if move is None:
+            return False
+        if isinstance(message, Response):
+            if message.ok:
+                self.suspended.append(move)
+            return True
+        if move.phase == "asked" and not (move.killed or is_demotion(message.reason)):
+            move.finished = not wants_restart(move.tenure.spec.restart, message.reason)
+        self._end(move)
+        return True
+
+    def take_over(self) -> list[Move]:
+        """Return and forget the moves whose children have stopped."""
+        over, self.over = self.over, []
+        return [move for move in over if self.pop(move.tenure.key) is move]
 
     def advance(self) -> None:
-        """Ask the next children, and arm the timer for ``check``."""
+        """Begin the next moves, and arm the timer for ``check``."""
         if not self.all:
             return
-        now = current().node.clock.now()
-        room = AT_ONCE
-        for move in reversed(self.asked.values()):
-            if now - move.since >= SLOW:
+        now, room = self.node.clock.now(), AT_ONCE
+        for began in reversed(self.begun.values()):
+            if now - began >= SLOW or not room:
                 break
             room -= 1
-        for _ in range(min(room, len(self.waiting))):
-            key, move = self.waiting.popitem()
-            self.asked[key], move.since = move, now
-            assert move.tenure.runner is not None
-            process.send(move.tenure.runner, ("$move", move.why == "offer"))
+        room = min(room, 2 * AT_ONCE - len(self.suspended), len(self.waiting))
+        for _ in range(room):
+            _, move = self.waiting.popitem()
+            self.begun[move] = move.since = now
+            if move.why == "offer" and move.tenure.runner is not None:
+                move.phase = "offered"
+                process.send(move.tenure.runner, ("$offer",))
+            else:
+                move.phase = "blocked"
+                self._take(move)
+        if self.suspended and not self.collectors:
+            self._add_collectors(1)
         if not self.armed:
             self.armed = True
-            process.send_after(process.self_pid(), CHECK, CHECK_INTERVAL if self.waiting else SLOW)
+            process.send_after(process.self_pid(), CHECK, CHECK_INTERVAL)
 
     def check(self) -> None:
         """Kill the children whose time is over, and send the hand-offs of slow ones ahead."""
         self.armed = False
-        now = current().node.clock.now()
-        for move in self.asked.values():
+        now, collecting = self.node.clock.now(), 0
+        for move in self.begun:
             tenure, waited = move.tenure, now - move.since
-            if tenure.starting and waited >= INIT_TIMEOUT:
-                kill(tenure)
-            elif waited >= _hand_off_timeout(move):
-                move.since = FOREVER
-                self.reports.lost(tenure.key, "it was still busy at the end of its shutdown time")
-                kill(tenure)
-        for move in self.stopping.values():
-            waited, limit = now - move.since, move.tenure.spec.shutdown_timeout
-            if waited >= SLOW and not move.secured and (data := move.data) is not None:
-                move.secured = True
-                if move.why != "no_quorum":
-                    self.children.secure(move.tenure.key, data)
-            if limit is not None and waited >= limit:
-                move.since = FOREVER
-                encodes = move.leaving is not None and move.leaving.loop is not None
-                self.reports.killed(move.tenure.key, with_state=encodes and move.data is None)
-                move.kill()
+            limit = (
+                FOREVER if tenure.spec.shutdown_timeout is None else tenure.spec.shutdown_timeout
+            )
+            collecting += move.collector is not None
+            if move.killed:
+                continue
+            if move.phase in ("offered", "blocked"):
+                if move.phase == "blocked":
+                    self._take(move)
+                if tenure.starting and waited >= INIT_TIMEOUT:
+                    self.kill(move)
+            elif move.phase == "asked" and waited >= max(limit, HAND_OFF_TIMEOUT):
+                self.reports.lost(tenure.key, BUSY)
+                self.kill(move)
+            elif move.phase == "stopping":
+                self._check_stopping(move, waited, limit)
+        if self.suspended and collecting == len(self.collectors):
+            more = min(collecting, len(self.suspended), MAX_COLLECTORS - collecting)
+            self._add_collectors(more)
 
-    def kill_stopping(self) -> None:
-        """Kill the children that are in the last phase."""
-        for move in self.stopping.values():
-            move.kill()
+    def _check_stopping(self, move: Move, waited: float, limit: float) -> None:
+        key = move.tenure.key
+        if waited >= SLOW and not move.secured and (data := move.data) is not None:
+            move.secured = True
+            if move.why != "no_quorum":
+                self.children.secure(key, data)
+        if waited >= limit > 0:
+            if hasattr(move.loop, "handed_off") and move.data is None:
+                self.reports.lost(key, BUSY)
+            else:
+                self.reports.killed(key)
+            self.kill(move)
+
+    def kill(self, move: Move) -> None:
+        """Kill the child of a move, in whatever phase."""
+        move.killed = True
+        if move.phase not in ("asked", "stopping"):
+            kill(move.tenure)
+        for pid in (move.tenure.pid, move.collector):
+            if pid is not None:
+                process.exit(pid, KILL)
+
+    def _take(self, move: Move) -> None:
+        """Take a child from its runner if that is idle, and ask it for its state."""
+        tenure, node = move.tenure, self.node
+        runner, pid = node.procs.get(tenure.runner) if tenure.runner else None, tenure.pid
+        ref = None if pid is None else process.monitor(pid)
+        proc = None if pid is None else node.procs.get(pid)
+        dead = pid is not None and proc is None and node.is_here(pid)
+        if runner is None or dead or not tenure.take(pid):  # the runner has something to handle
+            if ref is not None:
+                process.demonitor(ref, flush=True)
+            return
+        if pid is None or ref is None:
+            move.collected = tenure.data
+            self._end(move)
+            return
+        with runner.owned:  # so that the child's end does not wake it
+            (runner.links or {}).pop(pid, None)
+        self.by_ref[ref] = move
+        move.loop, move.since = proc and proc.server, node.clock.now()
+        if hasattr(move.loop, "handed_off"):  # it encodes its state itself when it stops
+            move.loop.hurry()
+        elif is_standby(move.loop):
+            move.collected = tenure.data
+        elif callback(move.loop, "hand_off") is not None:
+            move.phase = "asked"
+            self.by_ref[request_until(current(), pid, None, None, "suspend").ref] = move
+            return
+        _stop(move)
+
+    def _end(self, move: Move) -> None:
+        move.phase = "over"
+        self.over.append(move)
+        if move.tenure.runner is not None:
+            process.unlink(move.tenure.runner)
+            process.exit(move.tenure.runner, KILL)
+
+    def _add_collectors(self, number: int) -> None:
+        for _ in range(number):
+            pid, ref = process.spawn_monitor(_collect, self.suspended)
+            self.collectors[ref] = pid
 
 
-def _hand_off_timeout(move: Move) -> float:
-    limit = move.tenure.spec.shutdown_timeout
-    seconds = FOREVER if limit is None else max(limit, HAND_OFF_TIMEOUT)
-    # A runner limits the time for ``may_move`` itself, and the child then stays.
-    return seconds + 4 * HAND_OFF_TIMEOUT if move.why == "offer" else seconds
+def _collect(suspended: deque[Move]) -> None:
+    """Call ``hand_off`` for suspended children, and ask them to stop. It may block or hang."""
+    while True:
+        try:
+            move = suspended.popleft()
+        except IndexError:
+            return
+        if move.phase != "asked":
+            continue
+        try:
+            value = _hand_off(move)
+            move.collected = None if value is None else encode_stored(value, "hand-off")
+        except BaseException as error:  # the child must move all the same
+            if ends_caller(error):
+                raise
+            text = "the hand-off of %r is lost, and its successor starts anew: %s"
+            LOG.error(text, move.tenure.pid, shown_reason(reason_of(error)))
+        _stop(move)
+
+
+def _hand_off(move: Move) -> Any:
+    move.collector = process.self_pid()
+    try:
+        return move.loop.module.hand_off(move.loop.get_state())
+    finally:
+        move.collector = None
+
+
+def _stop(move: Move) -> None:
+    """Ask a child to shut down, in the name of its runner, which is its parent."""
+    tenure, node = move.tenure, current().node
+    if move.phase == "over" or tenure.pid is None or tenure.runner is None:
+        return
+    move.since = node.clock.now()
+    move.phase = "stopping"
+    proc = node.procs.get(tenure.pid)
+    if tenure.spec.shutdown_timeout == 0.0:
+        process.exit(tenure.pid, KILL)
+    elif proc is None:
+        process.exit(tenure.pid, SHUTDOWN)
+    else:
+        proc.submit(Leave(tenure.runner, tenure.pid, SHUTDOWN, tenure.spec.shutdown_timeout))
 
 
 def kill(tenure: Tenure) -> None:

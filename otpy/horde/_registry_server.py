@@ -88,6 +88,14 @@ class Registries:
             with suppress(CallExit):
                 gen_server.call(registry.pid, "sync")
 
+    def flush(self) -> None:
+        """Send the names of this node, so that they arrive before what the caller sends next."""
+        for registry in list(self.table.values()):
+            registry.replica.flush()
+            if registry.replica.flushing:  # its server has taken some of them, and not sent them
+                with suppress(CallExit):
+                    gen_server.call(registry.pid, "sync")
+
     def whereis(self, node: Node, registry: str, key: Key) -> Pid | None:
         """Return the process within reach that has a key, which is in its stored form."""
         found = self.table.get(registry)

@@ -48,12 +48,9 @@ class Reports:
         """Count a child whose state is lost."""
         self.count(key, "has lost the state of %s, such as %s: " + why, level)
 
-    def killed(self, key: Key, with_state: bool) -> None:
+    def killed(self, key: Key) -> None:
         """Count a child that did not stop in time."""
-        if with_state:
-            self.lost(key, "it was still busy at the end of its shutdown time")
-        else:
-            self.count(key, "has killed %s, such as %s: it did not stop in time", logging.ERROR)
+        self.count(key, "has killed %s, such as %s: it did not stop in time", logging.ERROR)
 
     def count(self, key: Key, text: str, level: int = logging.WARNING) -> None:
         """Count a child for a line of the log, whose text takes the number and an example."""

@@ -11,7 +11,7 @@ of the child.
 | crashes | restarts it; after ``max_restarts`` only with pauses |
 | needs a name that is kept for a child that is away | waits |
 | needs a name that another child holds | lets the server end one of the two, and waits |
-| is to move | takes its hand-off, asks it to stop, and leaves the rest to ``_moves.py`` |
+| is to move | asks it whether it may, if it has a choice; ``_moves.py`` does the rest |
 """
 
 from collections import deque
@@ -32,13 +32,13 @@ from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Child, admit, is_demotion, wants_restart
 from otpy.behaviours.results import Ok, Stop
 from otpy.crdt.values import loaded_or_cause
-from otpy.distribution.codec import decode_exact, encode_stored
+from otpy.distribution.codec import decode_exact
 from otpy.dynamic_supervisor import ID
 from otpy.horde._registry_server import Registries
-from otpy.horde._tenure import TENURE, ChildName, Tenure, tenure_of
-from otpy.runtime._current import current, ends_caller
+from otpy.horde._tenure import TENURE, ChildName, Tenure, callback, is_standby, tenure_of
+from otpy.runtime._current import current
 from otpy.runtime.logger import logger
-from otpy.runtime.reports import reason_of, shown_reason
+from otpy.runtime.reports import shown_reason
 from otpy.terms.backoff import Backoff, backoff_of
 from otpy.terms.errors import CallExit, CallTimeout, ReceiveTimeout
 from otpy.terms.messages import Down, Exit
@@ -64,8 +64,7 @@ Outcome = Literal[
     "finished",
     "failed",  # the reason
     "gave_up",  # the reason
-    "stays",
-    "leaves",  # a ``Leaving``
+    "may_move",  # the child's answer to an offer
 ]
 
 
@@ -76,15 +75,6 @@ class Report:
     tenure: Tenure
     outcome: Outcome
     value: Any = None
-
-
-@dataclass(frozen=True, slots=True)
-class Leaving:
-    """A child that was asked to stop. ``loop`` is set if that will have the hand-off."""
-
-    pid: Pid | None
-    data: bytes | None
-    loop: Any = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,17 +133,23 @@ class Runner(InternalServer[Running]):
         return Ok(state, continue_="start")
 
     def handle_continue(self, continue_arg: Any, state: Running) -> Any:
-        return self._start(state)
+        return self._idle(state, self._start(state))
 
     def handle_info(self, message: Any, state: Running) -> Any:
+        return self._idle(state, self._handle(message, state)) if state.tenure.enter() else None
+
+    def _idle(self, state: Running, result: Any) -> Any:
+        if result is None:
+            state.tenure.leave(state.child.pid)
+        return result
+
+    def _handle(self, message: Any, state: Running) -> Any:
         match message:
             case (str("$again"),):
                 return self._again(state) if state.child.pid is None else None
-            case (str("$move"), bool() as may_stay):
-                if may_stay and not self._may_move(state):
-                    state.report("stays")
-                    return None
-                return self._leave(state)
+            case (str("$offer"),):
+                state.report("may_move", self._may_move(state))
+                return None
             case (str("$finish"),):
                 return self._end(state, "finished")
             case Exit(Pid() as pid, reason) if pid == state.child.pid:
@@ -164,6 +160,7 @@ class Runner(InternalServer[Running]):
                 return super().handle_info(message, state)
 
     def terminate(self, reason: Any, state: Running) -> None:
+        state.tenure.enter()
         pid, longest = state.child.pid, state.rules.longest_stop
         if pid is None:
             return
@@ -205,10 +202,8 @@ class Runner(InternalServer[Running]):
     def _started(self, state: Running, pid: Pid) -> None:
         tenure = state.tenure
         state.child.pid, state.again, state.checks, tenure.refused = pid, True, 0, None
-        if not _is_standby(pid):  # a standby runs its ``init`` later
+        if not is_standby(_loop(pid)):  # a standby runs its ``init`` later
             tenure.data = tenure.handed_over = None
-        if tenure.names:
-            current().node.own(Registries).sync()  # so that the names arrive before the pid does
         state.report("started", (pid, tenure.names))
 
     def _again(self, state: Running) -> Any:
@@ -287,34 +282,10 @@ class Runner(InternalServer[Running]):
 
     # Moving.
 
-    def _leave(self, state: Running) -> Any:
-        """Take the hand-off, and ask the child to stop. The server limits the time for that."""
-        child, pid = state.child, state.child.pid
-        if pid is None:
-            return self._end(state, "leaves", Leaving(None, state.tenure.data))
-        loop = _loop(pid)
-        if hasattr(loop, "handed_off"):  # it encodes its state itself when it stops
-            loop.hurry()
-            leaving = Leaving(pid, None, loop)
-        else:
-            leaving = Leaving(pid, state.tenure.data if _is_standby(pid) else _hand_off(pid, loop))
-        if leaving.data is None and not process.alive(pid):
-            reason = process.receive(Exit, where=lambda exit_: exit_.pid == pid).reason
-            self._note_exit(state, reason)
-            if not (is_demotion(reason) or wants_restart(child.restart, reason)):
-                return self._end(state, "finished")
-        elif child.spec.shutdown_timeout == 0.0:
-            process.exit(pid, KILL)
-        else:
-            process.shut_down(pid, child.spec.shutdown_timeout)
-        process.unlink(pid)
-        child.pid = None
-        return self._end(state, "leaves", leaving)
-
     def _may_move(self, state: Running) -> bool:
         """Return whether the child agrees to a redistribution. One that is busy for long stays."""
         pid = state.child.pid
-        function = None if pid is None else _callback(_loop(pid), "may_move")
+        function = None if pid is None else callback(_loop(pid), "may_move")
         if pid is None or function is None:
             return True
         try:
@@ -338,34 +309,6 @@ class Runner(InternalServer[Running]):
 def _loop(pid: Pid) -> Any:
     proc = current().node.procs.get(pid)
     return None if proc is None else proc.server
-
-
-def _callback(loop: Any, name: str) -> Callable[[Any], Any] | None:
-    return getattr(getattr(loop, "module", None), name, None)
-
-
-def _is_standby(pid: Pid) -> bool:
-    return getattr(_loop(pid), "standby", None) is not None
-
-
-def _hand_off(pid: Pid, loop: Any) -> bytes | None:
-    """Suspend a child; return what its ``hand_off`` makes of its state, encoded."""
-    function = _callback(loop, "hand_off")
-    if function is None:
-        return None
-    try:
-        sys.suspend(pid, None)
-    except CallExit:
-        return None  # it has ended, and its runner reports why
-    try:
-        value = function(loop.get_state())
-        return None if value is None else encode_stored(value, "hand-off")
-    except BaseException as error:  # the child must move all the same
-        if ends_caller(error):
-            raise
-        text = "the hand-off of %r is lost, and its successor starts anew: %s"
-        LOG.error(text, pid, shown_reason(reason_of(error)))
-        return None
 
 
 def _holder(name: ChildName) -> Pid | None:

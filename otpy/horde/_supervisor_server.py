@@ -33,7 +33,8 @@ from otpy.horde._farewell import Farewell
 from otpy.horde._machines.entries import FINAL, Entry, name_epoch
 from otpy.horde._machines.liveness import CHILDREN_TIMEOUT, Liveness
 from otpy.horde._machines.supervisor import Children, Choose, Dropped, Gone, May, Start, Stop
-from otpy.horde._moves import Moves
+from otpy.horde._moves import Move, Moves
+from otpy.horde._registry_server import Registries
 from otpy.horde._reports import Reports
 from otpy.horde._runner import Report, Rules, Runner
 from otpy.horde._tenure import ChildName, Tenure
@@ -45,7 +46,7 @@ from otpy.runtime.node import Node
 from otpy.runtime.process_state import Call, From, Process
 from otpy.terms.defaults import NET_TICKTIME
 from otpy.terms.errors import NotRegistered, NotSendable, ReceiveTimeout, StartError
-from otpy.terms.messages import Down, Exit, NodeDown, NodeUp
+from otpy.terms.messages import Down, Exit, NodeDown, NodeUp, Response
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
 from otpy.terms.plain import reason_text
@@ -53,7 +54,8 @@ from otpy.terms.reasons import KILL
 from otpy.terms.texts import shown
 
 LOG = logger("otpy.supervisor")
-SETTLED_AT_ONCE = 100  # children that are compared before the server reads its mailbox again
+SETTLED_AT_ONCE = 500  # children that are compared before the server reads its mailbox again
+STARTED_AT_ONCE = 50  # of them, those that have to start
 LARGE_HAND_OFF = 2**20  # bytes: such a hand-off gets a message of its own
 MOVES_AT_ONCE = 10  # children that are moved at a time by an active redistribution
 MOVE_RETRY = 60.0  # seconds until a child that did not want to move is asked again
@@ -141,6 +143,7 @@ class State:
     changed: dict[Key, None] = field(default_factory=dict[Key, None])  # children to settle
     compare_all: bool = False  # True if the members or the time may have changed what is wanted
     settles: bool = False  # True while a ``SETTLE`` is in the mailbox
+    has_names: bool = False  # True if a child has taken names since the last flush
     may: May = "keep"
     early: dict[Key, tuple[Any, From]] = field(default_factory=dict[Key, tuple[Any, From]])
     starts: dict[Key, From] = field(default_factory=dict[Key, From])  # callers that wait
@@ -273,13 +276,14 @@ class HordeServer(InternalServer[State]):
                 if state.tenures.get(tenure.key) is tenure:
                     self._reported(state, message)
             case Exit(Pid() as pid, _):
-                tenure = state.runners.pop(pid, None)
-                if tenure is None or state.tenures.get(tenure.key) is not tenure:
+                tenure = state.runners.get(pid)
+                if tenure is None:
                     return None
-                if not state.moves.is_stopping(tenure.key):
-                    self._stopped(state, tenure.key)
-            case Down(ref) if ref in state.moves.stopping:
-                self._stopped(state, state.moves.stopping.pop(ref).tenure.key)
+                if not state.moves.runner_ended(tenure.key):
+                    self._forget(state, tenure.key)
+                    state.horde.children.stopped(tenure.key)
+            case Down() | Response() if state.moves.handle(message):
+                pass
             case Down(ref) if ref in state.choosing.batches:
                 self._chosen(state, message)
             case (str("$settle"),):
@@ -345,20 +349,14 @@ class HordeServer(InternalServer[State]):
                 self._started(state, key, *value)
             case "waits":
                 if entry is not None and entry.state == "running":
-                    horde.replica.flush()  # the caller of ``start_child`` needs the pid
+                    self._flush(state)  # the caller of ``start_child`` needs the pid
                 children.waits(key, value)
             case "contests":
                 self._contest(state, key, value)
-            case "stays":
-                move = state.moves.pop(key)
-                if move is not None and move.why != "offer":
-                    state.moves.add(tenure, move.why)
-                else:
+            case "may_move":
+                if not state.moves.answered(key, value):
                     state.staying[key] = current().node.clock.now() + MOVE_RETRY
                     children.stays(key)
-            case "leaves":
-                if key not in state.moves.all or state.moves.leaves(key, value):
-                    self._stopped(state, key)
             case "paused":
                 _events.refused(horde, key, value)
             case "gave_up":
@@ -376,6 +374,7 @@ class HordeServer(InternalServer[State]):
 
     def _started(self, state: State, key: Key, pid: Pid, names: tuple[ChildName, ...]) -> None:
         children = state.horde.children
+        state.has_names = state.has_names or bool(names)
         children.started(key, pid, tuple(name.claim for name in names))
         for other in children.replaced(key, [name.claim for name in names if name.via]):
             if children.entries[other][1].hand_off is not None:
@@ -391,18 +390,20 @@ class HordeServer(InternalServer[State]):
             state.changed[loser] = None
 
     def _forget(self, state: State, key: Key) -> None:
-        del state.tenures[key]
+        """Forget the runner of a child that has stopped."""
+        runner = state.tenures.pop(key).runner
+        if runner is not None:
+            del state.runners[runner]
         state.moves.pop(key)
-
-    def _stopped(self, state: State, key: Key) -> None:
-        """Record that a child has stopped, and pass it on if it was to move."""
-        horde, move = state.horde, state.moves.pop(key)
-        del state.tenures[key]
         state.changed[key] = None
-        if move is None:
-            horde.children.stopped(key)
+
+    def _moved(self, state: State, move: Move) -> None:
+        """Pass on a child that has stopped for a move."""
+        horde, key, data = state.horde, move.tenure.key, move.data
+        self._forget(state, key)
+        if move.finished:
+            horde.children.finished(key)
             return
-        data = move.data
         if move.why == "no_quorum":
             kept = horde.children.hold(key, data)
         else:
@@ -410,7 +411,7 @@ class HordeServer(InternalServer[State]):
         if data is not None and not kept:
             state.reports.lost(key, "another node had taken it over", logging.WARNING)
         if data is not None and len(data) >= LARGE_HAND_OFF:
-            horde.replica.flush(ask=True)
+            self._flush(state)
 
     # Comparing what is wanted with what runs.
 
@@ -434,15 +435,14 @@ class HordeServer(InternalServer[State]):
         children, members = horde.children, horde.members()
         gone = cache(partial(horde.liveness.gone, now=now))
         self._follow_quorum(state, now)
+        state.moves.advance()
+        for move in state.moves.take_over():
+            self._moved(state, move)
         if state.compare_all:
             self._compare_all(state, members, gone, now)
         if state.early:
             self._add(state)
-        keys = list(islice(state.changed, SETTLED_AT_ONCE))
-        if len(keys) == len(state.changed):
-            state.changed = {}  # a dict that was large stays slow
-        for key in keys:
-            state.changed.pop(key, None)
+        keys = _next_batch(state)
         questions: list[Question] = []
         for effect in children.reconcile(keys, members, gone, state.may):
             match effect:
@@ -457,15 +457,22 @@ class HordeServer(InternalServer[State]):
                     state.reports.lost(key, why, logging.WARNING)
         self._ask(state, questions)
         state.moves.advance()
-        leaves = horde.pid in children.leaving
-        horde.replica.flush(ask=bool(state.starts or state.ends or children.unconfirmed or leaves))
+        leaves = horde.pid in children.leaving and not state.tenures
+        self._flush(state, ask=bool(state.starts or state.ends or children.unconfirmed or leaves))
         if state.starts or state.ends:
             self._answer(state)
         for key in keys if horde.watched else ():
             if (watcher := horde.watched.get(key)) is not None:
                 process.send(watcher, ("$changed", horde.replica.name, key))
-        if state.changed:
+        if state.changed or state.moves.over:
             self._settle_later(state)
+
+    def _flush(self, state: State, ask: bool = False) -> None:
+        """Send the changes, after the names of the children that have started."""
+        if state.has_names:
+            state.has_names = False
+            current().node.own(Registries).flush()
+        state.horde.replica.flush(ask)
 
     def _follow_quorum(self, state: State, now: float) -> None:
         horde = state.horde
@@ -495,11 +502,13 @@ class HordeServer(InternalServer[State]):
         liveness.announce((*children.joined, *filter(None, children.owned)), now)
         state.changed.update(dict.fromkeys(children.unsettled(members, gone)))
         if liveness.must_kill(now):
-            state.moves.kill_stopping()
             for key, tenure in state.tenures.items():
-                if not state.moves.is_stopping(key):
-                    state.reports.killed(key, with_state=True)
+                move = state.moves.all.get(key)
+                state.reports.killed(key)
+                if move is None:
                     _moves.kill(tenure)
+                else:
+                    state.moves.kill(move)
         able = children.able(members)
         if able and horde.pid not in able:  # this node is no member any more
             self._move(state, [key for key, stops in children.local.items() if not stops], "move")
@@ -649,10 +658,28 @@ class HordeServer(InternalServer[State]):
             self.handle_info(message, state)
 
 
+def _next_batch(state: State) -> list[Key]:
+    """Take the children that are settled next."""
+    children = state.horde.children
+    mine = children.owned.get(children.me, ())
+    keys: list[Key] = []
+    starts = 0
+    for key in islice(state.changed, SETTLED_AT_ONCE):
+        keys.append(key)
+        starts += key in mine and key not in children.local
+        if starts == STARTED_AT_ONCE:
+            break
+    if len(keys) == len(state.changed):
+        state.changed = {}  # a dict that was large stays slow
+    for key in keys:
+        state.changed.pop(key, None)
+    return keys
+
+
 def _is_served(message: Any) -> bool:
     if isinstance(message, Call):
         return any(as_request(message.request)[:1] == (word,) for word in CHANGES)
-    return isinstance(message, (Report, Exit, Down, tuple, NodeUp, NodeDown))
+    return isinstance(message, (Report, Response, Exit, Down, tuple, NodeUp, NodeDown))
 
 
 def _read(children: Children, key: Key, entry: Entry) -> tuple[ChildSpec, Any]:

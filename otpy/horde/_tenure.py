@@ -4,6 +4,8 @@ The runner keeps its ``Tenure`` in its process dictionary, where the child and i
 it: for the hand-off, and because the names that they take during a start are those of the child.
 """
 
+import threading
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -36,9 +38,31 @@ class Tenure:
     data: bytes | None = field(repr=False)  # the hand-off, until the child has started with it
     handed_over: Any = field(repr=False)  # its value
     runner: Pid | None = None
+    pid: Pid | None = None  # of the child, while the runner is idle
     starting: bool = True  # until the start function returns
     names: tuple[ChildName, ...] = ()
     refused: ChildName | None = None  # the name that the latest start did not get
+    _user: str | None = "runner"  # who acts on the child: "runner", "server", or nobody
+    _lock: threading.Lock = field(default_factory=threading.Lock, repr=False)
+
+    def enter(self) -> bool:
+        """Let the runner act on the child until ``leave``, unless the server has taken it."""
+        with self._lock:
+            if self._user is None:
+                self._user = "runner"
+            return self._user == "runner"
+
+    def leave(self, pid: Pid | None) -> None:
+        """Note that the runner is idle, with a child that runs as ``pid`` or not at all."""
+        self.pid = pid
+        self._user = None
+
+    def take(self, pid: Pid | None) -> bool:
+        """Take the child for good, if the runner is idle and ``pid`` is still the child's."""
+        with self._lock:
+            if self._user is None and self.pid == pid:
+                self._user = "server"
+            return self._user == "server"
 
 
 def tenure_of(proc: Process) -> Tenure | None:
@@ -50,3 +74,13 @@ def tenure_of(proc: Process) -> Tenure | None:
             found: Tenure = above.dictionary[TENURE]
             return found
     return None
+
+
+def callback(loop: Any, name: str) -> Callable[[Any], Any] | None:
+    """Return an optional callback of the behaviour whose loop this is."""
+    return getattr(getattr(loop, "module", None), name, None)
+
+
+def is_standby(loop: Any) -> bool:
+    """Return whether a behaviour waits for its name, and has not run its ``init`` yet."""
+    return getattr(loop, "standby", None) is not None

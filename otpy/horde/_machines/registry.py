@@ -106,6 +106,7 @@ class Names:
         self.rows: dict[Key, Row] = {}
         self.held: dict[Pid, Any] = {}  # by process: its key, or ``Keys``
         self.meta: dict[Key, tuple[Any, float]] = {}  # with the time of the write
+        self.unregistered = 0  # keys that processes of this node have given up so far
         self.new: list[Pid] = []  # processes of this node that had no key before
         self.events: list[Event] = []  # what has happened since the driver took them
 
@@ -130,6 +131,7 @@ class Names:
             return False
         self._delete(key, pid)
         self._set(key, self._winner(key))
+        self.unregistered += 1
         return True
 
     def _delete(self, key: Key, pid: Pid) -> None:
