@@ -81,6 +81,7 @@ class Moves:
         self.suspended: deque[Move] = deque()  # the collectors take them
         self.collectors: dict[Ref, Pid] = {}
         self.over: list[Move] = []
+        self.spent: list[Pid] = []
         self.armed = False
 
     def add(self, tenure: Tenure, why: Why) -> None:
@@ -244,8 +245,14 @@ class Moves:
         move.phase = "over"
         self.over.append(move)
         if move.tenure.runner is not None:
-            process.unlink(move.tenure.runner)
-            process.exit(move.tenure.runner, KILL)
+            self.spent.append(move.tenure.runner)
+
+    def end_runners(self) -> None:
+        """End the runners whose children have moved. A server that stops does this last."""
+        while self.spent:
+            runner = self.spent.pop()
+            process.unlink(runner)
+            process.exit(runner, KILL)
 
     def _add_collectors(self, number: int) -> None:
         for _ in range(number):

@@ -438,6 +438,8 @@ class HordeServer(InternalServer[State]):
         state.moves.advance()
         for move in state.moves.take_over():
             self._moved(state, move)
+        if horde.pid not in children.leaving:
+            state.moves.end_runners()
         if state.compare_all:
             self._compare_all(state, members, gone, now)
         if state.early:
@@ -640,11 +642,12 @@ class HordeServer(InternalServer[State]):
                 busy = state.tenures or state.changed or state.choosing.keys or state.settles
                 left = None if busy else farewell.time_left(now())
                 if left is not None and left <= 0:
-                    return
+                    break
                 self._serve(state, left)
         finally:
             state.reports.flush()
             farewell.report()
+        state.moves.end_runners()
 
     def _serve(self, state: State, timeout: float | None) -> None:
         """Handle one message while the server stops."""
