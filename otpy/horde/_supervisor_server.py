@@ -237,9 +237,8 @@ class HordeServer(InternalServer[State]):
             return
         early, state.early = state.early, {}
         for (_, key, spec, node, named), from_ in early.values():
-            owner = horde.children.best(
-                spec, [one for one in horde.able() if node in (None, one.node)]
-            )
+            able = [one for one in horde.able() if node in (None, one.node)]
+            owner = horde.children.first_owner(spec, able)
             old = horde.children.entry(key)  # the key of ``horde.call`` may have been used before
             if not horde.liveness.has_quorum():
                 reply(from_, (False, "quorum_not_met"))

@@ -301,6 +301,18 @@ class Children(Table):
             supervisors, key=lambda one: (-self.load(one), score(spec, one.node)), default=None
         )
 
+    def first_owner(self, spec: bytes, able: list[Pid]) -> Pid | None:
+        """Return the supervisor for a new child, or None if there is none.
+
+        otpy 0.2 keeps no name for a child that is away, so it gets no twin of a named child.
+        """
+        owner = self.best(spec, able)
+        if owner is not None and self.is_released(owner):
+            entries = (entry for _, entry in self.entries.values() if entry.spec == spec)
+            if any(entry.facts.names and entry.state not in FINAL for entry in entries):
+                return self.best(spec, [one for one in able if not self.is_released(one)]) or owner
+        return owner
+
     def _pass_on(self, key: Key, entry: Entry, able: list[Pid], node: str | None = None) -> None:
         """Give a child to the best supervisor, or to the one on ``node``; else leave it free."""
         candidates = self.candidates(entry, able)

@@ -5,7 +5,7 @@ import os
 import msgspec
 import pytest
 
-from otpy.crdt._machines.exchange import Exchange
+from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT, Exchange
 from otpy.crdt._machines.messages import Rows, Update, packed, read
 from otpy.crdt._machines.replicated_map import ReplicatedMap, Version
 from otpy.distribution.codec import decode, encode
@@ -46,6 +46,30 @@ def test_a_value_that_was_on_its_way_when_it_was_deleted_does_not_come_back():
     network.tick()
     network.deliver_all()
     assert new.map.versions(7) == []
+    network.settle()
+    network.check()
+
+
+def test_a_replica_that_never_returns_is_forgotten_and_one_that_does_gets_the_whole_map():
+    network = Network(0, size=3)
+    first, second, lost = network.replicas.values()
+    lost.map.put("stale", 1)
+    network.settle()
+    for other in ("n0", "n1"):
+        network.cut("n2", other)
+    second.map.delete("stale")
+    network.do("n1", second.flush())
+    network.deliver_all()
+    network.cut("n0", "n1", ended=True)
+    del network.replicas["n1"]
+    for _ in range(int(ABSENCE_TIMEOUT) + 5):
+        network.tick()
+    assert set(first.map.vector) <= {first.me}
+    assert not first.away
+    assert not first.map.entries
+    network.settle()
+    assert not lost.map.versions("stale")
+    lost.map.put("new", 2)
     network.settle()
     network.check()
 
