@@ -222,7 +222,7 @@ def test_supervisors(node: Node, run: Callable[[Body], None]) -> None:
         await aio.supervisor.terminate_child(boss, 2)
         await aio.supervisor.delete_child(boss, 2)
         with pytest.raises(BadFlags):
-            await aio.supervisor.start_link([])
+            await aio.supervisor.start_link([], strategy="all_for_none")
         await aio.supervisor.stop(boss)
         assert boss not in node.procs
 
