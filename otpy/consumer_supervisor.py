@@ -40,6 +40,7 @@ from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
+from otpy.terms.values import is_tuple
 
 count_children = waits_as("consumer_supervisor", dynamic_supervisor.count_children)
 stop = waits_as("consumer_supervisor", dynamic_supervisor.stop)
@@ -169,7 +170,7 @@ class _ConsumerDriver(Driver, GenStage[Dynamic]):
 
     def handle_call(self, request: Any, from_: Any, state: Dynamic) -> Any:
         match as_request(request):
-            case ("start_with", tuple() as more):
+            case ("start_with", more) if is_tuple(more):
                 function, args = self.template.start
                 spec = replace(self.template, start=(function, (*args, *more)))
                 return Reply(self.start_one(spec, state))

@@ -110,15 +110,18 @@ def _next(loop: StageLoop) -> tuple[Any, str]:
     if handled:
         return None, f"handles {handled} events"
     dispatcher = loop.dispatcher
-    if loop.role == "producer" and loop.demand_mode == "accumulate" and loop.downstreams:
+    held_back = {ref: one.accumulated for ref, one in loop.downstreams.items()}
+    if held_back and all(held_back.values()):
         return None, "holds demand back"
     if dispatcher is not None and dispatcher.wanted() <= 0:
         subscribers = [one for one in dispatcher.subscribers.values() if not one.closed]
         if not subscribers:
             return None, "has no consumer"
-        slowest = min(subscribers, key=lambda one: one.credit)
+        slowest = min(subscribers, key=lambda one: one.credit + held_back.get(one.key, 0))
         return loop.downstreams[slowest.key].subscription.pid, ""
     if loop.role == "producer":
+        if loop.demand_mode == "accumulate":
+            return None, "holds demand back"
         return None, f"was asked for {dispatcher.owed if dispatcher else 0} events"
     if not upstreams:
         return None, "has no producer"

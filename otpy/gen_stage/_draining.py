@@ -59,7 +59,7 @@ class DrainingLoop(ProducingLoop):
     def __init__(self, module: Any, *rest: Any) -> None:
         super().__init__(module, *rest)
         self.draining: System | None = None  # the request to end, once it is being carried out
-        self.progress = 0  # counts what shows that a drain goes on, beside ``number``
+        self.progress: int = 0  # counts what shows that a drain goes on, beside ``number``
 
     def prepare_leave(self, signal: process_state.Leave) -> Effects:
         """Notify the producers at once, because a callback may run until the stage is killed."""

@@ -64,6 +64,7 @@ from otpy.runtime.delivery import answer
 from otpy.runtime.marks import handles_message
 from otpy.runtime.process_state import Call, Cast, From, System
 from otpy.runtime.unreadable import UnreadMessage, accept_unread
+from otpy.terms.handover import proof_of
 from otpy.terms.messages import Down
 from otpy.terms.plain import pid_text
 from otpy.terms.values import type_of
@@ -114,7 +115,7 @@ class StageLoop(DrainingLoop):
         if kind is System and self._drains_on(item):
             return self._begin_drain(item)
         if self.flushing:
-            if isinstance(item, Call) and item.from_.tag < 0:  # its events would come too late
+            if issubclass(kind, Call) and proof_of(item.from_.tag):  # its events would be too late
                 decline(self.proc, item.from_, "shutdown")
                 return None
             if kind is not More:

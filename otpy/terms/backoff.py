@@ -126,12 +126,13 @@ def backoff_of(option: Any, default: Backoff | None = None) -> Backoff | None:
         return Backoff() if option else None
     if isinstance(option, Backoff):
         return option
+    given: Any = option
     if is_tuple(option) and len(option) == 2:
         return Backoff(*option)
     if is_seconds(in_seconds(option)):
-        return Backoff(option)
+        return Backoff(given)
     if callable(option) and not isinstance(option, type):
-        return Backoff(wait=option)
+        return Backoff(wait=given)
     raise BadArgument(
         f"backoff={shown(option)}; expected True, the seconds of the first pause, (first, "
         "longest), Backoff(...), or one of tenacity's wait policies"

@@ -76,7 +76,7 @@ class Duration(Protocol):
 
 def in_seconds(value: Any) -> Any:
     """Return the seconds of a ``timedelta``, and any other value unchanged."""
-    return value.total_seconds() if hasattr(type(value), "total_seconds") else value
+    return value.total_seconds() if hasattr(type_of(value), "total_seconds") else value
 
 
 def is_instant(value: object) -> TypeGuard[float]:
