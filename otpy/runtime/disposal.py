@@ -3,7 +3,8 @@
 A message that nobody receives is freed by whoever drops it: the scheduler that fires timers, the
 thread that serves the sockets, or a process that kills another one. A destructor may take seconds,
 as one that removes a directory or closes a connection does. So such objects are handed to a thread
-of their own.
+of their own. Free-threaded Python may pass an object on to the thread that made it, and no code can
+prevent that.
 """
 
 import queue

@@ -116,7 +116,7 @@ def own(task: Task[Any], me: Process) -> None:
 
 def take_variables(context: Context | None) -> None:
     """Give the current process the context variables of the one that has started it."""
-    for variable, value in (context or {}).items():
+    for variable, value in (context or Context()).items():
         if variable is not TASK_PROCESS:
             variable.set(value)
 

@@ -16,9 +16,7 @@ Peers with the same view share one table.
 """
 
 from collections.abc import Iterable
-from functools import reduce
 from hashlib import blake2b
-from operator import xor
 
 import msgspec
 
@@ -35,7 +33,10 @@ def _hash(text: str) -> int:
 
 def digest_of(texts: Iterable[str]) -> int:
     """Return the digest of distinct texts, whatever their order."""
-    return reduce(xor, map(_hash, texts), 0)
+    digest = 0
+    for text in texts:
+        digest ^= _hash(text)
+    return digest
 
 
 class Question(msgspec.Struct):
@@ -57,7 +58,7 @@ class Digests(msgspec.Struct):
     def announce(self, view: Iterable[str]) -> list[Report]:
         """Set this node's view; return the reports that can be read now."""
         self.names = {_hash(name): name for name in view}
-        self.own = reduce(xor, self.names, 0)
+        self.own = digest_of(self.names.values())
         return self._learn(self.own, self.names.values())
 
     def on_digest(self, peer: str, digest: int) -> list[Report]:
