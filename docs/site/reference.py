@@ -19,7 +19,7 @@ from otpy.tools.run import options
 
 # The public modules that ``import otpy`` does not list, because they need an extra or pytest.
 EXTRAS = ("django", "metrics", "observer", "testing", "testing.aio", "testing.faults", "tracing")
-EXTRAS += ("testing.simulation",)
+EXTRAS += ("testing.simulation", "testing.suites")
 QUALIFIER = re.compile(r"\b(?:otpy|collections|typing|pathlib|datetime|contextlib)(?:\.\w+)*\.")
 LONGEST_ANNOTATION = 70  # characters; a longer one is an alias written out, and helps nobody
 PLAIN = (str, int, float, bool, type(None))

@@ -1,7 +1,6 @@
 """The setting ``OTPY``."""
 
 from dataclasses import dataclass
-from datetime import timedelta
 from difflib import get_close_matches
 from importlib import import_module
 from typing import Any
@@ -12,7 +11,7 @@ from django.utils.module_loading import import_string
 
 from otpy.supervisor import Supervisor
 from otpy.terms.texts import shown
-from otpy.terms.values import is_list, is_mapping, is_seconds, is_tuple
+from otpy.terms.values import in_seconds, is_list, is_mapping, is_seconds, is_tuple
 
 DEFAULTS = {"CHILDREN": None, "IN_WORKERS": True, "NODE": "web", "SHUTDOWN": 25.0}
 EXAMPLE = 'OTPY = {"CHILDREN": "shop.jobs.children"}'
@@ -60,9 +59,7 @@ def read_settings() -> Settings:
             near = get_close_matches(str(key).upper(), DEFAULTS, 1) or DEFAULTS
             raise ImproperlyConfigured(f"OTPY has the key {key!r}; expected {', '.join(near)}")
     children, in_workers, node, shutdown = (given.get(*pair) for pair in DEFAULTS.items())
-    if isinstance(shutdown, timedelta):
-        shutdown = shutdown.total_seconds()
-    if not is_seconds(shutdown):
+    if not is_seconds(shutdown := in_seconds(shutdown)):
         raise ImproperlyConfigured(f'OTPY["SHUTDOWN"] is {shown(shutdown)}; expected seconds')
     if not isinstance(in_workers, bool):
         raise ImproperlyConfigured(f'OTPY["IN_WORKERS"] is {shown(in_workers)}; expected a bool')

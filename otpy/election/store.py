@@ -21,7 +21,6 @@ Rules for a ``Store``:
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass, fields
-from datetime import timedelta
 from typing import Any, ClassVar, Generic, Literal, TypeVar
 
 from otpy import process
@@ -30,7 +29,7 @@ from otpy.terms.names import pid_of_text
 from otpy.terms.pid import Pid
 from otpy.terms.secrets import redacted, redacted_address
 from otpy.terms.texts import shown
-from otpy.terms.values import is_seconds, is_tuple
+from otpy.terms.values import in_seconds, is_seconds, is_tuple
 
 S = TypeVar("S")
 Now = Callable[[], float]  # seconds of a clock that also advances while the machine is suspended
@@ -199,8 +198,7 @@ class ServerElection(StoreElection):
     def __post_init__(self) -> None:
         super().__post_init__()
         what, ttl = type(self).__name__, getattr(self, "ttl", TTL)
-        if isinstance(ttl, timedelta):
-            object.__setattr__(self, "ttl", ttl := ttl.total_seconds())
+        object.__setattr__(self, "ttl", ttl := in_seconds(ttl))
         if not self.name.isprintable() or len(self.name.encode()) > LONGEST_NAME:
             expected = f"expected a printable name of at most {LONGEST_NAME} bytes"
             raise BadArgument(f"{what}({shown(self.name):.80}): {expected}")

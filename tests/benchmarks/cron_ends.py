@@ -57,14 +57,17 @@ class Crontab:
 
 
 class Stored:
-    """SQLite ledgers with so many stored entries that are not due, and with a single one."""
+    """Ledgers with so many stored entries that are not due, and with one; by default in SQLite."""
 
-    def __init__(self, size: int) -> None:
+    def __init__(self, size: int, *urls: str) -> None:
         self.sizes = {"with one entry": 1, "otpy": size}
         self.folder = tempfile.TemporaryDirectory(prefix="otpy-bench-")
+        self.began: queue.Queue[float] = queue.Queue()
+        self.ledgers = urls or [Path(self.folder.name, name) for name in self.sizes]
+        jobs = {"job": lambda number: self.began.put(time.monotonic())}
         options = [
-            {"jobs": {"job": print}, "ledger": Path(self.folder.name, name), "name": name}
-            for name in self.sizes
+            {"jobs": jobs, "ledger": ledger, "name": name}
+            for name, ledger in zip(self.sizes, self.ledgers, strict=True)
         ]
         self.tree = supervisor.start_link([(Cron, one) for one in options], strategy="one_for_one")
 
@@ -77,6 +80,18 @@ class Stored:
                 ({"name": f"user {n}", "args": [n], **entry} for n in range(size)), cron=name
             )
         return time.monotonic() - began
+
+    def run(self) -> float:
+        """Seconds from a request until its job begins."""
+        asked = time.monotonic()
+        cron.run_now("user 0", cron="otpy")
+        return self.began.get(timeout=60) - asked
+
+    def first_request(self) -> float:
+        """Seconds until a program without ``Cron`` has its first answer."""
+        asked = time.monotonic()
+        cron.get("user 0", ledger=self.ledgers[-1])
+        return time.monotonic() - asked
 
     def turn(self, name: str) -> float:
         """CPU seconds of a change, and of the turn in which the node looks for due entries."""

@@ -1,12 +1,27 @@
-"""Jobs return their connections to the pool of Django."""
+"""Jobs return their connections to the pool of a Django program that does not have the app."""
 
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
-MANUAL = Path(__file__).parents[2] / "docs" / "cron.md"
+HOOK = """
+from asgiref.sync import sync_to_async
+from django.db import connections
+
+class ClosingConnections:
+    def __enter__(self):
+        pass
+
+    def __exit__(self, *error):
+        connections.close_all()
+
+    async def __aenter__(self):
+        pass
+
+    async def __aexit__(self, *error):
+        await sync_to_async(connections.close_all)()
+"""
 PROGRAM = """
 import sys
 
@@ -58,8 +73,7 @@ def outcomes(hook, postgres):
 
 
 def test_jobs_of_each_kind_share_a_pool_of_one_connection(postgres):
-    hook = MANUAL.read_text().partition("### Django")[2].split("```")[1].removeprefix("python")
-    assert outcomes(hook, postgres) == ["done", "failed", "done", "done"] * 2
+    assert outcomes(HOOK, postgres) == ["done", "failed", "done", "done"] * 2
 
 
 def test_plain_jobs_need_no_hook(postgres):

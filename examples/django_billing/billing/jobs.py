@@ -14,12 +14,11 @@ from django.conf import settings
 from django.db.models import F
 
 from billing.models import Invoice, Subscription
-from otpy import Leader, Ok, Reply, gen_server, process
+from otpy import Leader, NoReply, Reply
 from otpy.cron import Cron
 from otpy.django import DatabaseElection
 
 LOG = logging.getLogger(__name__)
-MAIL_INTERVAL = 1.0  # seconds
 
 
 def write_invoices(slot):
@@ -34,32 +33,19 @@ async def end_trial(customer):
     await Subscription.objects.filter(customer=customer).aupdate(in_trial=False)
 
 
-class Mailer(Leader, election=DatabaseElection("mailer")):
-    """Sends the invoices. It runs in each worker, and one of them at a time is elected."""
+class Mailer(Leader, election=DatabaseElection("mailer"), every=1.0, name="mailer"):
+    """Sends the invoices. Each worker has one, and the elected one works. The state is a count."""
 
-    @classmethod
-    def start_link(cls, arg):
-        return gen_server.start_link(cls, arg, name=cls)
+    def handle_tick(self, sent):
+        for invoice in Invoice.objects.filter(mails=0).select_related("subscription"):
+            LOG.info("mail to %s about %s", invoice.subscription.customer, invoice.run)
+            sent += Invoice.objects.filter(pk=invoice.pk).update(mails=F("mails") + 1)
+        return NoReply(sent)
 
-    def init(self, arg):
-        self.lease = None
-        process.send(process.self_pid(), "mail")
-        return Ok(None)
-
-    def elected(self, state, lease):
-        self.lease = lease
-
-    def handle_info(self, message, state):
-        if self.lease is not None and self.lease.valid():
-            for invoice in Invoice.objects.filter(mails=0).select_related("subscription"):
-                LOG.info("mail to %s about %s", invoice.subscription.customer, invoice.run)
-                Invoice.objects.filter(pk=invoice.pk).update(mails=F("mails") + 1)
-        process.send_after(process.self_pid(), "mail", MAIL_INTERVAL)
-
-    def handle_call(self, request, from_, state):
-        return Reply(self.lease is not None and self.lease.valid())
+    def handle_call(self, request, from_, sent):
+        return Reply(sent)
 
 
 EVERY_SLOT = {"promise": "at_least_once", "catch_up": "all", "overlap": "allow"}
 crontab = [(settings.BILLING_SCHEDULE, write_invoices, {"name": "invoices", **EVERY_SLOT})]
-children = [(Cron, {"crontab": crontab, "jobs": [end_trial]}), (Mailer, None)]
+children = [(Cron, {"crontab": crontab, "jobs": [end_trial]}), (Mailer, 0)]

@@ -32,12 +32,9 @@ def test_customers_are_billed_and_mailed_after_their_trial(client, tree):
     run = cron.run_now("invoices")
     eventually(Invoice.objects.filter(mails=1).exists)
     assert [*Invoice.objects.values_list("subscription__customer", "run")] == [("bo", run)]
-    assert client.get("/status").json() == {"billing": "done", "mails": True}
+    assert client.get("/status").json() == {"billing": "done", "mails": 1}
 
 
 def test_a_view_of_the_live_server_reaches_the_servers_of_the_test(live_server, tree):
-    def status():
-        with urlopen(f"{live_server.url}/status") as response:
-            return json.load(response)
-
-    eventually(lambda: status() == {"billing": None, "mails": True})
+    with urlopen(f"{live_server.url}/status") as response:
+        assert json.load(response) == {"billing": None, "mails": 0}

@@ -9,7 +9,7 @@ from django.urls import path
 from django.utils import timezone
 from django.views.decorators.http import require_POST
 
-from billing.jobs import Mailer, end_trial
+from billing.jobs import end_trial
 from billing.models import Subscription
 from otpy import cron, gen_server
 
@@ -26,9 +26,11 @@ def subscribe(request, customer, days):
 
 
 def status(request):
-    """Show the latest billing, on whichever worker it ran, and whether this worker mails."""
+    """Show the latest billing, on whichever worker it ran, and the mails of this worker."""
     last = cron.last_run("invoices")
-    return JsonResponse({"billing": last and last.state, "mails": gen_server.call(Mailer, "leads")})
+    return JsonResponse(
+        {"billing": last and last.state, "mails": gen_server.call("mailer", "sent")}
+    )
 
 
 urlpatterns = [path("subscribe/<customer>/<int:days>", subscribe), path("status", status)]
