@@ -15,9 +15,11 @@ from otpy import (
     GenServer,
     KubernetesLease,
     Leader,
+    MySQL,
     Ok,
     OtpyError,
     Postgres,
+    Redis,
     election,
     gen_server,
     process,
@@ -47,6 +49,15 @@ DATABASES = [
     f"postgresql://{NOBODY}/jobs?password={{}}",
     "host=127.0.0.1 port=none password={}",
 ]
+CACHES = [
+    f"redis://localhost:{{}}@{NOBODY}/0",
+    f"redis://:{{}}@{NOBODY}",
+    f"redis:/:{{}}@{NOBODY}",
+    f"redis://{NOBODY}?password={{}}",
+    f"sentinel://:{{0}}@{NOBODY};sentinel://:{{0}}@{NOBODY}/jobs/none",
+    f"sentinel://{NOBODY}/jobs/none?sentinel_password={{}}",
+]
+MYSQLS = [form.replace("postgresql", "mysql") for form in DATABASES]
 SERVERS = [f"http://localhost:{{}}@{NOBODY}", f"localhost:{{}}@{NOBODY}", f"{NOBODY}?token={{}}"]
 URL = DATABASES[0].format(SECRET)
 # A secret of its own, and the mistakes that are made with one.
@@ -73,6 +84,12 @@ USES = {
     "Postgres(direct)": (lambda url: Postgres("job", URL, direct=url), filled(DATABASES)),
     "Postgres(name)": (Postgres, [URL]),
     "Postgres(ttl)": (lambda url: Postgres("job", URL, url), [URL]),
+    "Redis(url)": (lambda url: Redis("job", url), filled(CACHES)),
+    "MySQL(url)": (lambda url: MySQL("job", url), [*filled(MYSQLS), URL.encode()]),
+    "Cron(other ledgers)": (
+        lambda url: start_cron(crontab=JOBS, ledger=url),
+        filled([*CACHES, *MYSQLS]),
+    ),
     "Etcd(endpoints)": (lambda url: Etcd("job", url), filled(SERVERS)),
     "Etcd([endpoints])": (lambda url: Etcd("job", [NOBODY, url]), filled(SERVERS)),
     "Etcd(user)": (lambda user: Etcd("job", NOBODY, user=user), filled(["root:{}"])),

@@ -255,5 +255,4 @@ def _changes(page: str) -> Changes:
     """Return the rows of a page, with None for those that were deleted."""
     deleted, keys, rows = json.loads(page)
     changes: Changes = {tuple(key): None for key in deleted}
-    changes.update(zip(map(tuple, keys), map(tuple, rows), strict=True))
-    return changes
+    return changes | {tuple(key): tuple(row) for key, row in zip(keys, rows, strict=True)}

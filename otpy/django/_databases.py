@@ -5,6 +5,7 @@ The ledger and elections do not use Django's connections, because those have no 
 
 import configparser
 import os
+from pathlib import PurePath
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -35,7 +36,7 @@ def address_of(alias: str) -> tuple[str, str]:
         case "mysql":
             return "mysql", _mysql_url(wrapper.get_connection_params())
         case "sqlite":
-            return "sqlite", os.fspath(wrapper.settings_dict["NAME"])
+            return "sqlite", str(wrapper.settings_dict["NAME"])
     raise StoreRefused(
         f"DATABASES[{alias!r}] has the engine {wrapper.settings_dict['ENGINE']}, but otpy needs "
         "PostgreSQL, MySQL, MariaDB or SQLite; name another database, or give the URL of a store"
@@ -50,7 +51,7 @@ def _conninfo(wrapper: Any) -> str:
     texts = {
         name: str(value).replace("\\", "\\\\").replace("'", "\\'")
         for name, value in given.items()
-        if isinstance(value, (str, int, os.PathLike)) and name not in OF_PSYCOPG
+        if isinstance(value, (str, int, PurePath)) and name not in OF_PSYCOPG
     }
     return " ".join(f"{name}='{text}'" for name, text in texts.items())
 

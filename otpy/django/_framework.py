@@ -67,7 +67,7 @@ class Django:
         """Return the ledger and the schema of the ``Cron`` that the settings' tree has."""
         settings = read_settings()
         if self._crons is None or self._crons[0] != settings:  # a test may override them
-            found = {
+            found: dict[object, dict[str, Any]] = {
                 options.get("name", NAME): {
                     "crontab": [],
                     "ledger": options.get("ledger") or self._ledger,
@@ -75,7 +75,7 @@ class Django:
                 }
                 for options in crons_in([] if settings.children is None else settings.tree())
             }
-            self._crons = settings, {**found}
+            self._crons = settings, found
         return self._crons[1].get(name)
 
 

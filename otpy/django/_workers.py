@@ -15,13 +15,13 @@ It stops when the interpreter begins to exit. A server that would end by SIGTERM
 """
 
 import asyncio
-import concurrent.futures.thread  # its exit handler must be registered first, so that it runs last
 import os
 import signal
 import sys
 import threading
 import traceback
 from collections.abc import Iterator
+from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
 from types import FrameType
 from typing import Any
@@ -96,6 +96,7 @@ class Worker:
             tree.start()
             self._tree = tree
             # At ``atexit`` it would be too late for new threads, and forked workers skip that.
+            # This runs before the handler of the executors, which the start has registered.
             threading._register_atexit(tree.stop)  # type: ignore[attr-defined]
             _stop_before_sigterm(tree)
 
@@ -107,8 +108,8 @@ class Tree:
         self.settings = settings
         self.has_failed = False  # whether it has ended by itself
         self._pid = os.getpid()
-        self._started: concurrent.futures.Future[None] = concurrent.futures.Future()
-        self._stopping: concurrent.futures.Future[None] = concurrent.futures.Future()
+        self._started: Future[None] = Future()
+        self._stopping: Future[None] = Future()
         self._thread = threading.Thread(target=self._run, name="otpy-django", daemon=True)
 
     def start(self) -> None:
@@ -119,14 +120,14 @@ class Tree:
     def stop(self) -> None:
         """Stop the tree and the node, and wait for that."""
         if os.getpid() == self._pid:  # a forked child has no such thread
-            with suppress(concurrent.futures.InvalidStateError):
+            with suppress(InvalidStateError):
                 self._stopping.set_result(None)
             self._thread.join(self.settings.shutdown + SPARE_TIME)
 
     def _run(self) -> None:
         try:
             try:
-                children = self.settings.tree() if self.settings.in_workers else []
+                children: Any = self.settings.tree() if self.settings.in_workers else []
             finally:
                 db.connections.close_all()  # the function that returns them may have used one
             asyncio.run(self._serve(children))

@@ -41,6 +41,8 @@ def application_loaded(_get_response: object) -> NoReturn:
     raise MiddlewareNotUsed
 
 
-def _flushed(using: str, **_: object) -> None:
-    if is_testing():  # Django sends the signal when it has emptied the tables after a test
+def _flushed(sender: AppConfig, using: str, **_: object) -> None:
+    """Empty otpy's tables after a test. Django sends the signal for each app that has models."""
+    first = next((one for one in apps.get_app_configs() if one.models_module), None)
+    if sender is first and is_testing():
         empty_stores(using)

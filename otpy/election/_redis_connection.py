@@ -8,7 +8,7 @@ import re
 import socket
 import ssl
 import time
-from typing import Any
+from typing import Any, cast
 
 import redis
 from redis import exceptions
@@ -27,7 +27,7 @@ class Connection:
 
     def __init__(self, connected: socket.socket) -> None:
         self._socket = connected
-        self._driver: Any = _OverSocket(connected)
+        self._driver = cast("Any", _OverSocket(connected))
         self._driver.connect()
         self.info: dict[str, str] = {}
 

@@ -5,7 +5,6 @@ import queue
 import threading
 from collections.abc import Callable, Coroutine
 from contextlib import nullcontext
-from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from otpy.runtime._current import current_for_blocking
@@ -103,7 +102,10 @@ def blocking(fn: Callable[..., T], *args: Any, **kwargs: Any) -> T:
     me = current_for_blocking("process.blocking")
     if me.kind == "thread":
         return fn(*args, **kwargs)
-    work = partial(contextvars.copy_context().run, fn, *args, **kwargs)
+    context = contextvars.copy_context()
+
+    def work() -> T:
+        return context.run(fn, *args, **kwargs)
 
     def begin(done: Done[T]) -> None:
         me.node.pool.submit(lambda: done(lambda: closing(me.node, work)))

@@ -258,6 +258,22 @@ def test_elec_13_a_server_that_never_answers_ends_the_term(nodes, servers, name,
         assert gen_server.call(one, "lease").token > lease.token
 
 
+def test_a_follower_warns_if_the_token_goes_back(nodes, log, start, caplog):
+    server = MemoryServer()
+    server.last_token = 100
+    server.take("job", "another", 600.0)
+
+    class Job(Recording, election=Memory("job", server, ttl=0.05)):
+        pass
+
+    caplog.set_level("INFO", "otpy.election")
+    start(nodes[0], Job, "one")
+    eventually(lambda: "follows in 'job'" in caplog.text)
+    server.last_token = 0
+    server.take("job", "another", 600.0)
+    eventually(lambda: "has gone back from 101 to 1," in caplog.text)
+
+
 def test_elec_14_one_failed_renewal_is_no_loss(nodes, log, start):
     class FailsOnce(MemoryServer):
         failed = False

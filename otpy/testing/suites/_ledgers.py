@@ -13,7 +13,7 @@ from otpy import cron, process
 from otpy.cron import Cron, Slot, SlotLost, SlotRow
 from otpy.cron._machines.slots import Terms
 from otpy.cron.database import Database, instant, micros
-from otpy.cron.ledger import Claim, Due, End, EntryRow, Ledger
+from otpy.cron.ledger import Claim, Due, End, EntryRow, Ledger, State
 from otpy.cron.urls import open_database
 from otpy.runtime.node import Node
 from otpy.terms.errors import StoreRefused
@@ -52,7 +52,7 @@ def time_of(slot: Slot | SlotRow) -> datetime:
     return slot.at
 
 
-def rows_when(state: str, count: int = 1) -> list[SlotRow]:
+def rows_when(state: State, count: int = 1) -> list[SlotRow]:
     """Return the rows, as soon as so many have this state."""
     eventually(lambda: [row.state for row in cron.runs()].count(state) >= count, WAIT)
     return cron.runs()
