@@ -221,7 +221,7 @@ def read_jobs(jobs: object) -> dict[str, Entry]:
         if found.setdefault(name, entry) is not entry:
             raise BadArgument(f'two jobs have the name {name!r}; add {{"name": ...}}')
     # ``cron.add`` knows a function only by its own name.
-    functions = [one for one in found.values() if _is_told_by_name(one.job)]
+    functions = [one for one in found.values() if _has_unique_name(one.job)]
     counts = Counter(job_name(one.job) for one in functions)
     return {job_name(one.job): one for one in functions if counts[job_name(one.job)] == 1} | found
 
@@ -264,7 +264,9 @@ def _entry(one: Any) -> Entry:
             f"entry {shown(options.get('name') or entry.expression)}: {error}"
         ) from None
     options["name"] = options.get("name") or job_name(entry.job)
-    return replace(entry, **options)
+    if entry is one:
+        return replace(entry, **options)
+    return Entry(entry.expression, entry.job, **options)  # quicker, for large crontabs
 
 
 def checked_options(given: Mapping[str, Any], known: Collection[str] = ()) -> dict[str, Any]:
@@ -375,7 +377,7 @@ def _has_own_name(job: object) -> bool:
     return "<lambda>" not in getattr(job, "__qualname__", "<lambda>")
 
 
-def _is_told_by_name(job: object) -> bool:
+def _has_unique_name(job: object) -> bool:
     """Return False also for the method of an object, whose name is the same for all objects."""
     is_of_object = isinstance(job, MethodType) and not isinstance(job.__self__, type)
     return _has_own_name(job) and not is_of_object
@@ -383,7 +385,7 @@ def _is_told_by_name(job: object) -> bool:
 
 def declared_name(job: object, remedy: str) -> str:
     """Return the name by which stored entries know a job. Raises ``BadArgument``."""
-    if not _is_told_by_name(job):
+    if not _has_unique_name(job):
         raise BadArgument(f"job {shown(job)} has no name of its own; {remedy}")
     return job_name(job)
 

@@ -46,7 +46,7 @@ def cron(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
             continue
         has_more = has_more or (not match and answer["total"] > len(answer["items"]))
         for item in answer["items"]:
-            place = {"node": answer["node"], "cron": chosen[key]["cron"], "nodes": []}
+            place: Data = {"node": answer["node"], "cron": chosen[key]["cron"], "nodes": []}
             items.setdefault((key[0], item["name"]), {**item, **place})["nodes"] += nodes
     found = _with_listed(poller, listing, [*items.values()], of or match)
     events = [one for one in poller.events() if one["event"] in ("cron_ran", "cron_skipped")]

@@ -11,7 +11,7 @@ import pytest
 from otpy import cron, process
 from otpy.cron import Entry, MemoryLedger
 from otpy.cron.client import IDLE_TIME, Clients
-from otpy.cron.ledger import MAX_STEP, STORED
+from otpy.cron.ledger import MAX_STEP, STORED, Turn
 from otpy.cron.scheduler import Scheduler
 from otpy.sys import get_state
 from otpy.terms.errors import BadArgument, StoreError
@@ -426,3 +426,19 @@ def test_the_promises_hold_while_entries_arrive_nodes_die_and_commits_fail(seed,
         if promise == "at_least_once" or row.state == "done":
             assert (row.state, row.id in job.ended) == ("done", True)
         assert promise == "at_least_once" or (began[name] <= 1 and row.finished is not None)
+
+
+def test_an_entry_stays_due_if_its_transaction_is_rolled_back(monkeypatch):
+    job, settle, failures = Ran(), Turn.settle, [StoreError("it was rolled back")]
+    world = world_with(job)
+
+    def fails_once(turn, *args, **options):
+        verdicts = settle(turn, *args, **options)
+        if verdicts.run and failures:
+            raise failures.pop()
+        return verdicts
+
+    monkeypatch.setattr(Turn, "settle", fails_once)
+    world.ask("add", "once", "job", at=world.now + timedelta(seconds=5))
+    world.let_pass(10.0)
+    assert (failures, len(job.runs)) == ([], 1)
