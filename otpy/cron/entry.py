@@ -264,7 +264,7 @@ def _entry(one: Any) -> Entry:
             f"entry {shown(options.get('name') or entry.expression)}: {error}"
         ) from None
     options["name"] = options.get("name") or job_name(entry.job)
-    if entry is one:
+    if isinstance(one, Entry):
         return replace(entry, **options)
     return Entry(entry.expression, entry.job, **options)  # quicker, for large crontabs
 
