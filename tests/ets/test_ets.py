@@ -29,6 +29,7 @@ from otpy import (
 from otpy.ets import ANY, Table, Var
 from otpy.testing import eventually
 from tests.behaviours.racing import side_by_side
+from tests.free_threads import needs_prompt_destructors
 
 pytestmark = pytest.mark.usefixtures("node")
 KINDS = pytest.mark.parametrize("green", [False, True], ids=["thread", "green"])
@@ -150,6 +151,7 @@ def test_ets_04_a_table_is_gone_when_the_owners_down_arrives(green):
 
 
 @KINDS
+@needs_prompt_destructors
 def test_ets_04_the_rows_of_a_dead_owner_are_freed(node, green):
     freed = threading.Event()
 

@@ -1,6 +1,5 @@
 """Destructors of users' objects that otpy drops: slow ones, and ones that use otpy themselves."""
 
-import sysconfig
 import threading
 
 import pytest
@@ -8,12 +7,10 @@ import pytest
 from otpy import Node, gen_server, process, registry, self_pid
 from otpy.runtime.disposal import Disposal
 from otpy.testing import eventually
+from tests.free_threads import needs_prompt_destructors
 from tests.runtime.test_giving_way import Echo
 
-pytestmark = pytest.mark.skipif(
-    bool(sysconfig.get_config_var("Py_GIL_DISABLED")),
-    reason="free-threaded Python leaves a destructor to the thread that made the object",
-)
+pytestmark = needs_prompt_destructors
 
 
 class Held:

@@ -1,19 +1,14 @@
 """On free-threaded Python no read raises and no ``Down`` is lost while a node changes."""
 
-import sysconfig
 from functools import partial
 
 import pytest
 
 from otpy import Down, GenServer, Ok, ets, gen_server, pg, process, registry, self_pid, task
 from otpy.inspection.answers import answer
+from tests.free_threads import needs_free_threads
 
-pytestmark = [
-    pytest.mark.skipif(
-        not sysconfig.get_config_var("Py_GIL_DISABLED"), reason="needs free threads"
-    ),
-    pytest.mark.otpy_leaves_processes,
-]
+pytestmark = [needs_free_threads, pytest.mark.otpy_leaves_processes]
 WRITERS, ROUNDS = 3, 60
 
 
