@@ -236,7 +236,7 @@ def test_a_killed_supervisor_is_interrupted_in_a_start_function() -> None:
 def test_interrupt_is_once_or_never() -> None:
     with pytest.raises(BadArgument, match="interrupt='often'; expected 'once' or 'never'"):
         type("Wrong", (GenServer,), {}, interrupt="often")
-    with pytest.raises(BadArgument, match="expected .*interrupt, "):
+    with pytest.raises(BadArgument, match=r"expected .*interrupt, "):
         type("Wrong", (GenServer,), {}, interupt="never")
 
 
