@@ -9,7 +9,6 @@ the user runs in the child.
 
 import atexit
 import importlib
-import inspect
 import sys
 from collections.abc import Callable, Sequence
 from functools import partial, wraps
@@ -25,6 +24,7 @@ from otpy.runtime import _default
 from otpy.runtime._current import current, current_or_none
 from otpy.runtime.mailbox import end_position
 from otpy.runtime.process_state import ANY
+from otpy.runtime.signatures import signature
 from otpy.terms.errors import BadArgument, NodeError, NotSendable
 from otpy.terms.texts import shown
 
@@ -182,7 +182,7 @@ def _lend_functions(
 ) -> tuple[Sequence[Any], dict[str, Any]]:
     if kwargs.get("isolated") or kwargs.get("node"):  # the function runs in a third OS process
         return args, kwargs
-    bound = inspect.signature(original).bind(*args, **kwargs)
+    bound = signature(original).bind(*args, **kwargs)
     arguments = bound.arguments
     wanted = original.__module__ == "otpy.agent" or not original.__name__.startswith(NO_RESULT)
     for name in FUNCTIONS:
