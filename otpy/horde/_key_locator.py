@@ -23,6 +23,7 @@ from otpy.behaviours._internal_server import InternalServer, as_request, reply
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import child_spec
 from otpy.behaviours.results import NoReply, Ok, Reply
+from otpy.crdt.replica import let_others_run
 from otpy.distribution.codec import DecodeError, decode
 from otpy.horde._key_loop import LOAD_FAILED, start_key
 from otpy.horde._key_values import KeyedChild
@@ -47,6 +48,8 @@ from otpy.terms.values import is_tuple
 LOG = logger("otpy.horde")
 LOCATOR = "otpy_horde_locator"
 TICK_INTERVAL = 0.05  # seconds between two checks of the keys for which routers wait
+TICK_INTERVAL_PER_KEY = 0.0002  # further seconds, so that the checks take a small share of the time
+AT_ONCE = 100  # keys or casts that are handled before other processes may run
 ANSWER_TIME = 1.0  # seconds after which a router is told why it waits
 LASTING_REFUSALS = ("max_children", "not_a_member")  # of a supervisor; callers do not wait for them
 OVER = ("ended", "given_up")  # the states of a child that a request starts again
@@ -66,6 +69,11 @@ def start_on_demand(node: Node, name: str, server: type[InternalServer[Any]]) ->
             proc.start()
         pid = node.names.table[name]
     return pid
+
+
+def tick_interval(keys: int) -> float:
+    """Return the seconds until the next check of so many keys that wait."""
+    return TICK_INTERVAL + keys * TICK_INTERVAL_PER_KEY
 
 
 def hosted(node: Node, name: str) -> Horde | None:
@@ -143,11 +151,13 @@ class Locator(InternalServer[State]):
             case Down(ref, _, reason) if ref in state.adding:
                 self._added(state, state.adding.pop(ref), reason)
             case (str("$tick"),):
-                for key in list(state.askers):
+                for number, key in enumerate(list(state.askers), 1):
                     self._check(state, key)
+                    if not number % AT_ONCE:
+                        let_others_run()
                 state.ticks = bool(state.askers)
                 if state.ticks:
-                    process.send_after(process.self_pid(), TICK, TICK_INTERVAL)
+                    process.send_after(process.self_pid(), TICK, tick_interval(len(state.askers)))
             case _:
                 return super().handle_info(message, state)
         return None

@@ -13,7 +13,15 @@ from typing import Any
 from otpy import gen_server, process
 from otpy.behaviours._internal_server import InternalServer, as_request
 from otpy.behaviours.results import NoReply, Ok, Reply
-from otpy.horde._key_locator import LOCATOR, hosted, possible_hosts, start_on_demand
+from otpy.crdt.replica import let_others_run
+from otpy.horde._key_locator import (
+    AT_ONCE,
+    LOCATOR,
+    hosted,
+    possible_hosts,
+    start_on_demand,
+    tick_interval,
+)
 from otpy.horde._key_loop import TAKEN
 from otpy.horde._key_values import KeyedChild, Posted, described
 from otpy.horde._machines.routes import (
@@ -41,7 +49,6 @@ from otpy.terms.reasons import NOCONNECTION, is_word
 
 LOG = logger("otpy.horde")
 ROUTER = "otpy_horde_router"
-TICK_INTERVAL = 0.05  # seconds between two checks of the requests that wait
 STALL_TIME = 10.0  # seconds that requests wait for a process before that is a problem
 DRAIN_SHARE = 0.25  # of the time that a stopping node has left, for which it waits for casts
 CASTS, TICK = ("$casts",), ("$tick",)
@@ -149,10 +156,11 @@ class Router(InternalServer[State]):
         return None
 
     def _take_casts(self, state: State) -> None:
-        casts, effects = state.targets.casts, list[Any]()
-        for _ in range(len(casts)):
-            effects += state.machine.cast(*casts.popleft(), _now())
-        self._do(state, effects)
+        casts = state.targets.casts
+        for number in range(1, len(casts) + 1):
+            self._do(state, state.machine.cast(*casts.popleft(), _now()))
+            if not number % AT_ONCE:
+                let_others_run()
 
     def _located(self, state: State, route: Route, ok: bool, answer: Any) -> Effects:
         machine, now = state.machine, _now()
@@ -197,7 +205,7 @@ class Router(InternalServer[State]):
                 gen_server.reply(state.drains.pop(), None)
         if not state.ticks and (state.machine.busy or state.stalled):
             state.ticks = True
-            process.send_after(me.pid, TICK, TICK_INTERVAL)
+            process.send_after(me.pid, TICK, tick_interval(len(state.machine.busy)))
 
     def _report_stalls(self, state: State) -> None:
         """Report each horde in which requests have waited for a process for long."""

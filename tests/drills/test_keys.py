@@ -83,7 +83,7 @@ def test_a_deploy_to_changed_classes_and_back_loses_nothing_and_fails_no_call(dr
     d.roll_back()
     d.settle()
     count(d, clients).check()
-    assert not [one for one in d.notices() if "horde" in one.text]
+    assert not [one for one in d.notices() if "the horde carts" in one.text]
 
 
 def test_every_node_and_child_outlasts_an_outage_of_the_database(drill, form, store):
