@@ -68,6 +68,13 @@ class Clients:
                 self.errors.append(error)
             process.sleep(self.draw.uniform(0.0, self.pause))
 
+    def cast_on_all_nodes(self, key):
+        self.keys.add(key)
+        for name in self.sim.names:
+            item = (-1 - self.sim.names.index(name), next(self.numbers))
+            self.outcomes[item] = "cast"
+            self.sim.call(name, horde.cast, "carts", (self.cls, key), item)
+
     def check(self, *kept):
         """Stop the clients, and check the carts. Items with these outcomes must be there."""
         self.sending.clear()
@@ -123,10 +130,12 @@ def deploys_lose_and_fail_nothing(sim):
 def short_splits_lose_nothing(sim):
     sim.wait(sim.meshed)
     clients = Clients(sim, Cart, 0.1)
-    for _ in range(4):
+    for number in range(4):
         clients.let_pass(2.0)
         alone = clients.draw.choice(sim.names)
         sim.partition([alone], [name for name in sim.names if name != alone])
+        clients.let_pass(clients.draw.uniform(0.0, 0.002))
+        clients.cast_on_all_nodes(-1 - number)  # a new key
         clients.let_pass(clients.draw.uniform(0.01, 1.5))
         sim.heal()
         sim.wait(sim.meshed)
