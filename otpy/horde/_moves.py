@@ -29,6 +29,7 @@ from otpy.horde._tenure import Tenure, callback, is_standby
 from otpy.runtime._current import current, ends_caller
 from otpy.runtime.process_state import Leave
 from otpy.runtime.reports import reason_of, shown_reason
+from otpy.terms.awaitables import is_coroutine
 from otpy.terms.messages import Down, Response
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL, SHUTDOWN
@@ -283,7 +284,8 @@ def _collect(suspended: deque[Move]) -> None:
 def _hand_off(move: Move) -> Any:
     move.collector = process.self_pid()
     try:
-        return move.loop.module.hand_off(move.loop.get_state())
+        value = move.loop.module.hand_off(move.loop.get_state())
+        return process.await_coroutine(value) if is_coroutine(value) else value
     finally:
         move.collector = None
 

@@ -46,7 +46,7 @@ class Reports:
 
     def lost(self, key: Key, why: str, level: int = logging.ERROR) -> None:
         """Count a child whose state is lost."""
-        self.count(key, "has lost the state of %s, such as %s: " + why, level)
+        self.count(key, "has lost the state of %s, such as %s: " + why.replace("%", "%%"), level)
 
     def killed(self, key: Key) -> None:
         """Count a child that did not stop in time."""

@@ -453,8 +453,7 @@ class HordeServer(InternalServer[State]):
                     self._stop(state, key, why)
                 case Choose(key, nodes):
                     questions += self._question(state, key, nodes)
-                case Dropped(key):
-                    why = "it had been taken over before its hand-off arrived"
+                case Dropped(key, why):
                     state.reports.lost(key, why, logging.WARNING)
         self._ask(state, questions)
         state.moves.advance()
@@ -587,7 +586,8 @@ class HordeServer(InternalServer[State]):
         questions: list[Question] = []
         for key in children.settled():
             nodes = {children.me, *children.candidates(children.entries[key][1], able)}
-            questions += self._question(state, key, sorted(one.node for one in nodes))
+            if key not in state.choosing.keys:
+                questions.append((key, state.tenures[key].spec, sorted(one.node for one in nodes)))
         self._ask(state, questions)
 
     def _question(self, state: State, key: Key, nodes: list[str]) -> list[Question]:

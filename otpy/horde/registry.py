@@ -7,7 +7,7 @@ is out of reach. When such a node returns, its names resolve again.
 A key that is registered at the same time on two nodes has two holders until these nodes learn of
 each other. Then all nodes choose the same one. The other receives an exit signal with the reason
 ``("name_conflict", (key, value), registry, winner)``. It ends, and a supervisor starts it again
-without counting that as a restart.
+without counting that as a restart. A horde ends a child for good that loses its name to another.
 
 Keys and values are sent to other nodes, so they must be values that can be sent. Each read returns
 a new copy of a value that is a container.

@@ -1,10 +1,12 @@
 """The state of a child arrives at its successor, or the log says that it has not."""
 
+import asyncio
+
 import pytest
 
 from otpy import GenServer, Global, Ok, Reply, gen_server, global_, process, sys
 from otpy.horde import dynamic_supervisor
-from tests.horde.shop import NODES, A, B, C, logged, running
+from tests.horde.shop import NODES, A, B, C, Cart, logged, running
 
 
 def test_a_hand_off_outlasts_an_init_that_fails_for_half_a_minute(shop):
@@ -93,6 +95,41 @@ def test_a_stop_that_runs_out_of_time_keeps_what_it_can_and_counts_the_rest(shop
     )
 
 
+def test_another_node_counts_the_states_if_a_node_is_killed_while_it_stops(shop, caplog):
+    sim = shop()
+    for user in range(3):
+        sim.call(A, gen_server.cast, sim.cart(user, A), 4.0 * user)
+    sim.begin_stop(A)
+    sim.let_pass(1.0)
+    sim.kill(A)
+    sim.let_pass(7.0)
+    assert [sim.items(user) for user in range(3)] == [["tea"], [], []]
+    assert logged(caplog, "state of 2 children, such as tests.horde.shop.Cart: a@sim ended before")
+
+
+class AsyncCart(Cart, green=False):
+    async def handle_call(self, item, from_, items):
+        return super().handle_call(item, from_, items)
+
+    def init(self, arg):
+        return Ok(dynamic_supervisor.handed_over([]))
+
+    def terminate(self, reason, items):
+        pass
+
+    async def hand_off(self, items):
+        await asyncio.sleep(0.01)
+        return items
+
+
+def test_hand_off_may_be_a_coroutine_function(shop):
+    sim = shop()
+    sim.call(A, gen_server.call, sim.ask(A, "start_child", (AsyncCart, "ann"), node=A), "tea")
+    sim.stop(A)
+    sim.let_pass(1.0)
+    assert sim.items("ann") == ["tea"]
+
+
 @pytest.mark.parametrize("seed", range(4))
 def test_children_move_to_a_successor_that_has_only_just_started(shop, caplog, seed):
     sim = shop(seed, open_on=(A,))
@@ -155,7 +192,8 @@ def test_a_hand_off_that_comes_after_a_takeover_is_reported(shop, caplog):
     sim.let_pass(3.0)
     sim.heal()
     sim.let_pass(10.0)
-    assert sim.items("ann") == ["tea"] or logged(caplog, "lost the state of 1 child")
+    assert sim.items("ann") == []
+    assert logged(caplog, "lost the state of 1 child")
 
 
 def test_a_transient_child_that_ends_while_it_is_asked_to_move_stays_ended(shop):

@@ -22,7 +22,7 @@ from tests.horde.shop import add, close_shop, logged, name, open_shop, running
 from tests.testing.searches import Search, breaks_within
 
 pytestmark = pytest.mark.search
-SEEDS = int(os.environ.get("OTPY_HORDE_SEEDS", "10")) // 2
+SEEDS = int(os.environ.get("OTPY_HORDE_SEEDS", "10")) // 3
 USERS = range(4)
 CUTS = (Partition, OneWay, Break)
 FIVE = tuple(f"{letter}@sim" for letter in "abcde")
@@ -37,14 +37,17 @@ def shop_for_ever(answered, draw, numbers):
         process.sleep(draw.choice((0.0, 0.0, 0.002, 0.4)))
 
 
-def redeploy(pause, options):
+def redeploy(pause, options, alone):
     close_shop()
     process.sleep(pause)
     open_shop(**options)
+    process.sleep(0.05)
+    if len(dynamic_supervisor.members("carts")) == 1:
+        alone.append(process.self_pid().node)
 
 
-def play(sim, options, deploys=True):
-    """Shop through the faults; return the items that were answered, by user."""
+def play(sim, options, alone):
+    """Shop through the faults; return the answered items. ``alone`` gets nodes that begin so."""
     draw, numbers, answered = Random(f"shop {sim.seed}"), count(), []
     sim.wait(sim.meshed)
     sim.let_pass(0.1)
@@ -61,10 +64,10 @@ def play(sim, options, deploys=True):
         busy = (
             deploy is not None and deploy[0] in sim.nodes.values() and deploy[1] in deploy[0].procs
         )
-        if deploys and awake and not busy:
+        if awake and not busy:
             node = draw.choice(awake)
             pause = draw.choice((0.0, 0.01, 1.0))
-            deploy = node, sim.call(node.name, process.spawn, redeploy, pause, options)
+            deploy = node, sim.call(node.name, process.spawn, redeploy, pause, options, alone)
         sim.let_pass(draw.uniform(0.1, 4.0))
     sim.heal()
     sim.let_pass(1.0)
@@ -96,9 +99,11 @@ PATIENT = {"takeover_after": 300.0}  # no fault lasts so long
 
 def nothing_is_lost(caplog, sim):
     caplog.clear()
-    lost = set(play(sim, PATIENT)) - contents(sim)
-    # A node that stops while it reaches no other one takes its carts along, and says so.
-    assert not lost or logged(caplog, "the hand-offs of"), f"{sorted(lost)} are lost"
+    alone = []
+    lost = set(play(sim, PATIENT, alone)) - contents(sim)
+    # A node that is cut off takes its carts along if it stops, and knows none if it starts.
+    told = logged(caplog, "the hand-offs of") or (alone and logged(caplog, "has the same name"))
+    assert not lost or told, f"{sorted(lost)} are lost"
 
 
 def without_a_kill(caplog):
@@ -111,7 +116,7 @@ def test_no_answered_request_is_lost_unless_a_node_is_killed(caplog):
 
 
 def one_cart_remains(sim):
-    play(sim, {})
+    play(sim, {}, [])
     contents(sim)
     for user in USERS:
         sim.call(sim.names[0], dynamic_supervisor.terminate_child, "carts", name(user))

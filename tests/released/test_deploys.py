@@ -127,3 +127,23 @@ def test_new_kinds_of_values_and_the_names_of_fields_pass_through_a_released_nod
     assert later.ask("mixed_shop:items_of", "ann") == "[deque([2])]"
     assert ask_all([old, later], "mixed_shop:payer") == ["ann", "ann"]
     assert "Traceback" not in old.complaints()
+
+
+def test_carts_that_are_started_on_first_use_keep_their_state_between_the_versions(
+    start_members: Callable[[], Start],
+) -> None:
+    start = start_members()
+    nodes = start({"imports": "first_use"}, a=LATEST, b=LATEST, c="current", d="current")
+    first, second, third, web = nodes
+    ask_all(nodes, "sees", [one.name for one in nodes])
+    ask_all(nodes, "first_use:open_shop")
+    ask_all(nodes, "first_use:await_members", [one.name for one in nodes])
+    first.ask("first_use:fill", first.name)
+    web.ask("first_use:start_shoppers")
+    web.ask("first_use:await_carts")
+    for member in (first, third, second):  # each passes carts to both versions, if it can
+        member.ask("first_use:close_shop")
+        web.ask("first_use:await_carts")
+    assert web.ask("first_use:lost") == []
+    for member in nodes:
+        assert not HARM.search(member.complaints()), member.complaints()

@@ -18,7 +18,7 @@ from collections.abc import Iterable
 
 from otpy.crdt._machines.exchange import Exchange
 from otpy.horde._machines.supervisor import May
-from otpy.horde._machines.table import LOST
+from otpy.horde._machines.table import LEAVING, LOST
 from otpy.terms.pid import Pid
 from otpy.terms.values import is_tuple
 
@@ -116,7 +116,8 @@ class Liveness:
             return False
         voters = [exchange.me]
         for peer in exchange.peers.values():
-            lost = self._announced(peer.pid)
-            if now - peer.met_at >= self.timeout if lost is None else pid in lost:
+            released = any(one.value is False for one in exchange.map.versions((LEAVING, peer.pid)))
+            implied = released and now - peer.met_at >= self.timeout
+            if implied or pid in (self._announced(peer.pid) or ()):
                 voters.append(peer.pid)
         return self._is_majority(voters)

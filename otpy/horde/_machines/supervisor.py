@@ -63,9 +63,10 @@ class Choose:
 
 @dataclass(slots=True)
 class Dropped:
-    """Report that a hand-off came too late, because the child had started without it."""
+    """Report that a child starts, or has started, without the state that it was to get."""
 
     key: Key
+    why: str
 
 
 Effect = Start | Stop | Choose | Dropped
@@ -452,6 +453,8 @@ class Children(Table):
         if lost is None:
             entry = self._with_origin(key, entry)
         else:
+            if lost in self.leaving and entry.state == "running" and entry.data is None:
+                effects.append(Dropped(key, f"{lost.node} ended before it had handed it over"))
             moved = entry.facts.moved or (lost.node, "node_lost")
             entry = replace(entry, facts=replace(entry.facts, failure=None, moved=moved))
             if self.agreed is not None:
@@ -506,7 +509,7 @@ class Children(Table):
         if entry.state in FINAL:
             return
         if key not in self.inherited and any(one.hand_off is not None for one in losers):
-            effects.append(Dropped(key))
+            effects.append(Dropped(key, "it had been taken over before its hand-off arrived"))
         here = self.here.get(key)
         if here is not None and entry.pid != here.pid:  # it was taken away and given back
             self._put(key, replace(here, epoch=entry.epoch))
