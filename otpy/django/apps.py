@@ -1,10 +1,13 @@
 """The configuration of the app, which Django finds by the name of this module."""
 
+import json
+import os
 from typing import Any, NoReturn
 
 from django.apps import AppConfig, apps
 from django.conf import settings
 from django.core.exceptions import MiddlewareNotUsed
+from django.db import connections
 from django.db.models.signals import post_migrate
 from django.utils.decorators import sync_and_async_middleware
 
@@ -13,6 +16,9 @@ from otpy.django._ledger import empty_stores
 from otpy.django._settings import is_testing, read_settings
 from otpy.django._workers import Worker
 from otpy.runtime.framework import JOINED
+
+# The names of the test databases, for isolated servers and jobs, which read the settings anew.
+TEST_DATABASES = "DJANGO_OTPY_TEST_DATABASES"
 
 
 class OtpyConfig(AppConfig):
@@ -25,9 +31,12 @@ class OtpyConfig(AppConfig):
     def ready(self) -> None:
         """Join otpy and Django. Raises ``ImproperlyConfigured``."""
         read_settings()
+        for alias, name in _test_databases().items():
+            if alias in connections:
+                connections[alias].settings_dict["NAME"] = name
         self.worker = Worker()
         JOINED.framework = Django()
-        post_migrate.connect(_flushed)
+        post_migrate.connect(_migrated)
         path = f"{__name__}.{application_loaded.__name__}"
         if path not in settings.MIDDLEWARE:
             settings.MIDDLEWARE = [*settings.MIDDLEWARE, path]
@@ -41,8 +50,14 @@ def application_loaded(_get_response: object) -> NoReturn:
     raise MiddlewareNotUsed
 
 
-def _flushed(sender: AppConfig, using: str, **_: object) -> None:
-    """Empty otpy's tables after a test. Django sends the signal for each app that has models."""
+def _migrated(sender: AppConfig, using: str, **_: object) -> None:
+    """Prepare a test database that is new or emptied. Each app with models sends the signal."""
     first = next((one for one in apps.get_app_configs() if one.models_module), None)
     if sender is first and is_testing():
         empty_stores(using)
+        name = str(connections[using].settings_dict["NAME"])
+        os.environ[TEST_DATABASES] = json.dumps(_test_databases() | {using: name})
+
+
+def _test_databases() -> dict[str, str]:
+    return dict(json.loads(os.environ.get(TEST_DATABASES, "{}")))

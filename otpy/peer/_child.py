@@ -21,6 +21,7 @@ from otpy.peer._conversation import NOTE, Conversation, Gone, Result, Side
 from otpy.peer._fork_server import MEMORY_SIGNAL
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
 from otpy.runtime import _current
+from otpy.runtime.framework import JOINED, in_scope
 from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import NodeForked
 from otpy.terms.pid import Pid
@@ -47,6 +48,7 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
 
 class _ThreadState(threading.local):
     talk: Conversation | None = None
+    depth = 0  # of the calls of user code that are under way
 
 
 class Child(Side):
@@ -100,9 +102,19 @@ class Child(Side):
 
     def run(self, function: Callable[..., Any], *args: Any) -> Any:
         """Call code of the user, and wait for its result if it is a coroutine function."""
-        result = function(*args)
-        if is_coroutine(result):
-            result = self.coroutines.wait_for(result)
+        framework = None if self.here.depth else JOINED.framework
+        self.here.depth += 1
+        try:
+            if framework is not None:
+                framework.release()
+            result = begun = function(*args)
+            if is_coroutine(begun):
+                work = begun if framework is None else in_scope(framework, lambda: begun)
+                result = self.coroutines.wait_for(work)
+        finally:
+            self.here.depth -= 1
+            if framework is not None:
+                framework.release()
         if self._max_memory is not None and _system.own_peak_memory() > self._max_memory:
             signal.raise_signal(MEMORY_SIGNAL)  # at once, so that the request fails that caused it
         return result

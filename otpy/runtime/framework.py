@@ -66,10 +66,11 @@ def closing(node: "Node", work: Callable[[], T]) -> T:
 def scoped(node: "Node", work: Callable[[], Awaitable[T]]) -> Awaitable[T]:
     """Return ``work()``, at whose end what the framework has given the coroutine is returned."""
     framework = JOINED.on(node)
-    return work() if framework is None else _in_scope(framework, work)
+    return work() if framework is None else in_scope(framework, work)
 
 
-async def _in_scope(framework: Framework, work: Callable[[], Awaitable[T]]) -> T:
+async def in_scope(framework: Framework, work: Callable[[], Awaitable[T]]) -> T:
+    """Await ``work()`` in a scope of the framework."""
     async with framework.scope():
         return await work()
 

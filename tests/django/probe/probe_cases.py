@@ -6,6 +6,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connection, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
+from probe_tree import Isolated
 
 import otpy.django
 from billing.models import Subscription
@@ -120,6 +121,13 @@ def test_other_processes_return_their_connections(opened):
     ):
         work()
         all_are_returned(opened)
+
+
+@commits
+def test_an_isolated_server_returns_its_connection_to_the_test_database(start_supervised):
+    pid = start_supervised((Isolated, None))
+    for _ in range(2):
+        assert gen_server.call(pid, "query", 60.0) == (False, connection.settings_dict["NAME"])
 
 
 @commits

@@ -3,6 +3,7 @@
 import os
 from pathlib import Path
 
+from django.db import connection
 from django.http import HttpResponse
 from django.urls import path
 
@@ -29,6 +30,13 @@ class Probe(GenServer):
 
     def terminate(self, reason, state):
         process.await_coroutine(aio.blocking(note, f"stopped: {reason}"))  # needs new threads
+
+
+class Isolated(GenServer, isolated=True):
+    def handle_call(self, request, from_, state):
+        was_open = connection.connection is not None
+        connection.cursor().execute("SELECT 1")
+        return Reply((was_open, connection.settings_dict["NAME"]))
 
 
 def job():
