@@ -44,7 +44,7 @@ class Chat:
 
 
 class Room(GenServer[Chat], green=True):
-    """One room. It runs on one of the nodes, whichever nodes its clients are connected to."""
+    """A room. It runs on one of the nodes, whichever nodes its clients are connected to."""
 
     def init(self, room: str) -> Ok[Chat]:
         return Ok(Chat(room, []))

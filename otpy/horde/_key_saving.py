@@ -27,7 +27,7 @@ class Superseded(OtpyError):
 
 
 class Saving:
-    """What the store has of one key. The methods wait for the callbacks."""
+    """The version of one key in the store. The methods wait for the callbacks."""
 
     __slots__ = ("attempts", "digest", "key", "version")
 

@@ -219,6 +219,10 @@ def test_max_children_refuses_new_keys(shop):
         s.call(B, 1, "bob")
 
 
+class Isolated(ThreadCart, isolated=True):
+    pass
+
+
 class Forgetful(Cart):
     def save_state(self, key, state, version):
         return True
@@ -232,6 +236,7 @@ class Forgetful(Cart):
         ((GenStatem, 1), "expected a plain GenServer"),
         ((Cart, [1]), "a key is a str"),
         ((Cart, (1, 1.5)), "is a float"),
+        ((Isolated, 1), "is isolated"),
         ((Forgetful, 1), "has no load_state"),
     ],
 )
