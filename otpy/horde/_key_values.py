@@ -53,11 +53,6 @@ def identity(child: object) -> bytes:
         )
     if getattr(cls, "_otpy_loop", None) is not Loop:
         raise BadArgument(f"{class_name(cls)} cannot have keys; expected a plain GenServer class")
-    if getattr(cls, "_otpy_isolation", None) is not None:
-        raise BadArgument(
-            f"{class_name(cls)} is isolated, so it cannot have keys; let the process of a key call "
-            "an isolated server, or start a task with isolated=True"
-        )
     missing = [name for name in CALLBACKS if not hasattr(cls, name)]
     if len(missing) == 1:
         raise BadArgument(

@@ -236,7 +236,7 @@ class Forgetful(Cart):
         ((GenStatem, 1), "expected a plain GenServer"),
         ((Cart, [1]), "a key is a str"),
         ((Cart, (1, 1.5)), "is a float"),
-        ((Isolated, 1), "is isolated"),
+        ((Isolated, 1), "cannot be isolated"),
         ((Forgetful, 1), "has no load_state"),
     ],
 )
