@@ -25,7 +25,7 @@ from otpy.runtime.ports import (
     NameService,
     Router,
     SystemClock,
-    system_entropy,
+    SystemEntropy,
 )
 from otpy.runtime.problems import Problems
 from otpy.runtime.process_state import BehaviourLoop, Process
@@ -85,7 +85,7 @@ class Node:
         self.switch_interval = switch_interval
         self.name = name
         self.clock: Clock = clock or SystemClock()
-        self.entropy: Entropy = entropy or system_entropy()
+        self.entropy: Entropy = entropy or SystemEntropy()
         self.orphan_grace = orphan_grace
         self.takeover_pause = 0.0  # seconds a standby waits after an orderly end of the holder
         bits = self.entropy.getrandbits(32)

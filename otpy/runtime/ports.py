@@ -46,9 +46,23 @@ class Entropy(Protocol):
     def getrandbits(self, k: int, /) -> int: ...
 
 
-def system_entropy() -> Entropy:
-    """Return the operating system's source of randomness."""
-    return random.SystemRandom()
+class SystemEntropy:
+    """Bits of the operating system, for identities and challenges, and floats for jitter.
+
+    The floats need no system call. That would release the interpreter's lock, and the renewal of a
+    lease would wait for it behind every thread that computes.
+    """
+
+    def __init__(self) -> None:
+        self._jitter, self._system = random.Random(), random.SystemRandom()
+
+    def random(self) -> float:
+        """Return a float from 0 to 1, which is no secret."""
+        return self._jitter.random()
+
+    def getrandbits(self, k: int, /) -> int:
+        """Return ``k`` bits that nobody can predict."""
+        return self._system.getrandbits(k)
 
 
 class Router(Protocol):
