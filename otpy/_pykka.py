@@ -46,6 +46,22 @@ def pykka_child(actor_class: type[pykka.ThreadingActor], *args: Any, **kwargs: A
 
     With ``name=`` the actor's process has that name, and ``actor_ref(name)`` finds it after each
     restart. If the actor's ``__init__`` itself takes a ``name``, it gets the argument instead.
+
+    All code of the actor, from ``__init__`` to ``on_stop``, runs as the supervised process, so
+    ``self_pid()``, links and monitors are the actor's. Messages are handled in order of arrival:
+
+    | sent to the child's pid | what the actor does |
+    |---|---|
+    | a message, a cast, a ``Down``, a timer's message | ``on_receive(message)`` |
+    | a ``gen_server.call`` | ``on_receive(request)``; its result or exception is the reply |
+    | "shutdown" from the supervisor | ``on_stop``, within the child's ``shutdown`` time |
+    | an exit from another link | ends without ``on_stop``, unless it traps exits |
+    | a request of ``sys`` | answers as a ``GenServer`` does |
+
+    ``ProcessExit`` ends only this actor, whereas Pykka would stop all actors. Give
+    ``process.receive`` a type in the actor's code, or it may take one of Pykka's messages. An actor
+    that was started with ``ActorClass.start()`` is an ordinary thread to otpy: messages to its
+    ``self_pid()`` do not reach ``on_receive``.
     """
     if not (isinstance(actor_class, type) and issubclass(actor_class, pykka.ThreadingActor)):
         raise BadArgument(

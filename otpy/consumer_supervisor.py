@@ -71,6 +71,8 @@ def init(
     The event is the last argument of the child's start function, and the only one if ``child`` is a
     class. ``subscribe_to`` is that of ``gen_stage.Consumer``. Raises ``BadChildSpec``, ``BadFlags``
     and ``BadArgument``, for example for a "permanent" child, which could never end.
+
+    A "transient" child that crashes is started again with its event.
     """
     check_flags(strategy=strategy, max_restarts=max_restarts, max_seconds=max_seconds)
     spec = child_spec(child)

@@ -1,9 +1,25 @@
 """The search as a node of an Elixir cluster::
 
-    pip install . onnxruntime tokenizers huggingface_hub
+    elixir --name shop@127.0.0.1 --cookie secret -S mix phx.server
+
+    pip install . onnxruntime tokenizers huggingface_hub    # in another terminal
     BEAM_COOKIE=secret python -m examples.product_search
 
-``--help`` lists the options.
+The model (90 MB) is downloaded from Hugging Face once; ``--model FOLDER`` takes it from a folder.
+An Elixir release needs ``RELEASE_DISTRIBUTION=name``, ``RELEASE_NODE=shop@127.0.0.1`` and
+``RELEASE_COOKIE=secret``.
+
+Calls that arrive while the model loads or runs wait, and one run answers them together.
+``Shop.Search.products`` returns ``{:error, reason}`` if Python cannot answer, and the next call
+reconnects:
+
+| reason | cause |
+|---|---|
+| ``:timeout`` | the model is still loading, or has too much to do |
+| ``:busy`` | 256 calls are waiting already |
+| ``{:nodedown, node}``, ``:noproc`` | this program does not run, or is restarting its server |
+| ``{:badarg, why}`` | the request is wrong |
+| ``{%RuntimeError{}, stacktrace}`` | the model failed, and the supervisor loads it again |
 """
 
 import argparse

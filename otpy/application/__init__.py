@@ -118,6 +118,10 @@ def start(app: str, type: Type = "temporary") -> None:
     reason is "normal". Raises ``ApplicationError``: ("not_started", dependency),
     ("not_running", dependency), ("already_started", name), ("no such application", name),
     ``(why, (cls, "start", (type, args)))`` or ("bad_return", ...). ``Application.start/2``.
+
+    If the node stops for this reason, ``Node.wait`` returns ``("application_terminated", name,
+    why)`` or ``("application_start_failure", name, why)``. Callbacks may start and stop other
+    applications.
     """
     _check_type(type)
     current_for_blocking("application.start")
@@ -205,10 +209,15 @@ def _order(wanted: list[str]) -> tuple[str, ...]:
 
 
 def stop(app: str, timeout: float | None = None) -> None:
-    """Stop an application: ``prep_stop``, its tree, ``stop``; return when it has ended.
+    """Stop an application; return when it has ended. ``Application.stop/1``.
 
-    After ``timeout`` seconds, if given, its remaining processes are killed. Raises
-    ``ApplicationError(("not_started", name))``. ``Application.stop/1``.
+    It calls ``prep_stop``, sends "shutdown" to the top process and waits for its end, and calls
+    ``stop``. Then it kills every process whose ``ancestors`` lead back to the application within
+    nine generations. If a callback raises, the error is logged and the stop goes on. Both callbacks
+    also run if the top process ends by itself.
+
+    After ``timeout`` seconds, if given, whatever is left is killed, in any step. Raises
+    ``ApplicationError(("not_started", name))``.
     """
     check_name(app)
     check_timeout(timeout)

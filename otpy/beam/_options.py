@@ -37,7 +37,9 @@ class Beam(OtherNodes):
     4369. ``port`` is where this node accepts BEAM nodes: by default any free port, and the first
     free one of a range if it is a pair ``(first, last)``. A BEAM node that is silent for
     ``net_ticktime`` seconds counts as down; the setting should be the same on all nodes. A message
-    of more than ``max_message`` bytes, at least 128 KiB, is dropped.
+    of more than ``max_message`` bytes, at least 128 KiB, is dropped and logged. The unfinished
+    messages of one node may together take four times as much, or 16 MiB if that is more. Beyond
+    that, those that have stalled longest are dropped and logged.
 
     With ``tls`` all connections are encrypted, and both sides show a certificate. Without, the node
     listens on a loopback address and connects to such addresses only. ``allow_plain_tcp`` lifts
@@ -45,7 +47,9 @@ class Beam(OtherNodes):
 
     ``functions`` are those that BEAM nodes may call, by the names that they have in Elixir:
     ``{"Shop.price": price}`` is for ``:erpc.call(node, Shop, :price, [1])``, and ``":shop.price"``
-    for a module of Erlang. No other function can be called from there.
+    for a module of Erlang. Any other function is ``:notsup``. A published function runs in a
+    process of its own: on a thread, or as a task if it is async. Elixir's ``Agent`` functions can
+    run one on the state of a Python agent, as in ``Agent.get(agent, Shop, :price, [1])``.
 
     ``hidden`` is always True. A visible node could stop or split a healthy cluster, because
     ``global`` on the other nodes waits for the answers of each visible one.

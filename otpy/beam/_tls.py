@@ -29,6 +29,16 @@ class Tls:
     ``ca`` has the certificate of the authority that has signed those of all nodes. ``cert`` is the
     certificate of this node, with those between it and the authority behind it, and ``key`` its
     private key without a password; it may be in the file of the certificate.
+
+    A certificate names the host as the node's name has it: ``subjectAltName=DNS:db.example.com``.
+    The node ``ex@10.0.0.5`` needs ``IP:10.0.0.5,DNS:10.0.0.5``, because Erlang looks for the second
+    form. Each node is both client and server, so an ``extendedKeyUsage`` needs ``clientAuth`` and
+    ``serverAuth``. A BEAM node checks its peers only with ``verify_peer`` on both sides and
+    ``fail_if_no_peer_cert``. ``-kernel inet_dist_listen_min 9100 inet_dist_listen_max 9105`` fixes
+    its ports for a firewall.
+
+    TLS 1.2 and 1.3 work. Replaced files are used for new connections within a minute. If they
+    cannot be read, the old ones stay in use.
     """
 
     ca: str

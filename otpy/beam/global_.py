@@ -11,6 +11,11 @@ must know at once whether it still leads takes part in an election.
 
 A name is any term. ``Atom("shop")`` and ``"shop"`` are two names. These names are not those of
 ``Global(...)``, and ``Via(global_, name)`` is one for the functions of otpy.
+
+A name is also given up while a BEAM node has been silent for half of ``net_ticktime``, until that
+node answers or counts as down. On other nodes, ``whereis_name`` returns a pid that stands for the
+process. Calls, messages and exit signals reach the process through it. A monitor reports its end,
+but also ``noconnection`` when the name is given up.
 """
 
 from typing import Any

@@ -6,6 +6,28 @@ lists theirs. Elixir starts the scope "pg" with ``-kernel start_pg true`` or ``:
 
 The name of a group is any term. ``Atom("users")`` and ``"users"`` are two groups. These groups are
 not those of ``otpy.pg``, and other otpy nodes are not asked for their members.
+
+A new BEAM node is found within a second or two. An unexpected message would crash ``pg`` on a BEAM
+node, so nothing else can be sent to that name there. Do not send to its pid either.
+
+``Phoenix.PubSub`` sends its broadcasts through a group, whose members get ``("forward_to_local",
+topic, message, dispatcher)`` for every topic. This joins a pubsub named ``Shop.PubSub`` that has
+``pool_size: 1``::
+
+    from otpy import process
+    from otpy.beam import Atom, elixir, pg
+
+    SCOPE, GROUP = elixir("Phoenix.PubSub"), elixir("Shop.PubSub.Adapter")
+
+    def broadcast(topic, message):
+        forwarded = (Atom("forward_to_local"), topic, message, elixir("Phoenix.PubSub"))
+        local = pg.get_local_members(GROUP, scope=SCOPE)
+        for pid in {*pg.get_members(GROUP, scope=SCOPE)} - {*local}:
+            process.send(pid, forwarded)
+
+    pg.start_link(SCOPE)
+    pg.join(GROUP, process.self_pid(), scope=SCOPE)
+    broadcast("prices", (Atom("changed"), "tea", 3))
 """
 
 from functools import partial

@@ -12,6 +12,11 @@ search sees a snapshot. Rows are not copied: a list in a row is the same list fo
 - Keys need a hash; 1, 1.0 and True are three keys. Those of an ordered table must also have an
   order, in which 1 and 1.0 are the same.
 - Patterns, in place of match specifications, are those of ``registry.match``.
+
+``Table`` creates a public table; its dict may also have ``type`` and ``keypos``. A named tuple can
+be a row, and stays one. In a bag, rows that differ only in a list or dict are compared one by one.
+Errors name the table, and are raised in the calling process only; a write without the right to it
+raises ``BadArgument``.
 """
 
 from collections.abc import Callable, Sequence
@@ -142,6 +147,9 @@ def insert(table: AnyTable, rows: Row | list[Row]) -> None:
     A row replaces the one with the same key, except in a bag. No reader sees a part of the list,
     and if one of its rows is invalid, none is inserted. Raises ``BadArgument`` for a row that is no
     tuple, has no key, or has a key without a hash.
+
+    An insert into an ordered table moves the keys after the new one, so it takes longer the larger
+    the table is. Insert many rows as one list.
     """
     found = writable(table, "insert")
     if type(rows) is tuple and len(rows) > found.at:
@@ -692,6 +700,8 @@ def next(table: AnyTable, key: Any) -> Any:
 
     ``key`` need not be in the table any more. A loop over the keys visits each row once that is
     there from its beginning to its end, whatever other processes write.
+
+    If None is a key of the table, use ``tab2list`` instead.
     """
     return _beside(table, "next", key)
 

@@ -88,7 +88,19 @@ class GenStage(GenServer[S], Generic[S]):
 
     ``init`` returns ``Producer(state)``, ``Consumer(state)`` or ``ProducerConsumer(state)``, or
     ``IGNORE`` or ``Stop(reason)``. The other callbacks return what those of a ``GenServer`` do, or
-    ``Emit(events, state)`` if the stage produces events.
+    ``Emit(events, state)`` if the stage produces events. ``handle_call`` may add ``reply=value``.
+    ``Emit(events, last=True)`` ends the stage with "normal" when its consumers have all events.
+
+    When a stage is stopped, it drains for at most four fifths of its ``shutdown`` time. If that is
+    "infinity", as for a ``ConsumerSupervisor``, it drains until nothing has happened for two
+    seconds. A consumer that is stopped alone handles what it has received, and its producer keeps
+    the rest. A producer that drains refuses calls with ``wait=True``, so these go to its successor.
+
+    An event that a consumer's node cannot read is not confirmed, and does not count as a delivery.
+    If the producer keeps it, that reports ``stage_events_wait``. When 10,000 such events wait, the
+    consumer gets no more in their place. With a producer on otpy 0.2, no later event is confirmed
+    until this consumer can read the event or ends. A producer that cannot read the ``selector`` or
+    ``partition`` of a subscription ends it with ``("unreadable", why)``.
     """
 
     _otpy_loop = StageLoop
@@ -161,7 +173,8 @@ class GenStage(GenServer[S], Generic[S]):
 
         A producer with ``track_done=True`` implements this, to commit an offset. It gets each event
         once and in the order of emission, also after ``handle_failed`` has got it. Every
-        subscription of the pipeline needs ``max_deliveries``; this stage refuses others.
+        subscription of the pipeline needs ``max_deliveries``; this stage refuses others, and
+        cannot have a ``BroadcastDispatcher``. The events of one ``Emit`` are reported together.
         """
         raise RuntimeError(f"{type(self).__name__} has track_done=True, but no handle_done")
 
@@ -228,17 +241,22 @@ def sync_subscribe(
 
     ``cancel`` decides what happens to the consumer when the subscription ends: "permanent" ends it
     with the same reason, "transient" only if the reason is abnormal, "temporary" never. With
-    "resubscribe" the consumer waits for a producer with a name, and subscribes to its successor.
+    "resubscribe" the consumer waits for a named producer, and subscribes to its successor. In every
+    case the consumer first handles the events that it has received.
 
     With ``max_deliveries`` the producer keeps events until the consumer has handled them. If the
-    consumer dies, the next one gets them. An event that ends so many consumers goes to the
-    producer's ``handle_failed``.
+    consumer dies, the next one gets them, and the list that was being handled comes one event at a
+    time. An event that ends that many consumers goes to the producer's ``handle_failed``. A
+    shutdown of the consumer or its node counts against no event. A producer-consumer confirms an
+    event when everything that it emitted for it is confirmed. Requests for more events carry the
+    confirmations, so there are no extra messages.
 
-    ``batch=(100, 1.0)`` lets the consumer handle lists of 100 events, or what has come in when a
-    second has passed. ``rate=(100, 1.0)`` gives it at most 100 events in any second.
+    ``batch=(100, 1.0)`` lets the consumer handle lists of 100 events, or whatever has arrived when
+    a second has passed. ``rate=(100, 1.0)`` gives it at most 100 events in any second.
 
     ``partition`` is for a ``PartitionDispatcher``; ``selector``, a function of an event, is for a
-    ``BroadcastDispatcher``. ``handle_subscribe`` finds any other option in ``options.extra``.
+    ``BroadcastDispatcher``. ``handle_subscribe`` finds any other option in ``options.extra``. A
+    name that looks like a misspelt option is refused; pass it in ``extra={...}``.
 
     Raises ``BadArgument`` and ``CallExit``.
     """

@@ -611,6 +611,8 @@ class PartitionDispatcher(Dispatcher):
     the partition of an event; by default it is a stable hash of the event. Each partition has a
     buffer of its own. If one is full, its events fail and the others go on; with
     ``when_full="wait"`` the producer is asked for no more until there is room.
+
+    A second consumer of a partition is refused with ``("partition_taken", partition)``.
     """
 
     def __init__(

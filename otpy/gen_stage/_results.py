@@ -79,10 +79,14 @@ class Producer(Ok[S], Generic[S]):
     """The result of ``init`` of a producer.
 
     ``dispatcher`` is a new ``DemandDispatcher()``, ``BroadcastDispatcher()`` or
-    ``PartitionDispatcher(...)``. Up to ``buffer_size`` events without demand are buffered; then the
-    oldest fail, or with ``buffer_keep="first"`` the newest. ``demand="accumulate"`` holds demand
-    back until ``gen_stage.demand(stage, "forward")``. With ``track_done=True`` the stage's
-    ``handle_done`` gets the events that have gone through the pipeline. Raises ``BadArgument``.
+    ``PartitionDispatcher(...)``. Up to ``buffer_size`` events without demand are buffered. Beyond
+    that the node emits ``stage_buffer_full``, and the oldest events go to ``handle_failed``, or
+    with ``buffer_keep="first"`` the newest.
+
+    ``demand="accumulate"`` holds demand back until ``gen_stage.demand(stage, "forward")``, so that
+    consumers that subscribe at the start of a broadcast miss nothing. With ``track_done=True`` the
+    stage's ``handle_done`` gets the events that have gone through the pipeline. Raises
+    ``BadArgument``.
     """
 
     dispatcher: Dispatcher | None = None

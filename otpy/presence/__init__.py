@@ -8,9 +8,10 @@ Each node keeps all entries, so reading never waits. An entry belongs to a proce
 it. The process is only monitored: a crash of the tracker, or of ``handle_diff``, does not end it,
 and the tracker restarts with all its entries.
 
-Topics are texts; keys are texts or integers. Metadata is sent to other nodes, so it must be a value
-that can be sent. Each read returns a new copy of metadata that is a container. An entry whose
-metadata this node cannot read is left out until it can, and then it joins.
+Topics are strings; keys are strings or integers. Metadata must be a value that can be sent to other
+nodes. Each read returns a new copy of metadata that is a container. If this node cannot read the
+metadata of an entry, it leaves the entry out and reports the problem ``unreadable_values``. The
+entry joins within a second after its class has been imported.
 """
 
 from collections import Counter
@@ -170,6 +171,9 @@ class Presence(GenServer[S], Generic[S]):
         This runs on every node, for the changes of all nodes. An update is a leave with the old
         metadata and a join with the new. The first call after a start has all present entries as
         joins. The result is that of ``handle_info``.
+
+        If a callback raises, only this process restarts. It then gets its first changes no earlier
+        than 3 s after the previous start, so a repeating error does not end the tracker.
         """
         return None
 
@@ -226,7 +230,7 @@ def track(presence: Name, pid: Pid, topic: str, key: Key, meta: Any) -> None:
 
     Several processes can have the same key. This node sees the entry when the function returns, and
     the message to the other nodes is on its way. Raises ``AlreadyRegistered`` if the process is
-    listed in the topic under the key already; ``NotSendable`` for bad metadata, or a text that is
+    listed in the topic under the key already; ``NotSendable`` for bad metadata, or a string that is
     not valid Unicode; ``BadArgument``; ``NotRegistered`` if the tracker does not run here.
     ``Phoenix.Tracker.track/5``.
     """

@@ -7,7 +7,8 @@ Start it under the same name on every node:
 A broadcast never waits, and is not stored. A node that is out of reach misses it, and so does a
 node that is too slow: the event ``broadcast_missed`` reports that.
 
-Topics are texts. None of the functions waits, so they can be called in any kind of process.
+Topics are strings. None of the functions waits, so they can be called in any kind of process. A
+message crosses the network once for each node that runs the pubsub.
 """
 
 from typing import Any

@@ -15,7 +15,12 @@ and survives as long as a majority of them does::
     reply, leader = ra.process_command("hits", 5)
 
 A *server* argument is the name of a cluster with a member on this node, ``At(cluster, node)`` for
-the member on another node, or a list of these, which are tried in turn.
+the member on another node, or a list of these, which are tried in turn. A query travels to another
+node by its name, so it must be a function at the top level of a module that both nodes have. In a
+coroutine, write ``await aio.ra.process_command(...)``.
+
+A network that fails only between some nodes stops no cluster in which one member reaches a
+majority, because the prevention of overlapping partitions spares the sessions that Raft needs.
 """
 
 from collections.abc import Callable, Sequence
@@ -166,7 +171,22 @@ def child_spec(
     """Return the child specification of ``start_link``.
 
     Give all nodes the same ``clusters``. They found each of these clusters as soon as all its nodes
-    run, and a node without data joins one that exists. The start does not wait for either.
+    run, and a node without data joins one that exists. The start does not wait for either. A
+    request on this node waits for the cluster within its timeout, and its error says what is
+    missing. ``timings=ra.Timings(election=2.0)`` suits a slow network.
+
+    The folder has one SQLite file for all members of the node, and no other program may use it. A
+    snapshot replaces the log every 20,000 entries or 32 MiB. A state of more than 990 MB is
+    reported, and the log then grows. A member that stops gracefully writes a checkpoint, so that
+    its restart replays nothing.
+
+    While the leader's disk is full, new commands raise ``NotDone``, and those being written
+    ``MaybeDone``. Clusters can still be deleted, because each node keeps 5 MB in reserve. A leader
+    reports a member whose folder is gone. If it notices that a member has lost entries, it logs an
+    error and sends them again.
+
+    An earlier release of otpy refuses a folder whose format a later one has changed. To go back,
+    move the folder away and call ``replace_member`` for each member.
     """
     _check_options(timings, clusters)
     where = data_dir if isinstance(data_dir, Store) else str(checked_path("data_dir", data_dir))
@@ -191,11 +211,13 @@ def start_cluster(
 ) -> Started:
     """Start a member on each node and have one elected: ``ra:start_cluster/3``.
 
-    Nodes that cannot be reached are no members; ``add_member`` adds them later. Raises ``NotDone``
-    if there is no majority, and then no member is left, or if the cluster exists. Of concurrent
-    calls one succeeds, and the others raise when its cluster has a leader.
+    This is meant for scripts and tests. It needs only a majority of the nodes, so it cannot know
+    whether the others have an earlier cluster. A program that starts in the same way on all nodes
+    uses ``child_spec(clusters=...)`` instead.
 
-    A program that starts in the same way on all nodes uses ``child_spec(clusters=...)`` instead.
+    Nodes that cannot be reached do not become members; ``add_member`` adds them later. Raises
+    ``NotDone`` if the cluster exists, or if there is no majority, in which case no member is left.
+    Of concurrent calls one succeeds, and the others raise when its cluster has a leader.
     """
     check_may_wait("ra.start_cluster")
     check_seconds("timeout", timeout)
@@ -275,17 +297,21 @@ def process_command(
     """Apply a command on all members; return the machine's reply when it is applied.
 
     Any member finds the leader. If the leader changes meanwhile, the command is sent again and
-    still counts once. ``once=(client, number)`` extends that over calls: a command that is sent
-    again with the same client and number gets the first reply. The last 16 numbers are kept of
-    each client of the last minute, and of the latest 10,000 clients.
+    still counts once. Commands from five or more processes of a node travel together, which costs
+    each of them less.
 
-    ``reply_from`` names a node, or is "local" for this one: the member there answers, so it has
-    then applied the command. The leader answers if that node has no member. If the member is down,
-    the command is applied, and the call raises ``MaybeDone``.
+    ``once=(client, number)`` makes a command count once across calls: a repetition gets the first
+    reply. The members keep the last 16 numbers of each client of the last minute, and of the latest
+    10,000 clients. Of replies with 64 bytes or more they keep the latest 8 MiB. A repetition whose
+    reply is gone is not applied again, and raises ``MaybeDone``.
+
+    ``reply_from`` names a node, or is "local" for this one. The member there answers, so a
+    ``local_query`` there sees the command. The leader answers if that node has no member. If the
+    member is down, the command is applied, and the call raises ``MaybeDone``.
 
     Raises ``CommandFailed`` if ``apply`` raised, which changes nothing; ``NotDone`` if the command
-    was surely not applied, ``MaybeDone`` if nobody knows, and ``NotSendable``. A command of more
-    than 16 MiB is refused with ``NotDone``.
+    was certainly not applied, as with "too_large" for more than 16 MiB; ``MaybeDone`` if the
+    outcome is unknown; and ``NotSendable``.
     """
     if reply_from == "local":
         reply_from = current_for_blocking("ra.process_command").node.name
@@ -437,6 +463,8 @@ def remove_member(
 
     With ``force`` the change is made even then, and the call returns when it is in the leader's
     log. The cluster answers nothing until a majority of the remaining members is back.
+
+    To keep a majority, remove the members that are down first.
     """
     check_may_wait("ra.remove_member")
     check_flag("force", force)
@@ -447,12 +475,15 @@ def remove_member(
 def replace_member(
     server: Server, node: str, *, force: bool = False, timeout: float = 10.0
 ) -> tuple[int, int]:
-    """Replace a member whose data is damaged or lost by a new one, which gets all from the others.
+    """Replace a member whose data is damaged or lost by one that copies the others' state.
 
-    To be called on another node of the cluster. The data on ``node`` is deleted when the removal is
-    committed. Returns the index and the term of the change as ``add_member`` does. ``force`` and
-    the errors are those of ``remove_member``. If ``ra`` does not answer on ``node``, nothing is
-    changed. If a later step fails, the error says so, and the call can be repeated.
+    Call this on another node of the cluster. The data on ``node`` is deleted when the removal is
+    committed. The new member has a new identity, so nobody relies on the promises of the old one.
+    Wait until ``members_info`` shows it as a "voter" before you replace the next.
+
+    Returns the index and the term of the change as ``add_member`` does. ``force`` and the errors
+    are those of ``remove_member``. If ``ra`` does not answer on ``node``, nothing is changed. If a
+    later step fails, the error says so, and the call can be repeated.
     """
     check_may_wait("ra.replace_member")
     check_flag("force", force)

@@ -72,7 +72,7 @@ class Raft(StoreElection):
     """An election in a Raft cluster: ``Raft("warmer")``.
 
     Each node with a candidate needs a member of the cluster, whose machine is ``ra.Elections``.
-    The token is the index of the command that elected, so it grows for ever.
+    The token is the index of the command that elected, so each leader has a greater one.
     """
 
     cluster: str = CLUSTER

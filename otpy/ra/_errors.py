@@ -28,7 +28,7 @@ class CommandFailed(RaftError):
 
 
 class NotDone(RaftError):
-    """The request was surely not carried out. ``reason`` says why, or has each member's answer."""
+    """The request was not carried out. ``reason`` says why, or has each member's answer."""
 
     def __init__(self, reason: object, advice: str = "") -> None:
         super().__init__(f"not done: {reason}; {advice}" if advice else f"not done: {reason}")
@@ -36,7 +36,7 @@ class NotDone(RaftError):
 
 
 class MaybeDone(RaftError, TimeoutError):
-    """Nobody knows whether the command was, or will be, applied.
+    """It is unknown whether the command was, or will be, applied.
 
     Send it again with the same ``once=`` to be sure that it counts once.
     """

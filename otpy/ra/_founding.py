@@ -52,9 +52,22 @@ REPORT_AFTER = 10.0  # seconds after which a node that waits reports that
 class ClusterSpec:
     """A Raft cluster that its nodes start by themselves: see ``ra.child_spec``.
 
-    ``nodes`` lists the nodes that have a member. If their names change, as those of pods do, it is
-    the number of nodes that run this specification. ``config`` is for ``Machine.init``. Raises
-    ``BadArgument``.
+    ``nodes`` lists the nodes that have a member. A listed node without data joins in place of its
+    earlier member, and one whose member was removed joins again at its next start.
+
+    If the names change, as those of pods do, ``nodes`` is the number of nodes that run this
+    specification; run no more than that. A node without data then joins if members are missing, in
+    place of one that the leader does not hear.
+
+    The first start needs all nodes, so nodes that have lost their disks never found a second
+    cluster while a node with the data is away. ``config`` is for ``Machine.init``, and is used only
+    when the cluster is founded.
+
+    A member keeps its identity with its folder. Its node may come back at another address, and all
+    nodes may do so at once. With a number as ``nodes``, the part of the name before the ``@`` may
+    change too. If two nodes run copies of one folder, the member that started later stops.
+
+    Raises ``BadArgument``.
     """
 
     name: str

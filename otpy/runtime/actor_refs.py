@@ -47,6 +47,11 @@ def actor_ref(pid: Pid | str | type, *, node: "Node | None" = None) -> "pykka.Ac
 
     Pass ``node`` on a thread that is no process of the pid's node, such as a Pykka actor's. The
     default is the current process's node, else the default node. Raises ``BadArgument``.
+
+    ``tell`` sends a message, ``ask`` makes a call, and ``stop`` ends the process with "normal"
+    after the messages sent before. They raise Pykka's ``ActorDeadError`` and ``Timeout``; ``ask``
+    raises ``CallExit`` if the callback raised, and ``WouldBlockLoop`` in a coroutine. Only a
+    ``GenServer`` has a ``proxy``. The reference is not in ``pykka.ActorRegistry``.
     """
     if not isinstance(pid, (Pid, str, type)):
         raise BadArgument(f"actor_ref({shown(pid)}): expected a Pid or a local name")

@@ -188,6 +188,12 @@ class Node:
         ``reason`` is passed to the hooks.
 
         In a coroutine it blocks the event loop; use ``await aio.Node.stop(node)``.
+
+        The hooks run the latest first. Each application may use half of the remaining time, and the
+        last one all of it; no application starts meanwhile. If no thread can be started, as in
+        ``atexit``, the hooks run on the caller's thread. A simulated node that is stopped from
+        outside its simulation runs no ``before_stop`` hooks, because nothing would run their
+        processes.
         """
         check_number("stop", timeout)
         timeout = min(timeout, LONGEST_WAIT)

@@ -76,6 +76,9 @@ class ClusterSimulation(Simulation):
     those of ``start_node`` that do not concern sockets or threads, for all nodes. With
     ``state_dir`` each node stores the leases that it has granted on
     its own simulated disk, in files whose names begin with ``state_dir``.
+
+    The data folder of ``ra`` is simulated too. A write takes virtual time, the folder survives a
+    crash of its node, and a crash during a write leaves all of that write or nothing.
     """
 
     def __init__(
@@ -230,7 +233,11 @@ class ClusterSimulation(Simulation):
         )
 
     def disk(self, name: str) -> Disk:
-        """Return a node's disk; while the node is down, what its crash left."""
+        """Return a node's disk; while the node is down, what its crash left.
+
+        All data that was fsynced survives a crash. Of later writes only the first part may survive,
+        with a torn end, and a rename may be lost.
+        """
         return self.disks[name]
 
     def kill(self, name: str) -> None:

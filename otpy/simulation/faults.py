@@ -83,6 +83,8 @@ class ClockSkew:
     """A node's clock runs at ``rate`` times the normal speed, and afterwards at normal speed.
 
     The time that it has gained or lost remains until the node starts again.
+
+    A drawn skew is at most 1% in either direction, which is as much as leases allow.
     """
 
     node: str

@@ -264,6 +264,37 @@ class Simulation:
     """Nodes in one thread under a seed.
 
     ``run(fn, *args)`` runs ``fn`` as a process of the first node and returns its result.
+
+    These follow the virtual time and the seed, because they are replaced in their modules:
+
+    - the clocks of ``time``, ``time.sleep``, and the functions that default to now;
+    - ``datetime.datetime.now``, ``utcnow`` and ``today``, and ``datetime.date.today``;
+    - ``random`` with ``Random()`` and ``SystemRandom()``, ``secrets``, ``os.urandom`` and ``uuid``;
+    - the locks, conditions, events, semaphores and barriers of ``threading``, and ``queue``;
+    - ``threading.current_thread``, ``get_ident`` and ``local``. Each thread process and each job of
+      ``blocking`` has its own. The green processes of a node share theirs, and so do its
+      coroutines.
+
+    Each node has an event loop in virtual time. The callbacks that one process schedules run in
+    order, and the seed decides which process comes next, also within one loop. Jobs of ``blocking``
+    and ``asyncio.to_thread`` are simulated processes and take no virtual time. On a real node, a
+    job of ``to_thread`` that waits for otpy raises ``WouldBlockLoop``.
+
+    Sockets, DNS, OS processes, threads, files and ``sqlite3`` raise ``NotSimulated``, with the pid
+    and the stack. ``simulate`` fails even if the code catches that. Imports, tracebacks,
+    ``logging`` and ``sys.log_to_file`` may use files, and other threads are not affected.
+
+    The simulation does not notice:
+
+    - a function that was imported from its module earlier, as by ``from time import time`` or
+      ``from datetime import datetime``, and a bound ``random.random``;
+    - a lock that was made earlier: a process that waits for it hangs the run;
+    - a ``threading.local`` that was made earlier, or whose class was: all processes share its
+      contents. The same holds for ``_thread.get_ident`` and the thread state of C libraries;
+    - calls without an audit event, such as the environment, ``os.getpid``, ``os.stat``, pipes,
+      ``select.select``, ``signal.sigtimedwait``, the locks of ``multiprocessing``, and the I/O of C
+      libraries;
+    - a data race in plain Python, because processes switch only in calls of otpy.
     """
 
     def __init__(self, seed: int, nodes: tuple[str, ...] = ("a@sim",)) -> None:

@@ -114,6 +114,10 @@ class SimulationFailed(AssertionError):
 
     ``seed``; ``faults``: those needed for the failure, as a schedule; ``picture``: the file of the
     timeline.
+
+    A fault is not needed if the test fails without it with an error of the same type at the same
+    lines of its own code. A failing seed runs twice. If the second run differs, the code has read a
+    clock or a random number from outside the simulation, and the message says so.
     """
 
     def __init__(self, seed: int, faults: Drawn, picture: Path, message: str) -> None:

@@ -17,6 +17,8 @@ class Atom(str):
 
     A ``str`` never becomes an atom by itself, because a BEAM never frees an atom and stops when it
     has 1,048,576 of them.
+
+    For the same reason a node sends at most 10,000 different atoms.
     """
 
     __slots__ = ()

@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import textwrap
 from pathlib import Path
 
 import pytest
@@ -308,10 +309,8 @@ def test_bpg_09_the_recipe_for_phoenix_pubsub_works_both_ways(node, nodes):
     one = nodes[0]
     assert one.run(WORKER) == "true"
     gen_server.call(At("rex", one.name), _call("erlang", "node"))
-    page = (Path(__file__).parents[2] / "docs" / "beam-values.md").read_text()
-    recipe = page.partition("### Phoenix.PubSub")[2].partition("```python beam\n")[2]
-    known = {"Atom": Atom, "pg": pg, "process": process}
-    exec(recipe.partition("```")[0], known)
+    known = {}
+    exec(textwrap.dedent(pg.__doc__.rpartition("::\n")[2]), known)
     scope, group = known["SCOPE"], known["GROUP"]
     until(lambda: len(pg.get_members(group, scope=scope)) == 2)
     known["broadcast"]("prices", (Atom("changed"), 3))

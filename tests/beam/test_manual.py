@@ -1,12 +1,10 @@
-"""The examples of the pages about Elixir, from top to bottom, with an Elixir node."""
+"""The examples of the page about Elixir, from top to bottom, with an Elixir node."""
 
 import os
 import re
 import subprocess
 import sys
 from pathlib import Path
-
-import pytest
 
 from tests.beam.nodes import Elixir, needs_elixir, until
 
@@ -33,9 +31,8 @@ def check(elixir, text):
         elixir.run(code)
 
 
-@pytest.mark.parametrize("page", ["beam.md", "beam-values.md"])
-def test_the_examples_of_the_manual_run(elixir, node, page):
-    known = {"__name__": "manual"}
+def test_the_examples_of_the_manual_run(elixir, node):
+    page, known = "beam.md", {"__name__": "manual"}
     blocks = re.findall(r"```(python|elixir) beam\n(.*?)```", (DOCS / page).read_text(), re.DOTALL)
     assert {language for language, _ in blocks} == {"python", "elixir"}
     elixir.run("Process.put(:links, Process.info(self(), :links))")

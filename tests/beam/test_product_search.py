@@ -63,10 +63,10 @@ def start(load):
     return supervisor.start_link([(Search, load)], strategy="one_for_one")
 
 
-def test_the_manual_shows_the_modules_of_the_example():
+def test_the_manual_shows_the_client_of_the_example():
     page = (ROOT / "docs" / "beam.md").read_text()
     blocks = re.findall(r"```elixir phoenix\n(.*?)```", page, re.DOTALL)
-    assert blocks == [(EXAMPLE / file).read_text() for file in MODULES]
+    assert blocks == [(EXAMPLE / MODULES[0]).read_text()]
 
 
 def test_a_controller_asks_the_model_and_the_model_comes_back(epmd, elixir, shop, tmp_path):

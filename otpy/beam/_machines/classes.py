@@ -104,6 +104,12 @@ def tagged(tag: str) -> Callable[[type[T]], type[T]]:
     A callback of a ``GenServer`` gets such objects if the annotation of its request or message
     names the class. A request that does not fit the annotation is answered with ``("badarg",
     why)``. Raises ``BadArgument``.
+
+    Fields may be annotated with any type that can cross the connection, ``bytes``, ``float``,
+    unions, ``Literal``, enums, ``list[...]``, ``tuple[...]``, ``dict[...]`` and other such classes.
+    A cast that does not fit is logged and dropped, and ``handle_info`` gets such a message
+    unchanged. A callback gets the plain tuple if it has no such annotation, or one that cannot be
+    evaluated, such as the name of a class defined inside a function.
     """
     word = _word(tag, "tagged")
 

@@ -13,7 +13,7 @@ A cluster has one of two formats, and changes from the first to the second by an
 |----------------------|--------------------------------------------------|-----------------------|
 | fields of classes    | by position                                      | by name               |
 | an object held twice | is copied as two objects                         | stays one object      |
-| an exception         | is the result on that member                     | ``raft_verdicts.py``  |
+| an exception         | is the result on that member                     | ``verdicts.py``       |
 | a failed conversion  | puts the version in force                        | changes nothing       |
 | kept replies         | are limited in number                            | and in bytes          |
 
@@ -230,20 +230,67 @@ class Machine(Generic[S]):
     """Base class of replicated machines.
 
     ``apply`` must be deterministic: it may use its arguments only, neither a clock nor random
-    numbers. The state must be a value that can be sent to another node.
+    numbers. The state must be a value that can be sent to another node. An object that it holds in
+    two places stays one object, and cycles work. ``apply`` may change the state in place, because
+    callers get copies of replies and of the results of queries.
 
-    A class that changes what ``apply`` does with old commands gets a greater ``version``. It is in
-    force as soon as all members have it, at the same command on each of them. Until then, and when
-    old commands are replayed, ``which_module(version)`` does the work. The ``init`` of the version
-    with which the cluster was started makes the first state.
+    **Effects.** ``apply`` may return a list of effects as a third value. The leader carries out
+    ``SendMessage``, ``Monitor``, ``Demonitor``, ``Timer``, ``Call``, ``AppendCommand`` and
+    ``ReadLog``. Every member carries out ``Aux``, ``Checkpoint`` and ``ReleaseCursor``. Timers and
+    monitors continue under the next leader; only ``apply`` can set them.
 
-    ``raises_before_changes = True`` promises that ``apply`` never raises after it has changed the
-    state in place. A failed command then costs nothing, also where otpy cannot see that in the
-    source of ``apply``. ``ra.try_out`` checks the promise.
+    When a leader dies, its latest messages and calls may happen twice or not at all. Put
+    ``meta.index`` into each message, so that the receiver can ignore a repetition. Let the receiver
+    confirm by a command, and repeat the message with a ``Timer`` until then. The machine never
+    waits for a receiver: up to 100,000 replies and messages wait for a slow node, and those for a
+    node that is not connected are dropped.
 
-    ``keeps_log = True`` is for a machine that reads its commands back by ``ReadLog``. The log then
-    stays until the machine returns ``ReleaseCursor``: otpy writes checkpoints by itself, and no
-    snapshots.
+    **Failures.** If ``apply`` raises on the leader, the leader records that in the log. No other
+    member applies the command, and a replay under other code skips it too. otpy then checks in the
+    source of ``apply``, and of the functions that it called, whether the state can have changed
+    before the exception. If so, the leader rebuilds the state from its last snapshot, and a warning
+    names the line in doubt. The check doubts a ``with`` block, an item of a ``defaultdict``, a
+    method of a loop variable, and code without source. It assumes that operators such as ``==``
+    change nothing that their code does not show, and nothing in classes that the machine's modules
+    never name.
+
+    ``raises_before_changes = True`` replaces the check. It promises that ``apply`` never raises
+    after it has changed the state in place. ``ra.try_out`` tests the promise.
+
+    **Versions.** A class that changes what ``apply`` does with old commands gets a greater
+    ``version``. It is in force as soon as all members have it, at the same command on each of them.
+    Until then, and when old commands are replayed, ``which_module(version)`` does the work. The
+    ``init`` of the version with which the cluster was started makes the first state. A member whose
+    code is older than the version in force stays down.
+
+    **Large commands.** A queue need not keep large messages in its state, which is copied for each
+    snapshot. With ``keeps_log = True`` it keeps ``meta.index`` instead, and fetches the command
+    with ``ReadLog``. The log then stays until ``ReleaseCursor(index)`` says that nothing up to
+    there is needed. The log since that release is held in memory. Restarts are still short, because
+    otpy writes checkpoints.
+
+    **Comparisons.** After a change, members compare digests of their states, at most twice a second
+    and for at most 2% of the time. A state whose digest takes more than 0.1 s is compared only at
+    snapshots and after a second without commands. Replies and error messages are not compared. A
+    member ends if a majority with the same code has another state. Without such a majority, as with
+    ``random()``, the followers that differ from the leader stop. A restarted or new member replays
+    the log, answers from the result until the next comparison, and then takes the leader's state if
+    the two differ. If the former leader later replays the same commands, it ends, and a further
+    restart repairs it.
+
+    **Unknown commands.** ``apply`` should raise on a command that it does not know. If older code
+    ignores the command instead, the next comparison finds the difference, and those members
+    continue from the state that gave the answers. These risks remain:
+
+    - Until the comparison, an old member answers from a state without the command. That usually
+      lasts less than three seconds. It lasts longer for a large state, and until the end of the
+      deploy if the command changes only new fields.
+    - The command is lost if every member that carried it out loses its data, or is away until the
+      others have replaced that part of the log by a snapshot.
+    - It is also lost if an old leader logs it and dies, and a newer leader answers the caller's
+      retry, because it counts as the old leader's command.
+    - If leaders of both releases answer commands that the other release treats differently, with no
+      comparison in between, only one of their states survives.
     """
 
     version: ClassVar[int] = 0
@@ -256,7 +303,7 @@ class Machine(Generic[S]):
         return cls
 
     def init(self, config: Any, /) -> S:
-        """Return the first state. ``config`` is that of ``start_cluster``."""
+        """Return the first state. ``config`` is that of ``ClusterSpec`` or ``start_cluster``."""
         raise NotImplementedError(f"{type(self).__name__} has no init")
 
     def apply(
@@ -279,17 +326,18 @@ class Machine(Generic[S]):
     # A state that each member has for itself, for caches and metrics. A restart begins it anew.
 
     def init_aux(self, cluster: str, /) -> Any:
-        """Return the first state of this member's own, which ``handle_aux`` gets as ``aux``."""
+        """Return this member's first private state, which ``handle_aux`` gets as ``aux``."""
         return None
 
     def handle_aux(
         self, meta: AuxMeta, command: Any, aux: Any, state: S, /
     ) -> tuple[Any, Any] | tuple[Any, Any, Sequence[MachineEffect]]:
-        """Return the member's next own state and the reply, and effects if there are any.
+        """Return the member's next private state and the reply, and effects if there are any.
 
         The command comes from ``ra.aux_command``, ``ra.cast_aux_command`` or the effect ``Aux``, or
         it is "tick", about once a second. This member carries the effects out, whatever its role.
-        ``state`` is the replicated state, and must not be changed.
+        ``state`` is the replicated state, and must not be changed. ``aux`` suits values that may
+        differ between members, such as a cache or metrics; a restart resets it.
         """
         return aux, None
 
