@@ -526,12 +526,8 @@ def cast(server: Dest, request: Any) -> None:
     if type(server) is Pid:
         target = node.procs.get(server)
         if target is not None:
-            if target.limit is not None:
-                target.limit.send(me, Cast(request))
-            elif sched is not None and target.sched is sched:
+            if sched is not None and target.sched is sched and target.limit is None:
                 target.append(Cast(request))
-            elif isinstance(me, LockedProcess) and isinstance(target, LockedProcess):
-                put_from(me, target, Cast(request))
             else:
                 node.delivery.put(me, target, Cast(request))
         elif server.node != node.name and server.node != node.original_identity.node:

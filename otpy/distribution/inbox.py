@@ -39,10 +39,10 @@ from otpy.distribution.fragments import MIN_FREE_MEMORY, Assembly, FragmentError
 from otpy.distribution.frames import PAYLOAD, Stream, carries_unreadable, open_signal, read_frame
 from otpy.distribution.reading import reading, signal_around
 from otpy.distribution.transport import Transport
-from otpy.runtime._current import THREAD, ends_caller
+from otpy.runtime._current import ends_caller
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
-from otpy.runtime.process_state import Call, Cast, TaskAlias
+from otpy.runtime.process_state import Cast, TaskAlias
 from otpy.runtime.spawning import undefined
 from otpy.runtime.unreadable import Acceptors, UnreadMessage
 from otpy.terms.names import At
@@ -52,7 +52,6 @@ from otpy.terms.signals import (
     CastSignal,
     DownSignal,
     ExitSignal,
-    From,
     Message,
     ReplySignal,
     Signal,
@@ -84,32 +83,6 @@ def opened(held: Signal | Stream, shared: bool = False) -> Signal | Stream:
     bodies = [body if type(body) in PLAIN else open_payload(body, shared) for body in held.bodies]
     msgspec.structs.force_setattr(held, "bodies", bodies)
     return held
-
-
-def _delivered(node: Node, held: Signal | Stream) -> bool:
-    """Deliver a request or an answer to a green process of this thread; return False for others.
-
-    The payload has been unpacked. This does the same as ``hand_in``, in a fourth of the time.
-    """
-    if type(held) is ReplySignal and held.ok:
-        value = held.value
-    elif type(held) is CallSignal and held.kind == "call" and held.trace is None:
-        value = held.request
-    else:
-        return False
-    dest = held.dest
-    pid = node.names.table.get(dest.name) if type(dest) is At else dest
-    proc = node.procs.get(pid)  # type: ignore[arg-type]  # None is simply not found
-    if type(value) is Unreadable or proc is None or not proc.alive:
-        return False
-    if proc.sched is None or proc.sched is not THREAD.sched or proc.limit is not None:
-        return False
-    if type(held) is not CallSignal:
-        proc.take_reply(held.ref.number, True, value)
-    else:
-        node.connections.sessions.enter(proc, held.sender.node)
-        proc.append(Call(From(held.sender, held.ref.number, proc.pid), value))
-    return True
 
 
 def hand_in(node: Node, peer: str, held: Signal | Stream) -> None:
@@ -341,7 +314,7 @@ class Inbox:
                     continue
                 if self.lanes.lanes:
                     self._take_signal(held, item, len(frame))
-                elif not _delivered(self.node, item):
+                else:
                     hand_in(self.node, self.peer, item)
         if self.backlog > self.longest_backlog:
             self._keep_up(len(frame))

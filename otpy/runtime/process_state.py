@@ -524,11 +524,6 @@ class Process:
         """
         tag = self.call_tag = self.tag_for(dest, proof) if proof else next(self.node.numbers)
         self.reply = NO_REPLY
-        if self.sched is not None and kind != "call" and isinstance(dest, Pid):
-            target = self.node.procs.get(dest)
-            if target is not None and target.sched is self.sched:  # needs no signal
-                target.append(System(From(self.pid, tag, dest), kind, request))
-                return tag
         self.call_to = (tag, dest)
         signal = CallSignal(self.pid, dest, self.pid.request(tag), kind, request, trace)
         try:

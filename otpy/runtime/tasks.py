@@ -149,24 +149,10 @@ class TaskProcess(LockedProcess):
         self.waiting = RUNNING
         future, self._future = self._future, None
         if future is not None:
-            self._resume(future)
-
-    def _resume(self, future: "asyncio.Future[None]") -> None:
-        if asyncio._get_running_loop() is not self.loop:
-            self._on_loop(_finish, future)
-        elif not future.done():
-            future.set_result(None)
-
-    def submit_reply(self, tag: int, ok: bool, value: Any) -> None:
-        # The loop's thread runs as soon as it is woken, and would have to wait for the lock.
-        future = None
-        THREAD.at = self
-        with self.lock:
-            if self.call_tag == tag:
-                future, self._future = self._future, None
-            self.take_reply(tag, ok, value)
-        if future is not None:
-            self._resume(future)
+            if asyncio._get_running_loop() is not self.loop:
+                self._on_loop(_finish, future)
+            elif not future.done():
+                future.set_result(None)
 
     def abandon(self) -> None:
         if self.waiting:

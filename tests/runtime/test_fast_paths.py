@@ -31,7 +31,6 @@ from otpy import (
 )
 from otpy.behaviours import _server_loop
 from otpy.behaviours._start import TIMED_OUT, await_reply
-from otpy.distribution import inbox
 from otpy.distribution.routing import Routing
 from otpy.runtime._current import current
 from otpy.runtime.process_state import Interrupted
@@ -229,7 +228,6 @@ def test_the_fast_paths_do_what_the_plain_signals_do(cluster, mode):
     with runners(mode, cluster) as (here, there):
         fast = transcripts(FAST)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(inbox, "_delivered", lambda *_: False)
             patch.setattr(Routing, "_sent_first", lambda *_: False)
             patch.setattr(_server_loop, "answer", plain_answer)
             patch.setattr(gen_server, "answer", plain_answer)
