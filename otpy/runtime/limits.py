@@ -147,6 +147,8 @@ class Limit:
                 self._refuse(item)
                 if not me.alive:
                     me.raise_dead()
+                if issubclass(type_of(item), Call) and me.turn_is_over():
+                    me.yield_now()  # or a caller that tries again would keep the server from working
                 return
             if me is self.proc or not must_wait(me):
                 self._reserve(anyway=True)

@@ -2,10 +2,13 @@
 
 import threading
 
+import msgspec
 import pytest
 
-from otpy import At, Node, node, process, ra, self_pid
+from otpy import At, Node, Pid, node, process, ra, self_pid
 from otpy.ra._batcher import MANY_CALLERS, MAX_COMMANDS, Batchers
+from otpy.ra._machines.messages import pack
+from otpy.ra._member import BatchedCommand, CommandBatch
 from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.cluster.nodes import COOKIE
@@ -190,3 +193,9 @@ def test_ra_21_and_23_a_node_that_was_named_late_gets_its_answers(nodes):
         assert not late.own(Batchers).started  # its address would be useless to the members
         ra.pipeline_command(leader, 1, "c")
         assert process.receive(ra.Applied, timeout=COMMAND_TIMEOUT).replies == (("c", 37),)
+
+
+def test_a_batch_has_the_bytes_that_released_nodes_send_and_read():
+    batch = CommandBatch(Pid(1, "a@h", 2, 3), [BatchedCommand(b"body", "client", 4, 5, b"pid")])
+    released = [1, [5, 1, "a@h", 2, 3], [[b"body", "client", 4, 5, b"pid"]]]
+    assert pack(batch) == msgspec.msgpack.encode(released)

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 
@@ -214,6 +215,17 @@ def test_a_refused_or_dropped_call_fails_at_once(run, cls, halted):
         assert got(refusing) == got(dropping) == MANY[:LIMIT]
 
     run(body)
+
+
+def test_a_caller_that_tries_again_at_once_lets_the_server_work():
+    def body():
+        pid = start(Green, "refuse")
+        fill(pid)
+        for _ in range(1_000):
+            with suppress(CallExit):
+                return gen_server.call(pid, "got")
+
+    assert Simulation(1).run(body) == MANY[:LIMIT]
 
 
 @each_server
