@@ -11,6 +11,7 @@ Rules:
 """
 
 import logging
+from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar, NoReturn
 
@@ -261,6 +262,11 @@ class BehaviourLoop:
         """The initial call of this process, as reports name it."""
         beginning: str = self.module._otpy_initial_call()
         return beginning
+
+    @property
+    def held(self) -> "deque[Any] | None":
+        """The items that wait for the end of a suspension or a standby."""
+        return self.proc.held
 
     def ends_in_order(self, sender: Pid) -> bool:
         """Return whether ``terminate`` runs on an exit signal of ``sender`` without trap_exit."""

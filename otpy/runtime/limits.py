@@ -148,7 +148,7 @@ class Limit:
                 if not me.alive:
                     me.raise_dead()
                 if issubclass(type_of(item), Call) and me.turn_is_over():
-                    me.yield_now()  # or a caller that tries again would keep the server from working
+                    me.yield_now()  # or a caller that retries would starve the server
                 return
             if me is self.proc or not must_wait(me):
                 self._reserve(anyway=True)

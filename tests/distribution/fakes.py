@@ -39,7 +39,7 @@ class FakeDelivery:
     def leads_to(self, dest: Any) -> Any:
         return dest
 
-    def inbound_items(self, dest: Pid | At, items: list[Any]) -> None:
+    def inbound_items(self, sender: Pid, dest: Pid | At, items: list[Any]) -> None:
         for item in items:
             self._note("inbound", item)
 

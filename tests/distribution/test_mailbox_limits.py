@@ -162,7 +162,8 @@ def test_waiting_senders_go_on_when_the_session_ends(cluster):
     with nodes["a"].attached(), paused(pid):
         until(lambda: pid in credits())
         producer = task.async_(produce, gen_server.cast, pid, [])
-        until(lambda: waits(pid))
+        limit = nodes["b"].procs[pid].limit
+        until(lambda: limit.used >= LIMIT and limit.waiters and waits(pid))
         caller = task.async_(call)
         until(lambda: len(waits(pid)) == 2)
         cluster.partition("a", "b")
