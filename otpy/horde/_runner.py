@@ -160,10 +160,10 @@ class Runner(InternalServer[Running]):
                 return super().handle_info(message, state)
 
     def terminate(self, reason: Any, state: Running) -> None:
-        state.tenure.enter()
+        is_taken = not state.tenure.enter()
         pid, longest = state.child.pid, state.rules.longest_stop
-        if pid is None:
-            return
+        if pid is None or (is_taken and pid not in current().node.procs):
+            return  # the child does not run, or has moved
         if longest is not None and not process.alive(state.parent):
             process.spawn(_kill_after, pid, longest)
         for child, why in stop_children([state.child]):

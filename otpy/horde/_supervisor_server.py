@@ -275,12 +275,12 @@ class HordeServer(InternalServer[State]):
                 if state.tenures.get(tenure.key) is tenure:
                     self._reported(state, message)
             case Exit(Pid() as pid, _):
-                tenure = state.runners.get(pid)
-                if tenure is None:
+                if pid not in state.runners:
                     return None
-                if not state.moves.runner_ended(tenure.key):
-                    self._forget(state, tenure.key)
-                    state.horde.children.stopped(tenure.key)
+                key = state.runners[pid].key
+                if not state.moves.runner_ended(key):
+                    self._forget(state, key)
+                    state.horde.children.stopped(key)
             case Down() | Response() if state.moves.handle(message):
                 pass
             case Down(ref) if ref in state.choosing.batches:

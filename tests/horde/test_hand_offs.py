@@ -6,6 +6,8 @@ import pytest
 
 from otpy import GenServer, Global, Ok, Reply, gen_server, global_, process, sys
 from otpy.horde import dynamic_supervisor
+from otpy.horde._runner import Runner
+from otpy.horde._supervisor_server import find
 from tests.horde.shop import NODES, A, B, C, Cart, logged, running
 
 
@@ -128,6 +130,32 @@ def test_hand_off_may_be_a_coroutine_function(shop):
     sim.stop(A)
     sim.let_pass(1.0)
     assert sim.items("ann") == ["tea"]
+
+
+def test_a_stop_costs_a_few_messages_and_wakes_no_runner(shop, monkeypatch):
+    sim, woken, sent = shop(open_on=(A, B)), [], []
+    for user in range(60):
+        sim.cart(user, A)
+    replica = find(sim.nodes[A], "carts").replica
+    send = replica._send
+    monkeypatch.setattr(replica, "_send", lambda *args: (sent.append(args), send(*args)))
+    monkeypatch.setattr(Runner, "_handle", lambda self, message, state: woken.append(message))
+    sim.stop(A)
+    assert not woken
+    assert len(sent) < 30
+
+
+def test_the_children_that_have_moved_are_not_blamed_if_the_server_is_killed(shop, caplog):
+    sim = shop()
+    sim.cart("ann", A)
+    sim.call(A, gen_server.cast, sim.cart("bob", A), 4.0)
+    server = find(sim.nodes[A], "carts").pid
+    sim.begin_stop(A)
+    sim.let_pass(1.0)
+    sim.call(A, process.exit, server, "kill")
+    sim.let_pass(10.0)
+    assert (sim.items("ann"), sim.items("bob")) == (["tea"], [])
+    assert not logged(caplog, "noproc")
 
 
 @pytest.mark.parametrize("seed", range(4))
