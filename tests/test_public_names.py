@@ -361,7 +361,7 @@ MODULES = [
         """
         ChildCount ChildInfo ChildSpec DynamicSupervisor child_spec count_children handed_over
         member_status members redistribute set_members start_child start_link stop terminate_child
-        wait_for_quorum which_children
+        wait_for_quorum which_children FailingChild failing_children restart_child
         """,
     ),
     (aio.horde, "call cast dynamic_supervisor registry stop"),
@@ -374,7 +374,10 @@ MODULES = [
     (aio.horde.registry, "start_link stop"),
     (
         aio.horde.dynamic_supervisor,
-        "redistribute set_members start_child start_link stop terminate_child wait_for_quorum",
+        """
+        redistribute restart_child set_members start_child start_link stop terminate_child
+        wait_for_quorum
+        """,
     ),
     (aio.election, "call leader"),
     (aio.ets, "Table"),

@@ -23,7 +23,8 @@ class ChildNames:
         self.node = node
         self.children = children
         self.registries = node.own(Registries)
-        self.unregistered = self.writes = 0  # of the registries at the last check
+        self.unregistered = 0  # the counts of the registries at the last check
+        self.writes: int = 0
         self.suspects: dict[Key, None] = {}  # children that lacked a name at the last check
 
     def learn(self, keys: Iterable[Key]) -> None:

@@ -11,7 +11,7 @@ RETURN_TIMEOUT = 3.0  # seconds to wait for a node that was just lost, if there 
 
 
 class Farewell:
-    """What a server that stops still has to wait for."""
+    """The last steps of a server that stops."""
 
     def __init__(self, title: str, children: Children, exchange: Exchange, moves: Moves) -> None:
         self.title = title

@@ -1,4 +1,4 @@
-"""What a horde's server says about children that wait or fail, and about lost state.
+"""The reports of a horde's server about children that wait or fail, and about lost state.
 
 Thousands of children may share a fate. So the log gets one line for each cause and second, with
 their number and an example.

@@ -52,7 +52,7 @@ from otpy.terms.values import is_hashable, is_tuple
 LOG = logger("otpy.supervisor")
 DEFAULT_BACKOFF = Backoff(0.25, 5.0, reset_after=10.0)
 NAME_PAUSES = Backoff(0.01, 0.5)  # between the checks of a child that waits for its name
-NAME_PATIENCE = 7  # checks, which take about a second; then the wait counts as a failure
+MAX_QUIET_CHECKS = 7  # of a name, in about a second; then the wait counts as a failure
 VERDICT_TIMEOUT = 5.0  # seconds in which the horde stops a temporary child's copy that has lost
 ANSWER_TIMEOUT = 5.0  # seconds in which a child must answer whether it may move
 AGAIN = ("$again",)
@@ -79,7 +79,7 @@ class Report:
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """How the runners of a horde restart. ``backoff`` is the horde's option."""
+    """The rules by which the runners of a horde restart. ``backoff`` is the horde's option."""
 
     max_restarts: int
     max_seconds: float
@@ -98,6 +98,7 @@ class Running:
     rules: Rules
     pauses_at_once: bool  # False if the first ``max_restarts`` restarts need no pause
     checks: int = 0  # of a name that it waits for
+    watched: Pid | None = None  # the holder of that name
     recent: deque[float] = field(default_factory=deque[float])
 
     @property
@@ -154,7 +155,7 @@ class Runner(InternalServer[Running]):
                 return self._end(state, "finished")
             case Exit(Pid() as pid, reason) if pid == state.child.pid:
                 return self._exited(state, reason)
-            case Exit():
+            case Exit() | Down():
                 return None
             case _:
                 return super().handle_info(message, state)
@@ -222,10 +223,13 @@ class Runner(InternalServer[Running]):
         tenure, name = state.tenure, state.tenure.refused
         state.checks += 1
         if state.again and name is not None and (holder := holder or _holder(name)) is not None:
+            if holder != state.watched:  # its registry may have stopped, and not report its end
+                state.watched = holder
+                process.monitor(holder)
             other = tenure.table.holder_of(name.claim, holder)
             if other is not None and other != tenure.key:
                 state.report("contests", other)
-        if state.again and state.checks == NAME_PATIENCE:
+        if state.again and state.checks == MAX_QUIET_CHECKS:
             which = "its name" if name is None else f"the name {shown(loaded_or_cause(name.key))}"
             state.report("waits", f"{holder or 'another process'} has {which}")
         pause = NAME_PAUSES.pause(state.checks, current().node.entropy.random())

@@ -32,7 +32,16 @@ from otpy.horde._choosing import Choosing, Function, Question
 from otpy.horde._farewell import Farewell
 from otpy.horde._machines.entries import FINAL, Entry, name_epoch
 from otpy.horde._machines.liveness import CHILDREN_TIMEOUT, Liveness
-from otpy.horde._machines.supervisor import Children, Choose, Dropped, Gone, May, Start, Stop
+from otpy.horde._machines.supervisor import (
+    Children,
+    Choose,
+    Distribution,
+    Dropped,
+    Gone,
+    May,
+    Start,
+    Stop,
+)
 from otpy.horde._moves import Move, Moves
 from otpy.horde._registry_server import Registries
 from otpy.horde._reports import Reports
@@ -92,7 +101,8 @@ class Horde:
         self.options = options
         self.pid = me.pid
         self.replica = Replica(me, local_key(options.name), released_entry)
-        distribution = options.distribution if isinstance(options.distribution, str) else "function"
+        given = options.distribution
+        distribution: Distribution = given if isinstance(given, str) else "function"
         self.children = Children(self.replica.map, me.pid, distribution, options.max_children)
         self.liveness = Liveness(
             self.replica.exchange, options.takeover_after, options.quorum, options.net_ticktime

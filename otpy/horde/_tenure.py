@@ -1,4 +1,4 @@
-"""What the server, the runner and the processes of a child share while it belongs to one node.
+"""The data that the server, the runner and the processes of a child share on one node.
 
 The runner keeps its ``Tenure`` in its process dictionary, where the child and its descendants find
 it: for the hand-off, and because the names that they take during a start are those of the child.

@@ -142,7 +142,7 @@ def test_a_stop_costs_a_few_messages_and_wakes_no_runner(shop, monkeypatch):
     monkeypatch.setattr(Runner, "_handle", lambda self, message, state: woken.append(message))
     sim.stop(A)
     assert not woken
-    assert len(sent) < 30
+    assert len(sent) < 45  # fewer than children, although the simulator runs one step at a time
 
 
 def test_the_children_that_have_moved_are_not_blamed_if_the_server_is_killed(shop, caplog):

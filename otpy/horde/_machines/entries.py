@@ -31,7 +31,7 @@ BIRTH_BITS, EPOCH_BITS, SCORE_BITS = 38, 16, 8  # of ``name_epoch``; a row has r
 
 
 class Facts(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What an entry says about its child beyond the fields of otpy 0.2."""
+    """The fields of an entry that otpy 0.2 does not have."""
 
     born: float = 0.0  # when the child was added, in seconds since 1970; 0 if otpy 0.2 added it
     ran: bool = False  # True from its first start on

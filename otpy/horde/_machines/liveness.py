@@ -1,4 +1,4 @@
-"""When a supervisor of a horde counts as gone, and whether children may run on this node.
+"""The rules for when a supervisor of a horde is gone, and whether children may run here.
 
 Without a quorum, a supervisor is gone when it has ended, or has been out of reach for
 ``takeover_after``. With a quorum, the time of one node proves nothing, because the other node may

@@ -1,4 +1,4 @@
-"""Which children of a horde run on one node, and where the others go.
+"""The rules for which children of a horde run on one node, and where the others go.
 
 Each child has one entry (``entries.py``), under a key that it keeps for life. The entry says which
 supervisor owns the child, and in which state it is. Rules:
