@@ -1,24 +1,28 @@
 """Dynamic supervisor whose children are spread over all nodes: ``Horde.DynamicSupervisor``.
 
-Start it under the same name on every node, best as a child of a supervisor. ``start_child``, asked
-on any node, starts the child on the node that the distribution chooses. If that node ends, another
-one starts the child again, whatever its restart type is.
+Start it under the same name on every node, best as a child of a supervisor. ``start_child`` can be
+called on any node, and starts the child on the node that the distribution chooses. If that node
+ends, another one starts the child again, whatever its restart type is. ``start_child`` returns when
+two nodes know of the child, and a child is lost only if all nodes that know of it end.
 
-- A node that is out of reach counts as ended after ``takeover_after`` seconds. Until then nothing
-  happens, so a connection that breaks for a moment moves no child.
-- After a longer split both sides run all children. When the split heals, one of each remains. The
-  horde stops the other; that is no restart, and no caller needs to do anything.
+- A node that is out of reach counts as ended after ``takeover_after`` seconds, so a connection that
+  breaks for a moment moves no child.
+- After a longer split both sides run all children. When the split heals, the horde stops the copy
+  that started first, and the log counts it. That does not count as a restart.
 - A child that cannot start again, or crashes more than ``max_restarts`` times in ``max_seconds``,
-  is restarted after growing pauses. No other child notices.
-- When a supervisor stops gracefully, each of its children moves as soon as it has stopped. A child
-  whose class has ``hand_off(state)`` hands over what this returns: its successor's ``init`` gets it
-  from ``handed_over()``.
-- The names that a child takes in a ``horde.registry`` when it starts are kept for it while it moves
-  or is out of reach. ``start_child`` waits for it, and does not start a second, empty one.
-- A node starts a child only if it can read all of its specification and hand-off. A child that no
-  node can read waits with its hand-off, and is reported as the problem ``horde_children_wait``.
-
-``start_child`` returns when two nodes know of the child, so the end of either loses nothing.
+  is restarted after growing pauses. Only a failure of its very first start goes to the caller.
+- When a supervisor stops gracefully, each of its children moves as soon as it has stopped. The
+  horde suspends the child and calls its ``hand_off(state)``, which may block or be async. A busy
+  child has its ``shutdown`` time for that, and at least 5 s. The successor's ``init`` gets the
+  result from ``handed_over()``. The horde keeps it until an ``init`` has succeeded, also through
+  further moves. The event ``child_moved`` gives the reason of each move.
+- The names that a child and the processes below it take in a ``horde.registry`` while it starts are
+  reserved while it moves or is out of reach. ``start_child`` waits for it, and does not start a
+  second, empty one. A process outside the horde can take a reserved name; the child then waits for
+  the name, with its state.
+- A node starts a child only if it can read all of its specification and hand-off, including every
+  field that does not have its default. A child that no node can read waits with its hand-off, as
+  the problem ``horde_children_wait``, until the module is imported or a newer node joins.
 """
 
 from typing import Any, Literal, NamedTuple
@@ -101,12 +105,14 @@ def start_link(
     ``distribution`` chooses the node of a child at every start and move: "hash" always takes the
     same one for the same specification, "least_loaded" the one with the fewest children, and a
     function gets the specification and the names of the nodes, and returns one of them. No node
-    gets more than its ``max_children``; a child that must move waits until one has room. With
-    ``process_redistribution="active"`` children move when a node joins on which they belong.
+    gets more than its ``max_children``. A child without a node waits with its hand-off, as the
+    problem ``horde_children_unplaced``. With ``process_redistribution="active"`` children move when
+    a node joins on which they belong.
 
     ``quorum`` is a list of node names. Then children run only on nodes that reach more than half of
     them. In a split the other side stops its children before they start here: that is
-    ``takeover_after``, ``net_ticktime`` (as for ``start_node``) and 6 s after the loss.
+    ``takeover_after``, ``net_ticktime`` (as for ``start_node``) and 6 s after the loss. That side
+    keeps their state in case the majority returns.
 
     Two options apply to the processes of keys (``horde.call``). A process stops when it has had no
     request for ``idle_timeout``. With ``save_interval`` a changed state is saved within that time
@@ -176,7 +182,7 @@ def start_child(
     """Start a child and return its pid, or None if it started no process.
 
     ``child`` is as for ``dynamic_supervisor.start_child``, and must be a value that can be sent.
-    ``node`` is the name of the node that starts it. A node that has not loaded the child's module
+    ``node`` names the node of its first start only. A node that has not loaded the child's module
     is passed over, as in a rolling deploy. When this returns, this node resolves the names that the
     child has registered in a ``horde.registry``. If another child has such a name and is away, this
     waits for its return and raises ``AlreadyStarted``. A failing child without a hand-off is
@@ -353,7 +359,11 @@ def wait_for_quorum(horde: Name, timeout: float | None = CALL_TIMEOUT) -> None:
 
 
 def redistribute(horde: Name) -> None:
-    """Move the children of this node that belong on others, now that these have joined."""
+    """Move the children of this node that belong on others, now that these have joined.
+
+    A child whose class has ``may_move(state)`` is asked first, and stays if that returns False. It
+    is asked again after a minute at the earliest.
+    """
     me = current_for_blocking("horde.dynamic_supervisor.redistribute")
     gen_server.call(find(me.node, horde).pid, ("redistribute",), timeout=None)
 

@@ -2,19 +2,29 @@
 
 Start it under the same name on every node, best as a child of a supervisor. Reads ask no other
 node: they return what this node knows, without processes that it knows to have ended or whose node
-is out of reach. When such a node returns, its names resolve again.
+is out of reach. Others may register the names of such a node. If none does, they resolve again when
+it returns.
 
 A key that is registered at the same time on two nodes has two holders until these nodes learn of
-each other. Then all nodes choose the same one. The other receives an exit signal with the reason
-``("name_conflict", (key, value), registry, winner)``. It ends, and a supervisor starts it again
-without counting that as a restart. A horde ends a child for good that loses its name to another.
+each other. Then all nodes choose the same one, unless ``resolve`` decides otherwise:
 
-Keys and values are sent to other nodes, so they must be values that can be sent. Each read returns
-a new copy of a value that is a container.
+- a child of a horde that took the key when it started, and of two children the older one;
+- otherwise a process that took the key over from one that was out of reach;
+- otherwise a hash of node and key decides. Clocks and uptime do not count.
 
-An entry may have a class that this node has not loaded. Its process is found all the same.
-Reading its value raises ``DecodeError``, and ``select`` and ``keys`` leave it out, until the class
-is there.
+The loser receives one exit signal with the reason ``("name_conflict", (key, value), registry,
+winner)``. If it was started with the key as its name, it ends even if it traps exits. A supervisor
+starts it again without counting that as a restart. A horde ends such a child for good, with a
+warning.
+
+Keys and values must be values that can be sent to other nodes. Each read returns a new copy of a
+value that is a container.
+
+An entry may have a class that this node has not loaded. The node reports that as a problem, and
+retries every second. Meanwhile the process is still found and counted, but reading the value or
+such metadata raises ``DecodeError``, and ``select`` and ``keys`` leave the entry out. Listeners get
+its "register" later, and no "unregister" before that. In a conflict over it, ``resolve`` is not
+asked, and the first process keeps the key.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -85,9 +95,8 @@ def start_link(
     once, in a process of its own on one of the two nodes. If it fails or takes more than 5 s, the
     first process keeps the key, as it does without ``resolve``.
 
-    Raises ``BadArgument``,
-    ``NotAName``, ``NotSendable`` and ``AlreadyStarted``; in a coroutine ``WouldBlockLoop``.
-    ``Horde.Registry.start_link/1``.
+    Raises ``BadArgument``, ``NotAName``, ``NotSendable`` and ``AlreadyStarted``; in a coroutine
+    ``WouldBlockLoop``. ``Horde.Registry.start_link/1``.
     """
     current_for_blocking("horde.registry.start_link")
     given = _options(name, keys, listeners, meta, resolve)

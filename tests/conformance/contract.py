@@ -10,7 +10,6 @@ from pathlib import Path
 
 HERE = Path(__file__).parent
 ID = re.compile(r"\b[A-Z]+-\d\d\b")
-NOT_THERE_YET = "## Not there yet"
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,9 +54,6 @@ def named_tests() -> dict[str, list[str]]:
     return found
 
 
-def departures() -> tuple[dict[str, None], dict[str, None]]:
-    """The ids in docs/departures.md: what is otherwise on purpose, and what is not there yet."""
-    text = (HERE.parents[1] / "docs" / "departures.md").read_text(encoding="utf-8")
-    assert text.count(NOT_THERE_YET) == 1, f"docs/departures.md needs one {NOT_THERE_YET!r}"
-    on_purpose, later = text.split(NOT_THERE_YET)
-    return dict.fromkeys(ID.findall(on_purpose)), dict.fromkeys(ID.findall(later))
+def departures() -> list[str]:
+    """The ids in docs/departures.md, where otpy differs on purpose."""
+    return ID.findall((HERE.parents[1] / "docs" / "departures.md").read_text(encoding="utf-8"))

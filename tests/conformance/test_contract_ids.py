@@ -17,18 +17,10 @@ def test_every_test_is_named_by_a_line_of_the_contract() -> None:
 
 
 def test_every_line_of_what_is_built_has_a_test_or_is_a_departure() -> None:
-    on_purpose, later = departures()
-    told = {*named_tests(), *on_purpose, *later}
+    told = {*named_tests(), *departures()}
     missing = [line for line in LINES.values() if line.section in BUILT and line.id not in told]
     assert missing == []
 
 
 def test_departures_name_lines_of_the_contract() -> None:
-    on_purpose, later = departures()
-    assert [key for key in (*on_purpose, *later) if key not in LINES] == []
-
-
-def test_what_is_there_is_not_said_to_be_missing() -> None:
-    _, later = departures()
-    found = named_tests()
-    assert [key for key in later if key in found] == []
+    assert [key for key in departures() if key not in LINES] == []

@@ -49,6 +49,6 @@ def test_every_core_behaviour_has_a_test_or_is_a_departure():
         for file in files
         for name in re.findall(r"(?m)^ *(?:async )?def (test_\w+)", file.read_text("utf-8"))
     ]
-    on_purpose, _ = departures()
+    on_purpose = departures()
     assert len(CORE) == 561
     assert sorted(CORE.difference(on_purpose, *map(ids_in, names))) == []

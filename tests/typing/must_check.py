@@ -203,7 +203,7 @@ async def in_a_coroutine(pid: Pid, node: Node) -> None:
 
 
 class Passing(GenServer[int]):
-    """Leaves to the base class what it does not handle itself, as porting.md shows."""
+    """Leaves to the base class what it does not handle itself, as the manual shows."""
 
     def init(self, arg: int, /) -> InitResult[int]:
         return Ok(arg)
