@@ -85,7 +85,7 @@ def new(
 def whereis(name: Name) -> Table | None:
     """Return the table with this name, or None: ``ets:whereis/1``.
 
-    A look-up takes less time with the table than with its name. But if the table ends and another
+    A lookup takes less time with the table than with its name. But if the table ends and another
     one gets the name, only the name leads to the new one.
     """
     found: Table | None = current().node.tables.get(local_key(name))
@@ -145,8 +145,8 @@ def insert(table: AnyTable, rows: Row | list[Row]) -> None:
     """Insert a row, or the rows of a list at once: ``ets:insert/2``.
 
     A row replaces the one with the same key, except in a bag. No reader sees a part of the list,
-    and if one of its rows is invalid, none is inserted. Raises ``BadArgument`` for a row that is no
-    tuple, has no key, or has a key without a hash.
+    and if one of its rows is invalid, none is inserted. Raises ``BadArgument`` for a row that is
+    not a tuple, has no key, or has a key without a hash.
 
     An insert into an ordered table moves the keys after the new one, so it takes longer the larger
     the table is. Insert many rows as one list.
@@ -560,7 +560,7 @@ def select_count(table: AnyTable, spec: Sequence[tuple[Any, Guards]]) -> int:
 
 
 def select_delete(table: AnyTable, spec: Sequence[tuple[Any, Guards]]) -> int:
-    """Delete the rows that match a clause ``(pattern, guards)``; return how many they were.
+    """Delete the rows that match a clause ``(pattern, guards)``; return their number.
 
     A row that another process replaces meanwhile is examined again. ``ets:select_delete/2``.
     """
@@ -568,7 +568,7 @@ def select_delete(table: AnyTable, spec: Sequence[tuple[Any, Guards]]) -> int:
 
 
 def select_replace(table: AnyTable, spec: Sequence[tuple[Any, Guards, Any]]) -> int:
-    """Replace the rows that match by the results of ``select``; return how many they were.
+    """Replace the rows that match by the results of ``select``; return their number.
 
     A new row must have the same key. A row that another process replaces meanwhile is examined
     again. ``ets:select_replace/2``.
@@ -640,9 +640,9 @@ def tab2list(table: AnyTable) -> list[Row]:
 
 
 def foldl(fn: Callable[[Row, T], T], first: T, table: AnyTable) -> T:
-    """Return ``fn(row, result)`` of the last row: ``ets:foldl/3``.
+    """Fold all rows into one value with ``fn(row, result)``: ``ets:foldl/3``.
 
-    The result for the first row is ``first``, and for each other row that of the one before.
+    ``result`` is ``first`` for the first row, and then what the previous call returned.
     """
     check_function("ets.foldl", fn)
     result = first
@@ -652,7 +652,7 @@ def foldl(fn: Callable[[Row, T], T], first: T, table: AnyTable) -> T:
 
 
 def foldr(fn: Callable[[Row, T], T], first: T, table: AnyTable) -> T:
-    """Do as ``foldl``, in an ordered table from the last key to the first: ``ets:foldr/3``."""
+    """Fold like ``foldl``, in an ordered table from the last key to the first: ``ets:foldr/3``."""
     check_function("ets.foldr", fn)
     found = readable(table, "foldr")
     with found.lock:

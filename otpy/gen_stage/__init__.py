@@ -138,7 +138,7 @@ class GenStage(GenServer[S], Generic[S]):
     def handle_subscribe(
         self, kind: str, options: Options, from_: Subscription, state: S, /
     ) -> Next[S]:
-        """Note a new subscription. ``kind`` is the role of the other stage in it.
+        """Handle a new subscription. ``kind`` is the role of the other stage in it.
 
         Called in the consumer with "producer", and in the producer with "consumer". A consumer that
         returns ``Manual(state)`` gets only the events that it requests with ``ask``.
@@ -146,7 +146,7 @@ class GenStage(GenServer[S], Generic[S]):
         return None
 
     def handle_cancel(self, why: tuple[str, Any], from_: Subscription, state: S, /) -> Next[S]:
-        """Note the end of a subscription: ``("cancel", reason)``, or ``("down", reason)``.
+        """Handle a subscription's end: ``("cancel", reason)``, or ``("down", reason)``.
 
         A consumer may end afterwards, depending on the subscription's option ``cancel``.
         """
@@ -155,8 +155,8 @@ class GenStage(GenServer[S], Generic[S]):
     def handle_failed(self, events: list[Any], reason: Any, state: S, /) -> Next[S]:
         """Save events that no consumer will get; by default their number is logged.
 
-        ``reason`` is "buffer_full", "no_partition", or "max_deliveries" for an event that has ended
-        so many consumers.
+        ``reason`` is "buffer_full", "no_partition", or "max_deliveries" for an event that has
+        crashed that many consumers.
         """
         LOG.error(
             "%s %s gives up %d events: %s",
@@ -169,10 +169,10 @@ class GenStage(GenServer[S], Generic[S]):
         return None
 
     def handle_done(self, events: list[Any], state: S, /) -> Next[S]:
-        """Note that these events, and all emitted before them, have gone through the pipeline.
+        """Handle events that have gone through the pipeline, as have all earlier ones.
 
         A producer with ``track_done=True`` implements this, to commit an offset. It gets each event
-        once and in the order of emission, also after ``handle_failed`` has got it. Every
+        once and in the order of emission, also after ``handle_failed`` has seen it. Every
         subscription of the pipeline needs ``max_deliveries``; this stage refuses others, and
         cannot have a ``BroadcastDispatcher``. The events of one ``Emit`` are reported together.
         """
@@ -266,7 +266,7 @@ def sync_subscribe(
 
 
 def async_subscribe(stage: Dest, to: Dest, **options: Unpack[SubscriptionOptions]) -> None:
-    """Do as ``sync_subscribe``, without waiting. Raises ``BadArgument`` for invalid options."""
+    """Subscribe like ``sync_subscribe``, without waiting. Raises ``BadArgument``."""
     cast(stage, SubscribeTo(to, checked_options(options)))
 
 
@@ -319,7 +319,7 @@ def demand(stage: Dest, mode: DemandMode = UNSET) -> DemandMode | None:
 
 
 def async_info(stage: Dest, message: Any) -> None:
-    """Send a message to the ``handle_info`` of a stage, behind all events that it has buffered."""
+    """Send a message to the ``handle_info`` of a stage, after all events that it has buffered."""
     cast(stage, Inform(message))
 
 

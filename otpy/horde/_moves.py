@@ -48,7 +48,7 @@ Why = Literal["move", "offer", "no_quorum"]  # a child may refuse an "offer"
 
 @dataclass(slots=True, eq=False)
 class Move:
-    """One child that is to stop. ``since`` is when its present phase began."""
+    """A child that is to stop. ``since`` is when its present phase began."""
 
     tenure: Tenure
     why: Why

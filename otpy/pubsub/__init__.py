@@ -99,7 +99,7 @@ def broadcast(pubsub: Name, topic: str, message: Any) -> None:
 
 
 def broadcast_from(pubsub: Name, from_: Pid, topic: str, message: Any) -> None:
-    """Do as ``broadcast``, but skip the process ``from_``: ``Phoenix.PubSub.broadcast_from/4``."""
+    """Broadcast to all subscribers except ``from_``: ``Phoenix.PubSub.broadcast_from/4``."""
     me, table = _of("broadcast_from", pubsub, topic)
     _broadcast(me, table, _pid("broadcast_from", from_), topic, message)
 
@@ -123,7 +123,7 @@ def local_broadcast(pubsub: Name, topic: str, message: Any) -> None:
 
 
 def local_broadcast_from(pubsub: Name, from_: Pid, topic: str, message: Any) -> None:
-    """Do as ``local_broadcast``, but skip the process ``from_``.
+    """Send a message to the subscribers on this node, except the process ``from_``.
 
     ``Phoenix.PubSub.local_broadcast_from/4``.
     """

@@ -326,7 +326,7 @@ def pipeline_command(server: Server, command: Any, correlation: Any = None) -> N
     """Send a command without waiting for it.
 
     With a correlation, the process gets ``Applied(leader, ((correlation, reply), ...))``, or
-    ``Rejected`` if the member does not lead. Without one nobody is notified. Raises ``NotDone``
+    ``Rejected`` if the member does not lead. Without one it gets no answer. Raises ``NotDone``
     for a command of more than 16 MiB.
     """
     member = _member_of(server)
@@ -508,14 +508,14 @@ def transfer_leadership(server: Server, node: str, *, timeout: float = 5.0) -> N
     """Make the member on a node the leader; return when it leads.
 
     Raises ``NotDone``: "already_leader", "unknown_member", "non_voter", or "timeout" if the member
-    did not take over, in which case the old leader leads on.
+    did not take over, in which case the old leader stays.
     """
     check_may_wait("ra.transfer_leadership")
     Changes(members_of(server), timeout).request(Transfer(node))
 
 
 def force_shrink_to(server: Server) -> int:
-    """Go on with one member, after a majority of a cluster was lost for good.
+    """Continue with one member, after a majority of a cluster was lost for good.
 
     Returns the index of the last entry that the member has. Commands after it are lost, also those
     that were answered. Add new members afterwards. Raises ``NotDone`` if a majority answers, or if
@@ -560,10 +560,10 @@ def members(
 def members_info(
     server: Server, *, own: bool = False, timeout: float = 5.0
 ) -> dict[str, dict[str, Any]]:
-    """Return the members by their node, with the figures of ``key_metrics`` and a "status".
+    """Return the members by their node, with their ``key_metrics`` and a "status".
 
     The status is "voter", "promotable" or "non_voter". A member that does not answer has no
-    figures. ``own`` is as for ``members``.
+    metrics. ``own`` is as for ``members``.
     """
     check_may_wait("ra.members_info")
     targets = members_of(server)

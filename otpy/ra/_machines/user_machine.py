@@ -115,7 +115,7 @@ class Demonitor(msgspec.Struct, frozen=True):
 
 
 class Timer(msgspec.Struct, frozen=True):
-    """Apply the command ``TimedOut(name)`` after so many seconds, or ``at`` a time since 1970.
+    """Apply the command ``TimedOut(name)`` after some seconds, or ``at`` a Unix time.
 
     A timer that is set again is replaced. Without a time, or with an infinite one, it is cancelled.
     """
