@@ -31,7 +31,7 @@ class IsolatedRunner(Runner):
 
 @pytest.fixture(scope="module")
 def closure_forks():
-    with lasting("pytest", "tests.conformance.closures_in_children") as server:
+    with lasting("tests.conformance.runner", "tests.conformance.closures_in_children") as server:
         yield server
 
 
