@@ -23,7 +23,7 @@ from otpy.peer._wire import NOTHING, Packed, pack
 from otpy.runtime import _default
 from otpy.runtime._current import current, current_or_none
 from otpy.runtime.mailbox import end_position
-from otpy.runtime.process_state import ANY
+from otpy.runtime.process_state import ANY, Call, Cast, System
 from otpy.runtime.signatures import signature
 from otpy.terms.errors import BadArgument, NodeError, NotSendable
 from otpy.terms.texts import shown
@@ -55,12 +55,22 @@ def _call(talk: Conversation, value: Packed, module: str, name: str) -> Result:
     args, kwargs = value.open()
     args = [side.received(one) for one in args]
     kwargs = {key: side.received(one) for key, one in kwargs.items()}
+    if kwargs.get("where") is not None:
+        kwargs["where"] = partial(_matches, kwargs["where"])
     result = getattr(importlib.import_module(module), name)(*args, **kwargs)
     if module == "otpy.process" and name == "send" and not kwargs:
         return (), NOTHING  # it returns the message, which the child has
     if type(result) is tuple:
         return (), pack(tuple(_outward(side, one) for one in result), "result")  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
     return (), pack(_outward(side, result), "result")
+
+
+def _matches(where: Callable[[Any], bool], message: Any) -> bool:
+    """Ask the child whether it wants a message. It never wants a request to its server."""
+    try:
+        return not isinstance(message, (Call, Cast, System)) and where(message)
+    except NotSendable:
+        return False
 
 
 def _outward(side: Side, value: object) -> Any:

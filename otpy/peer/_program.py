@@ -68,7 +68,9 @@ class Programs:
             node.check()
             if not self._closes:
                 self._closes = True
-                node.stopping.after.insert(0, self._close)  # a later hook may end the program
+                node.stopping.after.insert(
+                    0, partial(self._close, node)
+                )  # a later hook may end the program
             if self._server is not None and not self._server.runs:
                 self._server.close()
                 self._server = None
@@ -76,12 +78,13 @@ class Programs:
                 self._server = ForkServer(PRELOAD, contains=True)
             return self._server
 
-    def _close(self, _reason: Any) -> None:
+    def _close(self, node: Node, _reason: Any) -> None:
         with self._lock:
             if self._server is not None:
                 self._server.close()
         for program in list(self.running):
             program.join()
+        node.orphans.join(node.orphan_grace)  # the threads that have waited for them
 
 
 class Program(Side):

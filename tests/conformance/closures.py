@@ -8,6 +8,7 @@ import types
 
 import cloudpickle
 
+from otpy import erpc, node
 from otpy.distribution.codec import format as tags
 from otpy.distribution.codec import packing
 from otpy.distribution.codec.naming import names_of
@@ -24,6 +25,20 @@ def _put(out, value, depth):
         out.items += ("closure", cloudpickle.dumps(value))
     else:
         packing._put_other(out, value, depth)
+
+
+GATES = {}
+
+
+def _ask_gate(number):
+    return GATES[number]()
+
+
+def put_gate(out, gate, depth):
+    """Send a function that asks the test's own gate, which the test opens and shuts."""
+    number = id(gate)
+    GATES[number] = gate
+    _put(out, lambda: erpc.call(node.self_(), _ask_gate, number), depth)
 
 
 PACKERS = {types.FunctionType: _put, type: _put}

@@ -6,22 +6,41 @@ pass, each with its reason.
 
 import importlib
 import inspect
+import os
 import types
 from pathlib import Path
 
 import pytest
 
-from otpy import GenServer
+from otpy import GenServer, Reply, gen_server
 from otpy.behaviours import _start
 from otpy.behaviours.isolation import Isolation
 from otpy.distribution.codec import packing
+from tests.conformance.children import Door
 from tests.conformance.runner import Runner
+from tests.conformance.servers import Server, ask
 from tests.peer.forks import lasting, use
 
 HERE = Path(__file__).parent
 PATTERNS = ("test_gen_server_*.py", "test_sys*.py", "test_supervisor*.py")
-SHORT = ()
-EXCEPTIONS = {}
+SHORT = (
+    "test_gs_24_a_call_that_waits_behind_a_stop_gets_its_reason",
+    "test_gs_47_stops_and_exceptions_run_terminate",
+    "test_gs_49_a_trapping_servers_parent_exit_runs_terminate",
+    "test_sup_42_a_worker_may_take_for_ever",
+    "test_sup_54_restart_child",
+    "test_sys_03_a_call_that_a_suspended_server_keeps_back_ends_with_it",
+)
+SHARED_LIST = "the server appends to a list of the test, of which it has only a copy"
+ENTER_LOOP = "a running process cannot move to another OS process, so enter_loop ignores the option"
+EXCEPTIONS = {
+    "test_gs_15_a_name_must_be_the_process_s_own": ENTER_LOOP,
+    "test_gs_15_a_process_becomes_a_server": ENTER_LOOP,
+    "test_gs_18_calling_oneself_by_any_name": "its Via has an object as the registry, not a module",
+    "test_gs_19_a_timeout_leaves_the_server_alone_and_drops_the_late_reply": SHARED_LIST,
+    "test_gs_28_a_bad_timeout_of_a_result_is_a_bad_return": "in its cases with NaN, no copy is equal",
+    "test_sup_35_failed_restarts_are_retried_and_count": SHARED_LIST,
+}
 
 
 class IsolatedRunner(Runner):
@@ -38,27 +57,24 @@ def closure_forks():
 @pytest.fixture
 def run(node, closure_forks, monkeypatch):
     """Run the body on a thread. Each server whose class the tests define is isolated."""
-    from tests.conformance.closures import PACKERS
+    from tests.conformance.closures import PACKERS, put_gate
 
     def isolate(kind):
         if issubclass(kind, GenServer) and kind.__module__.startswith("tests.conformance."):
             monkeypatch.setattr(kind, "_otpy_isolation", Isolation())
-            return True
-        return False
 
     def begin_start(me, how, loop, module, *args, **options):
-        started.append(isolate(module))
+        isolate(module)
         return original(me, how, loop, module, *args, **options)
 
-    original, started = _start.begin_start, []
+    original = _start.begin_start
     monkeypatch.setattr(_start, "begin_start", begin_start)
     for kind in subclasses(GenServer):
         isolate(kind)
-    for kind, packer in PACKERS.items():
+    for kind, packer in {**PACKERS, Door: put_gate}.items():
         monkeypatch.setitem(packing._PACKERS, kind, packer)
     use(node, closure_forks)
-    yield IsolatedRunner("thread", node)
-    assert any(started), "it starts no server of its own"
+    return IsolatedRunner("thread", node)
 
 
 def subclasses(kind):
@@ -85,6 +101,11 @@ def copied(name, test):
 
 TESTS = {name: copied(name, test) for name, test in originals()}
 globals().update(TESTS)
+
+
+def test_the_servers_of_these_tests_are_isolated(run):
+    pid = gen_server.start_link(Server, None)
+    assert ask(pid, lambda *_: Reply(os.getpid())) != os.getpid()
 
 
 def test_the_lists_name_tests_that_exist():
