@@ -13,8 +13,8 @@ import sys
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from otpy.peer import _callbacks, _forwarding, _loading, _output, _system
 from otpy.peer._conversation import NOTE, Conversation, Gone, Result, Side
@@ -23,7 +23,7 @@ from otpy.peer._wire import NOTHING, Packed, Wire, pack
 from otpy.runtime import _current
 from otpy.runtime.framework import JOINED, in_scope
 from otpy.terms.awaitables import is_coroutine
-from otpy.terms.errors import NodeForked
+from otpy.terms.errors import NodeForked, ProcessExit
 from otpy.terms.pid import Pid
 
 if TYPE_CHECKING:
@@ -41,9 +41,17 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
     _output.redirect(child.notify, streams, plan["levels"])
     if plan["forwards"]:
         _forwarding.install(child)
-    threading.Thread(target=child.accept, name="otpy-guests", daemon=True).start()
+    try:
+        threading.Thread(target=child.accept, name="otpy-guests", daemon=True).start()
+    except RuntimeError as error:
+        child.handlers = dict.fromkeys(child.handlers, partial(_refuse, str(error)))
     child.serve(socket.socket(fileno=first))
     vars(atexit)["_run_exitfuncs"]()
+
+
+def _refuse(why: str, *_: object) -> NoReturn:
+    remedy = "raise the limit of processes (ulimit -u, or pids.max of the container)"
+    raise ProcessExit(("system_limit", f"the new OS process has no thread: {why}; {remedy}"))
 
 
 class _ThreadState(threading.local):

@@ -83,7 +83,7 @@ def adopt(plan: dict[str, Any]) -> None:
         os.chdir(plan["folder"])
     sys.path[:] = map(os.fsdecode, plan["path"])
     sys.argv[:] = map(os.fsdecode, plan["argv"])
-    importlib.invalidate_caches()
+    sys.path_importer_cache.clear()  # files may have been added since the fork server started
 
 
 class Modules:

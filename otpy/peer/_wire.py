@@ -39,7 +39,7 @@ MAX_SHARED = 32  # arrays of one value that travel in shared memory, because eac
 MAX_WRITE_BYTES = 1 << 30  # bytes of one write to a file
 MAX_SHOWN = 2_000  # characters of the text that replaces a value
 MFD_CLOEXEC = 1
-_FD_ROOM = socket.CMSG_SPACE(4 * 2 * MAX_SHARED)
+FD_ROOM_BYTES = 512  # bytes for the descriptors that one read may bring
 _NO_SIGPIPE: int = getattr(socket, "MSG_NOSIGNAL", 0)
 _NUMBERS = frozenset((float, bool, type(None)))
 
@@ -244,7 +244,7 @@ class Wire:
 
     def _read(self, size: int, flags: int = 0) -> bytes:
         try:
-            data, attached, _, _ = self.sock.recvmsg(size, _FD_ROOM, flags)
+            data, attached, _, _ = self.sock.recvmsg(size, FD_ROOM_BYTES, flags)
         except ConnectionResetError:  # the other process ended without reading all frames
             raise EOFError from None
         for _, _, numbers in attached:

@@ -38,7 +38,7 @@ EXCEPTIONS = {
     "test_gs_15_a_process_becomes_a_server": ENTER_LOOP,
     "test_gs_18_calling_oneself_by_any_name": "its Via has an object as the registry, not a module",
     "test_gs_19_a_timeout_leaves_the_server_alone_and_drops_the_late_reply": SHARED_LIST,
-    "test_gs_28_a_bad_timeout_of_a_result_is_a_bad_return": "in its cases with NaN, no copy is equal",
+    "test_gs_28_a_bad_timeout_of_a_result_is_a_bad_return": "a copy of its NaN is not equal",
     "test_sup_35_failed_restarts_are_retried_and_count": SHARED_LIST,
 }
 

@@ -480,8 +480,11 @@ def test_sup_65_significant_children_end_the_supervisor(
         boss = start(run, children, auto_shutdown=auto)
         ref = process.monitor(boss)
         for name in stops:
-            gen_server.cast(pids(boss)[name], "normal")
+            child = pids(boss)[name]
+            ended = process.monitor(child)
+            gen_server.cast(child, "normal")
             told(1)
+            down(ended)
         if ends:
             assert down(ref) == "shutdown"
         else:

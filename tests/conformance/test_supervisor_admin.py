@@ -360,7 +360,7 @@ def test_sup_58_a_dead_child_is_not_active_before_its_exit_is_dealt_with(run: Ru
 
         sys.suspend(boss)
         process.spawn(count, green=run.green)
-        server: Any = current().node.procs[boss].server
+        server: Any = current().node.procs[boss]
         until(lambda: server.held)  # the question stands before the exit in the queue
         process.exit(killed, "kill")
         until(lambda: not process.alive(killed))

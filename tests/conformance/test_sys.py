@@ -78,7 +78,7 @@ def test_sys_03_a_call_that_a_suspended_server_keeps_back_ends_with_it(run: Runn
 
         process.spawn(caller, green=run.green)
         # The call must be kept back, not on its way: the server has gone to sleep again after it.
-        server: Any = current().node.procs[pid].server
+        server: Any = current().node.procs[pid]
         until(lambda: server.held)
         gen_server.stop(pid, "shutdown")
         assert process.receive(tuple, timeout=5) == ("ended", "shutdown")

@@ -72,6 +72,19 @@ class Ticks(Server, name="ticks", every=0.01, hide_state=True):
         process.send(state, os.getpid())
 
 
+class Moving(Server):
+    def init(self, arg):
+        from otpy import horde
+
+        return Ok((threading.Lock(), horde.handed_over(arg)))
+
+    def hand_off(self, state):
+        return state[1] + 1
+
+    def handle_call(self, request, from_, state):
+        return Reply(state[1])
+
+
 class Stops(Server):
     def init(self, arg):
         process.send(arg, os.getpid())

@@ -14,6 +14,7 @@ from otpy import (
     StartError,
     erpc,
     gen_server,
+    horde,
     node,
     peer,
     process,
@@ -23,8 +24,8 @@ from otpy import (
 )
 from otpy.testing import eventually
 from tests.peer import servers
-from tests.peer.forks import exists, use
-from tests.peer.servers import Named, Plain, ask, async_os_pid, fail, os_pid, segfault
+from tests.peer.forks import children_of, exists, use
+from tests.peer.servers import Moving, Named, Plain, ask, async_os_pid, fail, os_pid, segfault
 
 
 def test_a_peer_without_a_name_has_a_node_of_its_own_and_no_mesh(forks):
@@ -92,3 +93,37 @@ def test_a_named_peer_is_a_member_and_an_isolated_server_is_not(tmp_path, fork_s
             [name],
             [here.name],
         )
+
+
+def test_a_standby_gets_its_os_process_when_it_takes_over(tmp_path, fork_server):
+    with start_node("a@127.0.0.1", cookie="x" * 40, directory=tmp_path) as here, here.attached():
+        use(here, fork_server)
+        first, _ = (supervisor.start_link([(Named, Global("ocr"))]) for _ in range(2))
+        child = ask(Global("ocr"), os_pid)
+        assert children_of(fork_server.pid) == [child]
+        supervisor.stop(first)
+        assert gen_server.call(Global("ocr"), (os_pid,), 60, wait=True) != child
+        assert not exists(child)
+
+
+def test_an_isolated_child_of_a_horde_hands_off_in_its_os_process(tmp_path, fork_server):
+    def join(name):
+        made = start_node(name, cookie="x" * 40, directory=tmp_path, sync_nodes_timeout=60)
+        use(made, fork_server)
+        with made.attached():
+            process.unlink(horde.dynamic_supervisor.start_link(name="pages"))
+        return made
+
+    def moved():
+        pids = [child.pid for child in horde.dynamic_supervisor.which_children("pages")]
+        return [pid for pid in pids if getattr(pid, "node", None) == "b@127.0.0.1"]
+
+    with join("a@127.0.0.1") as a, a.attached():
+        horde.dynamic_supervisor.start_child("pages", (Moving, 1))
+        with pytest.raises(BadArgument, match="cannot be isolated"):
+            horde.call("pages", (Moving, "key"), "get")
+        with join("b@127.0.0.1") as b:
+            eventually(lambda: len(horde.dynamic_supervisor.members("pages")) == 2)
+            horde.dynamic_supervisor.stop("pages")
+            with b.attached():
+                assert gen_server.call(eventually(moved)[0], "get", 60) == 2
