@@ -68,7 +68,7 @@ class Child(Side):
         self._control = control
         self._sending = threading.RLock()
         self._max_memory: int | None = plan["max_memory"]
-        self._modules = _loading.Modules(plan["django"])
+        self._modules = _loading.Modules(plan)
         self._is_fork = False  # True in a process that code of the user has forked
         self.handlers |= {"function": self._function, **_callbacks.Callbacks(self).handlers}
         os.register_at_fork(after_in_child=self._forked)

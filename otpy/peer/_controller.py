@@ -70,7 +70,11 @@ class Controller(InternalServer[None], green=False):
         me = current()
         node, program = me.node, self.program
         when = node.clock.now() + self.shutdown + STOP_MARGIN
-        node.timers.arm(when, node.new_ref(), me.pid, action=program.kill)
+
+        def kill() -> None:
+            program.kill()
+
+        node.timers.arm(when, node.new_ref(), me.pid, action=kill)
         try:
             _run(program, pack((_stop, (self.shutdown,))))
         except ProcessExit:

@@ -242,7 +242,7 @@ def _rebuilt(error: BaseException | None, crash: Crash | None) -> BaseException:
     if error is None:
         known = getattr(builtins, crash.type, None)
         plain = isinstance(known, type) and issubclass(known, Exception) and known is not Exception
-        bases = (Rebuilt, known) if plain and known is not ExceptionGroup else (Rebuilt,)
+        bases: Any = (Rebuilt, known) if plain and known is not ExceptionGroup else (Rebuilt,)
         kind: Any = type(crash.type, bases, {"__module__": "builtins"})
         made: BaseException = kind.__new__(kind)
         made.args = (crash.message,)

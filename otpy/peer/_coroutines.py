@@ -90,6 +90,7 @@ class Coroutines:
 
         def work() -> None:
             here.talk = talk
+            outcome: tuple[Any, BaseException | None]
             try:
                 outcome = function(*args, **kwargs), None
             except BaseException as error:  # noqa: BLE001 - raised again in the task

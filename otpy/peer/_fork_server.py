@@ -178,9 +178,10 @@ class Server:
             signal.signal(
                 signal.SIGINT, signal.SIG_DFL if self.contains else signal.default_int_handler
             )
-            others = [child.status for child in self.children.values()]
-            for one in (self.control, self.wakeup, self.waker, *others):
-                one.close()
+            for wire in (self.control, *(child.status for child in self.children.values())):
+                wire.close()
+            self.wakeup.close()
+            self.waker.close()
             module.main(fds, plan)
             code = 0
         except BaseException as error:  # noqa: BLE001 - a child must not return into the server's code

@@ -12,6 +12,7 @@ import re
 import sys
 import threading
 from importlib.machinery import ModuleSpec, SourceFileLoader
+from itertools import pairwise
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -57,8 +58,17 @@ def surroundings() -> dict[str, Any]:
         "folder": folder,
         "path": [os.fsencode(one) for one in sys.path],
         "argv": [os.fsencode(one) for one in sys.argv],
+        "command": _command(),
         "django": apps is not None and apps.apps.ready and "DJANGO_SETTINGS_MODULE" in os.environ,
     }
+
+
+def _command() -> bytes | None:
+    """Return the program's code if it was started as ``python -c CODE``."""
+    if sys.argv[:1] != ["-c"]:
+        return None
+    words = pairwise(sys.orig_argv)
+    return next((os.fsencode(code) for flag, code in words if re.fullmatch(r"-\w*c", flag)), None)
 
 
 def locate(_talk: Conversation, _value: Packed, name: str) -> Result:
@@ -89,8 +99,9 @@ def adopt(plan: dict[str, Any]) -> None:
 class Modules:
     """Loads the modules of a child."""
 
-    def __init__(self, django: bool) -> None:
-        self._django = django  # True until Django is set up, without which no model can be imported
+    def __init__(self, plan: dict[str, Any]) -> None:
+        self._command: bytes | None = plan["command"]
+        self._django: bool = plan["django"]  # True until it is set up; its models need that
         self._lock = threading.RLock()
         self._loaded: set[str] = set()
 
@@ -129,7 +140,7 @@ class Modules:
                     self._django = False
                     importlib.import_module("django").setup()
                 if name == "__main__":
-                    _load_script(file, spec)
+                    _load_script(file, spec, self._command)
                 else:
                     load(name, file)
         except Gone:
@@ -144,13 +155,15 @@ class Modules:
             IMPORTING.active = False
 
 
-def _load_script(file: str | None, spec: str | None) -> None:
-    if file is None or not Path(file).is_file():
+def _load_script(file: str | None, spec: str | None, source: bytes | None) -> None:
+    if file is not None and Path(file).is_file():
+        source = Path(file).read_bytes()
+    if source is None:
         raise DecodeError(
             "the program has no file, as at a prompt or in a notebook; move the class or function "
             "to a module"
         )
-    source = Path(file).read_bytes()
+    file = file or "<string>"
     if not _has_guard(ast.parse(source, file)):
         raise Unguarded("the whole program would run again")
     module = ModuleType(MAIN_IN_CHILD)

@@ -294,7 +294,7 @@ class Pool(InternalServer[Dispatcher], green=False):
 
     def _ended(self, worker: Worker, reason: Any) -> None:
         for ref in [ref for ref, one in self.asked.items() if one is worker]:
-            self._answered(process.receive(Response, where=lambda one, ref=ref: one.ref == ref))
+            self._answered(_response_to(ref))
         child, node = worker.child, self.me.node
         child.pid = None
         child.ends = (*child.ends, (node.clock.wall(), reason_text(reason)))[-KEPT_ENDS:]
@@ -363,6 +363,11 @@ class Pool(InternalServer[Dispatcher], green=False):
             self.by_pid.pop(message.pid, None)
         elif (worker := self.asked.get(message.ref)) is not None and not worker.starting:
             self._answered(message)
+
+
+def _response_to(ref: Ref) -> Response:
+    response: Response = process.receive(Response, where=lambda one: one.ref == ref)
+    return response
 
 
 def _seconds(shutdown: Any) -> float:

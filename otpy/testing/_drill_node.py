@@ -9,13 +9,14 @@ from typing import Any, NoReturn
 
 from otpy import process
 from otpy.cluster.ready import join_cluster
+from otpy.peer._loading import load
 from otpy.runtime._current import current
 from otpy.runtime.logger import ASIDE
 from otpy.runtime.node import Node
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of
-from otpy.testing._cluster_node import load, start_tree
+from otpy.testing._cluster_node import start_tree
 from otpy.testing.records import record
 
 LOG = logging.getLogger("otpy.drill")

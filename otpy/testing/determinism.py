@@ -80,9 +80,9 @@ def _results(plan: dict[str, Any], seed: int) -> Results:
 
 def run(plan: dict[str, Any]) -> None:
     """Apply the commands of a plan in this OS process, and print the results as the last line."""
+    from otpy.peer._loading import load
     from otpy.ra._errors import CommandFailed
     from otpy.ra._trial import Trial
-    from otpy.testing._cluster_node import load
 
     for name, file in plan["modules"]:
         load(name, file)

@@ -63,12 +63,16 @@ sys.stdin.read()
 """
 
 
-def python(*args, cwd):
+def python(*args, cwd, input=None):
     command = [sys.executable, *args]
-    return subprocess.run(command, cwd=cwd, capture_output=True, text=True, timeout=120)
+    return subprocess.run(
+        command, cwd=cwd, input=input, capture_output=True, text=True, timeout=120
+    )
 
 
-@pytest.mark.parametrize("args", [["ocr.py"], ["-m", "shop"]], ids=["script", "package"])
+@pytest.mark.parametrize(
+    "args", [["ocr.py"], ["-m", "shop"], ["-c", GUARDED]], ids=["script", "package", "command"]
+)
 def test_a_program_without_any_set_up_isolates_a_class_of_main(tmp_path, args):
     (tmp_path / "shop").mkdir()
     (tmp_path / "shop" / "__init__.py").touch()
@@ -89,7 +93,9 @@ def test_a_script_without_a_guard_is_told_so_and_does_not_run_twice(tmp_path):
 
 
 def test_a_class_without_a_file_is_told_to_move(tmp_path):
-    assert "move the class or function to a module" in python("-c", GUARDED, cwd=tmp_path).stderr
+    assert (
+        "move the class or function to a module" in python("-", cwd=tmp_path, input=GUARDED).stderr
+    )
 
 
 def test_a_hanging_child_and_its_programs_end_after_kill_9_of_the_parent():
