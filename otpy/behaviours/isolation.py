@@ -22,19 +22,6 @@ class Isolation(NamedTuple):
     max_memory: int | None = None
 
 
-class Sealed:
-    """A request in a mailbox, as its sender has packed it for a child. Reports show ``value``."""
-
-    __slots__ = ("packed", "value")
-
-    def __init__(self, value: Any, packed: Any) -> None:
-        self.value = value
-        self.packed = packed
-
-    def __repr__(self) -> str:
-        return shown(self.value)
-
-
 class IsolatedFunction(DataClass, frozen=True):
     """The function of an isolated task. A stream has ``workers``, which reuse OS processes."""
 

@@ -10,11 +10,10 @@ from typing import Any, TypeVar
 
 from otpy import process
 from otpy.behaviours._loop import callback_for
-from otpy.behaviours.isolation import Sealed
 from otpy.runtime._current import current
 from otpy.runtime.frames import frames
 from otpy.runtime.interrupt import callback_of, frames_of, is_own, package_of
-from otpy.runtime.mailbox import queue_length
+from otpy.runtime.mailbox import Sealed, queue_length
 from otpy.runtime.marks import handles_message
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import ANY, Call, Cast, Process

@@ -51,6 +51,10 @@ def main(preload: list[str], control: int, contains: bool) -> None:
     os._exit(0)  # the program may wait for this, and there is nothing to clean up
 
 
+def _wake(_number: int, _frame: object) -> None:
+    """Do nothing: Python writes to the wakeup socket for each signal that has a handler."""
+
+
 class Child:
     """A child that runs. ``cause`` is set once it has been signalled for its memory."""
 
@@ -95,7 +99,7 @@ class Server:
         self.oom_kills = OomKills(_system.oom_kills)
         self.wakeup, self.waker = socket.socketpair()
         self.waker.setblocking(False)
-        signal.signal(signal.SIGCHLD, lambda *_: None)
+        signal.signal(signal.SIGCHLD, _wake)
         signal.set_wakeup_fd(self.waker.fileno(), warn_on_full_buffer=False)
         self.poll = select.poll()
         for sock in (control.sock, self.wakeup):

@@ -101,7 +101,7 @@ def install(child: "Child") -> None:
         if isinstance(value, FunctionType) and name in otpy.__all__:
             delattr(otpy, name)  # ``otpy.self_pid`` is looked up again
     sys.meta_path.insert(0, _Finder(child))
-    vars(_default)["default_node"] = _no_node
+    _default.default_node = _no_node
 
 
 def _no_node() -> NoReturn:

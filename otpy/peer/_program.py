@@ -254,7 +254,7 @@ class Program(Side):
                     self.node.pool.submit(partial(self._serve_thread, sock))
                 except RuntimeError:  # no thread is left; the child's thread gets ``Gone``
                     sock.close()
-            case [_, "cancel", list(pid), int(request)]:
+            case [_, "cancel", pid, int(request)]:
                 self._cancel(Pid(*pid[1:]), request)
             case _:
                 super().note(frame)

@@ -15,7 +15,6 @@ import msgspec
 from otpy.behaviours._callback_module import CodeChangeRefused
 from otpy.behaviours._handover import decline
 from otpy.behaviours._server_loop import Loop
-from otpy.behaviours.isolation import Sealed
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
 from otpy.distribution.codec import DecodeError
 from otpy.gen_server import GenServer
@@ -26,6 +25,7 @@ from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
 from otpy.runtime.limits import limit_of
 from otpy.runtime.logger import logger
+from otpy.runtime.mailbox import Sealed
 from otpy.runtime.marks import handles_message
 from otpy.runtime.process_state import Call, Cast, From, Process, System, Timed
 from otpy.runtime.reports import MAX_TEXT, called
@@ -110,7 +110,7 @@ class IsolatedLoop(Loop):
     # The callbacks of the stand-in.
 
     def _init(self, packed: Packed) -> Any:
-        proc, kind = self.proc, type(self.module)
+        proc, kind = self.proc, self.module.__class__
         assert isinstance(proc, ThreadProcess)
         try:
             program = self.program = Program(proc, kind._otpy_isolation.max_memory)
@@ -250,7 +250,7 @@ class IsolatedLoop(Loop):
         kind = type_of(item)
         message = item.request if issubclass(kind, (Call, Cast)) else item
         message = item.message if kind is Timed else message
-        own: Any = type(self.module)
+        own = self.module.__class__
         if own._otpy_hides_state or own.format_status is not vars(GenServer)["format_status"]:
             return f"Last message: a {type_of(message).__name__}"  # it may hide the content
         return f"Last message: {shown(message, MAX_TEXT)}"

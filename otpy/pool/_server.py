@@ -22,6 +22,7 @@ from otpy.pool._machine import Dispatcher, Effects, Give, Retire
 from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
+from otpy.runtime.mailbox import Sealed
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import CallRequest, From
 from otpy.runtime.reports import called, reason_of
@@ -124,7 +125,7 @@ class Pool(InternalServer[Dispatcher], green=False):
         return [worker.child for worker in self.workers]
 
     def handle_call(self, request: Any, from_: From, state: Dispatcher, /) -> Any:
-        if type_of(request.value if type_of(request) is isolation.Sealed else request) is GetStatus:
+        if type_of(request.value if type_of(request) is Sealed else request) is GetStatus:
             return Reply(self._status())
         self._carry_out(state.submit(Job(request, from_)))
         return NoReply()
@@ -138,7 +139,7 @@ class Pool(InternalServer[Dispatcher], green=False):
             self._answered(message)
         elif kind is Exit and message.pid in self.by_pid:
             self._ended(self.by_pid.pop(message.pid), message.reason)
-        elif kind is Due:
+        elif isinstance(message, Due):
             self._due(self.workers[message.number], message.ref)
         elif kind is not Exit:
             super().handle_info(message, state)

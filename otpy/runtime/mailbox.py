@@ -14,10 +14,24 @@ from typing import Any
 
 from otpy.runtime.process_state import Call, Cast, Process, System, Timed
 from otpy.terms.plain import class_name
+from otpy.terms.texts import shown
 from otpy.terms.values import type_of
 
 SAMPLED_MESSAGES = 1_000  # at each end of a mailbox, to find its commonest message
 MAX_TAG_LENGTH = 40  # characters of a text that names a kind of message
+
+
+class Sealed:
+    """A request in a mailbox, as its sender has packed it for an isolated server."""
+
+    __slots__ = ("packed", "value")
+
+    def __init__(self, value: Any, packed: Any) -> None:
+        self.value = value
+        self.packed = packed
+
+    def __repr__(self) -> str:
+        return shown(self.value)
 
 
 def queue_length(proc: Process) -> int:
@@ -63,6 +77,8 @@ def _kind_of(item: Any) -> str:
         item, how = item.request, "cast" if issubclass(kind, Cast) else "call"
     elif kind is Timed:
         item = item.message
+    if type_of(item) is Sealed:
+        item = item.value
     if _is_tag(item):
         return f"{how} {item!r}"
     if type_of(item) is tuple and item and _is_tag(item[0]):
