@@ -104,6 +104,7 @@ class Child(Side):
         with suppress(Gone):
             talk.serve()
         self.here.talk = None
+        talk.wire.close()
 
     def open(self, talk: Conversation, value: Packed) -> Any:
         return self._modules.open(talk, value)

@@ -112,6 +112,7 @@ class Program(Side):
         self._lock = threading.RLock()  # a leaf; a death may take it under a process's lock
         self._sending = threading.Lock()
         self._wanted = True
+        self._requests = 0  # of the owner that are under way; they nest
         self._waiters: list[Callable[[], None]] | None = []  # None once it has ended
         self._watcher = threading.Thread(target=self._watch, name="otpy-peer", daemon=True)
         sys.modules.setdefault(MAIN_IN_CHILD, sys.modules["__main__"])
@@ -184,11 +185,24 @@ class Program(Side):
         self, what: str, fields: Sequence[Any] = (), value: Packed = NOTHING
     ) -> tuple[list[Any], Any]:
         """Ask the child's main thread, as the owner; return the answer's head and its value."""
+        self._requests += 1  # before the check, so that the socket is not closed under this thread
         try:
+            if self._waiters is None:
+                raise Gone(unsent=True)
             frame = self.main.ask(what, fields, value)
         except Gone as gone:
             raise self._lost(gone) from None
+        finally:
+            self._requests -= 1
+            if self._waiters is None:
+                self._close_main()
         return frame.head, frame.value.open()
+
+    def _close_main(self) -> None:
+        """Close the socket of a child that has ended, unless the owner still reads it."""
+        with self._lock:
+            if not self._requests:
+                self.main.wire.close()
 
     def ask(self, what: str, fields: Sequence[Any], value: Packed) -> Any:
         me = current()
@@ -290,7 +304,8 @@ class Program(Side):
                 for pid in list(self.guests):  # their ends must not change the owner's exit reason
                     (owner.links or {}).pop(pid, None)
         if graceful:
-            self.main.wire.shut_down(socket.SHUT_WR)
+            with self._lock:
+                self.main.wire.shut_down(socket.SHUT_WR)
         if not (graceful and self.join()):
             self.kill()
             self.join()
@@ -309,16 +324,17 @@ class Program(Side):
             with self._lock:
                 waiters, self._waiters = self._waiters or [], None
                 self._forked.close()
-            for talk in (self.main, *(talk for _, talk in list(self.guests.values()))):
+                self.main.wire.shut_down()
+            for _, talk in list(self.guests.values()):
                 talk.wire.shut_down()
             with self._sending:
                 self._control.close()
+            self._close_main()
             os.close(self._faults)
             for proc, _ in list(self.guests.values()):
                 _end(proc, self.crash or SHUTDOWN)
             for ended in waiters:
                 ended()
-            self.handlers.clear()  # they refer to this object, whose sockets close when it is freed
             self.lent.clear()
             del self.node.own(Programs).running[self]
 

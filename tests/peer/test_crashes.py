@@ -1,5 +1,6 @@
 """Every end of a child OS process is an exit reason, and a kill really ends it."""
 
+import gc
 import os
 import signal
 
@@ -123,6 +124,19 @@ def test_the_end_of_shutdown_ends_a_server_that_hangs(forks, kind):
         process.receive(tuple, timeout=30)
     supervisor.stop(boss)
     assert not exists(child)
+
+
+def test_ends_of_every_kind_leave_no_file_open_even_without_the_garbage_collector(node, forks):
+    gc.disable()
+    try:
+        before = len(os.listdir("/proc/self/fd"))
+        gen_server.stop(gen_server.start(Server, None))
+        process.exit(gen_server.start(Server, None), "kill")
+        gen_server.cast(gen_server.start(Server, None), (segfault,))
+        eventually(lambda: not node.own(Programs).running)
+        eventually(lambda: len(os.listdir("/proc/self/fd")) <= before)
+    finally:
+        gc.enable()
 
 
 def test_a_fork_server_that_was_killed_is_replaced(node):
