@@ -39,3 +39,5 @@ def test_workers_fail_under_traffic_and_the_node_keeps_its_lease(drill, rounds):
         (first.host, first.details["token"])
     }
     assert not [one for one in d.records("surrender") if one.at >= first.at]
+    for command in ("tree", "top"):
+        assert " s CPU" in d.otpy(command).stdout
