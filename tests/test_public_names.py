@@ -458,6 +458,8 @@ MODULES = [
         connect disconnect ping spawn spawn_link spawn_monitor start stop view
         """,
     ),
+    (aio.peer, "call os_pid start start_link stop"),
+    (aio.pool, "start_link status stop"),
     (aio.pg, "join leave start start_link"),
     (aio.process, "await_coroutine blocking receive sleep"),
     (aio.timer, "sleep"),

@@ -27,6 +27,7 @@ from otpy.peer._wire import Wire
 
 PARENT_INTERVAL = 0.25  # seconds between two checks that the program lives
 MEMORY_INTERVAL = 0.05 if _system.LINUX else 0.5  # seconds between two checks of ``max_memory``
+DUMP_TIMEOUT = 1.0  # seconds for a child with too much memory to write its traceback and end
 OOM_WINDOW = 5.0  # seconds for which a kill by the kernel may explain the end of a child
 STRAY_TIMEOUT = 2.0  # seconds for the descendants of a child to end
 STRAY_INTERVAL = 0.001  # seconds between two checks whether they have
@@ -63,6 +64,7 @@ class Child:
         self.status = status
         self.max_memory = max_memory
         self.cause: Cause = None
+        self.deadline = 0.0  # for its end after that signal
         self.killed = False
 
 
@@ -211,11 +213,12 @@ class Server:
     def _check_memory(self) -> None:
         for child in self.children.values():
             if child.cause is not None:
-                self._kill(child)  # it has had its time for the traceback
+                if time.monotonic() > child.deadline:  # it handles or ignores the signal
+                    self._kill(child)
             elif child.max_memory is not None:
                 used = _system.usage(child.pid)
                 if used is not None and used.memory > child.max_memory:
-                    child.cause = "max_memory"
+                    child.cause, child.deadline = "max_memory", time.monotonic() + DUMP_TIMEOUT
                     os.kill(child.pid, MEMORY_SIGNAL)
         self.oom_kills.age(time.monotonic())
 

@@ -117,16 +117,18 @@ class Program(Side):
         self._watcher = threading.Thread(target=self._watch, name="otpy-peer", daemon=True)
         sys.modules.setdefault(MAIN_IN_CHILD, sys.modules["__main__"])
         try:
-            self._start(forwards)
+            self._start(owner, forwards)
         except (OSError, RuntimeError) as error:
             remedy = LIMITS.get(getattr(error, "errno", errno.EAGAIN))
             text = f"no OS process could be started: {error}" + (f"; {remedy}" if remedy else "")
             raise StartError(("system_limit", text), text) from error
         self.belong_to(owner)
 
-    def _start(self, forwards: bool) -> None:
+    def _start(self, owner: ThreadProcess, forwards: bool) -> None:
         programs = self.node.own(Programs)
         server = programs.server(self.node)
+        if not owner.alive:  # its start has timed out while the fork server started
+            owner.raise_dead()
         with ExitStack() as theirs, ExitStack() as ours:
             main, control = _socket_pair(ours, theirs), _socket_pair(ours, theirs)
             self._faults = unnamed_file()

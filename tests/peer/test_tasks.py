@@ -104,7 +104,7 @@ def test_the_timeout_of_a_stream_ends_an_item_that_hangs(forks):
     options = {"isolated": True, "timeout": 0.5, "on_timeout": "kill_task"}
     (late,) = task.async_stream([4], square_or_crash, **options)
     assert late.reason == "timeout"
-    assert children_of(forks.pid) == []
+    eventually(lambda: not children_of(forks.pid))
 
 
 # Cron.
@@ -130,7 +130,7 @@ def test_the_timeout_of_a_job_really_ends_it(tmp_path, forks):
     options = {"name": "stuck", "isolated": True, "timeout": 0.5}
     with crontab(tmp_path, [("@reboot", partial(hang), options)]):
         assert outcome("stuck").reason == "it ran for more than 0.5 s"
-        assert children_of(forks.pid) == []
+        eventually(lambda: not children_of(forks.pid))
 
 
 @pytest.mark.parametrize("hook", [jobs.hook, jobs.async_hook])
