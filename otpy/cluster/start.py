@@ -143,7 +143,7 @@ def start_node(
     A green process that blocks its scheduler for ``green_limit`` seconds is ended; use
     ``float("inf")`` in a debugger. Without ``watchdog`` it is neither ended nor reported.
 
-    ``switch_interval`` calls ``sys.setswitchinterval``, for the rest of the program. With 0.0002,
+    ``switch_interval`` calls ``sys.setswitchinterval``, for the rest of the program. With 0.0005,
     which ``otpy run`` sets, threads that compute hardly delay calls, leases and peers.
 
     ``beam`` connects the node with Erlang and Elixir nodes, too (``otpy.beam``).

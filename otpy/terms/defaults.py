@@ -17,5 +17,6 @@ NAMES_PER_MINUTE: Final = 600  # registrations of global names before a warning
 NET_TICKTIME: Final = 10.0  # seconds of silence before a peer counts as down
 ORPHAN_GRACE: Final = 5.0  # seconds for which a killed process that runs on keeps its global names
 PREVENT_OVERLAPPING_PARTITIONS: Final = True
-SWITCH_INTERVAL: Final = 0.0002  # seconds; of ``otpy run``, while other programs keep Python's
+# Seconds; of ``otpy run``. With less, dozens of waiting threads use up a core by their timeouts.
+SWITCH_INTERVAL: Final = 0.0005
 SYNC_NODES_TIMEOUT: Final = 2.0  # seconds for which a new node waits for nodes that do not answer

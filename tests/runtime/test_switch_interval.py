@@ -79,7 +79,7 @@ def test_no_problem_is_reported_for(monkeypatch, periods):
 
 
 def test_the_option_is_not_advised_once_it_is_set(monkeypatch):
-    sys.setswitchinterval(0.0002)
+    sys.setswitchinterval(0.0005)
     (text,) = problems_after(monkeypatch, [(0.1, 1.0)] * 3)
     assert "other OS processes" in text
     assert "switch_interval=" not in text
@@ -92,6 +92,6 @@ def test_computing_threads_cause_a_warning_that_names_the_option(caplog):
             for _ in range(32):
                 process.spawn(lambda: begun.wait() and spin_until(done))
             begun.set()
-            eventually(lambda: "switch_interval=0.0002" in caplog.text, timeout=120)
+            eventually(lambda: "switch_interval=0.0005" in caplog.text, timeout=120)
         finally:
             done.set()
