@@ -76,7 +76,7 @@ def sources() -> dict[str, str]:
         entries = [f"{text} <{page}>" for text, page in rows]
         pages["index.md"] += toctree(entries, ":hidden:", f":caption: {title}")
     pages["contents.md"] = f"---\norphan: true\n---\n{pages['contents.md']}"
-    examples = sorted(file.parent for file in (ROOT / "examples").glob("*/__init__.py"))
+    examples = sorted({file.parent for file in (ROOT / "examples").glob("*/*.py")})
     for folder in examples:
         files = [one for one in sorted(folder.rglob("*")) if one.suffix in LANGUAGES]
         code = listing([one for one in files if one.read_text().strip()], folder)
