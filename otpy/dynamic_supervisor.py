@@ -4,6 +4,10 @@ This is Elixir's ``DynamicSupervisor`` and Erlang's ``simple_one_for_one``. It i
 children, so many children may have the same id. ``behaviours/_machines/supervision.py`` decides
 which children to restart; this module does it. A dynamic supervisor runs on threads of the node's
 pool, or with ``green=True`` on the user scheduler, beside its green children.
+
+A child that is being restarted counts towards ``max_children``. Children stop in parallel: all get
+"shutdown", and then each has its ``shutdown`` seconds. Starting and stopping take time in
+proportion to the number of children, and other green processes run meanwhile.
 """
 
 from collections.abc import Mapping

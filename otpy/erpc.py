@@ -11,6 +11,10 @@ A time-out is a number of seconds, None for no limit, or ``("abs", instant)`` wi
 
 On a node of Erlang or Elixir (``otpy.beam``) a function is given by the name that it has in Elixir:
 ``erpc.call("ex@127.0.0.1", "Enum.sum", [1, 2])``, or ``":lists.sum"`` for one of Erlang.
+
+Calls run in parallel, in no order. If the session ends first, the reason is ``("erpc",
+"noconnection")``, and the function may have run, not have run, or still be running. If the node has
+not loaded the function, the reason is ``("undef", text)``.
 """
 
 from collections.abc import Callable, Coroutine

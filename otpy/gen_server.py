@@ -332,6 +332,14 @@ def call(server: Dest, request: Any, timeout: float | None = 5.0, wait: int = Fa
     With ``wait=True`` the call waits through a restart or a hand-over: it waits for the name to
     have a holder, and sends a request that was surely never handled to the next one. It raises
     ``MaybeHandled`` if the request may have been handled, and otherwise ``NotHandled``.
+
+    If a full mailbox refuses or drops the call, the reason is ``("mailbox_full", limit)``. The
+    timeout begins after any wait for a busy node.
+
+    With ``wait=True``, a call that the server left unanswered with ``NoReply`` before it ended
+    raises ``MaybeHandled``. So does one that a BEAM node or a node before otpy 0.3 fails, because
+    these give no proof. A node that stops gracefully stays connected for up to a second, until its
+    peers have no such call under way.
     """
     if wait and type(wait) is not Proof:  # with a ``Proof`` this is one attempt of such a call
         return call_name(call, server, request, timeout, wait)

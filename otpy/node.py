@@ -1,6 +1,35 @@
-"""``otpy.node``, Elixir's ``Node``: starting and stopping the distribution of a running node.
+"""This node and its connections to others: Elixir's ``Node``.
 
-The other functions are in ``runtime/nodes.py``. The mesh is imported on first use.
+## Sessions
+
+The connection between two nodes, a *session*, ends for both directions at once. With a silent node
+that happens after three quarters of ``net_ticktime`` at the earliest. A program that was suspended
+first reads what has arrived. A large message is lost unless it can be read within about 100 ms of
+the end. So is whatever a busy process sends before it handles the signal that breaks its links.
+
+A node reconnects after about 10 ms, and then at growing intervals of up to 1.5 s. It tries for as
+long as discovery finds the other node, and for 5 minutes after another node has mentioned it. A
+signal to a known node waits up to 5 s for the next attempt. If a message or cast cannot be
+delivered, the event ``send_unreachable`` is emitted. After a node has drained, the others check
+every 10 s for a new incarnation; ``node.connect`` checks at once.
+
+The refusing side of a handshake logs at most one line a minute, and the dialling side one line
+until it succeeds. A node that does not answer within 3 s is reported as busy. Nodes with different
+protocol versions log both versions once, and keep trying.
+
+## Large messages and busy nodes
+
+Later messages from the same process to the same receiver wait for a large one, as do replies and
+``Down`` messages for the process that receives it. If more than 16 MiB wait to be read, a node
+accepts data only as fast as it reads. Under a memory limit such as ``ulimit -v``, a large message
+is unreadable if it would leave less than 33 MiB free; in a container the system kills the program
+instead.
+
+Each wait for a busy node emits ``busy_peer``. A process also waits until its own large message has
+been sent before it sends to that node again. It can be ended meanwhile, and delays no other. The
+timeout of ``rpc`` and ``erpc`` includes the wait, but does not interrupt it. otpy's own processes
+never wait: when 8 MiB of their messages are queued, the session ends with a warning and the event
+``peer_overloaded``.
 """
 
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,55 @@ Every function works on the current process. A plain thread or asyncio task gets
 on the default node. Times are float seconds. In a process that was ended from outside, every
 function raises ``ProcessExit``.
 
-Names, spawning, blocking work and owned resources have modules of their own; this one re-exports
-their functions.
+## Exit reasons
+
+A process ends with "normal" if its code returns, and with ``reason`` if it raises
+``ProcessExit(reason)``. An uncaught ``CallExit`` gives ``(its reason, what was called)``, and any
+other exception a ``Crash``. If the system has no thread left for a new process, the start raises
+``StartError("system_limit")``, and the name stays free.
+
+## Threads and asyncio tasks as processes
+
+- A plain thread becomes a process with its first otpy call. If that process is ended, the call in
+  progress and the next one raise ``ProcessExit``. After that the thread gets a new process.
+- A plain asyncio task becomes one as ``otpy.aio`` describes. If that process is ended, the task is
+  not cancelled, but its next otpy call raises ``ProcessExit``.
+- A task that an async process has started acts for that process. One that a plain task has started
+  is on its own.
+- Signal handlers and destructors may call otpy, even while their thread waits in another otpy call,
+  which keeps its answer and its timeout. Between two turns of green processes, or while the
+  interpreter exits, they cannot wait: the call raises ``WouldBlockLoop`` or ``NodeStopped``.
+
+## Timers
+
+No timer fires early, and timers with different times fire in that order. Green processes do not
+delay them.
+
+## Your values and handlers
+
+otpy prints, compares and hashes your values, and calls your log and telemetry handlers. An error in
+them harms at most their own process.
+
+- A value that cannot be printed appears in reports as ``<Row whose repr raised LookupError>``, and
+  the exit reason stays the real one. Two values whose comparison raises, or returns an array, are
+  equal only if they are the same object.
+- Start functions, hooks, debug functions and comparisons of received values may raise anything,
+  even by ``sys.exit()``. That counts as an error of this code, as does an exit on the node's event
+  loop.
+- The key of a registry, the id of a child and the resource of a lock are hashed once. If the hash
+  changes later, or a comparison raises, only that entry is lost.
+- Reports and exceptions show about 2,000 characters of a state, message or dictionary, and 1,000 of
+  an argument. ``CallExit.reason``, ``CallExit.request`` and ``record.otpy_report`` hold the values
+  themselves. In a pickled log record, a value that cannot be pickled or takes more than 64 KiB is
+  replaced by its short form.
+- If a log handler, a filter or the record factory raises, that line is lost and the error goes to
+  stderr. A telemetry handler that raises is logged and detached.
+- Handlers run on the thread that logs. For green and async processes, supervisors and the network,
+  another thread runs them, in order and with the ``contextvars`` of the process that logs.
+  ``self_pid()`` is a different process there; only a record factory runs in the one that logs.
+- The end of a process is logged before its links and monitors fire. These wait for the handlers for
+  at most a second, and not at all for one that hangs. Up to 10,000 records wait for such a handler,
+  and the log says how many more were dropped. The program's exit waits two seconds for them.
 """
 
 from collections.abc import Callable, Iterable
@@ -187,7 +234,10 @@ INFO: dict[str, Callable[[Process], Any]] = {
 
 
 def info(pid: Pid, *items: str) -> dict[str, Any] | None:
-    """Return the items asked for (default: all) of a process of this node; None if it is dead."""
+    """Return the items asked for (default: all) of a process of this node; None if it is dead.
+
+    "message_queue_len" takes constant time, so a producer can afford to ask for it.
+    """
     unknown = [item for item in items if not isinstance(item, str) or item not in INFO]
     if unknown:
         raise BadArgument(f"info item {shown(unknown[0])}; expected one of {', '.join(INFO)}")
@@ -642,6 +692,22 @@ def limit_mailbox(max_queue: int, overflow: Overflow = "wait") -> None:
 
     Exits, ``Down``, replies and the messages that are already queued do not count, and are never
     dropped. Start functions and classes take the same two options. Raises ``BadArgument``.
+
+    The limit also holds while a server is suspended or stands by. It does not apply to messages to
+    an alias, ``sys`` requests, otpy's own messages, and those that a process schedules for itself
+    with ``send_after``. With "wait":
+
+    - Senders go on in the order in which they came. A sender waits forever if the receiver never
+      takes the messages that fill its mailbox.
+    - The message of another process's timer comes late, and an interval skips its turn.
+    - A sender on another node waits without holding up other traffic. Its node learns of the limit
+      with its first message, so the messages of that first round trip may exceed it. Later it is
+      exceeded by about one message for each sender, or by ``max_queue`` for each node.
+    - Some senders cannot wait, and exceed the limit: the process itself, otpy's own servers (such
+      as a pubsub that delivers another node's broadcast), BEAM nodes, and nodes before otpy 0.3.
+
+    Without a limit, the log warns once of a process that has 1,000 messages for more than a second,
+    and names its commonest message. The node checks this every 5 seconds.
     """
     options = limit_options(max_queue, overflow)
     if options is None:

@@ -1,8 +1,24 @@
 """Supervisor: starts its children, restarts them by a strategy, stops them in reverse order.
 
-``behaviours/_machines/supervision.py`` decides which children to stop and start; this module does
-it. A supervisor runs on threads of the node's pool, so a slow start function delays only this
+A supervisor runs on threads of the node's pool, so a slow start function delays only this
 supervisor.
+
+When a supervisor is killed, its children may take a while to end, and keep their names until then.
+The next supervisor waits up to a second for each of them, which does not count as a restart.
+
+A child whose ``Global`` name is taken waits as a *standby*. So does one with a ``Via`` name whose
+registry has ``scope = "cluster"`` and ``monitor_name``.
+
+- ``which_children`` has the holder of the name in the field ``standby``: the last known one while
+  there is none. A standby keeps its pid when it takes over.
+- A call to a standby's pid fails with ``("standby", holder)``. Casts and messages are kept, and
+  handled after ``init``.
+- A "transient" standby ends when the holder ends with "normal". A "temporary" child is never a
+  standby: its start fails with "already_started", and it is not restarted if it loses the name.
+- Other children restart as standbys when they lose the name, even during their start. This does not
+  count towards ``max_restarts``, and does not affect siblings.
+- Each supervisor counts only its own child's crashes. So a leader without ``backoff`` that crashes
+  at once may move from node to node until all supervisors have given up.
 """
 
 from collections.abc import Iterable, Mapping

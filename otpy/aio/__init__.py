@@ -8,6 +8,12 @@ They work in async processes and in any other task. A task without a process get
 length of the call: on ``node=`` if given, else on the node of the surrounding process, task or
 event loop, else on the default node. A link, a monitor, a send or ``self_pid()`` makes the task a
 process until it ends. ``async with aio.attached()`` makes it one for a block.
+
+``start_link``, ``start_monitor``, ``spawn_link``, ``spawn_monitor``, ``global_.set_lock`` and
+``aio.task.async_`` make the task a process, too. It ends with "normal" if the coroutine returns,
+and with "shutdown" if it is cancelled, which also ends linked processes. If a start is cancelled or
+times out, the new process is killed and its name is free. If an event loop is closed, its processes
+end with "killed", at the latest when something is sent to them.
 """
 
 from typing import Any

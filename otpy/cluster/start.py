@@ -151,6 +151,12 @@ def start_node(
     Raises ``NodeError`` for a bad name, ``BadArgument``, and what ``start_mesh`` raises:
     ``AddressInUse``, ``NodeNameTaken``, ``WeakCookie``. The options are checked before anything is
     opened, and after an error nothing stays open.
+
+    ``cookie`` defaults to the file ``~/.otpy/cookie``, in UTF-8 or in UTF-16 with a byte-order
+    mark. White space around a cookie, and the encoding of its accents, do not matter. An empty one
+    is refused. A host name is looked up for IPv4 first, and then for IPv6. The program must be able
+    to open 24 more files; a running node that can open no more logs that, and connects when it can
+    again.
     """
     check_may_wait("start_node")
     node = open_node(name, NodeOptions.among(locals()))

@@ -13,6 +13,11 @@ A thread of the node calls ``found`` of each strategy, one after the other, ever
 then connects to the found nodes that are not connected. ``found`` may block, which delays the other
 strategies. If it raises, the error is logged once and its last result stays valid. A node that is
 no longer found is not dialed any more, but an existing connection stays.
+
+``start_node`` waits for the first poll of all strategies, which takes 0.6 s with ``Gossip``. A node
+dials eight others at a time, and at most 1,000 of those that were found; a message or
+``node.connect`` does not wait for its turn. A wrong address costs only attempts to connect, because
+the node there must have the cookie and the expected name.
 """
 
 from otpy.discovery._dns import Dns

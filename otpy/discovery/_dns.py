@@ -27,6 +27,9 @@ class Dns:
 
     Needs dnspython: ``pip install 'otpy-actors[dns]'``. Raises ``NodeError`` without it, and
     ``BadArgument``.
+
+    Each answer may contain only some of the addresses. After a name was not found, the list of name
+    servers is read again.
     """
 
     def __init__(

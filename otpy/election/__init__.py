@@ -1,6 +1,17 @@
 """Elections: one process at a time leads, by names of the cluster or by an outside store.
 
-``Leader`` (``behaviour.py``) is the behaviour. What it needs from a store is in ``store.py``.
+Subclass ``Leader``, and give it an election such as ``Postgres`` or ``Etcd``.
+
+## Servers and credentials
+
+- Each address of a host name counts as a server. When one fails, the next is asked. While the
+  resolver is slow or unavailable, a name keeps the addresses that it had.
+- A token or etcd's password that is a ``Path`` or a function is read again when the server refuses
+  it, and a token also every 50 seconds. A function must return within a third of the ``ttl``.
+- TLS files are read again when they change. A key must not have a password.
+- A newline or byte-order mark around a URL or token is ignored.
+- ``HTTPS_PROXY``, redirects, ``Retry-After``, kubeconfig files and their exec plugins are not
+  supported. From outside a managed Kubernetes cluster, pass a function as ``token``.
 """
 
 from otpy.election._elector import LeaderChanged, Lease

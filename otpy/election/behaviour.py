@@ -201,6 +201,13 @@ class Leader(GenServer[S], Generic[S]):
     callback still runs loses its term.
 
     All processes run ``init`` and follow. Losing an election, or a term, ends no process.
+
+    After a graceful stop the next leader is elected when ``surrendered`` and ``terminate`` have
+    returned. ``LeaderChanged`` arrives up to half a second after a change. The telemetry events
+    ``elected``, ``surrendered`` and ``renewal_failed`` report each step.
+
+    A candidate whose store is down tries again at least every 3 seconds. If an answer is lost, it
+    looks up whether it has the key, and gives the key back if its process has ended meanwhile.
     """
 
     _otpy_loop = LeaderLoop
@@ -286,7 +293,7 @@ def store_election(election: Election) -> StoreElection:
 
 
 def leader(election: Election | type[Leader[Any]], timeout: float = 5.0) -> Pid | str | None:
-    """Return the present leader, or None: a process, or a text if another program leads.
+    """Return the present leader, or None: a pid, or a string if another program leads.
 
     The answer may be out of date, so it decides nothing. Each call connects to the store anew.
     Raises ``StoreError`` if none of its servers answers within ``timeout`` seconds; in a coroutine

@@ -88,6 +88,10 @@ class Consul(StoreElection):
 
     Consul replaces a silent leader after up to three times the ``ttl``. It refuses one of less than
     10 seconds, unless ``session_ttl_min`` in the configuration of its servers is lower.
+
+    A term lasts at most 60 seconds without a renewal. If the leader's agent leaves the cluster, as
+    in a restart, nobody is elected for one more ``ttl``. ``Consul("warmer/.lock")`` and ``consul
+    lock warmer`` exclude each other.
     """
 
     endpoints: str | Sequence[str] | None = None

@@ -77,6 +77,8 @@ class Etcd(StoreElection):
     ``password`` may also be the ``Path`` of a file, or a function that returns it.
 
     etcd counts in whole seconds, so it keeps the key of a silent leader for ``ttl`` rounded up.
+
+    Candidates of ``etcdctl elect`` can take part in the same election.
     """
 
     endpoints: str | Sequence[str] | None = None

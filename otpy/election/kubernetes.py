@@ -107,6 +107,9 @@ class KubernetesLease(StoreElection):
     have several URLs, in a list or separated by commas.
 
     ``ttl`` is a whole number of seconds.
+
+    Kubernetes' own electors can take part. They compare times in whole seconds, so with a ``ttl``
+    below 5 the Lease often shows one second more.
     """
 
     _: KW_ONLY

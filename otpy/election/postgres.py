@@ -143,7 +143,7 @@ PASSING = ("08", "25", "40", "53", "55P03", "57", "58")
 class Postgres(StoreElection):
     """An election in a PostgreSQL database: ``Postgres("warmer", "postgresql://user@host/db")``.
 
-    ``url`` is a URL or a text like ``host=a,b dbname=jobs``, as libpq or SQLAlchemy take it. What
+    ``url`` is a URL or a string like ``host=a,b dbname=jobs``, as libpq or SQLAlchemy take it. What
     it leaves out comes from the variables ``PGHOST``, ``PGUSER`` and so on. Of several hosts the
     first one that takes writes is used.
 
@@ -153,6 +153,11 @@ class Postgres(StoreElection):
 
     The table is in ``schema``, or else where the role's ``search_path`` finds it. It is created if
     it does not exist. This needs psycopg: ``pip install 'otpy-actors[postgres]'``.
+
+    All candidates must use the same table, so give roles that have schemas of their own the same
+    ``schema``. Without it, otpy refuses to create a second table in a database unless the URL sets
+    ``search_path``, and warns if there are two already. Without ``direct``, a follower behind such
+    a pooler waits for up to a ``ttl``. For a password that changes, use libpq's ``passfile``.
     """
 
     url: str = field(default="", repr=False)  # it may have a password

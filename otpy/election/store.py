@@ -158,6 +158,9 @@ class StoreElection(ABC):
     """An election that an outside store decides.
 
     ``ttl`` is the time in seconds after which the store replaces a leader that is silent.
+
+    To add a store, subclass this and ``Store``, whose rules are at the top of
+    ``otpy/election/store.py``, and run ``testing.suites.ElectionSuite``.
     """
 
     least_ttl: ClassVar[float] = 1.0

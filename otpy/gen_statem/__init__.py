@@ -3,6 +3,29 @@
 A callback receives an event and returns a *result*, which gives the next state and may contain
 *actions*. ``_machines/types.py`` lists all events, results and actions beside their Erlang
 forms. This module exports them: ``gen_statem.NextState``, ``gen_statem.Reply``.
+
+A machine handles one event at a time, and takes the next from the first of these that has one:
+
+1. Events that the last callback inserted with ``NextEvent``, in the order of the actions.
+2. After a change of state: the postponed events, the oldest first.
+3. Events that were inserted earlier.
+4. Timeouts of 0 seconds, in the order in which they were set.
+5. The mailbox, which also holds expired timeouts and system messages.
+
+These rules apply:
+
+- The state changes when a ``NextState`` holds a state that is not equal to the present one. This
+  cancels the state timeout and brings the postponed events back. ``RepeatState`` does neither.
+- Every event cancels the event timeout. A timeout that is cancelled or set anew never arrives, even
+  if it had expired. If several actions of one list, enter calls included, set the same timeout, the
+  last one counts.
+- Replies are sent at once, in order. All other actions take effect only if the whole list is valid.
+  ``StopAndReply`` replies before ``terminate``, whereas a GenServer's ``Stop`` replies after it.
+- If a callback raises, the machine ends with the state and data from before the event. After an
+  invalid result or action it ends with the new ones.
+- With ``abs=True`` a timeout is an instant of ``process.monotonic_time``. If that has passed, it
+  goes behind the messages in the mailbox. Two that one list sets for the same instant arrive in
+  reverse order.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence

@@ -1,8 +1,20 @@
 """Names and locks of the whole cluster: OTP's ``global``.
 
-``start(node)`` starts the name server of a node; from then on ``name=Global(...)`` works there.
-The server process is in ``_global_server.py``, its protocol in ``global_/_machines/names.py`` and
-``global_/_machines/locks.py``. Names with a quorum are in ``lease.py``.
+``name=Global(...)`` works on nodes that run the name server. ``start_node`` starts it, and
+``global_.start`` does so on a plain ``Node``.
+
+- Of two registrations at the same time, at most one succeeds. A registration never takes a name
+  from a holder, even one on a node that connects meanwhile.
+- When a process learns of the holder's death, the name is already free for it, even if other nodes
+  do not know yet. These may return the dead pid for a moment; a call to it fails with "noproc".
+- The names of a node that is out of reach are hidden, and return with its session. If only part of
+  the network is cut, a name stays taken while any node in the registration sees its holder.
+- A silent node delays registrations on other nodes for at most ``net_ticktime``.
+- A conflict is won by the node that started first, by the nodes' clocks. A resolver runs once for
+  each conflict, on that node, and only that node must have loaded it.
+- A name is either plain or leased, and a registration of the other kind is refused; a standby waits
+  for either. If two sides of a split register it differently, both holders stay, and
+  ``whereis_name`` returns the one with the lease.
 """
 
 from collections.abc import Callable

@@ -52,7 +52,27 @@ NO_TOKEN: Final = NoToken.NO_TOKEN
 
 
 class Lease:
-    """The lease under which a process of this node holds a name. Reading it never waits."""
+    """The lease under which a process of this node holds a name. Reading it never waits.
+
+    - The holder may run on any node, also on one outside the quorum. It renews the lease every
+      quarter of ``lease_time``. If that fails, it steps down a tenth of ``lease_time`` before the
+      end.
+    - After a suspend that outlasted the lease, ``valid`` is False at once, before the process is
+      notified. Other nodes may still name a holder whose lease has just expired.
+    - A node with another ``quorum=`` or ``lease_time`` gets no lease, and logs that. To change
+      ``lease_time``, stop all nodes. With ``quorum=3``, a node that sees more than three grants
+      nothing.
+    - A node that has just started grants nothing for one ``lease_time``. With a ``state_dir`` it
+      renews what it granted last. If a node's lease server is killed, the holders there exit with
+      ``("lease_lost", name)``, and the server restarts in the same way.
+    - A start without a supervisor fails at once if the name is held, and with "no_quorum" after
+      twice ``lease_time`` without a majority.
+    - If several processes compete after the holder has fallen silent, the takeover takes up to
+      twice ``lease_time``, or three times with an even number of granting nodes.
+    - Only one node can use a ``state_dir``. A second one raises ``NodeError``, even while the first
+      is only suspended; forked children do not keep it locked. A damaged file raises ``NodeError``
+      at every start, so treat that directory as lost.
+    """
 
     __slots__ = ("_candidacy", "_node")
 

@@ -44,6 +44,10 @@ def set_lock(lock: LockId, nodes: list[str] | None = None, retries: float = floa
     Processes with the same requester share the lock. It is free when each of them has released it
     or ended, or its node is out of reach. Raises ``BadArgument``, ``NotSendable``,
     ``NotDistributed``, and ``CallExit`` if none of the nodes can read the resource.
+
+    Two requesters exclude each other if their lists of nodes overlap, as long as no session with a
+    common node ends. The nodes are asked in sorted order. If one refuses, the locks of this attempt
+    are released before the next one.
     """
     check_may_wait("global_.set_lock")
     checked = _checked_lock(lock, nodes)

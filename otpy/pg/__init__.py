@@ -8,6 +8,15 @@ two nodes may differ for as long as a message travels. In a netsplit each side s
 all nodes with the same view name the same process, but while views differ there may be two.
 
 Erlang's functions with and without a scope are one function here: ``scope=``, by default "pg".
+
+All connected nodes reach the same view, also one that joins late or returns after a split. They see
+the changes of each node in order. The cost of a change hardly depends on the size of the group. A
+new node does not become the soft leader, as long as the clocks differ by less than the time between
+the nodes' starts.
+
+Scopes are independent of each other, and ``start_node`` starts none. A scope that restarts gets the
+members of other nodes back, but those of its own node must join again. So put the scope and its
+members under "rest_for_one".
 """
 
 from functools import partial

@@ -6,6 +6,15 @@ writes them under the partition's lock. Each partition has a process of its own.
 all processes that have entries there, and removes their entries when they end.
 
 A registry belongs to its supervisor's process and ends with it, as an ETS table does.
+
+- A read never waits, and shows one moment. ``select`` shows one moment for each partition, and in a
+  duplicate registry for each key. When ``register`` returns, every process sees the entry.
+- Before anybody learns of a process's end, it is gone from ``lookup``, ``match``, ``select``,
+  ``keys`` and ``dispatch``, and its unique keys are free. ``count`` may include it for an instant.
+- If a partition crashes, its entries are lost and their processes end, unless they trap exits. In a
+  unique registry the other partitions restart, too.
+- Your functions (guards, ``update_value``, ``dispatch``) run in the calling process, outside the
+  lock.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence

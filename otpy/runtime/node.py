@@ -63,6 +63,33 @@ class Node:
     names in the cluster for ``orphan_grace`` seconds while its code still runs.
     ``switch_interval`` is that of ``start_node``. Raises ``NodeError``
     for a bad name and ``BadArgument`` for a bad time.
+
+    **The watchdog** times each callback of a green process, or the code between two calls of
+    ``receive``. After 50 ms it logs a warning on ``otpy.scheduler`` and emits ``scheduler_held``.
+    After ``green_limit`` it interrupts the process, again if that is caught. The process then exits
+    with ``("green_limit", seconds)``, and ``terminate`` runs. Until then it receives no signal, not
+    even "kill". On a suspended or very busy machine both times are longer.
+
+    **Orphans**, which ``node.orphans`` lists, are threads that run on after their process has
+    ended. One that still computes after ``orphan_grace`` is interrupted once, unless its class has
+    ``interrupt="never"`` or the thread is borrowed: the main thread, an event loop's, or one in
+    ``attached`` or ``process.blocking``. A node that stops waits for all its orphans together, for
+    ``orphan_grace`` at most.
+
+    A killed process keeps its names in the cluster, and its links and monitors wait, while these
+    still work for it: linked processes that end with it, the children of its tree, and threads that
+    it waits for in ``process.blocking``, ``aio.blocking`` or ``asyncio.to_thread`` (also within
+    ``wait_for``, ``gather``, ``shield`` or a ``TaskGroup``).
+
+    **An interruption** is raised where a function of yours or a loop's next iteration begins, and
+    never in otpy, the standard library or another package. So it leaves none of their locks held.
+    Yours are released if you use ``with``, or acquire them directly before a ``try``. This code is
+    reported but cannot be ended:
+
+    - a call into C that does not return;
+    - on Python 3.11, a loop that is inside such a call whenever otpy checks, as one that sleeps;
+    - code that otpy calls outside a process's own work: a log or telemetry handler, the ``close``
+      of a resource, the ``__eq__`` or ``__repr__`` of a value.
     """
 
     def __init__(

@@ -461,6 +461,9 @@ def own(resource: T, close: Callable[[], Any] | None = None) -> T:
 
     Raises ``BadArgument`` if ``resource`` cannot be closed or belongs to a process. In a process
     that is already dead it closes ``resource`` and raises ``ProcessExit``.
+
+    An ``OSError`` that the shutdown causes in ``accept`` or ``recv`` is not reported as a crash. If
+    closing fails, a report with the label "close_failed" says so.
     """
     plain = close is None and type(resource) is socket.socket
     if close is None:

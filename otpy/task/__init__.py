@@ -8,6 +8,14 @@ takes. A GenServer may take it in ``handle_info``, where a ``Down`` follows.
 ``yield_``, ``shutdown``, ``ignore`` and ``async_stream`` return ``Done(value)`` for Elixir's
 ``{:ok, value}``, ``Exited(reason)`` for ``{:exit, reason}`` and None for nil. Functions that wait
 raise ``WouldBlockLoop`` in a coroutine; use ``await aio.task.await_(...)`` there.
+
+- A task is linked and monitored before it runs. It begins with a copy of its starter's context
+  variables, unless it runs on another node.
+- Nothing from a task arrives after ``await_`` has timed out, or after ``shutdown`` or ``ignore``.
+- If the owner ends, its tasks end. Those of ``task_supervisor.async_nolink`` and
+  ``task_supervisor.async_stream_nolink`` are not linked, and go on.
+- A supervisor cancels a task that is a coroutine at once. A plain function that waits in a socket
+  which it owns (``process.own``) is woken, and ends with "shutdown".
 """
 
 from collections.abc import Callable, Container, Coroutine, Iterable
@@ -312,6 +320,11 @@ def async_stream(
     When the caller stops early, with ``break``, ``close()``, or an exception under ``with``, the
     tasks that still run are killed. The process that takes the first result must take them all.
     Raises ``BadArgument`` for a bad option. ``Task.async_stream``.
+
+    A task's timeout also runs while the consumer is busy, and nothing from the tasks enters the
+    consumer's mailbox. All tasks have ended when the iteration, a ``with`` or ``close()`` ends, and
+    after a ``break`` if nothing else refers to the iterator. If a coroutine or the garbage
+    collector drops the iterator, they end an instant later.
     """
     return Stream(
         enumerable,

@@ -35,6 +35,10 @@ class Backoff(DataClass, frozen=True):
     stops a deploy. With ``at_start=True`` the supervisor starts, and tries the child again later.
 
     Raises ``BadArgument``.
+
+    During a pause the supervisor answers, and lists the child as "restarting"; ``terminate_child``
+    ends the pause. With "one_for_all" and "rest_for_one" the affected siblings stop at once, and
+    start with the child. A supervisor on a node before otpy 0.3 does not pause.
     """
 
     first: float = FIRST_PAUSE

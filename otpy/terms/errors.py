@@ -369,7 +369,30 @@ class ApplicationError(OtpyError):
 
 
 class NotSendable(OtpyError, TypeError):
-    """The message cannot be sent to another node; ``path`` leads to the value that prevents it."""
+    """The message cannot be sent to another node; ``path`` leads to the value that prevents it.
+
+    Nothing has been sent. These rules apply to the values that can be:
+
+    - A ``msgspec.Struct`` is rebuilt by its constructor, so its ``__post_init__`` runs again and
+      must give the same result. Other instances are rebuilt from their fields alone, and a pydantic
+      model also keeps its private attributes and extras.
+    - Reading a value may also run your descriptors, ``__hash__``, ``__eq__``, default factories and
+      conversions. If these wait, only this message and later ones to the same process are late.
+    - A ``datetime`` or ``time`` keeps its ``fold`` and zone. A ``ZoneInfo`` is sent by its key, so
+      the receiver needs that zone's data. Another zone is sent as a ``timezone`` if its offset
+      never changes, and cannot be sent otherwise. Nodes of otpy 0.1 read only the offset.
+    - The receiver of an array must have imported NumPy. An array of 64 KiB or more is sent from its
+      own memory, and arrives writable. The send returns when it has left, so you may change it
+      afterwards. It is copied if it has gaps, if the sender is a coroutine, if the node is not
+      connected yet, or if it leaves at less than 50 MB a second.
+    - While a green process encodes a large value, other green processes run and must not change it.
+    - The factory of a ``defaultdict`` must not be a lambda or a local function.
+    - Raft and a horde's hand-off keep shared objects and cycles as they are.
+    - Nodes before otpy 0.3 cannot receive ``deque``, ``Counter``, ``OrderedDict``, ``defaultdict``,
+      ``frozendict``, attrs classes, pydantic models, NumPy values or otpy's exceptions.
+
+    An exit reason that cannot be sent arrives as ``("not_sendable", why)``.
+    """
 
     def __init__(self, path: str, message: str) -> None:
         super().__init__(f"{path}: {message}")

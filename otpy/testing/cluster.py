@@ -78,6 +78,10 @@ class Cluster:
     ``state_dir`` each node has its own directory, which it keeps over ``kill`` and ``restart``.
 
     Raises ``BadArgument``.
+
+    The functions that nodes run must be in a module that they can import, not in a script. The
+    nodes end with the program that started them, even after ``kill -9``. The namespaces of "netns"
+    disappear with them, and the machine's own network is not changed.
     """
 
     def __init__(

@@ -75,6 +75,11 @@ class Drill:
     Operations take hosts by their letters. ``during`` is the length of a fault: seconds, or a
     function that runs during it. An operation that starts nodes returns when their trees are up,
     and raises ``DrillFailed`` after ``timeout`` seconds. Raises ``BadArgument``.
+
+    Wherever a drill takes a function, it also takes ``"module:function"``. Arguments and answers
+    should be plain values, because the test may have another release of a class than the node. Each
+    client has its own host, and moves only while that is down or stopping, as behind a load
+    balancer. So the clients of a frozen or cut-off host get errors.
     """
 
     def __init__(

@@ -162,6 +162,16 @@ def node(otpy_case: "Case") -> "Node":
     The test fails if it leaves threads running, or processes that neither a link nor
     ``start_supervised`` ends with the test. The marker ``otpy_leaves_processes`` (or the ini option
     of that name) allows such processes.
+
+    After the test its process exits with "shutdown". Then the children of ``start_supervised``
+    stop, the latest first, within the ini option ``otpy_shutdown_timeout`` (10 seconds) together.
+    Then the callbacks of ``on_exit`` run, the latest first. Other processes have one second to end;
+    those of a running application do not count. The test also fails if a callback crashes, if the
+    children do not stop in time, or if a link has killed the test.
+
+    An async test shares its process with its fixtures, so a process that a fixture links to ends
+    with the test. A task that the test starts cannot receive, except in ``aio.attached``. Under
+    ``asyncio.run`` in a plain test, the coroutine is a process of its own.
     """
     return otpy_case.node
 
@@ -171,6 +181,9 @@ def start_supervised(otpy_case: "Case") -> Callable[..., Any]:
     """Start a child under the test's own supervisor: ``start_supervised(child)`` returns its pid.
 
     In a coroutine it is ``await start_supervised(child)``, as with the next two fixtures.
+
+    Keywords replace fields of the specification, as in ``restart="temporary"``. A plain fixture
+    calls it without ``await``, even for an async test.
     """
     return otpy_case.start_supervised
 
@@ -195,7 +208,10 @@ def on_exit(otpy_case: "Case") -> Callable[..., None]:
 
 @pytest.fixture
 def capture_reports() -> Iterator[Reports]:
-    """The reports that otpy logs while the test runs."""
+    """The reports that otpy logs while the test runs.
+
+    It has ``texts``, ``reports`` as dicts, and ``labelled(label)``.
+    """
     handler = Reports()
     with listening("otpy", handler, logging.INFO):
         yield handler

@@ -7,7 +7,7 @@ def freeze() -> int:
     """Exclude all present objects from later collections, and return their number.
 
     Call this once the supervision tree has started. A full collection of Python visits every
-    object, which takes some 110 ms with 100,000 processes, and nothing else runs meanwhile. Frozen
+    object, which is slow with many processes, and nothing else runs meanwhile. Frozen
     objects are still freed with their last reference, but frozen cycles that are dropped later
     never are. ``gc.unfreeze()`` undoes this.
 

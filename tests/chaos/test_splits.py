@@ -1,6 +1,6 @@
-"""Elections on each side of a split, on OS processes: the table of ``docs/elections.md``.
+"""Elections on each side of a split, on OS processes: the list in ``docs/elections.md``.
 
-Each test's docstring begins with the row of the table that it shows.
+Each test's docstring begins with the item of that list that it shows.
 """
 
 import subprocess
@@ -97,7 +97,7 @@ def whereis_local() -> Any:
 
 
 def test_local_names_do_not_split(cluster: Make) -> None:
-    """local name: as before on both sides, and after the heal."""
+    """A local name: as before on both sides, and after the heal."""
     c = cluster(3)
     start(c, LOCAL, "abc")
     before = [c.call(short, whereis_local) for short in "abc"]
@@ -109,7 +109,7 @@ def test_local_names_do_not_split(cluster: Make) -> None:
 
 @pytest.mark.parametrize("newcomer", ["ab", "c"])
 def test_each_side_leads_and_after_the_heal_the_older_does(cluster: Make, newcomer: str) -> None:
-    """`Global`, standby children: the name is free on the side without the leader, and a standby
+    """A global name: the name is free on the side without the leader, and a standby
     there leads; the old leader goes on. After the heal the one that sorts first is left."""
     c = cluster(3)
     for short in newcomer:
@@ -146,7 +146,7 @@ def whereis(name: str) -> Pid | None:
 
 
 def test_the_loser_is_told_who_won(cluster: Make, tmp_path: Path) -> None:
-    """`Global`, standby children: the other ends with ("name_conflict", name, winner)."""
+    """A global name: the other ends with ("name_conflict", name, winner)."""
     c = cluster(3)
     split(c)
     files = {short: tmp_path / short for short in "bc"}
@@ -176,7 +176,7 @@ def register_resolved() -> Pid:
 
 
 def test_a_resolver_decides_once(cluster: Make) -> None:
-    """`Global` with a resolver: the same on both sides; the resolver decides, once, on one node."""
+    """A name with a resolver: the same on both sides; the resolver decides, once, on one node."""
     c = cluster(3)
     split(c)
     pids = [c.call(short, register_resolved) for short in "bc"]
@@ -199,7 +199,7 @@ def says_valid() -> tuple[bool, float]:
 
 
 def test_a_majority_elects_and_the_minority_steps_down_before(cluster: Make) -> None:
-    """`Global` with a quorum of the three: a majority holds the lease when the old one is over;
+    """A name with a quorum: a majority holds the lease when the old one is over;
     the minority steps down before and stands by; after the heal one holder, as before."""
     c = cluster(3, lease_time=LEASE)
     start(c, LEASED, "c")
@@ -252,7 +252,7 @@ def let_go() -> None:
 
 
 def test_each_side_locks_for_itself(cluster: Make) -> None:
-    """`global_.trans`, `set_lock`: two may run in a split; a lock that both hold is kept by both
+    """A lock: two may run in a split; a lock that both hold is kept by both
     until they give it back."""
     c = cluster(3)
     c.call("c", begin_lock, "one")
@@ -296,7 +296,7 @@ def groups(cluster: Make) -> Cluster:
 
 
 def test_a_leader_steps_down_before_its_store_lets_another_lead(tmp_path: Path) -> None:
-    """`Leader` with a store: the side that reaches it elects a new leader after the old one."""
+    """A leader with a store: the side that reaches it elects a new leader after the old one."""
     if postgres.MISSING is not None:
         pytest.skip(postgres.MISSING)
     (tmp_path / "store").mkdir()
@@ -327,8 +327,8 @@ def test_a_leader_steps_down_before_its_store_lets_another_lead(tmp_path: Path) 
 
 
 def test_each_side_has_its_smallest_member(groups: Cluster) -> None:
-    """`Pg`, the smallest pid: that of each side leads there; after the heal all views are the
-    same again, and one leads."""
+    """A process group: the smallest pid of each side leads there; after the heal all views are
+    the same again, and one leads."""
     c = groups
     pids = {short: c.call(short, join) for short in "abc"}
     one = min(pids.values())

@@ -220,8 +220,8 @@ def test_each_row_of_the_tables_of_settings_is_tested() -> None:
 
 def test_each_row_of_what_a_split_does_is_shown_by_a_test() -> None:
     page = (ROOT / "docs" / "elections.md").read_text()
-    table = page.partition("| way |")[2].partition("\n\n")[0]
-    rows = re.findall(r"^\| (.+?) \|", table, re.MULTILINE)
+    section = page.partition("## On each side of a split")[2].partition("\n## ")[0]
+    rows = re.findall(r"^- \*\*(.+?)\*\*", section, re.MULTILINE)
     tests = (ROOT / "tests" / "chaos" / "test_splits.py").read_text()
     shown = re.findall(r'"""(.+?): ', tests.partition('"""\n')[2])
     assert set(shown) == set(rows)

@@ -46,6 +46,21 @@ def formerly(
     position: keys, and the data and messages of otpy 0.2 and earlier.
 
     Raises ``BadArgument``.
+
+    One kind of data class can become another without a declaration. A field that a value lacks gets
+    its default; without one the value is unreadable. In a Raft state, conversions and default
+    factories must be deterministic. A class in a key is written under its oldest name, and its
+    flags must keep their bits.
+
+    In Raft, and in the hand-off or specification of a horde's child, an older reader accepts an
+    unknown field only if it has its default. That default must be certain to be always the same,
+    and take at most 200 bytes: a constant, a built-in factory, a lambda of built-in containers such
+    as ``lambda: deque(maxlen=3)``, or a data class with such defaults. In place of any other, such
+    as ``uuid4``, begin with None.
+
+    An unreadable value that otpy keeps is read again once its module has been imported. If it is
+    the result of a remote task or an exit reason, the reason becomes ``("unreadable", why)``.
+    Values that otpy 0.2 has stored need ``order`` for every change but new fields at the end.
     """
     names = _strings("name", name)
     changes = Changes(
