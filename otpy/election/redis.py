@@ -81,6 +81,7 @@ class Redis(ServerElection):
 
     ``url`` is written as for redis-py, Django's cache or Celery:
 
+    - ``redis://a,redis://b`` for several hosts, of which the one that takes writes is used;
     - ``rediss://`` for TLS, with the options ``ssl_ca_certs``, ``ssl_certfile``, ``ssl_keyfile``,
       ``ssl_cert_reqs`` and ``ssl_check_hostname``;
     - ``unix:///run/redis.sock?db=1`` or ``redis+socket://`` for a socket;
