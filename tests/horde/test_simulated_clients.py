@@ -13,8 +13,9 @@ from random import Random
 import pytest
 
 from otpy import CallExit, ChildError, NotRegistered, StartError, gen_server, process
-from otpy.horde import dynamic_supervisor
+from otpy.horde import _registry_server, dynamic_supervisor
 from otpy.horde._machines.liveness import Liveness
+from otpy.horde._machines.registry import Names
 from otpy.horde._machines.supervisor import Children
 from otpy.horde._machines.table import Table
 from otpy.simulation.faults import Break, Busy, Crash, OneWay, Partition, Pause
@@ -124,9 +125,11 @@ def one_cart_remains(sim):
     assert not running(sim)
 
 
+ALL_FAULTS = Search(one_cart_remains, open_shop, 4, (2.0, 20.0), (*CUTS, Pause, Busy, Crash))
+
+
 def test_each_user_has_one_cart_after_all_faults(quiet_log):
-    search = Search(one_cart_remains, open_shop, 4, (2.0, 20.0), (*CUTS, Pause, Busy, Crash))
-    assert search.run(range(SEEDS)) == SEEDS
+    assert ALL_FAULTS.run(range(SEEDS)) == SEEDS
 
 
 def never_twice(sim):
@@ -172,6 +175,29 @@ def test_with_a_quorum_no_child_runs_twice_however_the_split_moves(quiet_log, no
 
 
 # Mistakes, each of which a search must find.
+
+
+def a_name_is_freed_by_anybody(monkeypatch):
+    """The end of a loser frees the winner's name."""
+
+    def pid_down(self, pid):
+        for key in self.keys_of(pid):
+            self.map.delete(key)
+            self._set(key, None)
+
+    monkeypatch.setattr(Names, "pid_down", pid_down)
+    monkeypatch.setattr(Names, "_row_changed", lambda self, key: self._set(key, self._winner(key)))
+
+
+def a_lost_name_is_no_reason_to_end(monkeypatch):
+    monkeypatch.setattr(_registry_server, "_end", lambda pid, reason: None)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("mistake", [a_name_is_freed_by_anybody, a_lost_name_is_no_reason_to_end])
+def test_a_search_finds_a_mistake_of_the_registry(monkeypatch, quiet_log, mistake):
+    mistake(monkeypatch)
+    assert breaks_within(40, ALL_FAULTS)
 
 
 @pytest.mark.long

@@ -13,9 +13,8 @@ import pytest
 
 from otpy import CallTimeout, ChildError, StartError, process
 from otpy.crdt._machines.exchange import Exchange
-from otpy.horde import _registry_server, dynamic_supervisor, registry
+from otpy.horde import dynamic_supervisor, registry
 from otpy.horde._machines.liveness import Liveness
-from otpy.horde._machines.registry import Names
 from otpy.horde._machines.supervisor import Children
 from otpy.horde._supervisor_server import find
 from otpy.simulation.faults import Busy, Crash, OneWay, Partition, Pause
@@ -153,22 +152,6 @@ WITH_A_RULE = Search(
 # Mistakes, each of which a search must find.
 
 
-def a_name_is_freed_by_anybody(monkeypatch):
-    """The end of a loser frees the winner's name."""
-
-    def pid_down(self, pid):
-        for key in self.keys_of(pid):
-            self.map.delete(key)
-            self._set(key, None)
-
-    monkeypatch.setattr(Names, "pid_down", pid_down)
-    monkeypatch.setattr(Names, "_row_changed", lambda self, key: self._set(key, self._winner(key)))
-
-
-def a_lost_name_is_no_reason_to_end(monkeypatch):
-    monkeypatch.setattr(_registry_server, "_end", lambda pid, reason: None)
-
-
 def no_vectors_are_exchanged(monkeypatch):
     monkeypatch.setattr(Exchange, "_answer", lambda self, peer, now: [])
 
@@ -191,8 +174,6 @@ def duplicates_stay(monkeypatch):
 @pytest.mark.parametrize(
     ("mistake", "first"),  # the first seed that finds it
     [
-        (a_lost_name_is_no_reason_to_end, 21),
-        (a_name_is_freed_by_anybody, 12),
         (duplicates_stay, 2),
         (no_vectors_are_exchanged, 0),
         (nobody_takes_over, 0),
