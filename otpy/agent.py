@@ -30,7 +30,7 @@ from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL
 from otpy.terms.texts import shown
-from otpy.terms.values import is_tuple
+from otpy.terms.values import Seconds, in_seconds, is_tuple
 
 LOG = logger("otpy.gen_server")
 T = TypeVar("T")
@@ -165,7 +165,7 @@ def start_link(
     fn: Callable[..., Any],
     *args: Any,
     name: Name = None,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     green: bool = False,
     max_queue: int | None = None,
     overflow: Overflow | None = None,
@@ -176,6 +176,7 @@ def start_link(
     and the other options are as in ``gen_server.start_link``. Raises ``AlreadyStarted``, or
     ``StartError`` with what ``fn`` raised. ``Agent.start_link``.
     """
+    timeout = in_seconds(timeout)
     current_for_blocking("agent.start_link")
     module, arg = plan("start_link", fn, args, green)
     return gen_server.start_link(
@@ -187,12 +188,13 @@ def start(
     fn: Callable[..., Any],
     *args: Any,
     name: Name = None,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     green: bool = False,
     max_queue: int | None = None,
     overflow: Overflow | None = None,
 ) -> Pid:
     """Start an agent as ``start_link`` does, without a link. ``Agent.start``."""
+    timeout = in_seconds(timeout)
     current_for_blocking("agent.start")
     module, arg = plan("start", fn, args, green)
     return gen_server.start(
@@ -200,32 +202,35 @@ def start(
     )
 
 
-def get(agent: Dest, fn: Callable[..., T], *args: Any, timeout: float | None = 5.0) -> T:
+def get(agent: Dest, fn: Callable[..., T], *args: Any, timeout: Seconds | None = 5.0) -> T:
     """Return ``fn(state, *args)``.
 
     ``timeout`` is in seconds, None for ever. Raises ``CallTimeout`` (the agent goes on), or
     ``CallExit`` with "noproc" or the agent's exit reason, such as an exception of ``fn``.
     ``Agent.get``.
     """
+    timeout = in_seconds(timeout)
     current_for_blocking("agent.get")
     result: T = gen_server.call(agent, request("get", fn, args), timeout)
     return result
 
 
-def update(agent: Dest, fn: Callable[..., Any], *args: Any, timeout: float | None = 5.0) -> None:
+def update(agent: Dest, fn: Callable[..., Any], *args: Any, timeout: Seconds | None = 5.0) -> None:
     """Set the state to ``fn(state, *args)``. Raises as ``get``. ``Agent.update``."""
+    timeout = in_seconds(timeout)
     current_for_blocking("agent.update")
     gen_server.call(agent, request("update", fn, args), timeout)
 
 
 def get_and_update(
-    agent: Dest, fn: Callable[..., tuple[T, Any]], *args: Any, timeout: float | None = 5.0
+    agent: Dest, fn: Callable[..., tuple[T, Any]], *args: Any, timeout: Seconds | None = 5.0
 ) -> T:
     """Call ``fn(state, *args)``, which returns ``(result, new state)``, and return the result.
 
     Raises as ``get``; another value ends the agent with ("bad_return_value", value).
     ``Agent.get_and_update``.
     """
+    timeout = in_seconds(timeout)
     current_for_blocking("agent.get_and_update")
     result: T = gen_server.call(agent, request("get_and_update", fn, args), timeout)
     return result
@@ -236,8 +241,9 @@ def cast(agent: Dest, fn: Callable[..., Any], *args: Any) -> None:
     gen_server.cast(agent, request("cast", fn, args))
 
 
-def stop(agent: Dest, reason: Any = NORMAL, timeout: float | None = None) -> None:
+def stop(agent: Dest, reason: Any = NORMAL, timeout: Seconds | None = None) -> None:
     """End an agent and wait for its end. Raises as ``gen_server.stop``. ``Agent.stop``."""
+    timeout = in_seconds(timeout)
     current_for_blocking("agent.stop")
     gen_server.stop(agent, reason, timeout)
 

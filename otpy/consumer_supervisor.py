@@ -40,7 +40,7 @@ from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
-from otpy.terms.values import is_tuple
+from otpy.terms.values import Seconds, in_seconds, is_tuple
 
 count_children = waits_as("consumer_supervisor", dynamic_supervisor.count_children)
 stop = waits_as("consumer_supervisor", dynamic_supervisor.stop)
@@ -64,7 +64,7 @@ def init(
     subscribe_to: Sequence[Any],
     strategy: Literal["one_for_one"] = "one_for_one",
     max_restarts: int = MAX_RESTARTS,
-    max_seconds: float = MAX_SECONDS,
+    max_seconds: Seconds = MAX_SECONDS,
 ) -> Flags:
     """Check a child and flags, and return them as the result for ``ConsumerSupervisor.init``.
 
@@ -74,6 +74,7 @@ def init(
 
     A "transient" child that crashes is started again with its event.
     """
+    max_seconds = in_seconds(max_seconds)
     check_flags(strategy=strategy, max_restarts=max_restarts, max_seconds=max_seconds)
     spec = child_spec(child)
     if isinstance(child, type):

@@ -62,7 +62,7 @@ from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN
 from otpy.terms.texts import shown
-from otpy.terms.values import is_whole
+from otpy.terms.values import Seconds, in_seconds, is_whole
 
 ID = "undefined"  # the id of every child in rows and reports, as in Elixir
 
@@ -82,7 +82,7 @@ def init(
     *,
     strategy: Literal["one_for_one"] = "one_for_one",
     max_restarts: int = MAX_RESTARTS,
-    max_seconds: float = MAX_SECONDS,
+    max_seconds: Seconds = MAX_SECONDS,
     max_children: int | None = None,
     extra_arguments: tuple[Any, ...] | list[Any] = (),
 ) -> Flags:
@@ -91,6 +91,7 @@ def init(
     ``max_children`` is None for no limit; ``extra_arguments`` come before the arguments of
     every child's start function, at restarts too. Raises ``BadFlags``.
     """
+    max_seconds = in_seconds(max_seconds)
     if strategy != "one_for_one":
         raise wrong_flag("invalid_strategy", strategy, "the strategy one_for_one")
     check_intensity(max_restarts, max_seconds)
@@ -133,7 +134,10 @@ class DynamicSupervisor(SupervisorClass, kernel=True):
     @classmethod
     def child_spec(cls, arg: Any, /) -> ChildSpec:
         """Return the child specification; the id is the name if there is one, else the class."""
-        name = _options(arg).get("name") if cls is DynamicSupervisor else None
+        name = None
+        if cls is DynamicSupervisor and arg is not None:
+            arg = _options(arg)
+            name = arg.get("name")
         return of_class(cls, arg, id=cls if name is None else name, type="supervisor")
 
 
@@ -292,7 +296,7 @@ def start_link(
     name: str | type | Global | Via | None = None,
     strategy: Literal["one_for_one"] = "one_for_one",
     max_restarts: int = MAX_RESTARTS,
-    max_seconds: float = MAX_SECONDS,
+    max_seconds: Seconds = MAX_SECONDS,
     max_children: int | None = None,
     extra_arguments: tuple[Any, ...] | list[Any] = (),
     green: bool = False,
@@ -307,6 +311,7 @@ def start_link(
     Raises ``BadFlags``, ``AlreadyStarted`` or ``StartError``. In a coroutine it raises
     ``WouldBlockLoop``, like every function here that calls a supervisor.
     """
+    max_seconds = in_seconds(max_seconds)
     current_for_blocking("dynamic_supervisor.start_link")
     check_flag("green", green)
     flags = init(
@@ -396,8 +401,9 @@ def terminate_child(supervisor: Dest, pid: Pid) -> None:
     accepted(_ask(supervisor, "terminate_child", check_pid(pid)))
 
 
-def stop(supervisor: Dest, reason: Any = "normal", timeout: float | None = None) -> None:
+def stop(supervisor: Dest, reason: Any = "normal", timeout: Seconds | None = None) -> None:
     """Stop all children at once with "shutdown"; then the supervisor ends with ``reason``."""
+    timeout = in_seconds(timeout)
     current_for_blocking("dynamic_supervisor.stop")
     gen_server.stop(supervisor, reason, timeout)
 

@@ -53,7 +53,7 @@ from otpy.terms.messages import Down, SpawnReply
 from otpy.terms.pid import Ref
 from otpy.terms.reasons import NOCONNECTION, Crash, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import is_tuple, same
+from otpy.terms.values import in_seconds, is_tuple, same
 
 # Running a function in a process of another node, and receiving its outcome.
 #
@@ -263,7 +263,7 @@ def call(node: str, fn: Function, *args: Any, timeout: Within = None, green: boo
     Raises ``RemoteError``, ``RemoteTimeout``, ``BadArgument``, ``NotSendable``, and in a
     coroutine ``WouldBlockLoop``.
     """
-    return value_of(wait_call("erpc.call", node, fn, args, timeout, green))
+    return value_of(wait_call("erpc.call", node, fn, args, in_seconds(timeout), green))
 
 
 def cast(node: str, fn: Function, *args: Any, green: bool = False) -> None:
@@ -290,7 +290,7 @@ def multicall(
     ``("exception", _)`` and ``("signal", _)``.
     Raises ``BadArgument`` and ``NotSendable``.
     """
-    return wait_multicall("erpc.multicall", nodes, fn, args, timeout, green)
+    return wait_multicall("erpc.multicall", nodes, fn, args, in_seconds(timeout), green)
 
 
 def multicast(nodes: list[str], fn: Function, *args: Any, green: bool = False) -> None:
@@ -357,6 +357,7 @@ def receive_response(source: Any, timeout: Within = None, delete: bool = True) -
     Raises ``RemoteError``, with the ``label``; ``RemoteTimeout``, which cancels the requests;
     ``BadArgument`` if no value can arrive any more; in a coroutine ``WouldBlockLoop``.
     """
+    timeout = in_seconds(timeout)
     me = current_for_blocking("erpc.receive_response")
     asked = PendingResponse("receive_response", source, KINDS, delete)
     if asked.empty:
@@ -382,6 +383,7 @@ def wait_response(source: Any, timeout: Within = 0.0, delete: bool = True) -> An
     time-out it returns "no_response", and the caller can wait again. Otherwise raises as
     ``receive_response``.
     """
+    timeout = in_seconds(timeout)
     me = current_for_blocking("erpc.wait_response")
     asked = PendingResponse("wait_response", source, KINDS, delete)
     if asked.empty:

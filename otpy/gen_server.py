@@ -75,7 +75,7 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NOPROC, NORMAL, is_word, same_reason
 from otpy.terms.signals import CallSignal, CancelCallSignal, CastSignal
 from otpy.terms.texts import shown
-from otpy.terms.values import UNSET, Duration
+from otpy.terms.values import UNSET, Seconds, in_seconds, type_of
 
 S = TypeVar("S")
 R = TypeVar("R")
@@ -121,7 +121,7 @@ class GenServer(CallbackModule, Generic[S]):
     def __init_subclass__(
         cls,
         *,
-        every: float | Duration | None = UNSET,
+        every: Seconds | None = UNSET,
         isolated: bool | None = None,
         max_memory: int | None = None,
         **options: Unpack[ClassOptions],
@@ -248,7 +248,7 @@ def start_link(
     arg: Any,
     *,
     name: Any = None,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     max_queue: int | None = None,
     overflow: Overflow | None = None,
 ) -> Pid:
@@ -260,7 +260,7 @@ def start_link(
     it raises ``WouldBlockLoop``. ``max_queue`` and ``overflow`` limit the mailbox, and override the
     class's options: see ``process.limit_mailbox``.
     """
-    return _start("start_link", module, arg, name, timeout, max_queue, overflow)[0]
+    return _start("start_link", module, arg, name, in_seconds(timeout), max_queue, overflow)[0]
 
 
 def start(
@@ -268,12 +268,12 @@ def start(
     arg: Any,
     *,
     name: Any = None,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     max_queue: int | None = None,
     overflow: Overflow | None = None,
 ) -> Pid:
     """Start a server as ``start_link`` does, without a link."""
-    return _start("start", module, arg, name, timeout, max_queue, overflow)[0]
+    return _start("start", module, arg, name, in_seconds(timeout), max_queue, overflow)[0]
 
 
 def start_monitor(
@@ -281,11 +281,12 @@ def start_monitor(
     arg: Any,
     *,
     name: Any = None,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     max_queue: int | None = None,
     overflow: Overflow | None = None,
 ) -> tuple[Pid, Ref]:
     """Start and monitor a server; return its pid and the monitor's reference."""
+    timeout = in_seconds(timeout)
     pid, ref = _start("start_monitor", module, arg, name, timeout, max_queue, overflow)
     assert ref is not None
     return pid, ref
@@ -317,14 +318,16 @@ def check_module(module: object) -> None:
 
 @overload
 def call(
-    server: Dest, request: Request[R], timeout: float | None = 5.0, wait: int = False
+    server: Dest, request: Request[R], timeout: Seconds | None = 5.0, wait: bool = False
 ) -> R: ...
 @overload
-def call(server: Dest, request: Untyped, timeout: float | None = 5.0, wait: int = False) -> Any: ...
-def call(server: Dest, request: Any, timeout: float | None = 5.0, wait: int = False) -> Any:
+def call(
+    server: Dest, request: Untyped, timeout: Seconds | None = 5.0, wait: bool = False
+) -> Any: ...
+def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool = False) -> Any:
     """Send a request, wait for the reply and return it.
 
-    ``timeout`` is in seconds, or None to wait for ever; any other value raises ``BadArgument``.
+    ``timeout`` is seconds, a ``timedelta``, or None to wait for ever; else ``BadArgument``.
     Raises ``CallTimeout``, or ``CallExit`` with the reason: "noproc" if there is no such process,
     "calling_self", ("nodedown", node), ("standby", holder), or the server's exit reason. In a
     coroutine it raises ``WouldBlockLoop``.
@@ -341,8 +344,8 @@ def call(server: Dest, request: Any, timeout: float | None = 5.0, wait: int = Fa
     these give no proof. A node that stops gracefully stays connected for up to a second, until its
     peers have no such call under way.
     """
-    if wait and type(wait) is not Proof:  # with a ``Proof`` this is one attempt of such a call
-        return call_name(call, server, request, timeout, wait)
+    if wait and type_of(wait) is not Proof:  # a ``Proof`` marks one attempt of such a call
+        return call_name(call, server, request, in_seconds(timeout), wait)
     # The usual cases are written out below, because each further function call would slow down
     # every request. ``_traced_call`` is the same in short.
     me = THREAD.proc
@@ -354,8 +357,7 @@ def call(server: Dest, request: Any, timeout: float | None = 5.0, wait: int = Fa
     if me.call_tag or me.reply is not None:
         with Interrupted(me):
             return call(server, request, timeout, wait)
-    if timeout != 5.0:
-        check_timeout(timeout)
+    timeout = 5.0 if timeout == 5.0 else check_timeout(timeout)
     node = me.node
     if TRACING.tracer is not None:
         span = TRACING.tracer.call(me, server, request)
@@ -594,12 +596,13 @@ def reply(from_: From, value: Any) -> None:
         me.node.delivery.send_signal(me, cancel)
 
 
-def stop(server: Dest, reason: Any = NORMAL, timeout: float | None = None) -> None:
+def stop(server: Dest, reason: Any = NORMAL, timeout: Seconds | None = None) -> None:
     """Stop a server with ``reason``, through its ``terminate``; return when it has ended.
 
     Raises ``CallTimeout``, or ``CallExit``: "noproc", "calling_self", or the server's exit reason
     if that is not ``reason``. In a coroutine it raises ``WouldBlockLoop``.
     """
+    timeout = in_seconds(timeout)
     end(server, reason, timeout, ("gen_server", "stop", (server, reason, timeout)))
 
 
@@ -634,14 +637,17 @@ def multi_call(
     name: str | type,
     request: Request[R],
     nodes: list[str] | None = None,
-    timeout: float | None = 5.0,
+    timeout: Seconds | None = 5.0,
 ) -> tuple[list[tuple[str, R]], list[str]]: ...
 @overload
 def multi_call(
-    name: str | type, request: Untyped, nodes: list[str] | None = None, timeout: float | None = 5.0
+    name: str | type,
+    request: Untyped,
+    nodes: list[str] | None = None,
+    timeout: Seconds | None = 5.0,
 ) -> tuple[list[tuple[str, Any]], list[str]]: ...
 def multi_call(
-    name: str | type, request: Any, nodes: list[str] | None = None, timeout: float | None = 5.0
+    name: str | type, request: Any, nodes: list[str] | None = None, timeout: Seconds | None = 5.0
 ) -> tuple[list[tuple[str, Any]], list[str]]:
     """Call the server registered as ``name`` on each node, all at the same time.
 
@@ -649,7 +655,7 @@ def multi_call(
     Raises ``NotAName``, ``BadArgument`` for a bad ``timeout`` and ``NotSendable``.
     """
     me = current_for_blocking("gen_server.multi_call")
-    check_timeout(timeout)
+    timeout = check_timeout(timeout)
     places = _all_nodes() if nodes is None else listed("multi_call", nodes)
     deadline = deadline_of(me, timeout)
     servers = [At(name, place) for place in places]

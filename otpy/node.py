@@ -64,6 +64,7 @@ from otpy.terms.defaults import (
     PREVENT_OVERLAPPING_PARTITIONS,
     SYNC_NODES_TIMEOUT,
 )
+from otpy.terms.values import Seconds, all_in_seconds
 
 if TYPE_CHECKING:
     from otpy.discovery import Opens, Strategy
@@ -79,20 +80,20 @@ def start(
     discovery: "Sequence[Strategy | Opens] | None" = None,
     host: str | None = None,
     port: int = 0,
-    net_ticktime: float = NET_TICKTIME,
+    net_ticktime: Seconds = NET_TICKTIME,
     auto_connect: AutoConnect = AUTO_CONNECT,
-    sync_nodes_timeout: float = SYNC_NODES_TIMEOUT,
-    lease_time: float = LEASE_TIME,
+    sync_nodes_timeout: Seconds = SYNC_NODES_TIMEOUT,
+    lease_time: Seconds = LEASE_TIME,
     state_dir: str | Path | None = None,
     names_per_minute: int | None = NAMES_PER_MINUTE,
     network: "Network | None" = None,
     refused: Iterable[str] = (),
     hidden: bool = False,
     prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
-    orphan_grace: float | None = None,
-    green_limit: float | None = None,
+    orphan_grace: Seconds | None = None,
+    green_limit: Seconds | None = None,
     watchdog: bool | None = None,
-    switch_interval: float | None = None,
+    switch_interval: Seconds | None = None,
     beam: "OtherNodes | None" = None,
 ) -> None:
     """Start the distribution of this running node under ``name``: ``Node.start/3``.
@@ -110,7 +111,7 @@ def start(
     name of its own, or has a ``state_dir`` under its old name; ``BadArgument`` for a bad name; and
     what ``start_mesh`` raises, which leaves the node unchanged. In a coroutine ``WouldBlockLoop``.
     """
-    given = dict(locals())
+    given = all_in_seconds(locals())
     me = current_for_blocking("node.start")
     checked_node(name)
     from otpy.cluster import _dynamic

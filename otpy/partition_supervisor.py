@@ -33,7 +33,7 @@ from otpy.terms.hashing import partition_of
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import is_tuple, is_whole
+from otpy.terms.values import Seconds, in_seconds, is_tuple, is_whole
 
 Name = str | type | Global | Via
 WithArguments = Callable[[list[Any], int], Any]
@@ -131,7 +131,7 @@ def start_link(
     with_arguments: WithArguments | None = None,
     strategy: Strategy = "one_for_one",
     max_restarts: int = MAX_RESTARTS,
-    max_seconds: float = MAX_SECONDS,
+    max_seconds: Seconds = MAX_SECONDS,
 ) -> Pid:
     """Start a supervisor of ``partitions`` children, by default one for each CPU.
 
@@ -143,6 +143,7 @@ def start_link(
     ``StartError``. In a coroutine it raises ``WouldBlockLoop``, like every function here that
     calls a supervisor.
     """
+    max_seconds = in_seconds(max_seconds)
     current_for_blocking("partition_supervisor.start_link")
     if not isinstance(name, (str, type, Global, Via)):
         raise BadArgument(f"name={shown(name)}; expected a str, a class, Global(...) or Via(...)")
@@ -258,8 +259,9 @@ def count_children(name: Name) -> ChildCount:
     return count
 
 
-def stop(name: Name, reason: Any = "normal", timeout: float | None = None) -> None:
+def stop(name: Name, reason: Any = "normal", timeout: Seconds | None = None) -> None:
     """Stop the supervisor and its partitions; its name is free afterwards."""
+    timeout = in_seconds(timeout)
     current_for_blocking("partition_supervisor.stop")
     gen_server.stop(name, reason, timeout)
 

@@ -100,7 +100,7 @@ from otpy.terms.signals import (
     UnlinkSignal,
 )
 from otpy.terms.texts import shown
-from otpy.terms.values import is_a, is_instant, same
+from otpy.terms.values import Seconds, in_seconds, is_a, is_instant, same
 
 T = TypeVar("T")
 Dest = Pid | Ref | str | type | Global | Via | At
@@ -152,18 +152,22 @@ def _arm(dest: Pid | str | type, seconds: float, abs: bool, make: Callable[[Ref]
     return ref
 
 
-def send_after(dest: Pid | str | type, message: Any, seconds: float, *, abs: bool = False) -> Ref:
+def send_after(dest: Pid | str | type, message: Any, seconds: Seconds, *, abs: bool = False) -> Ref:
     """Send ``message`` after ``seconds``; return the timer's reference: ``Process.send_after/3,4``.
 
     With ``abs``, ``seconds`` is an instant of ``monotonic_time()``; if it has passed, the message
     is sent at once. A name is resolved when the timer fires. A timer to a pid is dropped when that
     process dies.
     """
+    seconds = in_seconds(seconds)
     return _arm(dest, seconds, abs, lambda _: message)
 
 
-def start_timer(dest: Pid | str | type, message: Any, seconds: float, *, abs: bool = False) -> Ref:
+def start_timer(
+    dest: Pid | str | type, message: Any, seconds: Seconds, *, abs: bool = False
+) -> Ref:
     """Do as ``send_after``, but send ``TimerFired(ref, message)``: ``erlang:start_timer/3,4``."""
+    seconds = in_seconds(seconds)
     return _arm(dest, seconds, abs, lambda ref: TimerFired(ref, message))
 
 
@@ -460,7 +464,7 @@ def receive_nowait(*types: type, where: Callable[[Any], bool]) -> Any:
 def receive(
     *types: type,
     where: Callable[[Any], bool] | None = None,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
 ) -> Any:
     """Take the first message that is of one of ``types`` and satisfies ``where``.
 
@@ -469,7 +473,7 @@ def receive(
     ``ReceiveTimeout``. In a coroutine it raises ``WouldBlockLoop`` unless ``timeout`` is 0, and
     does not yield. A green process that has run for a millisecond yields before it takes a message.
     """
-    check_timeout(timeout)
+    timeout = check_timeout(timeout)
     proc = current() if timeout == 0 else current_for_blocking("process.receive")
     deadline = None if timeout is None else proc.node.clock.now() + timeout
     seen = 0
@@ -506,12 +510,12 @@ def _name(kind: Any) -> str:
     return kind.__name__ if isinstance(kind, type) else str(kind)
 
 
-def sleep(seconds: float) -> None:
+def sleep(seconds: Seconds) -> None:
     """Wait ``seconds`` (``float("inf")`` for ever); messages stay in the mailbox.
 
     0 yields to other processes. Raises ``WouldBlockLoop`` in a coroutine.
     """
-    check_seconds("seconds", seconds)
+    seconds = check_seconds("seconds", seconds)
     proc = current_for_blocking("process.sleep")
     now = proc.node.clock.now
     sleep_until(proc, now, now() + seconds)

@@ -23,7 +23,7 @@ from otpy.terms.awaitables import is_coroutine
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import AlreadyStarted
 from otpy.terms.reasons import Crash
-from otpy.terms.values import is_tuple
+from otpy.terms.values import in_seconds, is_tuple
 
 
 class BadRpc(DataClass, frozen=True):
@@ -95,7 +95,7 @@ def call(node: str, fn: Function, *args: Any, timeout: Within = None, green: boo
 
     Raises ``BadArgument``, ``NotSendable``, and in a coroutine ``WouldBlockLoop``.
     """
-    return as_rpc(wait_call("rpc.call", node, fn, args, timeout, green))
+    return as_rpc(wait_call("rpc.call", node, fn, args, in_seconds(timeout), green))
 
 
 def block_call(node: str, fn: Callable[..., Any], *args: Any, timeout: Within = None) -> Any:
@@ -103,6 +103,7 @@ def block_call(node: str, fn: Callable[..., Any], *args: Any, timeout: Within = 
 
     Returns and raises as ``call``.
     """
+    timeout = in_seconds(timeout)
     what = "rpc.block_call"
     check_function(what, fn)
     result = wait_call(what, node, in_turn, (fn, args), timeout, green=True)
@@ -132,6 +133,7 @@ def multicall(
     Returns ``(values, bad_nodes)``, both in the nodes' order. ``bad_nodes`` are those that could
     not be reached or did not answer in time. The value of a failed function is a ``BadRpc``.
     """
+    timeout = in_seconds(timeout)
     what = "rpc.multicall"
     names = listed(what, nodes)
     values: list[Any] = []
@@ -169,6 +171,7 @@ def nb_yield(
     Returns ``("value", value)`` with the value that ``yield_`` returns. After the time-out it
     returns "timeout", and the caller can ask again.
     """
+    timeout = in_seconds(timeout)
     me = current_for_blocking("rpc.nb_yield")
     asked = PendingResponse("nb_yield", key, KINDS, delete=True)
     message = await_answer(me, asked.find, deadline_of(me, timeout))

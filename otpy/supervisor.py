@@ -83,7 +83,7 @@ from otpy.terms.patterns import Asking, guarded
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL, KILLED, NOPROC, SHUTDOWN, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import INFINITE, is_hashable, is_seconds, is_whole
+from otpy.terms.values import INFINITE, Seconds, in_seconds, is_hashable, is_seconds, is_whole
 
 # The flags and child specifications of a supervisor.
 
@@ -108,7 +108,7 @@ class FlagOptions(TypedDict, total=False):
 
     strategy: Strategy | None
     max_restarts: int
-    max_seconds: float
+    max_seconds: Seconds
     auto_shutdown: AutoShutdown
 
 
@@ -117,13 +117,14 @@ def init(
     *,
     strategy: Strategy | None = None,
     max_restarts: int = MAX_RESTARTS,
-    max_seconds: float = MAX_SECONDS,
+    max_seconds: Seconds = MAX_SECONDS,
     auto_shutdown: AutoShutdown = AUTO_SHUTDOWN,
 ) -> Flags:
     """Check flags and children, and return them as the result for ``Supervisor.init``.
 
     The default ``strategy`` is "one_for_one". Raises ``BadFlags`` and ``BadChildSpec``.
     """
+    max_seconds = in_seconds(max_seconds)
     if strategy is None:
         strategy = "one_for_one"
     if strategy not in STRATEGIES:
@@ -536,7 +537,7 @@ def start_link(
     name: str | type | Global | Via | None = None,
     strategy: Strategy | None = None,
     max_restarts: int = MAX_RESTARTS,
-    max_seconds: float = MAX_SECONDS,
+    max_seconds: Seconds = MAX_SECONDS,
     auto_shutdown: AutoShutdown = AUTO_SHUTDOWN,
     green: bool = False,
 ) -> Pid:
@@ -551,6 +552,7 @@ def start_link(
     not start, the reason is ("shutdown", ("failed_to_start_child", id, why)). In a coroutine it
     raises ``WouldBlockLoop``, like every function here that calls a supervisor.
     """
+    max_seconds = in_seconds(max_seconds)
     current_for_blocking("supervisor.start_link")
     check_flag("green", green)
     flags: FlagOptions = {
@@ -643,8 +645,9 @@ def get_callback_module(supervisor: Dest) -> type:
     return module
 
 
-def stop(supervisor: Dest, reason: Any = "normal", timeout: float | None = None) -> None:
+def stop(supervisor: Dest, reason: Any = "normal", timeout: Seconds | None = None) -> None:
     """Stop the children with "shutdown"; then the supervisor ends with ``reason``."""
+    timeout = in_seconds(timeout)
     current_for_blocking("supervisor.stop")
     gen_server.stop(supervisor, reason, timeout)
 

@@ -15,7 +15,7 @@ from otpy.process import Dest
 from otpy.runtime.arguments import check_flag, check_function
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
-from otpy.terms.values import is_tuple
+from otpy.terms.values import Seconds, in_seconds, is_tuple
 
 
 def _called(what: str, server: Dest, *args: Any) -> tuple[str, str, Any]:
@@ -31,52 +31,55 @@ def _ask_with(server: Dest, what: str, request: Any, timeout: float | None) -> A
     return system(server, what, request, timeout, _called(what, server, request, timeout))
 
 
-def get_state(server: Dest, timeout: float | None = 5.0) -> Any:
+def get_state(server: Dest, timeout: Seconds | None = 5.0) -> Any:
     """Return the state of a process, even if it is suspended."""
-    return _ask(server, "get_state", timeout)
+    return _ask(server, "get_state", in_seconds(timeout))
 
 
-def replace_state(server: Dest, change: Callable[[Any], Any], timeout: float | None = 5.0) -> Any:
+def replace_state(server: Dest, change: Callable[[Any], Any], timeout: Seconds | None = 5.0) -> Any:
     """Replace the state with ``change(state)``; return the new state.
 
     If ``change`` raises, the state stays and ``CallExit(("callback_failed", why))`` is raised.
     """
+    timeout = in_seconds(timeout)
     check_function("sys.replace_state", change)
     return _ask_with(server, "replace_state", change, timeout)
 
 
-def suspend(server: Dest, timeout: float | None = 5.0) -> None:
+def suspend(server: Dest, timeout: Seconds | None = 5.0) -> None:
     """Let a process handle only system messages until ``resume``; others wait in order."""
-    _ask(server, "suspend", timeout)
+    _ask(server, "suspend", in_seconds(timeout))
 
 
-def resume(server: Dest, timeout: float | None = 5.0) -> None:
+def resume(server: Dest, timeout: Seconds | None = 5.0) -> None:
     """Let a suspended process continue."""
-    _ask(server, "resume", timeout)
+    _ask(server, "resume", in_seconds(timeout))
 
 
-def get_status(server: Dest, timeout: float | None = 5.0) -> dict[str, Any]:
+def get_status(server: Dest, timeout: Seconds | None = 5.0) -> dict[str, Any]:
     """Return a dict with pid, module, status, parent, dictionary, state and log.
 
     The status is "running" or "suspended". State and log are as the class's ``format_status`` shows
     them.
     """
+    timeout = in_seconds(timeout)
     status: dict[str, Any] = _ask(server, "get_status", timeout)
     return status
 
 
-def statistics(server: Dest, flag: bool | Literal["get"], timeout: float | None = 5.0) -> Any:
+def statistics(server: Dest, flag: bool | Literal["get"], timeout: Seconds | None = 5.0) -> Any:
     """Switch counting on (True) or off (False); "get" returns the counts, or "no_statistics".
 
     The counts are messages_in and messages_out (replies), without system messages.
     """
+    timeout = in_seconds(timeout)
     if not is_statistics(flag):
         raise BadArgument(f"statistics: {shown(flag)}; expected True, False or 'get'")
     return _ask_with(server, "statistics", flag, timeout)
 
 
 def log(
-    server: Dest, keep: int | bool | Literal["get", "print"], timeout: float | None = 5.0
+    server: Dest, keep: int | bool | Literal["get", "print"], timeout: Seconds | None = 5.0
 ) -> Any:
     """Keep the last ``keep`` events (True: 10); 0 or False stops that.
 
@@ -84,6 +87,7 @@ def log(
     ``("out", reply, pid)``. As a message, a call is ``("$gen_call", pid, request)`` and a cast
     ``("$gen_cast", request)``.
     """
+    timeout = in_seconds(timeout)
     if not is_log(keep):
         raise BadArgument(
             f"log: {shown(keep)}; expected how many events to keep, True, False, 'get' or 'print'"
@@ -91,29 +95,32 @@ def log(
     return _ask_with(server, "log", keep, timeout)
 
 
-def trace(server: Dest, flag: bool, timeout: float | None = 5.0) -> None:
+def trace(server: Dest, flag: bool, timeout: Seconds | None = 5.0) -> None:
     """Print every event on the server's node, as ``log(server, "print")`` does; False ends it."""
+    timeout = in_seconds(timeout)
     check_flag("trace", flag)
     _ask_with(server, "trace", flag, timeout)
 
 
-def log_to_file(server: Dest, path: str | Literal[False], timeout: float | None = 5.0) -> None:
+def log_to_file(server: Dest, path: str | Literal[False], timeout: Seconds | None = 5.0) -> None:
     """Empty a file on the server's node and write every event to it; False ends that.
 
     Raises ``CallExit(("open_file", why))`` if it cannot be written.
     """
+    timeout = in_seconds(timeout)
     if not is_path(path):
         raise BadArgument(f"log_to_file: {shown(path)}; expected the name of a file, or False")
     _ask_with(server, "log_to_file", path, timeout)
 
 
-def install(server: Dest, function: Any, timeout: float | None = 5.0) -> None:
+def install(server: Dest, function: Any, timeout: Seconds | None = 5.0) -> None:
     """Call a function with every event: ``(fn, state)`` or ``(id, fn, state)``.
 
     ``fn(state, event, server's name or pid)`` runs in the server and returns its next state, or
     "done" to be removed. If it raises, the server logs the error and removes the function. Without
     an id, the function itself is the id. If the id is installed already, nothing changes.
     """
+    timeout = in_seconds(timeout)
     parts: tuple[Any, ...] = function if is_tuple(function) else ()
     if len(parts) == 2:
         parts = (parts[0], *parts)
@@ -122,18 +129,18 @@ def install(server: Dest, function: Any, timeout: float | None = 5.0) -> None:
     system(server, "install", parts, timeout, _called("install", server, function, timeout))
 
 
-def remove(server: Dest, function: Any, timeout: float | None = 5.0) -> None:
+def remove(server: Dest, function: Any, timeout: Seconds | None = 5.0) -> None:
     """Remove a debug function, given itself or its id; it is no error if it is not installed."""
-    _ask_with(server, "remove", function, timeout)
+    _ask_with(server, "remove", function, in_seconds(timeout))
 
 
-def no_debug(server: Dest, timeout: float | None = 5.0) -> None:
+def no_debug(server: Dest, timeout: Seconds | None = 5.0) -> None:
     """End trace, log, log file, statistics and debug functions."""
-    _ask(server, "no_debug", timeout)
+    _ask(server, "no_debug", in_seconds(timeout))
 
 
 def change_code(
-    server: Dest, module: type[Any], old_vsn: Any, extra: Any, timeout: float | None = 5.0
+    server: Dest, module: type[Any], old_vsn: Any, extra: Any, timeout: Seconds | None = 5.0
 ) -> None:
     """Let a class take over the state of a suspended server, through its ``code_change``.
 
@@ -144,6 +151,7 @@ def change_code(
     class and state then stay. If the server is not suspended, the reason is
     ("unknown_system_msg", ("change_code", ...)).
     """
+    timeout = in_seconds(timeout)
     if not isinstance(module, type):
         raise BadArgument(f"change_code: {shown(module)}; expected the class that takes over")
     request = (module, old_vsn, extra)
@@ -151,8 +159,9 @@ def change_code(
     system(server, "change_code", request, timeout, called)
 
 
-def terminate(server: Dest, reason: Any, timeout: float | None = None) -> None:
+def terminate(server: Dest, reason: Any, timeout: Seconds | None = None) -> None:
     """Stop a process with ``reason``."""
+    timeout = in_seconds(timeout)
     end(server, reason, timeout, _called("terminate", server, reason, timeout))
 
 

@@ -30,12 +30,12 @@ from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import is_list
+from otpy.terms.values import Seconds, all_in_seconds, in_seconds, is_list
 
 A = TypeVar("A")
 T = TypeVar("T")
 Name = str | type | Global | Via | None
-Shutdown = float | Literal["brutal_kill", "infinity"]
+Shutdown = Seconds | Literal["brutal_kill", "infinity"]
 Restart = Literal["permanent", "transient", "temporary"]
 SHUTDOWN_TIMEOUT = 5.0  # seconds that a task has to end with its supervisor, unless given
 FULL = (
@@ -64,8 +64,14 @@ class TaskSupervisor(DynamicSupervisor):
     @classmethod
     def child_spec(cls, arg: Any, /) -> ChildSpec:
         """Return the child specification; the id is the name if there is one, else the class."""
-        name = _options(arg).get("name")
-        return of_class(cls, arg, id=cls if name is None else name, type="supervisor")
+        options = _options(arg)
+        name = options.get("name")
+        return of_class(
+            cls,
+            None if arg is None else options,
+            id=cls if name is None else name,
+            type="supervisor",
+        )
 
 
 def _options(arg: Any) -> dict[str, Any]:
@@ -79,7 +85,7 @@ def start_link(
     name: Name = None,
     max_children: int | None = None,
     max_restarts: int = MAX_RESTARTS,
-    max_seconds: float = MAX_SECONDS,
+    max_seconds: Seconds = MAX_SECONDS,
     green: bool = False,
 ) -> Pid:
     """Start a supervisor of tasks, linked to the caller. ``Task.Supervisor.start_link``.
@@ -87,6 +93,7 @@ def start_link(
     ``max_children`` is None for no limit. With ``green=True`` the supervisor runs on the user
     scheduler, beside its green tasks. Raises ``BadFlags``, ``AlreadyStarted``.
     """
+    max_seconds = in_seconds(max_seconds)
     current_for_blocking("task_supervisor.start_link")
     flags = dynamic_supervisor.init(
         max_children=max_children, max_restarts=max_restarts, max_seconds=max_seconds
@@ -195,6 +202,7 @@ def async_(
     has to end when the supervisor stops, "brutal_kill" or "infinity". Raises
     ``ChildError("max_children")``, ``CallExit``, ``BadArgument``. ``Task.Supervisor.async``.
     """
+    shutdown = in_seconds(shutdown)
     fn = marked("task_supervisor.async_", fn, green, isolated, max_memory)
     return _async("async_", supervisor, fn, args, True, shutdown, green)
 
@@ -232,6 +240,7 @@ def async_nolink(
 
     If the task fails, the caller only receives a ``Down``. ``Task.Supervisor.async_nolink``.
     """
+    shutdown = in_seconds(shutdown)
     fn = marked("task_supervisor.async_nolink", fn, green, isolated, max_memory)
     return _async("async_nolink", supervisor, fn, args, False, shutdown, green)
 
@@ -254,6 +263,7 @@ def start_child(
     Raises ``ChildError("max_children")``, ``CallExit``, ``BadChildSpec``, ``BadArgument``.
     ``Task.Supervisor.start_child``.
     """
+    shutdown = in_seconds(shutdown)
     called = "task_supervisor.start_child"
     fn = marked(called, fn, green, isolated, max_memory)
     me = current_for_blocking(called)
@@ -291,7 +301,9 @@ def _stream(
         return adopt(me, _start(supervisor, child, FULL_STREAM), fn, link)
 
     is_local = not given.get("isolated") or _is_local(supervisor)
-    options = Options(called=called, fn=fn, args=args, start=start, is_local=is_local, **given)
+    options = Options(
+        called=called, fn=fn, args=args, start=start, is_local=is_local, **all_in_seconds(given)
+    )
     return Stream(enumerable, options)
 
 
@@ -310,7 +322,9 @@ def async_stream(
     raises ``ChildError("max_children")`` if the supervisor refuses a further task.
     ``Task.Supervisor.async_stream``.
     """
-    return _stream("async_stream", supervisor, enumerable, fn, args, True, shutdown, options)
+    return _stream(
+        "async_stream", supervisor, enumerable, fn, args, True, in_seconds(shutdown), options
+    )
 
 
 @options_of(task.async_stream)
@@ -327,6 +341,7 @@ def async_stream_nolink(
     A task that fails yields ``Exited(reason)`` and does not end the caller. If the caller ends, its
     tasks continue. ``Task.Supervisor.async_stream_nolink``.
     """
+    shutdown = in_seconds(shutdown)
     what = "async_stream_nolink"
     return _stream(what, supervisor, enumerable, fn, args, False, shutdown, options)
 
@@ -348,8 +363,9 @@ def terminate_child(supervisor: Dest, pid: Pid) -> None:
     dynamic_supervisor.terminate_child(supervisor, pid)
 
 
-def stop(supervisor: Dest, reason: Any = "normal", timeout: float | None = None) -> None:
+def stop(supervisor: Dest, reason: Any = "normal", timeout: Seconds | None = None) -> None:
     """Stop a task supervisor, and all its tasks at once."""
+    timeout = in_seconds(timeout)
     current_for_blocking("task_supervisor.stop")
     dynamic_supervisor.stop(supervisor, reason, timeout)
 

@@ -27,6 +27,7 @@ from otpy.terms.messages import Down
 from otpy.terms.names import At, Global, Via, check_via, local_key
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
+from otpy.terms.values import Seconds, in_seconds
 
 T = TypeVar("T")
 
@@ -42,15 +43,16 @@ class TRef:
 
 
 @overload
-def send_after(time: float, message: Any, /) -> TRef: ...
+def send_after(time: Seconds, message: Any, /) -> TRef: ...
 @overload
-def send_after(time: float, dest: Dest, message: Any, /) -> TRef: ...
-def send_after(time: float, *rest: Any) -> TRef:
+def send_after(time: Seconds, dest: Dest, message: Any, /) -> TRef: ...
+def send_after(time: Seconds, *rest: Any) -> TRef:
     """Send a message to this process or ``dest`` in ``time`` seconds: ``timer:send_after/2,3``.
 
     ``dest``: a pid or a name, here or on another node. A name is resolved when the time comes. If
     no process holds it then, the message is lost. Raises ``BadArgument`` or ``NotAName``.
     """
+    time = in_seconds(time)
     me, dest, message = _addressed("send_after", time, rest)
     when = me.node.clock.now() + time
     target = _local(me, dest)
@@ -60,16 +62,17 @@ def send_after(time: float, *rest: Any) -> TRef:
 
 
 @overload
-def send_interval(time: float, message: Any, /) -> TRef: ...
+def send_interval(time: Seconds, message: Any, /) -> TRef: ...
 @overload
-def send_interval(time: float, dest: Dest, message: Any, /) -> TRef: ...
-def send_interval(time: float, *rest: Any) -> TRef:
+def send_interval(time: Seconds, dest: Dest, message: Any, /) -> TRef: ...
+def send_interval(time: Seconds, *rest: Any) -> TRef:
     """Send a message every ``time`` seconds, more than 0: ``timer:send_interval/2,3``.
 
     It ends when the receiver ends, or at once if no process holds the name. The times do not drift,
     because each is counted from the time at which the previous message was due. Raises
     ``BadArgument``.
     """
+    time = in_seconds(time)
     me, dest, message = _addressed("send_interval", time, rest)
     _check_interval("send_interval", time)
     node = me.node
@@ -81,23 +84,25 @@ def send_interval(time: float, *rest: Any) -> TRef:
     return TRef(node.new_ref(), proc.pid)
 
 
-def apply_after(time: float, fn: Callable[..., Any], *args: Any) -> TRef:
+def apply_after(time: Seconds, fn: Callable[..., Any], *args: Any) -> TRef:
     """Run ``fn(*args)`` in ``time`` seconds, in a process of its own: ``timer:apply_after/4``.
 
     Raises ``BadArgument``.
     """
+    time = in_seconds(time)
     me = _checked("apply_after", time, fn)
     return _arm(
         me.node, me.node.clock.now() + time, None, action=_later(me, None, process.spawn, fn, *args)
     )
 
 
-def apply_interval(time: float, fn: Callable[..., Any], *args: Any) -> TRef:
+def apply_interval(time: Seconds, fn: Callable[..., Any], *args: Any) -> TRef:
     """Run ``fn(*args)`` every ``time`` seconds, more than 0: ``timer:apply_interval/4``.
 
     Each call has a process of its own and does not wait for the previous call. The interval ends
     when this process ends, and does not drift. Raises ``BadArgument``.
     """
+    time = in_seconds(time)
     me = _checked("apply_interval", time, fn)
     _check_interval("apply_interval", time)
     first = me.node.clock.now() + time
@@ -107,21 +112,23 @@ def apply_interval(time: float, fn: Callable[..., Any], *args: Any) -> TRef:
 
 
 @overload
-def exit_after(time: float, reason: Any, /) -> TRef: ...
+def exit_after(time: Seconds, reason: Any, /) -> TRef: ...
 @overload
-def exit_after(time: float, dest: Dest, reason: Any, /) -> TRef: ...
-def exit_after(time: float, *rest: Any) -> TRef:
+def exit_after(time: Seconds, dest: Dest, reason: Any, /) -> TRef: ...
+def exit_after(time: Seconds, *rest: Any) -> TRef:
     """Send an exit signal in ``time`` seconds: ``timer:exit_after/2,3``.
 
     The signal goes to this process, or to ``dest``, a pid or a name. It is no error if that process
     has ended. Raises ``BadArgument``.
     """
+    time = in_seconds(time)
     me, dest, reason = _addressed("exit_after", time, rest)
     return _exit_after(me, time, dest, reason)
 
 
-def kill_after(time: float, dest: Dest | None = None) -> TRef:
+def kill_after(time: Seconds, dest: Dest | None = None) -> TRef:
     """Call ``exit_after`` with "kill": ``timer:kill_after/1,2``."""
+    time = in_seconds(time)
     me, dest, reason = _addressed("kill_after", time, ("kill",) if dest is None else (dest, "kill"))
     return _exit_after(me, time, dest, reason)
 

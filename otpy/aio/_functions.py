@@ -35,6 +35,7 @@ from otpy.task import Task
 from otpy.terms.errors import BadArgument, CallExit, WouldBlockLoop, with_request
 from otpy.terms.handover import Proof
 from otpy.terms.pid import Pid
+from otpy.terms.values import Seconds, in_seconds, type_of
 
 P = ParamSpec("P")
 S = TypeVar("S")
@@ -45,14 +46,13 @@ T = TypeVar("T")
 async def call(
     server: Dest,
     request: Any,
-    timeout: float | None = 5.0,
-    wait: int = False,
+    timeout: Seconds | None = 5.0,
+    wait: bool = False,
     *,
     node: Node | None = None,
 ) -> Any:
     """Do as ``gen_server.call``. Raises ``CallTimeout`` or ``CallExit``."""
-    if timeout != 5.0 and not wait:
-        check_timeout(timeout)
+    timeout = 5.0 if timeout == 5.0 else check_timeout(timeout)
     me = own_process()
     if node is not None:
         async with process(node):  # the task is a process now
@@ -68,7 +68,7 @@ async def call(
             raise
         await leave(me, token, None)
         return value
-    if TRACING.tracer is not None or (wait and type(wait) is not Proof):
+    if TRACING.tracer is not None or (wait and type_of(wait) is not Proof):
         return await run_sync(gen_server.call, server, request, timeout, wait)
     try:
         dest = (
@@ -112,7 +112,7 @@ async def call(
 
 
 async def receive(
-    *types: type, where: Callable[[Any], bool] | None = None, timeout: float | None = None
+    *types: type, where: Callable[[Any], bool] | None = None, timeout: Seconds | None = None
 ) -> Any:
     """Do as ``process.receive``, for messages to ``self_pid()``. Raises ``ReceiveTimeout``.
 
@@ -121,7 +121,7 @@ async def receive(
     the task a process.
     """
     check_wanted(types, where)
-    check_timeout(timeout)
+    timeout = check_timeout(timeout)
     me = receiver()
     now = me.node.clock.now
     deadline = None if timeout is None else now() + timeout
@@ -157,12 +157,13 @@ async def sending(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T
 async def call_statem(
     server: Dest,
     request: Any,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     wait: bool = False,
     *,
     node: Node | None = None,
 ) -> Any:
     """Do as ``gen_statem.call``. Raises ``CallTimeout`` or ``CallExit``."""
+    timeout = in_seconds(timeout)
     try:
         return await call(server, request, timeout, wait, node=node)
     except CallExit as ended:
@@ -189,8 +190,9 @@ def completed(result: T, *, node: Node | None = None) -> Task[T]:
     return task.completed(result)
 
 
-async def wait_for_node(node: Node, /, timeout: float | None = None) -> Any:
+async def wait_for_node(node: Node, /, timeout: Seconds | None = None) -> Any:
     """Do as ``node.wait(timeout)``. It takes no thread, because that could not be cancelled."""
+    timeout = in_seconds(timeout)
     check_node("Node.wait", node)
     if timeout is not None:
         check_number("wait", timeout)
@@ -212,10 +214,11 @@ async def enter_loop(
     state: Any,
     *,
     name: Any = None,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     continue_: Any = UNSET,
 ) -> NoReturn:
     """Do as ``gen_server.enter_loop``, in a process whose body is a coroutine."""
+    timeout = in_seconds(timeout)
     me = _entering()
     loop = entered_server(me, module, state, name, timeout)
     if continue_ is not UNSET:

@@ -9,6 +9,7 @@ from otpy.gen_server import Request
 from otpy.process import Dest
 from otpy.runtime.node import Node
 from otpy.task import Task
+from otpy.terms.values import Seconds
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -48,8 +49,8 @@ def calling_node(fn: Callable[..., Any]) -> CallingNode: ...
 async def call(
     server: Dest,
     request: Request[gen_server.R],
-    timeout: float | None = 5.0,
-    wait: int = False,
+    timeout: Seconds | None = 5.0,
+    wait: bool = False,
     *,
     node: Node | None = None,
 ) -> gen_server.R: ...
@@ -57,8 +58,8 @@ async def call(
 async def call(
     server: Dest,
     request: Untyped,
-    timeout: float | None = 5.0,
-    wait: int = False,
+    timeout: Seconds | None = 5.0,
+    wait: bool = False,
     *,
     node: Node | None = None,
 ) -> Any: ...
@@ -66,7 +67,7 @@ async def call(
 async def call_statem(
     server: Dest,
     request: Request[gen_statem.R],
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     wait: bool = False,
     *,
     node: Node | None = None,
@@ -75,7 +76,7 @@ async def call_statem(
 async def call_statem(
     server: Dest,
     request: Untyped,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     wait: bool = False,
     *,
     node: Node | None = None,
@@ -85,7 +86,7 @@ async def multi_call(
     name: str | type,
     request: Request[gen_server.R],
     nodes: list[str] | None = None,
-    timeout: float | None = 5.0,
+    timeout: Seconds | None = 5.0,
     *,
     node: Node | None = None,
 ) -> tuple[list[tuple[str, gen_server.R]], list[str]]: ...
@@ -94,7 +95,7 @@ async def multi_call(
     name: str | type,
     request: Untyped,
     nodes: list[str] | None = None,
-    timeout: float | None = 5.0,
+    timeout: Seconds | None = 5.0,
     *,
     node: Node | None = None,
 ) -> tuple[list[tuple[str, Any]], list[str]]: ...

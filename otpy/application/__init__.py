@@ -39,7 +39,7 @@ from otpy.runtime.arguments import check_flag, check_timeout
 from otpy.runtime.reports import reason_of
 from otpy.terms.errors import ApplicationError, BadArgument
 from otpy.terms.texts import shown
-from otpy.terms.values import is_mapping, is_tuple, same
+from otpy.terms.values import Seconds, is_mapping, is_tuple, same
 
 Type = Literal["temporary", "transient", "permanent"]
 
@@ -208,7 +208,7 @@ def _order(wanted: list[str]) -> tuple[str, ...]:
             return order
 
 
-def stop(app: str, timeout: float | None = None) -> None:
+def stop(app: str, timeout: Seconds | None = None) -> None:
     """Stop an application; return when it has ended. ``Application.stop/1``.
 
     It calls ``prep_stop``, sends "shutdown" to the top process and waits for its end, and calls
@@ -219,8 +219,8 @@ def stop(app: str, timeout: float | None = None) -> None:
     After ``timeout`` seconds, if given, whatever is left is killed, in any step. Raises
     ``ApplicationError(("not_started", name))``.
     """
+    timeout = check_timeout(timeout)
     check_name(app)
-    check_timeout(timeout)
     current_for_blocking("application.stop")
     _ask(app, "was not stopped", "stop", app, timeout)
 

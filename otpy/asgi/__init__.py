@@ -71,6 +71,7 @@ from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL, SHUTDOWN
 from otpy.terms.texts import shown, text_of
+from otpy.terms.values import Seconds, all_in_seconds
 
 LOG = logger("otpy.asgi")
 LEAST_STEP_TIME = 0.1  # seconds for each later step when earlier ones have used up the time
@@ -107,7 +108,7 @@ class Options(Flags, total=False):
     """The options of ``running``, by keyword."""
 
     node: Node | str | Starter | None
-    shutdown: float
+    shutdown: Seconds
     on_end: Callable[[Any], None]
 
 
@@ -116,7 +117,7 @@ def running(
     arg: Any = None,
     *,
     node: Node | str | Starter | None = None,
-    shutdown: float = 10.0,
+    shutdown: Seconds = 10.0,
     on_end: Callable[[Any], None] = end_server,
     **flags: Unpack[Flags],
 ) -> AbstractAsyncContextManager[Node]:
@@ -143,7 +144,7 @@ def running(
     Raises ``BadArgument``; entering the block raises what ``supervisor.start_link`` raises.
     """
     tree = _Tree(children, arg, node=node, shutdown=shutdown, on_end=on_end, **flags)
-    return tree.running(_Budget(shutdown))
+    return tree.running(_Budget(tree.shutdown))
 
 
 class _Budget:
@@ -170,11 +171,11 @@ class _Tree:
         arg: Any = None,
         *,
         node: Node | str | Starter | None = None,
-        shutdown: float = 10.0,
+        shutdown: Seconds = 10.0,
         on_end: Callable[[Any], None] = end_server,
         **flags: Unpack[Flags],
     ) -> None:
-        check_seconds("shutdown", shutdown)
+        shutdown = check_seconds("shutdown", shutdown)
         check_function("on_end", on_end)
         starter: Starter | None = None
         if isinstance(node, str):
@@ -189,12 +190,13 @@ class _Tree:
             raise BadArgument(
                 f"asgi: the option {shown(unknown[0])}; expected {', '.join(most)} or {last}"
             )
+        options = all_in_seconds(flags)
         self.node = node
         self.starter = starter
         self.shutdown = shutdown
         self.on_end = on_end
         self._start: Callable[[Node], Awaitable[Pid]] = lambda running: supervisor.start_link(
-            children, arg, node=running, **flags
+            children, arg, node=running, **options
         )
 
     @asynccontextmanager

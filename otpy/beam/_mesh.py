@@ -43,6 +43,7 @@ from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid
 from otpy.terms.signals import CastSignal, Message, Signal
+from otpy.terms.values import in_seconds
 
 LOG = logger("otpy.beam")
 DIAL_AGAIN = 0.25  # seconds until a node dials again that has given way
@@ -60,7 +61,7 @@ class Beams:
         node = mesh.node
         self.mesh = mesh
         self.node = node
-        self.tick = float(options.net_ticktime)
+        self.tick = float(in_seconds(options.net_ticktime))
         self.max_message = options.max_message
         self.timings = options.timings
         self.published = Published(options.functions)

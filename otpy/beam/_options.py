@@ -8,10 +8,10 @@ from otpy.beam._functions import Published
 from otpy.beam._tls import Tls
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import OtherNodes
-from otpy.runtime.arguments import check_flag
+from otpy.runtime.arguments import check_flag, store_seconds
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
-from otpy.terms.values import is_tuple, is_whole
+from otpy.terms.values import Seconds, is_tuple, is_whole
 
 LEAST_LIMIT = 128 * 1024  # bytes; a BEAM node sends longer messages in fragments of half of that
 
@@ -57,7 +57,7 @@ class Beam(OtherNodes):
 
     cookie: str = field(repr=False)
     epmd_port: int | None = None
-    net_ticktime: float = 60.0
+    net_ticktime: Seconds = 60.0
     max_message: int = 64 << 20
     allow_plain_tcp: bool = False
     functions: Mapping[str, Callable[..., Any]] = field(default_factory=dict[str, Any])
@@ -75,6 +75,7 @@ class Beam(OtherNodes):
         ):
             raise BadArgument(f"epmd_port={shown(self.epmd_port)}; expected an int from 1 to 65535")
         ports_of(self.port)
+        store_seconds(self, "net_ticktime")
         tick: Any = self.net_ticktime
         if isinstance(tick, bool) or not isinstance(tick, (int, float)) or not 0 < tick <= 3600:
             raise BadArgument(

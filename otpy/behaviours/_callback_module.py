@@ -17,7 +17,7 @@ from otpy.terms.errors import BadArgument, BadChildSpec, OtpyError
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of
-from otpy.terms.values import UNSET
+from otpy.terms.values import UNSET, all_in_seconds
 
 CHILD_OPTIONS = ("restart", "shutdown", "backoff", "significant", "id")
 OPTIONS = ("name", "hide_state", "max_queue", "overflow", "green", *CHILD_OPTIONS)
@@ -148,7 +148,7 @@ class ChildClass:
             raise BadArgument(
                 f"class {cls.__name__}: a supervisor takes no max_queue; limit its children"
             )
-        cls._otpy_child_options = {**cls._otpy_child_options, **options}
+        cls._otpy_child_options = {**cls._otpy_child_options, **all_in_seconds(options)}
         made: dict[str, Any] = {"id": cls, "start": (cls.start_link, ()), **cls._otpy_child_options}
         try:
             keyed(check(ChildSpec(**made)))

@@ -30,7 +30,7 @@ from otpy.terms.names import At, Global
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name, name_text, pid_text, plain
 from otpy.terms.reasons import NOPROC
-from otpy.terms.values import INFINITE, in_seconds
+from otpy.terms.values import INFINITE
 
 FIRST_PAUSE, LAST_PAUSE = 0.001, 0.05  # seconds between two attempts
 Attempt = Callable[[Any, Any, float | None, Any], Any]  # ``gen_server.call``
@@ -48,7 +48,6 @@ def call_name(attempt: Attempt, server: Any, request: Any, timeout: Any, wait: o
     """Do what ``gen_server.call`` does with ``wait=True``."""
     check_flag("wait", wait)
     me = current_for_blocking("gen_server.call")
-    timeout = in_seconds(timeout)
     called = ("gen_server", "call", (server, request, timeout))
 
     def find() -> Pid | At | None:

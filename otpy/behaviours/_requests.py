@@ -21,7 +21,7 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import is_word
 from otpy.terms.signals import CallSignal, CancelCallSignal
 from otpy.terms.texts import shown
-from otpy.terms.values import is_tuple
+from otpy.terms.values import Seconds, in_seconds, is_tuple
 
 # Requests whose answers come as messages, for ``gen_server`` and ``erpc``.
 
@@ -32,7 +32,7 @@ Untyped = (
     str | bytes | float | tuple[Any, ...] | list[Any] | dict[Any, Any] | set[Any] | frozenset[Any]
     | Enum | Pid | Ref | type | Callable[..., Any] | None
 )  # fmt: skip
-Within = float | tuple[str, float] | None  # seconds, ("abs", instant), None for ever
+Within = Seconds | tuple[str, float] | None  # seconds, ("abs", instant), None for ever
 Find = Callable[[Process], Any]  # an answer taken from the mailbox, or None
 F = TypeVar("F", bound=Callable[..., Any])
 Failed = tuple[Literal["error"], tuple[Any, Any]]
@@ -213,8 +213,7 @@ def deadline_of(me: Process, timeout: Within) -> float | None:
         instant: float = timeout[1]
         check_instant(instant)
         return instant
-    check_seconds("timeout", timeout)
-    return me.node.clock.now() + timeout  # type: ignore[operator]  # a number: just checked
+    return check_seconds("timeout", timeout) + me.node.clock.now()
 
 
 def await_answer(me: Process, find: Find, deadline: float | None) -> Any:
@@ -324,6 +323,7 @@ def receive_response(source: Any, timeout: Within = None, delete: bool = True) -
     requests, so that no answer arrives later. Raises ``BadArgument`` if no answer can come any
     more, and in a coroutine ``WouldBlockLoop``.
     """
+    timeout = in_seconds(timeout)
     me = current_for_blocking("gen_server.receive_response")
     asked = PendingResponse("receive_response", source, KINDS, delete)
     if asked.empty:
@@ -344,6 +344,7 @@ def wait_response(source: Any, timeout: Within = None, delete: bool = True) -> A
 
     ``gen_server:wait_response/1,2,3``.
     """
+    timeout = in_seconds(timeout)
     me = current_for_blocking("gen_server.wait_response")
     asked = PendingResponse("wait_response", source, KINDS, delete)
     if asked.empty:

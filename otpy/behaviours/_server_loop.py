@@ -37,7 +37,7 @@ from otpy.terms.errors import NotSendable
 from otpy.terms.messages import Exit, Timeout
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL
-from otpy.terms.values import is_seconds, type_of
+from otpy.terms.values import in_seconds, is_seconds, type_of
 
 if TYPE_CHECKING:
     from otpy.gen_server import GenServer
@@ -46,7 +46,7 @@ TIMEOUT = Timeout()
 
 
 def _has_valid_timeout(result: "Ok[Any] | Reply[Any] | NoReply[Any]") -> bool:
-    return result.timeout is None or is_seconds(result.timeout)
+    return result.timeout is None or is_seconds(in_seconds(result.timeout))
 
 
 # Functions that may wrap the callbacks of a server when it starts or changes its class. A subject
@@ -94,7 +94,7 @@ class Loop(BehaviourLoop):
         return self.module.terminate(reason, self.state)
 
     def init_done(self, result: InitResult[Any]) -> Any:
-        if isinstance(result, Ok) and (result.timeout is None or is_seconds(result.timeout)):
+        if isinstance(result, Ok) and _has_valid_timeout(result):
             self.state = result.state
             self.begin_ticks()
             self.answer_starter(True, self.proc.pid)
@@ -291,7 +291,7 @@ class Loop(BehaviourLoop):
     def _after(self, result: Any) -> Any:
         if result.state is not UNSET:
             self.state = result.state
-        self.idle_timeout = result.timeout
+        self.idle_timeout = None if result.timeout is None else in_seconds(result.timeout)
         if result.continue_ is not UNSET:
             return self.go_on(result.continue_)
         return None

@@ -32,6 +32,7 @@ from otpy.terms.names import At, Global, Via, check_via
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import start_failure
 from otpy.terms.texts import shown
+from otpy.terms.values import Seconds, in_seconds
 
 if TYPE_CHECKING:
     from otpy.gen_server import GenServer
@@ -227,7 +228,7 @@ def enter_loop(
     state: Any,
     *,
     name: Any = None,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     continue_: Any = UNSET,
 ) -> NoReturn:
     """Turn the current process into a server of that class: ``gen_server:enter_loop/3-5``.
@@ -237,6 +238,7 @@ def enter_loop(
     ("process_not_registered_via", module). Raises ``BadArgument`` for a class of an async
     server outside a coroutine.
     """
+    timeout = in_seconds(timeout)
     me = current_for_blocking("gen_server.enter_loop")
     check_not_async(module, "aio.enter_loop")
     loop = entered_server(me, module, state, name, timeout)

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from types import FunctionType
 from typing import Any, ClassVar, Literal, TypedDict, Unpack
 
-from msgspec.structs import replace
+from msgspec.structs import force_setattr, replace
 
 from otpy.behaviours._machines.supervision import Restart
 from otpy.runtime._current import check_may_wait
@@ -12,7 +12,15 @@ from otpy.terms.backoff import BackoffOption, backoff_of
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument, BadChildSpec
 from otpy.terms.texts import shown
-from otpy.terms.values import is_hashable, is_mapping, is_seconds, is_tuple
+from otpy.terms.values import (
+    Seconds,
+    all_in_seconds,
+    in_seconds,
+    is_hashable,
+    is_mapping,
+    is_seconds,
+    is_tuple,
+)
 
 RESTARTS = ("permanent", "transient", "temporary")
 TYPES = ("worker", "supervisor")
@@ -26,7 +34,7 @@ class ChildOptions(TypedDict, total=False):
     """The class options that set fields of the class's ``ChildSpec``."""
 
     restart: Restart
-    shutdown: float | Literal["brutal_kill", "infinity"] | None
+    shutdown: Seconds | Literal["brutal_kill", "infinity"] | None
     significant: bool
     id: Any
     backoff: BackoffOption
@@ -58,12 +66,19 @@ class ChildSpec(DataClass, frozen=True):
     id: Any
     start: tuple[Callable[..., Any], tuple[Any, ...]]
     restart: Restart = "permanent"
-    shutdown: float | Literal["brutal_kill", "infinity"] | None = None
+    shutdown: Seconds | Literal["brutal_kill", "infinity"] | None = None
     type: Literal["worker", "supervisor"] = "worker"
     modules: Modules | None = None
     significant: bool = False
     backoff: BackoffOption = None
     __released_fields__: ClassVar[int] = 7  # otpy 0.2 and earlier get only these
+
+    def __post_init__(self) -> None:
+        if self.shutdown is not None:
+            force_setattr(self, "shutdown", in_seconds(self.shutdown))
+        if (backoff := self.backoff) is not None:
+            pauses = tuple(map(in_seconds, backoff)) if is_tuple(backoff) else in_seconds(backoff)
+            force_setattr(self, "backoff", pauses)
 
     @property
     def shutdown_timeout(self) -> float | None:
@@ -72,7 +87,7 @@ class ChildSpec(DataClass, frozen=True):
             return 0.0
         if self.shutdown == "infinity" or (self.shutdown is None and self.type == "supervisor"):
             return None
-        return 5.0 if self.shutdown is None else float(self.shutdown)
+        return 5.0 if self.shutdown is None else float(in_seconds(self.shutdown))
 
     @property
     def code(self) -> Modules:
@@ -168,7 +183,7 @@ def keywords(what: str, of: str, arg: object) -> dict[str, Any]:
     """Return the keywords of a child ``(Class, {...})``, as a dict. Raises ``BadArgument``."""
     if not is_mapping(arg):
         raise BadArgument(f"{what} got {shown(arg)}; expected a dict with the keywords of {of}")
-    return dict(arg)
+    return all_in_seconds(arg)
 
 
 def child_spec(child: Any, **overrides: Unpack[ChildFields]) -> ChildSpec:
@@ -182,7 +197,7 @@ def child_spec(child: Any, **overrides: Unpack[ChildFields]) -> ChildSpec:
     unknown = [key for key in overrides if key not in _KEYS]
     if unknown:
         raise _unknown_key(unknown[0])
-    return check(replace(spec, **overrides))
+    return check(replace(spec, **all_in_seconds(overrides)))
 
 
 def _made(child: Any) -> ChildSpec:

@@ -9,7 +9,7 @@
 | ``{:stop, why, s}``             | ``Stop(why, s)``                   |
 | ``{:stop, why, r, s}``          | ``Stop(why, s, reply=r)``          |
 
-A state that is left out stays unchanged. ``timeout`` is in seconds.
+A state that is left out stays unchanged. ``timeout`` is seconds or a ``timedelta``.
 """
 
 import enum
@@ -19,6 +19,7 @@ from typing import Any, Final, Generic, TypeVar
 import msgspec
 
 from otpy.terms.values import UNSET as UNSET
+from otpy.terms.values import Seconds
 
 S = TypeVar("S")
 S_co = TypeVar("S_co", covariant=True)
@@ -28,7 +29,7 @@ class Ok(msgspec.Struct, Generic[S_co], gc=False):
     """``init`` succeeded; the process goes on with ``state``."""
 
     state: S_co
-    timeout: float | None = None
+    timeout: Seconds | None = None
     continue_: Any = UNSET
     hibernate: bool = False
 
@@ -38,7 +39,7 @@ class Reply(msgspec.Struct, Generic[S_co], gc=False):
 
     reply: Any
     state: S_co = UNSET
-    timeout: float | None = None
+    timeout: Seconds | None = None
     continue_: Any = UNSET
     hibernate: bool = False
 
@@ -47,7 +48,7 @@ class NoReply(msgspec.Struct, Generic[S_co], gc=False):
     """Go on without an answer; a call may be answered later with ``gen_server.reply``."""
 
     state: S_co = UNSET
-    timeout: float | None = None
+    timeout: Seconds | None = None
     continue_: Any = UNSET
     hibernate: bool = False
 

@@ -21,6 +21,7 @@ from otpy.terms.defaults import (
     ORPHAN_GRACE,
     SYNC_NODES_TIMEOUT,
 )
+from otpy.terms.values import all_in_seconds
 
 INTERNAL = ("inspects", "timings")  # fields that only otpy's own tools and tests set
 
@@ -46,7 +47,7 @@ class NodeOptions(MeshOptions, frozen=True, kw_only=True):
     @classmethod
     def among(cls, arguments: Mapping[str, Any]) -> Self:
         """Return the options among the arguments of a function, as ``locals()`` gives them."""
-        return cls(**{name: arguments[name] for name in NAMES if name in arguments})
+        return cls(**all_in_seconds({name: arguments[name] for name in NAMES if name in arguments}))
 
     def checked(self, name: str) -> Self:
         """Return the checked options, as ``MeshOptions.checked`` does."""

@@ -27,7 +27,7 @@ from otpy.terms.errors import (
 from otpy.terms.messages import Down, NodeDown, NodeUp, Response, SpawnReply
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown, text_of
-from otpy.terms.values import is_whole
+from otpy.terms.values import Seconds, in_seconds, is_whole
 
 
 class Formation:
@@ -42,7 +42,7 @@ def has_formed(min_nodes: int) -> bool:
     return current().node.own(Formation).size >= min_nodes
 
 
-def cluster_ready(min_nodes: int, timeout: float) -> list[str]:
+def cluster_ready(min_nodes: int, timeout: Seconds) -> list[str]:
     """Wait for a cluster of at least ``min_nodes``, including this node; return its sorted nodes.
 
     When it returns, this node and each of the others know each other's global names. So children
@@ -54,7 +54,7 @@ def cluster_ready(min_nodes: int, timeout: float) -> list[str]:
     ``ClusterNotReady``, a ``TimeoutError`` that names the nodes. Raises also ``BadArgument``,
     ``NotDistributed``, ``WouldBlockLoop``.
     """
-    return _wait(min_nodes, timeout, False)
+    return _wait(min_nodes, in_seconds(timeout), False)
 
 
 def join_cluster(min_nodes: int, timeout: float) -> list[str]:

@@ -33,6 +33,7 @@ from otpy.terms.defaults import (
     SYNC_NODES_TIMEOUT,
 )
 from otpy.terms.errors import CallExit, NodeError
+from otpy.terms.values import Seconds
 
 # A new node first connects to the nodes that run already.
 #
@@ -89,20 +90,20 @@ def start_node(
     discovery: Sequence[Strategy | Opens] | None = None,
     host: str | None = None,
     port: int = 0,
-    net_ticktime: float = NET_TICKTIME,
+    net_ticktime: Seconds = NET_TICKTIME,
     auto_connect: AutoConnect = AUTO_CONNECT,
-    sync_nodes_timeout: float = SYNC_NODES_TIMEOUT,
-    lease_time: float = LEASE_TIME,
+    sync_nodes_timeout: Seconds = SYNC_NODES_TIMEOUT,
+    lease_time: Seconds = LEASE_TIME,
     state_dir: str | Path | None = None,
     names_per_minute: int | None = NAMES_PER_MINUTE,
     network: Network | None = None,
     refused: Iterable[str] = (),
     hidden: bool = False,
     prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
-    orphan_grace: float = ORPHAN_GRACE,
-    green_limit: float = GREEN_LIMIT,
+    orphan_grace: Seconds = ORPHAN_GRACE,
+    green_limit: Seconds = GREEN_LIMIT,
     watchdog: bool = True,
-    switch_interval: float | None = None,
+    switch_interval: Seconds | None = None,
     beam: OtherNodes | None = None,
 ) -> Node:
     """Start a node with its mesh and the cluster's names: ``elixir --name NAME --cookie COOKIE``.

@@ -30,6 +30,7 @@ from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.terms.reasons import NOPROC, is_word
 from otpy.terms.texts import shown
+from otpy.terms.values import Seconds
 
 CALL_TIMEOUT = 30.0  # seconds; the ledger may be slow
 
@@ -60,7 +61,7 @@ def add(
     job: Any,
     expression: str | None = None,
     *,
-    every: timedelta | float | None = None,
+    every: Seconds | None = None,
     at: datetime | None = None,
     args: Sequence[Any] = (),
     kwargs: Mapping[str, Any] | None = None,

@@ -8,10 +8,12 @@ from functools import partial
 from types import FunctionType, MethodType
 from typing import Any
 
+from otpy.runtime.arguments import store_seconds
 from otpy.runtime.signatures import signature
 from otpy.terms.awaitables import CO_ITERABLE_COROUTINE, is_coroutine
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
+from otpy.terms.values import Seconds
 
 POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 JOBS = (
@@ -26,7 +28,10 @@ class Call:
 
     server: Any
     request: Any
-    timeout: float | None = None
+    timeout: Seconds | None = None
+
+    def __post_init__(self) -> None:
+        store_seconds(self, "timeout")
 
 
 def starts_process(job: object) -> bool:

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta, tzinfo
 from difflib import get_close_matches
 from pathlib import Path
 from types import MethodType
-from typing import Any, ClassVar, TypedDict, get_args
+from typing import TYPE_CHECKING, Any, ClassVar, TypedDict, Unpack, get_args
 from zoneinfo import ZoneInfo
 
 from otpy.cron._machines.expressions import (
@@ -24,13 +24,22 @@ from otpy.cron._machines.slots import YEAR, CatchUp, Overlap, Policy, Promise, T
 from otpy.cron.callables import Call, check_job
 from otpy.cron.isolated_jobs import check_isolated
 from otpy.cron.zones import doubt_about_zone, read_zone
+from otpy.runtime.arguments import store_seconds
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import module_of_program
 from otpy.terms.released_names import stable_module
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown, unredacted
-from otpy.terms.values import is_list, is_mapping, is_seconds, is_tuple, is_whole
+from otpy.terms.values import (
+    Seconds,
+    in_seconds,
+    is_list,
+    is_mapping,
+    is_seconds,
+    is_tuple,
+    is_whole,
+)
 
 LOG = logger("otpy.cron")
 PRESENT_RULES = datetime(2040, 1, 1, tzinfo=UTC)  # by then each zone repeats its latest rules
@@ -38,7 +47,7 @@ WORDS = ("days", "promise", "catch_up", "overlap")  # the options whose values a
 LONGEST_NAME = 200  # characters
 LEAST_GRACE = 1.0  # seconds; a slot on time is late by some milliseconds
 SEPARATOR = " | "  # between the parts of a schedule in the ledger
-Backoff = float | Callable[[int], float]
+Backoff = Seconds | Callable[[int], Seconds]
 
 
 class EntryOptions(TypedDict, total=False):
@@ -49,14 +58,14 @@ class EntryOptions(TypedDict, total=False):
     days: Days
     promise: Promise
     catch_up: CatchUp
-    grace: float
-    max_lateness: float
+    grace: Seconds
+    max_lateness: Seconds
     max_runs: int
     overlap: Overlap
-    jitter: float
+    jitter: Seconds
     max_attempts: int
     backoff: Backoff
-    timeout: float | None
+    timeout: Seconds | None
     queue: str
     isolated: bool
     max_memory: int | None
@@ -89,7 +98,7 @@ class Entry:
     expression: Any = None
     job: Any = None
     _: KW_ONLY
-    every: InitVar[timedelta | None] = None
+    every: InitVar[Seconds | None] = None
     name: str = ""
     zone: str = "UTC"
     days: Days = "either"
@@ -108,7 +117,19 @@ class Entry:
     max_memory: int | None = None
     __released_fields__: ClassVar[int] = 16  # otpy 0.2 and earlier get only these
 
-    def __post_init__(self, every: timedelta | None) -> None:
+    if TYPE_CHECKING:
+
+        def __init__(
+            self,
+            expression: Any = ...,
+            job: Any = ...,
+            *,
+            every: Seconds | None = ...,
+            **options: Unpack[EntryOptions],
+        ) -> None: ...
+
+    def __post_init__(self, every: Seconds | None) -> None:
+        store_seconds(self, "grace", "max_lateness", "jitter", "backoff", "timeout")
         if self.isolated is not False or self.max_memory is not None:
             check_isolated(self.job, self.isolated, self.max_memory)
         given = self.expression
@@ -141,7 +162,7 @@ class Entry:
 
     def pause_after(self, attempt: int) -> float:
         """Return the seconds between an attempt that failed and the next one."""
-        return self.backoff(attempt) if callable(self.backoff) else self.backoff
+        return in_seconds(self.backoff(attempt) if callable(self.backoff) else self.backoff)
 
 
 @dataclass(frozen=True, slots=True)
@@ -295,7 +316,7 @@ def _plain(option: str, value: object) -> Any:
         return trimmed(value).lower()
     if option == "zone" and (value is UTC or isinstance(value, ZoneInfo)):
         return str(value)
-    return value.total_seconds() if isinstance(value, timedelta) else value
+    return in_seconds(value)
 
 
 def schedule_text(expression: Any, every: Any = None, at: Any = None) -> str:

@@ -10,7 +10,7 @@ from otpy.cron.entry import Entry, Planned, read_crontab, read_jobs
 from otpy.cron.isolated_jobs import check_sendable
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
-from otpy.terms.values import is_mapping, is_seconds, is_whole
+from otpy.terms.values import Seconds, all_in_seconds, is_mapping, is_seconds, is_whole
 
 
 class CronOptions(TypedDict, total=False):
@@ -23,10 +23,10 @@ class CronOptions(TypedDict, total=False):
     queues: dict[str, int]
     around: Any
     name: str
-    poll: float
-    claim_time: float
-    keep: float
-    shutdown: float
+    poll: Seconds
+    claim_time: Seconds
+    keep: Seconds
+    shutdown: Seconds
 
 
 class QuietOptions(dict[str, Any]):
@@ -71,6 +71,7 @@ def check_options(arg: object) -> CronOptions:
         raise BadArgument('Cron got no crontab; expected {"crontab": [...]} or {"jobs": [...]}')
     if arg.get("around") is not None:
         check_hook(arg["around"])
+    arg = all_in_seconds(arg)
     for what, least in (("poll", 0.01), ("claim_time", 0.1), ("keep", 0.0), ("shutdown", 0.0)):
         value: object = arg.get(what, least)
         if not is_seconds(value) or not least <= value <= YEAR:

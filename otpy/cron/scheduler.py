@@ -42,7 +42,7 @@ from otpy.terms.errors import (
 )
 from otpy.terms.names import text_of_pid
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.values import is_mapping
+from otpy.terms.values import in_seconds, is_mapping
 
 LOG = logger("otpy.cron")
 NAME = "otpy_cron"
@@ -163,9 +163,9 @@ class Scheduler:
         self.node = current().node
         self.planned = planned = entries.crontab
         self.terms = {name: one.entry.terms for name, one in self.planned.items()}
-        self.poll_time = options.get("poll", POLL_INTERVAL)
-        self.shutdown = options.get("shutdown", SHUTDOWN_TIMEOUT)
-        claim_time = options.get("claim_time", CLAIM_TIME)
+        self.poll_time = in_seconds(options.get("poll", POLL_INTERVAL))
+        self.shutdown = in_seconds(options.get("shutdown", SHUTDOWN_TIMEOUT))
+        claim_time = in_seconds(options.get("claim_time", CLAIM_TIME))
         self.renewal = claim_time / 3
         self.database: Database = ledger_of(options, entries.all)
         self.pid, self.name = process.self_pid(), str(options.get("name", NAME))
@@ -177,7 +177,7 @@ class Scheduler:
         self.requests = Requests(self, planned)
         self.roster = self.deployment.roster
         self.peers = Peers(self.node, name, planned)
-        keep = options.get("keep", KEEP_ROWS_TIME)
+        keep = in_seconds(options.get("keep", KEEP_ROWS_TIME))
         self.pruning = Pruning(self.node, name, self.database, keep, self.roster)
         paused = self.timetable.paused
         self.jobs = Jobs(self.node, options, planned, paused, self.stored, self.ledger, self.record)

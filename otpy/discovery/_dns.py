@@ -9,6 +9,7 @@ from otpy.runtime.arguments import check_seconds
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import is_node_name
 from otpy.terms.texts import shown, text_of
+from otpy.terms.values import Seconds, in_seconds
 
 if TYPE_CHECKING:
     from dns.resolver import Resolver
@@ -38,11 +39,13 @@ class Dns:
         port: int,
         *,
         basename: str | None = None,
-        interval: float = 5.0,
-        timeout: float = 2.0,
+        interval: Seconds = 5.0,
+        timeout: Seconds = 2.0,
         nameserver: str | None = None,
         nameserver_port: int = 53,
     ) -> None:
+        interval = in_seconds(interval)
+        timeout = in_seconds(timeout)
         if not (isinstance(name, str) and name):
             raise BadArgument(f"Dns(name={shown(name):.80}): expected a DNS name")
         check_port("port", port)

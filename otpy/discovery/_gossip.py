@@ -12,7 +12,7 @@ from otpy.runtime.arguments import check_seconds
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.texts import shown, text_of
-from otpy.terms.values import is_whole
+from otpy.terms.values import Seconds, is_whole
 
 LOG = logger("otpy.discovery")
 # The number and the seconds of waits for datagrams in the first call of ``found``, because other
@@ -48,16 +48,16 @@ class Gossip:
         *,
         interface: str = "0.0.0.0",
         ttl: int = 1,
-        interval: float = 1.0,
-        expire_after: float = 10.0,
+        interval: Seconds = 1.0,
+        expire_after: Seconds = 10.0,
     ) -> None:
         self.multicast = _ipv4("address", address).is_multicast
         _ipv4("interface", interface)
         check_port("port", port)
         if not is_whole(ttl, 0) or ttl > MAX_HOPS:
             raise BadArgument(f"ttl={shown(ttl)}; expected an int from 0 to {MAX_HOPS}")
-        check_seconds("interval", interval)
-        check_seconds("expire_after", expire_after)
+        interval = check_seconds("interval", interval)
+        expire_after = check_seconds("expire_after", expire_after)
         if not 0 < interval < expire_after:
             raise BadArgument(
                 f"interval={interval!r}, expire_after={expire_after!r}; expected an interval "

@@ -33,6 +33,7 @@ from otpy.terms.defaults import AUTO_CONNECT, NET_TICKTIME, PREVENT_OVERLAPPING_
 from otpy.terms.errors import BadArgument, NodeError, OtpyError
 from otpy.terms.names import NODE_EXPECTED, is_node_name
 from otpy.terms.texts import shown, type_name
+from otpy.terms.values import Seconds, in_seconds
 
 MAX_TICK = 3600.0  # seconds
 
@@ -104,7 +105,7 @@ def start_mesh(
     cookie: str | None = None,
     directory: str | Path | None = None,
     discovery: Sequence[Strategy | Opens] | None = None,
-    net_ticktime: float = NET_TICKTIME,
+    net_ticktime: Seconds = NET_TICKTIME,
     auto_connect: AutoConnect = AUTO_CONNECT,
     refused: Iterable[str] = (),
     hidden: bool = False,
@@ -134,6 +135,7 @@ def start_mesh(
     for a host that is not this machine's, an address that other nodes cannot use, a cookie file
     that cannot be used, and if the program may not open enough files. Nothing stays open then.
     """
+    net_ticktime = in_seconds(net_ticktime)
     options = MeshOptions(
         network=network,
         host=host,

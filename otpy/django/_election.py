@@ -4,7 +4,6 @@ import time
 from collections.abc import Generator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import timedelta
 from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS
@@ -26,6 +25,7 @@ from otpy.election.store import (
     Watch,
 )
 from otpy.terms.errors import BadArgument, StoreRefused
+from otpy.terms.values import Seconds
 
 POLL_INTERVAL = 0.25  # seconds between two attempts of a follower in SQLite
 SCHEMA = """CREATE TABLE IF NOT EXISTS otpy_elections (
@@ -42,7 +42,7 @@ class DatabaseElection(ServerElection):
     """
 
     using: str = DEFAULT_DB_ALIAS
-    ttl: float | timedelta = TTL
+    ttl: Seconds = TTL
 
     def store(self, candidate: str, now: Now) -> Store[Any]:
         return self._resolved().store(candidate, now)
@@ -82,7 +82,7 @@ class SqliteStore(Store[int]):
 
     def __init__(self, election: SqliteElection, candidate: str, now: Now) -> None:
         self.database = sqlite_database(election.path)
-        self.name, self.ttl = election.name, span(election.ttl)
+        self.name, self.ttl = election.name, span(election.seconds)
         self.candidate, self.now = candidate, now
 
     @contextmanager

@@ -52,7 +52,7 @@ from otpy.terms.names import Global, pid_of_text
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import Duration, in_seconds, same, type_of
+from otpy.terms.values import Seconds, in_seconds, same, type_of
 
 S = TypeVar("S")
 R = TypeVar("R")
@@ -228,8 +228,8 @@ class Leader(GenServer[S], Generic[S]):
         *,
         election: Election | None = None,
         candidate: bool | None = None,
-        stall_limit: float | None = None,
-        every: float | Duration | None = UNSET,
+        stall_limit: Seconds | None = None,
+        every: Seconds | None = UNSET,
         **options: Unpack[ClassOptions],
     ) -> None:
         super().__init_subclass__(every=every, **options)
@@ -243,7 +243,7 @@ class Leader(GenServer[S], Generic[S]):
         if candidate is not None:
             check_flag(f"class {cls.__name__}: candidate", candidate)
         if stall_limit is not None:
-            check_seconds(f"class {cls.__name__}: stall_limit", stall_limit)
+            stall_limit = check_seconds(f"class {cls.__name__}: stall_limit", stall_limit)
         chosen = {"election": election, "candidate": candidate, "stall_limit": stall_limit}
         cls._otpy_chosen = {name: value for name, value in chosen.items() if value is not None}
         for name, value in cls._otpy_chosen.items():
@@ -292,7 +292,7 @@ def store_election(election: Election) -> StoreElection:
     return GlobalElection.of(election) if isinstance(election, Global) else election
 
 
-def leader(election: Election | type[Leader[Any]], timeout: float = 5.0) -> Pid | str | None:
+def leader(election: Election | type[Leader[Any]], timeout: Seconds = 5.0) -> Pid | str | None:
     """Return the present leader, or None: a pid, or a string if another program leads.
 
     The answer may be out of date, so it decides nothing. Each call connects to the store anew.
@@ -300,7 +300,7 @@ def leader(election: Election | type[Leader[Any]], timeout: float = 5.0) -> Pid 
     ``WouldBlockLoop``.
     """
     check_may_wait("election.leader")
-    check_seconds("timeout", timeout)
+    timeout = check_seconds("timeout", timeout)
     holder = look_up(_election_of("leader", election), timeout)
     return None if holder is None else pid_of_text(holder.candidate)
 
@@ -317,14 +317,14 @@ def _election_of(what: str, given: Any) -> StoreElection:
 def call(
     election: Election | type[Leader[Any]],
     request: Request[R],
-    timeout: float | Duration | None = 5.0,
+    timeout: Seconds | None = 5.0,
 ) -> R: ...
 @overload
 def call(
-    election: Election | type[Leader[Any]], request: Untyped, timeout: float | Duration | None = 5.0
+    election: Election | type[Leader[Any]], request: Untyped, timeout: Seconds | None = 5.0
 ) -> Any: ...
 def call(
-    election: Election | type[Leader[Any]], request: Any, timeout: float | Duration | None = 5.0
+    election: Election | type[Leader[Any]], request: Any, timeout: Seconds | None = 5.0
 ) -> Any:
     """Call the process that leads, on this node or a connected one, and return its reply.
 

@@ -54,6 +54,7 @@ from otpy.election.store import (
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown
+from otpy.terms.values import Seconds
 
 PORT = 8500
 LEAST_TTL = 10.0  # seconds of a ttl that a server accepts unless its ``session_ttl_min`` is lower
@@ -101,7 +102,7 @@ class Consul(StoreElection):
     cert: File | None = None
     key: File | None = None
     namespace: str | None = None
-    ttl: float = LEAST_TTL
+    ttl: Seconds = LEAST_TTL
     seen: SeenHolder = field(default_factory=SeenHolder, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -130,7 +131,7 @@ class Consul(StoreElection):
     @property
     def seconds(self) -> float:
         """The ttl, but no more than the lock delay can cover."""
-        return min(float(self.ttl), LONGEST_LOCK_DELAY)
+        return min(self.seconds, LONGEST_LOCK_DELAY)
 
     def connection(self) -> tuple[tuple[Endpoint, ...], TlsFiles]:
         """Return the agents and the TLS settings. Raises ``BadArgument``."""
@@ -174,7 +175,7 @@ class Api:
 
     def __init__(self, election: Consul, now: Now) -> None:
         self.http = Http(*election.connection())
-        self.name, self.ttl, self.now = election.name, election.ttl, now
+        self.name, self.ttl, self.now = election.name, election.seconds, now
         self.lock_delay = election.seconds
         self._token = Credential("token", election.token, now)
         self._namespace = {"ns": election.namespace} if election.namespace else {}

@@ -53,6 +53,7 @@ from otpy.election.store import (
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown, shown_address
+from otpy.terms.values import Seconds
 
 PORT = 2379
 RENEWAL_WAIT = 0.6  # of the ttl until a waiting lease is renewed; then one request may fail in time
@@ -83,7 +84,7 @@ class Etcd(StoreElection):
 
     endpoints: str | Sequence[str] | None = None
     _: KW_ONLY
-    ttl: float = TTL
+    ttl: Seconds = TTL
     user: str | None = None
     password: Secret | None = field(default=None, repr=False)
     cacert: File | None = None
@@ -333,8 +334,8 @@ class EtcdStore(Store[Place]):
     """The requests of one candidate."""
 
     def __init__(self, election: Etcd, candidate: str, now: Now) -> None:
-        self.ttl = math.ceil(election.ttl)
-        self.waits = election.ttl * RENEWAL_WAIT
+        self.ttl = math.ceil(election.seconds)
+        self.waits = election.seconds * RENEWAL_WAIT
         self.candidate = candidate
         self.now = now
         self.prefix = f"{election.name}/".encode()
@@ -493,7 +494,7 @@ class EtcdWatch(Watch):
     """The wait for the deletion of a key of the queue."""
 
     def __init__(self, election: Etcd, now: Now) -> None:
-        self.ttl = election.ttl
+        self.ttl = election.seconds
         self.range = _range(f"{election.name}/".encode())
         self.gateway = Gateway(election, now)
         self.since = 0  # the first revision that no watch has covered; 0 stands for the next one

@@ -52,6 +52,7 @@ from otpy.election.store import (
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown
+from otpy.terms.values import Seconds
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")  # what each pod finds there
 LEASE_DURATION = 15  # seconds, as for Kubernetes' own controllers
@@ -119,7 +120,7 @@ class KubernetesLease(StoreElection):
     ca: File | None = None
     cert: File | None = None
     key: File | None = None
-    ttl: int = LEASE_DURATION
+    ttl: Seconds = LEASE_DURATION
     seen: Records = field(default_factory=Records, init=False, repr=False, compare=False)
     _account: ClassVar[Path] = ACCOUNT  # the folder of the service account
 
@@ -131,7 +132,7 @@ class KubernetesLease(StoreElection):
                 f"digits, '-' and '.', at most {LONGEST_NAME} characters"
             )
         check_ttl("KubernetesLease", self.ttl, self.least_ttl, "a Lease has whole seconds")
-        if self.ttl != int(self.ttl):
+        if not self.seconds.is_integer():
             raise BadArgument(f"KubernetesLease(ttl={self.ttl}): expected whole seconds")
         if self.server is None:
             self._use_service_account()
@@ -245,7 +246,7 @@ class KubernetesStore(Store[OwnTerm]):
 
     def __init__(self, election: KubernetesLease, candidate: str, now: Now) -> None:
         self.api = Api(election, now)
-        self.ttl = int(election.ttl)
+        self.ttl = int(election.seconds)
         self.seen = election.seen
         self.candidate = candidate
         self.now = now
@@ -359,9 +360,9 @@ class KubernetesWatch(Watch):
         self.seen = election.seen
         self.candidate = candidate
         self.now = now
-        self._ttl = election.ttl
-        self._limit = election.ttl / DEADLINES_PER_TTL
-        self._pause = election.ttl / POLLS_PER_TTL
+        self._ttl = int(election.seconds)
+        self._limit = election.seconds / DEADLINES_PER_TTL
+        self._pause = election.seconds / POLLS_PER_TTL
         self._may_watch = True
         self._after: str | None = None  # the version after which changes are new; None: read first
         self._term: tuple[Any, ...] | None = None  # the last one seen

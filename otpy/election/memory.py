@@ -26,6 +26,7 @@ from otpy.runtime._current import current
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import ReceiveTimeout
 from otpy.terms.pid import Pid
+from otpy.terms.values import Seconds
 
 CHANGED = "otpy_election_changed"
 
@@ -102,7 +103,7 @@ class Memory(StoreElection):
     """An election in the memory of this program: ``Memory("warmer", server)``."""
 
     server: MemoryServer = field(default_factory=MemoryServer, repr=False)
-    ttl: float = TTL
+    ttl: Seconds = TTL
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -119,7 +120,7 @@ class MemoryStore(Store[int]):
     """The requests of one candidate; its session is the token."""
 
     def __init__(self, election: Memory, candidate: str, now: Now) -> None:
-        self.name, self.ttl = election.name, election.ttl
+        self.name, self.ttl = election.name, election.seconds
         self.server = election.server
         self.candidate = candidate
         self.now = now

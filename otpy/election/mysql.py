@@ -17,7 +17,6 @@ import hashlib
 import re
 import time
 from dataclasses import dataclass, field
-from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final
 
 from otpy.election._mysql_url import mysql_url
@@ -35,6 +34,7 @@ from otpy.election.store import (
 )
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError, StoreRefused
+from otpy.terms.values import Seconds
 
 if TYPE_CHECKING:
     from otpy.election._mysql_connection import Primary, Result
@@ -94,7 +94,7 @@ class MySQL(ServerElection):
     """
 
     url: str = field(repr=False)  # it may have a password
-    ttl: float | timedelta = TTL
+    ttl: Seconds = TTL
 
     def __post_init__(self) -> None:
         super().__post_init__()

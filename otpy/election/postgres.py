@@ -41,6 +41,7 @@ from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown
+from otpy.terms.values import Seconds
 
 if TYPE_CHECKING:
     from otpy.election._postgres_connection import Connection, Database
@@ -172,7 +173,7 @@ class Postgres(StoreElection):
         self,
         name: str,
         url: str | None = "",
-        ttl: float = TTL,
+        ttl: Seconds = TTL,
         direct: str | None = None,
         *,
         schema: str | None = None,

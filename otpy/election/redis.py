@@ -14,7 +14,6 @@ make it safe, although Redis may lose what it has answered:
 
 import time
 from dataclasses import dataclass, field
-from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final
 
 from otpy.election._redis_url import redis_url
@@ -32,6 +31,7 @@ from otpy.election.store import (
 )
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreRefused
+from otpy.terms.values import Seconds
 
 if TYPE_CHECKING:
     from otpy.election._redis_connection import Connection, Primary
@@ -92,7 +92,7 @@ class Redis(ServerElection):
     """
 
     url: str = field(repr=False)  # it may have a password
-    ttl: float | timedelta = TTL
+    ttl: Seconds = TTL
 
     def __post_init__(self) -> None:
         super().__post_init__()

@@ -24,12 +24,13 @@ from dataclasses import dataclass, fields
 from typing import Any, ClassVar, Generic, Literal, TypeVar
 
 from otpy import process
+from otpy.runtime.arguments import store_seconds
 from otpy.terms.errors import BadArgument, StoreRefused
 from otpy.terms.names import pid_of_text
 from otpy.terms.pid import Pid
 from otpy.terms.secrets import redacted, redacted_address
 from otpy.terms.texts import shown
-from otpy.terms.values import in_seconds, is_seconds, is_tuple
+from otpy.terms.values import is_seconds, is_tuple
 
 S = TypeVar("S")
 Now = Callable[[], float]  # seconds of a clock that also advances while the machine is suspended
@@ -171,6 +172,8 @@ class StoreElection(ABC):
     def __post_init__(self) -> None:
         if not (isinstance(self.name, str) and self.name):
             raise BadArgument(f"{type(self).__name__}({shown(self.name)}): expected a str as name")
+        if "ttl" in {one.name for one in fields(self)}:
+            store_seconds(self, "ttl")
 
     def __repr__(self) -> str:
         given = {one.name: getattr(self, one.name) for one in fields(self) if one.repr}
@@ -196,12 +199,11 @@ class StoreElection(ABC):
 
 @dataclass(frozen=True, repr=False)
 class ServerElection(StoreElection):
-    """An election under a name that a database can store, whose ``ttl`` may be a ``timedelta``."""
+    """An election under a name that a database can store."""
 
     def __post_init__(self) -> None:
         super().__post_init__()
         what, ttl = type(self).__name__, getattr(self, "ttl", TTL)
-        object.__setattr__(self, "ttl", ttl := in_seconds(ttl))
         if not self.name.isprintable() or len(self.name.encode()) > LONGEST_NAME:
             expected = f"expected a printable name of at most {LONGEST_NAME} bytes"
             raise BadArgument(f"{what}({shown(self.name):.80}): {expected}")

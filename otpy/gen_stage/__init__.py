@@ -58,7 +58,7 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 from otpy.terms.plain import pid_text
 from otpy.terms.texts import shown, text_of
-from otpy.terms.values import Duration, is_whole
+from otpy.terms.values import Seconds, in_seconds, is_whole
 
 S = TypeVar("S")
 T = TypeVar("T")
@@ -76,8 +76,8 @@ class SubscriptionOptions(TypedDict, total=False):
     min_demand: int | None
     cancel: CancelPolicy
     max_deliveries: float | None
-    batch: tuple[int, float | Duration] | None
-    rate: tuple[int, float | Duration] | None
+    batch: tuple[int, Seconds] | None
+    rate: tuple[int, Seconds] | None
     partition: Any
     selector: Any
     extra: dict[str, Any]
@@ -184,11 +184,12 @@ def start_link(
     arg: Any,
     *,
     name: Any = None,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     max_queue: int | None = None,
     overflow: Overflow | None = None,
 ) -> Pid:
     """Start a stage linked to the caller, as ``gen_server.start_link`` starts a server."""
+    timeout = in_seconds(timeout)
     current_for_blocking("gen_stage.start_link")
     return gen_server.start_link(
         _checked_module(module),
@@ -205,11 +206,12 @@ def start(
     arg: Any,
     *,
     name: Any = None,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     max_queue: int | None = None,
     overflow: Overflow | None = None,
 ) -> Pid:
     """Start a stage as ``start_link`` does, without a link."""
+    timeout = in_seconds(timeout)
     current_for_blocking("gen_stage.start")
     return gen_server.start(
         _checked_module(module),
@@ -232,7 +234,7 @@ def _checked_module(module: type[GenStage[Any]]) -> type[GenStage[Any]]:
 
 
 def sync_subscribe(
-    stage: Dest, to: Dest, timeout: float | None = 5.0, **options: Unpack[SubscriptionOptions]
+    stage: Dest, to: Dest, timeout: Seconds | None = 5.0, **options: Unpack[SubscriptionOptions]
 ) -> Subscription:
     """Subscribe the consumer ``stage`` to the producer ``to``; return the subscription.
 
@@ -260,6 +262,7 @@ def sync_subscribe(
 
     Raises ``BadArgument`` and ``CallExit``.
     """
+    timeout = in_seconds(timeout)
     current_for_blocking("gen_stage.sync_subscribe")
     subscription: Subscription = _ask(stage, SubscribeTo(to, checked_options(options)), timeout)
     return subscription

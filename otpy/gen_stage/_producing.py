@@ -51,6 +51,7 @@ from otpy.terms.plain import pid_text
 from otpy.terms.reasons import NORMAL
 from otpy.terms.texts import shown
 from otpy.terms.values import (
+    in_seconds,
     is_list,
     is_tuple,
     type_of,
@@ -212,7 +213,7 @@ class ProducingLoop(ConsumingLoop):
             if type_of(events) is list and (key := self.dispatcher.emit_alone(events)) is not None:
                 if result.state is not UNSET:
                     self.state = result.state
-                self.idle_timeout = result.timeout
+                self.idle_timeout = None if result.timeout is None else in_seconds(result.timeout)
                 if events:
                     process.send(self.downstreams[key].address, Events(key, events))
                 return None

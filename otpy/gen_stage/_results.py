@@ -18,7 +18,7 @@ from otpy.gen_stage._options import subscriptions
 from otpy.runtime.arguments import check_flag
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
-from otpy.terms.values import is_whole
+from otpy.terms.values import Seconds, is_whole
 
 S = TypeVar("S")
 DemandMode = Literal["forward", "accumulate"]
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
             *,
             reply: Any = ...,
             last: bool = ...,
-            timeout: float | None = ...,
+            timeout: Seconds | None = ...,
             continue_: Any = ...,
         ) -> None: ...
         @overload
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
             state: S,
             reply: Any = ...,
             last: bool = ...,
-            timeout: float | None = ...,
+            timeout: Seconds | None = ...,
             continue_: Any = ...,
         ) -> None: ...
         def __init__(self, *_: Any, **__: Any) -> None: ...
@@ -67,7 +67,7 @@ else:  # the fields of a subclass would come after ``state``
         state: S = UNSET
         reply: Any = UNSET
         last: bool = False
-        timeout: float | None = None
+        timeout: Seconds | None = None
         continue_: Any = UNSET
 
 

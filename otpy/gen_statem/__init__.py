@@ -101,6 +101,7 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NORMAL
 from otpy.terms.signals import From
 from otpy.terms.texts import shown
+from otpy.terms.values import Seconds, in_seconds
 
 S = TypeVar("S")
 D = TypeVar("D")
@@ -252,7 +253,7 @@ def start_link(
     arg: Any,
     *,
     name: Any = None,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     max_queue: int | None = None,
     overflow: Overflow | None = None,
 ) -> Pid:
@@ -260,7 +261,7 @@ def start_link(
 
     Names, ``timeout`` and errors are those of ``gen_server.start_link``.
     """
-    return _start("start_link", module, arg, name, timeout, max_queue, overflow)[0]
+    return _start("start_link", module, arg, name, in_seconds(timeout), max_queue, overflow)[0]
 
 
 def start(
@@ -268,12 +269,12 @@ def start(
     arg: Any,
     *,
     name: Any = None,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     max_queue: int | None = None,
     overflow: Overflow | None = None,
 ) -> Pid:
     """Start a machine as ``start_link`` does, without a link."""
-    return _start("start", module, arg, name, timeout, max_queue, overflow)[0]
+    return _start("start", module, arg, name, in_seconds(timeout), max_queue, overflow)[0]
 
 
 def start_monitor(
@@ -281,11 +282,12 @@ def start_monitor(
     arg: Any,
     *,
     name: Any = None,
-    timeout: float | None = None,
+    timeout: Seconds | None = None,
     max_queue: int | None = None,
     overflow: Overflow | None = None,
 ) -> tuple[Pid, Ref]:
     """Start and monitor a machine; return its pid and the monitor's reference."""
+    timeout = in_seconds(timeout)
     pid, ref = _start("start_monitor", module, arg, name, timeout, max_queue, overflow)
     assert ref is not None
     return pid, ref
@@ -341,18 +343,19 @@ def check_module(module: object) -> None:
 
 @overload
 def call(
-    server: Dest, request: Request[R], timeout: float | None = None, wait: bool = False
+    server: Dest, request: Request[R], timeout: Seconds | None = None, wait: bool = False
 ) -> R: ...
 @overload
 def call(
-    server: Dest, request: Untyped, timeout: float | None = None, wait: bool = False
+    server: Dest, request: Untyped, timeout: Seconds | None = None, wait: bool = False
 ) -> Any: ...
-def call(server: Dest, request: Any, timeout: float | None = None, wait: bool = False) -> Any:
+def call(server: Dest, request: Any, timeout: Seconds | None = None, wait: bool = False) -> Any:
     """Send ``request`` as an event ``Call(from_)`` and return the reply.
 
     ``timeout`` is in seconds; None waits for ever and is the default, as in OTP. ``wait`` and the
     errors are those of ``gen_server.call``.
     """
+    timeout = in_seconds(timeout)
     current_for_blocking("gen_statem.call")
     try:
         return gen_server.call(server, request, timeout, wait)
@@ -379,11 +382,12 @@ def reply(answer: From | Reply | Sequence[Reply], value: Any = None) -> None:
         gen_server.reply(each.from_, each.value)
 
 
-def stop(server: Dest, reason: Any = NORMAL, timeout: float | None = None) -> None:
+def stop(server: Dest, reason: Any = NORMAL, timeout: Seconds | None = None) -> None:
     """End a machine with ``reason``, through its ``terminate``; return when it has ended.
 
     Raises as ``gen_server.stop``.
     """
+    timeout = in_seconds(timeout)
     gen_server.end(server, reason, timeout, called("stop", server, reason, timeout))
 
 

@@ -71,7 +71,7 @@ from otpy.terms.messages import Down
 from otpy.terms.names import At, Global, Quorum, quorum_of
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
-from otpy.terms.values import is_whole
+from otpy.terms.values import Seconds, in_seconds, is_whole
 
 # A node that stops first ends its processes that hold cluster-wide names, so that another process
 # gets such a name only after the holder's code has stopped.
@@ -264,7 +264,7 @@ def start(
     node: Node,
     multi_name_action: Literal["deny", "allow"] = "deny",
     *,
-    lease_time: float = LEASE_TIME,
+    lease_time: Seconds = LEASE_TIME,
     state_dir: str | Path | Folder | None = None,
     names_per_minute: int | None = NAMES_PER_MINUTE,
 ) -> None:
@@ -285,6 +285,7 @@ def start(
 
     Raises ``BadArgument``, and ``NodeError`` or ``OSError`` for a ``state_dir`` that it cannot use.
     """
+    lease_time = in_seconds(lease_time)
     check_node("global_.start", node)
     rate_alarm = check_names_options(lease_time, names_per_minute)
     if multi_name_action not in ("deny", "allow"):

@@ -26,12 +26,12 @@ from otpy.terms.errors import (
 from otpy.terms.handover import Proof
 from otpy.terms.names import local_key
 from otpy.terms.reasons import NOPROC, NORMAL, is_shutdown, is_word
-from otpy.terms.values import Duration, in_seconds, is_tuple
+from otpy.terms.values import Seconds, in_seconds, is_tuple
 
 R = TypeVar("R")
 TIMEOUT = 30.0  # seconds; longer than the takeover of a node's children, also with a quorum
-Timeout = float | Duration | None
-ONCE = Proof.ANY
+Timeout = Seconds | None
+ONCE: Any = Proof.ANY
 
 
 @overload

@@ -56,7 +56,7 @@ from otpy.terms.errors import BadArgument, ChildError
 from otpy.terms.names import Via, local_key, quorum_of
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import Duration, in_seconds, is_seconds, is_whole
+from otpy.terms.values import Seconds, all_in_seconds, in_seconds, is_seconds, is_whole
 
 CALL_TIMEOUT = 30.0  # seconds
 Status = Literal["alive", "shutting_down", "dead"]
@@ -84,16 +84,16 @@ def start_link(
     *,
     name: Name,
     max_restarts: int = MAX_RESTARTS,
-    max_seconds: float = MAX_SECONDS,
+    max_seconds: Seconds = MAX_SECONDS,
     max_children: int | None = None,
-    takeover_after: float = 5.0,
+    takeover_after: Seconds = 5.0,
     process_redistribution: Literal["passive", "active"] = "passive",
     distribution: Literal["hash", "least_loaded"] | Choose = "hash",
     quorum: list[str] | tuple[str, ...] | None = None,
-    net_ticktime: float = NET_TICKTIME,
+    net_ticktime: Seconds = NET_TICKTIME,
     backoff: BackoffOption = None,
-    idle_timeout: float | Duration | None = None,
-    save_interval: float | Duration | None = None,
+    idle_timeout: Seconds | None = None,
+    save_interval: Seconds | None = None,
 ) -> Pid:
     """Start this node's part of a dynamic supervisor, linked to the caller.
 
@@ -121,6 +121,9 @@ def start_link(
     Raises ``BadArgument``, ``BadFlags``, ``NotAName`` and ``AlreadyStarted``; in a coroutine
     ``WouldBlockLoop``.
     """
+    max_seconds = in_seconds(max_seconds)
+    takeover_after = in_seconds(takeover_after)
+    net_ticktime = in_seconds(net_ticktime)
     me = current_for_blocking("horde.dynamic_supervisor.start_link")
     check_intensity(max_restarts, max_seconds)
     if max_children is not None and not is_whole(max_children, 0):
@@ -168,7 +171,10 @@ def child_spec(**options: Any) -> ChildSpec:
     if "name" not in options:
         raise BadArgument("horde.dynamic_supervisor.child_spec: a name is required")
     return ChildSpec(
-        options["name"], (_start_child, (options,)), type="supervisor", modules=(DynamicSupervisor,)
+        options["name"],
+        (_start_child, (all_in_seconds(options),)),
+        type="supervisor",
+        modules=(DynamicSupervisor,),
     )
 
 
@@ -177,7 +183,7 @@ def _start_child(options: dict[str, Any]) -> Pid:
 
 
 def start_child(
-    horde: Name, child: Any, *, node: str | None = None, timeout: float | None = CALL_TIMEOUT
+    horde: Name, child: Any, *, node: str | None = None, timeout: Seconds | None = CALL_TIMEOUT
 ) -> Pid | None:
     """Start a child and return its pid, or None if it started no process.
 
@@ -194,7 +200,7 @@ def start_child(
     will not start later.
     """
     me = current_for_blocking("horde.dynamic_supervisor.start_child")
-    check_timeout(timeout)
+    timeout = check_timeout(timeout)
     return add_child(_running(me.node, horde), check_child(child), node, timeout)
 
 
@@ -207,7 +213,7 @@ def _running(node: Node, horde: Name) -> Horde:
 
 
 def terminate_child(
-    horde: Name, pid: Pid | Via | FailingChild, *, timeout: float | None = CALL_TIMEOUT
+    horde: Name, pid: Pid | Via | FailingChild, *, timeout: Seconds | None = CALL_TIMEOUT
 ) -> None:
     """Stop a child for good, on whatever node it runs, or remove one that does not run.
 
@@ -215,6 +221,7 @@ def terminate_child(
     ``failing_children``. Raises ``ChildError`` ("not_found", or "shutting_down" if this node's
     supervisor stops), or ``BadArgument`` for another value.
     """
+    timeout = in_seconds(timeout)
     me = current_for_blocking("horde.dynamic_supervisor.terminate_child")
     found = _running(me.node, horde)
     request = ("terminate_child", _key_of(found, pid, timeout))
@@ -224,7 +231,7 @@ def terminate_child(
 
 
 def restart_child(
-    horde: Name, child: Pid | Via | FailingChild, *, timeout: float | None = CALL_TIMEOUT
+    horde: Name, child: Pid | Via | FailingChild, *, timeout: Seconds | None = CALL_TIMEOUT
 ) -> Pid | None:
     """Start a child again that was given up, with any unused hand-off; return its pid.
 
@@ -232,6 +239,7 @@ def restart_child(
     ``ChildError`` ("not_found", "running", "restarting" for a child that moves or pauses, or
     "shutting_down"), ``CallTimeout`` and ``BadArgument``.
     """
+    timeout = in_seconds(timeout)
     me = current_for_blocking("horde.dynamic_supervisor.restart_child")
     found = _running(me.node, horde)
     request = ("restart_child", _key_of(found, child, timeout))
@@ -352,8 +360,9 @@ def set_members(horde: Name, nodes: list[str] | tuple[str, ...] | None) -> None:
     gen_server.call(find(me.node, horde).pid, ("set_members", listed), timeout=None)
 
 
-def wait_for_quorum(horde: Name, timeout: float | None = CALL_TIMEOUT) -> None:
+def wait_for_quorum(horde: Name, timeout: Seconds | None = CALL_TIMEOUT) -> None:
     """Return when children may run on this node. Raises ``CallTimeout``."""
+    timeout = in_seconds(timeout)
     me = current_for_blocking("horde.dynamic_supervisor.wait_for_quorum")
     gen_server.call(find(me.node, horde).pid, ("wait_for_quorum",), timeout=timeout)
 
@@ -368,8 +377,9 @@ def redistribute(horde: Name) -> None:
     gen_server.call(find(me.node, horde).pid, ("redistribute",), timeout=None)
 
 
-def stop(horde: Name, reason: Any = "normal", timeout: float | None = None) -> None:
+def stop(horde: Name, reason: Any = "normal", timeout: Seconds | None = None) -> None:
     """Stop the supervisor of this node. Its children move to the others."""
+    timeout = in_seconds(timeout)
     current_for_blocking("horde.dynamic_supervisor.stop")
     gen_server.stop(horde, reason, timeout)
 

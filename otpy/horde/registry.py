@@ -54,7 +54,7 @@ from otpy.terms.names import Via, local_key
 from otpy.terms.patterns import ANY, Clause, Var, clauses, selected, value_test
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import is_mapping, is_tuple
+from otpy.terms.values import Seconds, in_seconds, is_mapping, is_tuple
 
 Entry = tuple[Pid, Any]
 Guards = Sequence[Callable[[Any], Any]]
@@ -139,8 +139,9 @@ def _options(name: Any, keys: Any, listeners: Any, meta: Any, resolve: Any) -> d
     }
 
 
-def stop(registry: Name, reason: Any = "normal", timeout: float | None = None) -> None:
+def stop(registry: Name, reason: Any = "normal", timeout: Seconds | None = None) -> None:
     """Stop this node's part of a registry. The processes stay registered on the other nodes."""
+    timeout = in_seconds(timeout)
     current_for_blocking("horde.registry.stop")
     gen_server.stop(registry, reason, timeout)
 

@@ -19,10 +19,9 @@ from otpy.runtime.arguments import check_function, check_seconds
 from otpy.terms.errors import BadArgument, CallExit, CallTimeout, RemoteError, RemoteTimeout
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import Duration, in_seconds
+from otpy.terms.values import Seconds, all_in_seconds, in_seconds
 
 T = TypeVar("T")
-Seconds = float | Duration
 BOOT_TIMEOUT = 60.0  # seconds for the start of a peer, with its imports
 SHUTDOWN_TIMEOUT = 5.0  # seconds for its node to stop
 
@@ -74,8 +73,8 @@ def start(
 
 def child_spec(name: str | None = None, **options: Any) -> ChildSpec:
     """Return the specification of a peer as a child, with the arguments of ``start_link``."""
-    shutdown = in_seconds(options.get("shutdown", SHUTDOWN_TIMEOUT))
-    check_seconds("shutdown", shutdown)
+    options = all_in_seconds(options)
+    shutdown = check_seconds("shutdown", options.get("shutdown", SHUTDOWN_TIMEOUT))
     id_ = options.get("register") or name or "peer"
     return ChildSpec(id_, (_start_child, (name, options)), shutdown=shutdown + 1.0)
 
@@ -94,7 +93,7 @@ def _plan(
     name: str | None, modules: Any, max_memory: Any, shutdown: Any, options: dict[str, Any]
 ) -> tuple[Any, ...]:
     check_max_memory(max_memory)
-    check_seconds("shutdown", shutdown := in_seconds(shutdown))
+    shutdown, options = check_seconds("shutdown", shutdown), all_in_seconds(options)
     if name is None and options:
         raise BadArgument(f"peer: {', '.join(options)} is for a node of a cluster; give it a name")
     if isinstance(modules, str) or not isinstance(modules, Iterable):

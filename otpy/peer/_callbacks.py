@@ -16,7 +16,7 @@ from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import NotSendable, ProcessExit
 from otpy.terms.pid import Pid
 from otpy.terms.signals import From
-from otpy.terms.values import is_seconds
+from otpy.terms.values import in_seconds, is_seconds
 
 if TYPE_CHECKING:
     from otpy.peer._child import Child
@@ -95,7 +95,9 @@ class Callbacks:
 
     def _result(self, result: Any, allowed: tuple[type, ...]) -> Result:
         """Keep the state of a valid result. The loop in the parent judges any other."""
-        timeout = getattr(result, "timeout", None) if isinstance(result, allowed) else None
+        timeout = in_seconds(
+            getattr(result, "timeout", None) if isinstance(result, allowed) else None
+        )
         if not isinstance(result, allowed) or not (timeout is None or is_seconds(timeout)):
             plain = result is None or result is IGNORE
             return (OTHER,), pack(result if plain else or_text(result, MAX_REPORTED_BYTES))

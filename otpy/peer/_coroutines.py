@@ -125,9 +125,9 @@ def replace_aio(child: "Child", names: ModuleType) -> None:
     def streamed(path: str) -> Callable[..., Any]:
         return lambda *args, **kwargs: _Stream(child, attrgetter(path)(otpy)(*args, **kwargs))  # pyright: ignore[reportUnknownLambdaType, reportUnknownVariableType, reportUnknownArgumentType]
 
-    async def receive(*types: type, where: Any = None, timeout: float | None = None) -> Any:
+    async def receive(*types: type, where: Any = None, timeout: Any = None) -> Any:
         # The wait takes no message, so that a cancellation loses none.
-        check_timeout(timeout)
+        timeout = check_timeout(timeout)
         now, seen = asyncio.get_running_loop().time, -1
         deadline = now() + (float("inf") if timeout is None else timeout)
         while True:

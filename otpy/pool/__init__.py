@@ -17,7 +17,7 @@ from otpy.runtime.arguments import check_timeout, usable_cpus
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import Duration, in_seconds, is_whole
+from otpy.terms.values import Seconds, is_whole
 
 SIZE = 5  # workers that are not isolated, as in poolboy
 MAX_WAITING = 1_000  # requests
@@ -31,7 +31,7 @@ def start_link(
     size: int | None = None,
     max_waiting: int = MAX_WAITING,
     max_requests: int | None = None,
-    timeout: float | Duration | None = None,
+    timeout: Seconds | None = None,
 ) -> Pid:
     """Start a pool of servers, linked to the caller; return when each has run ``init(arg)``.
 
@@ -62,7 +62,7 @@ def child_spec(
     size: int | None = None,
     max_waiting: int = MAX_WAITING,
     max_requests: int | None = None,
-    timeout: float | Duration | None = None,
+    timeout: Seconds | None = None,
 ) -> ChildSpec:
     """Return the specification of a pool as a child. Its id is the name, or else the class.
 
@@ -95,7 +95,7 @@ def _options(
             raise BadArgument(
                 f"pool: {what}={shown(value)}; expected a whole number of at least {least}"
             )
-    check_timeout(timeout := in_seconds(timeout))
+    timeout = check_timeout(timeout)
     return Options(module, arg, size, max_waiting, max_requests, timeout)
 
 

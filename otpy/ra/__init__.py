@@ -83,7 +83,7 @@ from otpy.terms.errors import BadArgument, CallExit, CallTimeout
 from otpy.terms.names import At, is_node_name
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import is_list, is_tuple, is_whole
+from otpy.terms.values import Seconds, in_seconds, is_list, is_tuple, is_whole
 
 
 class Replied(NamedTuple):
@@ -207,7 +207,7 @@ def start_cluster(
     nodes: Sequence[str],
     config: Any = None,
     *,
-    timeout: float = 10.0,
+    timeout: Seconds = 10.0,
 ) -> Started:
     """Start a member on each node and have one elected: ``ra:start_cluster/3``.
 
@@ -220,7 +220,7 @@ def start_cluster(
     Of concurrent calls one succeeds, and the others raise when its cluster has a leader.
     """
     check_may_wait("ra.start_cluster")
-    check_seconds("timeout", timeout)
+    timeout = check_seconds("timeout", timeout)
     check_cluster(cluster, machine)
     check_nodes(nodes)
     started = found_cluster(cluster, write_origin(machine, config), nodes, timeout)
@@ -263,12 +263,13 @@ def force_delete_server(server: Server) -> None:
     _managed(server, "delete")
 
 
-def delete_cluster(server: Server, *, timeout: float = 5.0) -> list[str]:
+def delete_cluster(server: Server, *, timeout: Seconds = 5.0) -> list[str]:
     """Delete a cluster on all nodes; return the nodes that did not answer, or could not do it.
 
     Needs a majority. Raises ``NotDone`` or ``MaybeDone``. The leader is the first to go, so that
     its machine can carry out the effects of its end.
     """
+    timeout = in_seconds(timeout)
     check_may_wait("ra.delete_cluster")
     names, leader = members(server, timeout=timeout)
     names.sort(key=lambda node: node != leader)
@@ -290,7 +291,7 @@ def process_command(
     server: Server,
     command: Any,
     *,
-    timeout: float = 5.0,
+    timeout: Seconds = 5.0,
     once: tuple[str, int] | None = None,
     reply_from: str | None = None,
 ) -> Replied:
@@ -313,6 +314,7 @@ def process_command(
     was certainly not applied, as with "too_large" for more than 16 MiB; ``MaybeDone`` if the
     outcome is unknown; and ``NotSendable``.
     """
+    timeout = in_seconds(timeout)
     if reply_from == "local":
         reply_from = current_for_blocking("ra.process_command").node.name
     elif reply_from is not None and not is_node_name(reply_from):
@@ -342,7 +344,7 @@ def pipeline_command(server: Server, command: Any, correlation: Any = None) -> N
         gen_server.cast(member, pack(request))
 
 
-def fail_command(server: Server, index: int, *, timeout: float = 5.0) -> None:
+def fail_command(server: Server, index: int, *, timeout: Seconds = 5.0) -> None:
     """Declare a command failed at which the leader has stopped, so that the cluster goes on.
 
     The leader's report names this call if ``apply`` raises on a command that an earlier leader with
@@ -351,6 +353,7 @@ def fail_command(server: Server, index: int, *, timeout: float = 5.0) -> None:
     Raises ``NotDone``: "not_undecided" if the leader does not wait at this index, and
     "has_succeeded" if a member knows that the command has succeeded.
     """
+    timeout = in_seconds(timeout)
     check_may_wait("ra.fail_command")
     if not is_whole(index, 1):
         raise BadArgument(f"index={shown(index)}; expected an int of at least 1")
@@ -363,33 +366,38 @@ def fail_command(server: Server, index: int, *, timeout: float = 5.0) -> None:
 
 
 def local_query(
-    server: Server, function: Callable[[Any], Any], *, index: int = 0, timeout: float = 5.0
+    server: Server, function: Callable[[Any], Any], *, index: int = 0, timeout: Seconds = 5.0
 ) -> Answer:
     """Call a function with the state of the member that is asked, which may be old.
 
     With ``index`` it waits until the member has applied that entry. The function must not change
     the state. For a member of another node it must be one that can be sent: defined in a module.
     """
+    timeout = in_seconds(timeout)
     check_may_wait("ra.local_query")
     if not is_whole(index, 0):
         raise BadArgument(f"index={shown(index)}; expected an int of at least 0")
     return _answer(ask(members_of(server), Ask(function, "local", index), timeout))
 
 
-def leader_query(server: Server, function: Callable[[Any], Any], *, timeout: float = 5.0) -> Answer:
+def leader_query(
+    server: Server, function: Callable[[Any], Any], *, timeout: Seconds = 5.0
+) -> Answer:
     """Call a function with the state of the leader. It may be old if there is a newer leader."""
+    timeout = in_seconds(timeout)
     check_may_wait("ra.leader_query")
     return _answer(ask(members_of(server), Ask(function, "leader"), timeout))
 
 
 def consistent_query(
-    server: Server, function: Callable[[Any], Any], *, timeout: float = 5.0
+    server: Server, function: Callable[[Any], Any], *, timeout: Seconds = 5.0
 ) -> Answer:
     """Call a function with a state that has every command answered before this call.
 
     The function runs on the member that is asked, when that has applied all such commands. Raises
     ``NotDone`` if no majority answers.
     """
+    timeout = in_seconds(timeout)
     check_may_wait("ra.consistent_query")
     return _answer(query(server, function, timeout))
 
@@ -402,12 +410,13 @@ def _answer(answer: Any) -> Answer:
 # The state that each member has for itself.
 
 
-def aux_command(server: Server, command: Any, *, timeout: float = 5.0) -> Any:
+def aux_command(server: Server, command: Any, *, timeout: Seconds = 5.0) -> Any:
     """Give a command to ``handle_aux`` of one member, and return its reply.
 
     Raises ``CommandFailed`` if ``handle_aux`` raised, ``NotDone`` if the member does not run, and
     ``MaybeDone`` after the timeout, because the command is not sent again.
     """
+    timeout = in_seconds(timeout)
     check_may_wait("ra.aux_command")
     member = _member_of(server)
     request: Any = AuxCommand(command)
@@ -433,7 +442,7 @@ def cast_aux_command(server: Server, command: Any) -> None:
 
 
 def add_member(
-    server: Server, node: str, *, vote: Vote = "later", timeout: float = 10.0
+    server: Server, node: str, *, vote: Vote = "later", timeout: Seconds = 10.0
 ) -> tuple[int, int]:
     """Start a member on a node and add it to the cluster.
 
@@ -443,6 +452,7 @@ def add_member(
     Raises ``NotDone``: "already_member", or data of such a member on the node; and ``MaybeDone`` if
     no leader has answered in time.
     """
+    timeout = in_seconds(timeout)
     check_may_wait("ra.add_member")
     targets = members_of(server)
     if vote not in get_args(Vote):
@@ -453,7 +463,7 @@ def add_member(
 
 
 def remove_member(
-    server: Server, node: str, *, force: bool = False, timeout: float = 10.0
+    server: Server, node: str, *, force: bool = False, timeout: Seconds = 10.0
 ) -> tuple[int, int]:
     """Remove a member, which may be lost; its data stays.
 
@@ -466,6 +476,7 @@ def remove_member(
 
     To keep a majority, remove the members that are down first.
     """
+    timeout = in_seconds(timeout)
     check_may_wait("ra.remove_member")
     check_flag("force", force)
     changes = Changes(members_of(server), timeout)
@@ -473,7 +484,7 @@ def remove_member(
 
 
 def replace_member(
-    server: Server, node: str, *, force: bool = False, timeout: float = 10.0
+    server: Server, node: str, *, force: bool = False, timeout: Seconds = 10.0
 ) -> tuple[int, int]:
     """Replace a member whose data is damaged or lost by one that copies the others' state.
 
@@ -485,18 +496,20 @@ def replace_member(
     are those of ``remove_member``. If ``ra`` does not answer on ``node``, nothing is changed. If a
     later step fails, the error says so, and the call can be repeated.
     """
+    timeout = in_seconds(timeout)
     check_may_wait("ra.replace_member")
     check_flag("force", force)
     return Changes(members_of(server), timeout).replace(node, force)
 
 
 def leave_and_delete_server(
-    server: Server, node: str, *, force: bool = False, timeout: float = 10.0
+    server: Server, node: str, *, force: bool = False, timeout: Seconds = 10.0
 ) -> None:
     """Remove a member as ``remove_member`` does, and delete its data if its node answers.
 
     The data is deleted only when the removal is committed, with ``force`` as well.
     """
+    timeout = in_seconds(timeout)
     check_may_wait("ra.leave_and_delete_server")
     check_flag("force", force)
     changes = Changes(members_of(server), timeout)
@@ -504,12 +517,13 @@ def leave_and_delete_server(
     changes.delete(changes.await_removal(node), node)
 
 
-def transfer_leadership(server: Server, node: str, *, timeout: float = 5.0) -> None:
+def transfer_leadership(server: Server, node: str, *, timeout: Seconds = 5.0) -> None:
     """Make the member on a node the leader; return when it leads.
 
     Raises ``NotDone``: "already_leader", "unknown_member", "non_voter", or "timeout" if the member
     did not take over, in which case the old leader stays.
     """
+    timeout = in_seconds(timeout)
     check_may_wait("ra.transfer_leadership")
     Changes(members_of(server), timeout).request(Transfer(node))
 
@@ -546,25 +560,27 @@ def _end_of_log(metrics: dict[str, Any]) -> tuple[int, int]:
 
 
 def members(
-    server: Server, *, own: bool = False, timeout: float = 5.0
+    server: Server, *, own: bool = False, timeout: Seconds = 5.0
 ) -> tuple[list[str], str | None]:
     """Return the nodes of the members and the leader.
 
     ``own``: as the member that is asked sees them, whether it leads or not.
     """
+    timeout = in_seconds(timeout)
     check_may_wait("ra.members")
     _, voters, others, leader = ask(members_of(server), ListMembers(own), timeout)
     return [*voters, *others], leader
 
 
 def members_info(
-    server: Server, *, own: bool = False, timeout: float = 5.0
+    server: Server, *, own: bool = False, timeout: Seconds = 5.0
 ) -> dict[str, dict[str, Any]]:
     """Return the members by their node, with their ``key_metrics`` and a "status".
 
     The status is "voter", "promotable" or "non_voter". A member that does not answer has no
     metrics. ``own`` is as for ``members``.
     """
+    timeout = in_seconds(timeout)
     check_may_wait("ra.members_info")
     targets = members_of(server)
     _, voters, others, _ = ask(targets, ListMembers(own), timeout)

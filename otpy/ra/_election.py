@@ -25,6 +25,7 @@ from otpy.ra._member import Ask
 from otpy.ra._requests import ask, members_of, propose, query, store_errors
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
+from otpy.terms.values import Seconds
 
 CLUSTER = "elections"
 
@@ -76,7 +77,7 @@ class Raft(StoreElection):
     """
 
     cluster: str = CLUSTER
-    ttl: float = TTL
+    ttl: Seconds = TTL
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -119,7 +120,7 @@ class RaftStore(Store[Session]):
     def acquire(
         self, session: Session | None, timeout: float
     ) -> Acquired[Session] | Taken[Session]:
-        sent, expiry_timeout = self.now(), self.election.ttl * (1 + MAX_DRIFT)
+        sent, expiry_timeout = self.now(), self.election.seconds * (1 + MAX_DRIFT)
         seen = session or Session()
         expired = seen.key if sent - seen.since >= expiry_timeout else None
         key: Key = self._command(("take", self.election.name, self.candidate, expired), timeout)

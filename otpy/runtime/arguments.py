@@ -15,12 +15,19 @@ from otpy.terms.names import NODE_EXPECTED, is_node_name
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown
-from otpy.terms.values import await_hint, is_hashable, is_instant, is_iterable, is_seconds
+from otpy.terms.values import (
+    await_hint,
+    in_seconds,
+    is_hashable,
+    is_instant,
+    is_iterable,
+    is_seconds,
+)
 
 F = TypeVar("F", bound=Callable[..., Any])
 LONGEST_WAIT = 1e8  # seconds, three years: the waits of Python's threads refuse ``float("inf")``
 
-# Time is float seconds everywhere. These functions convert to it, or raise ``BadArgument``.
+# These functions convert a number to seconds, or raise ``BadArgument``.
 
 
 def seconds(n: float) -> float:
@@ -91,16 +98,22 @@ def options_of(main: Callable[..., object]) -> Callable[[F], F]:
     return complete
 
 
-def check_seconds(what: str, value: object) -> None:
-    """Raise ``BadArgument`` unless ``value`` is a number of seconds."""
-    if not is_seconds(value):
-        raise BadArgument(f"{what}={shown(value)}; expected seconds, a number of at least 0")
+def check_seconds(what: str, value: object) -> float:
+    """Return the seconds of a number or ``timedelta`` of at least 0; else raise ``BadArgument``."""
+    if is_seconds(value) or is_seconds(value := in_seconds(value)):
+        return value
+    raise BadArgument(f"{what}={shown(value)}; expected seconds, a number of at least 0")
 
 
-def check_timeout(timeout: object) -> None:
-    """Raise ``BadArgument`` unless ``timeout`` is a number of seconds, or None for ever."""
-    if timeout is not None:
-        check_seconds("timeout", timeout)
+def check_timeout(timeout: object) -> float | None:
+    """Return what ``check_seconds`` does, or None for a wait without an end."""
+    return None if timeout is None else check_seconds("timeout", timeout)
+
+
+def store_seconds(frozen: object, *names: str) -> None:
+    """Replace each ``timedelta`` in these fields of a frozen dataclass by its seconds."""
+    for name in names:
+        object.__setattr__(frozen, name, in_seconds(getattr(frozen, name)))
 
 
 def check_key(what: str, key: object) -> None:

@@ -44,6 +44,7 @@ from otpy.terms.names import NO_NODE, NODE_EXPECTED, At, is_node_name
 from otpy.terms.pid import Creation, Pid, Ref
 from otpy.terms.signals import ExitSignal, Signal
 from otpy.terms.texts import shown
+from otpy.terms.values import Seconds, in_seconds
 
 if TYPE_CHECKING:
     import asyncio
@@ -99,15 +100,17 @@ class Node:
         clock: Clock | None = None,
         entropy: Entropy | None = None,
         scheduler: Scheduler | None = None,
-        orphan_grace: float = ORPHAN_GRACE,
-        green_limit: float = GREEN_LIMIT,
+        orphan_grace: Seconds = ORPHAN_GRACE,
+        green_limit: Seconds = GREEN_LIMIT,
         watchdog: bool = True,
-        switch_interval: float | None = None,
+        switch_interval: Seconds | None = None,
     ) -> None:
+        green_limit = in_seconds(green_limit)
+        switch_interval = in_seconds(switch_interval)
         if not is_node_name(name):
             raise NodeError(f"{shown(name):.80} is not a node name; expected {NODE_EXPECTED}")
         Watchdog.check_limit(green_limit)
-        check_seconds("orphan_grace", orphan_grace)
+        orphan_grace = check_seconds("orphan_grace", orphan_grace)
         check_switch_interval(switch_interval)
         self.switch_interval = switch_interval
         self.name = name
@@ -207,7 +210,7 @@ class Node:
                 self.watchdog.start()
             return True
 
-    def stop(self, timeout: float = 5.0, reason: Any = "normal") -> list[Pid]:
+    def stop(self, timeout: Seconds = 5.0, reason: Any = "normal") -> list[Pid]:
         """Stop the node; return the pids of the processes whose bodies still run.
 
         The node drains first (``drain``). Then the ``before_stop`` hooks run, which also stop the
@@ -222,6 +225,7 @@ class Node:
         outside its simulation runs no ``before_stop`` hooks, because nothing would run their
         processes.
         """
+        timeout = in_seconds(timeout)
         check_number("stop", timeout)
         timeout = min(timeout, LONGEST_WAIT)
         if self.is_forked_child:
@@ -275,8 +279,9 @@ class Node:
                 self.readiness.enter("draining", "drain")
             self.router.drain()
 
-    def halt(self, reason: Any, timeout: float = 5.0) -> None:
+    def halt(self, reason: Any, timeout: Seconds = 5.0) -> None:
         """Stop the node on a separate thread, and return at once: ``init:stop``."""
+        timeout = in_seconds(timeout)
         check_number("halt", timeout)
         self.stopping.halt(reason, timeout)
 
@@ -291,11 +296,12 @@ class Node:
         """Call ``hook(reason)`` when the node has stopped; the hook may end the OS process."""
         self.stopping.after.append(hook)
 
-    def wait(self, timeout: float | None = None) -> Any:
+    def wait(self, timeout: Seconds | None = None) -> Any:
         """Wait until the node has stopped; return the reason, or None after ``timeout`` seconds.
 
         In a coroutine it blocks the event loop; use ``await aio.Node.wait(node)``.
         """
+        timeout = in_seconds(timeout)
         if timeout is None:
             return self.stopping.wait(None)
         check_number("wait", timeout)

@@ -26,6 +26,7 @@ from otpy.terms.names import NODE_EXPECTED, At, is_node_name
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NOPROC
 from otpy.terms.texts import shown
+from otpy.terms.values import Seconds
 
 LOG = logger("otpy.process")
 NODE_TYPES = ("visible", "hidden", "all")
@@ -87,7 +88,7 @@ def list_(which: Which | list[Which] = "visible") -> list[str]:
     return sorted(dict.fromkeys(name for word in asked for name in groups[word]))
 
 
-def view(timeout: float = 5.0) -> View:
+def view(timeout: Seconds = 5.0) -> View:
     """Ask every connected node which nodes it sees; wait ``timeout`` seconds at most.
 
     The ``View`` names the nodes that have not answered by then. The I/O thread of a node answers,
@@ -95,7 +96,7 @@ def view(timeout: float = 5.0) -> View:
     not on the network sees no others. Raises ``BadArgument``. OTP has no such function.
     """
     me = current_for_blocking("node.view")
-    check_seconds("timeout", timeout)
+    timeout = check_seconds("timeout", timeout)
     return offload(me, viewing(me.node, timeout))
 
 

@@ -56,6 +56,7 @@ from otpy.terms.names import Global
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILLED
 from otpy.terms.texts import shown
+from otpy.terms.values import Seconds, in_seconds
 
 SHORTEST, LONGEST = 0.0001, 0.001  # seconds that a frame travels
 
@@ -90,11 +91,11 @@ class ClusterSimulation(Simulation):
         recording: bool = False,
         auto_connect: AutoConnect = AUTO_CONNECT,
         prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
-        lease_time: float = LEASE_TIME,
+        lease_time: Seconds = LEASE_TIME,
         state_dir: str | None = None,
-        net_ticktime: float = NET_TICKTIME,
+        net_ticktime: Seconds = NET_TICKTIME,
         names_per_minute: int | None = NAMES_PER_MINUTE,
-        orphan_grace: float = ORPHAN_GRACE,
+        orphan_grace: Seconds = ORPHAN_GRACE,
     ) -> None:
         self._options = NodeOptions.among(locals())
         check_seconds("orphan_grace", orphan_grace)
@@ -187,11 +188,12 @@ class ClusterSimulation(Simulation):
         """Return the result of ``fn(*args)``, run as a process of ``node``, as ``run`` does."""
         return self.run(fn, *args, node=node)
 
-    def wait(self, condition: Callable[[], bool], seconds: float = 60.0) -> float:
+    def wait(self, condition: Callable[[], bool], seconds: Seconds = 60.0) -> float:
         """Let time pass until ``condition()`` is true, and return the virtual seconds that took.
 
         Raises ``TimeoutError`` after ``seconds`` virtual seconds.
         """
+        seconds = in_seconds(seconds)
         with self.sched.sandbox.up():  # once, not in every step
             return self._wait(condition, seconds)
 
@@ -207,8 +209,9 @@ class ClusterSimulation(Simulation):
             self.check()
         return clock.time - began
 
-    def let_pass(self, seconds: float) -> None:
+    def let_pass(self, seconds: Seconds) -> None:
         """Let ``seconds`` virtual seconds pass."""
+        seconds = in_seconds(seconds)
         clock = self.sched.clock
         until = clock.time + seconds
         self.network.at(seconds, lambda: None)  # an event to which time can jump
@@ -354,31 +357,32 @@ class ClusterSimulation(Simulation):
         ``BadArgument`` for an invalid fault or an unknown node.
         """
         check_fault(fault, self.names)
-        self.calm = max(self.calm, self.sched.clock.time + lasts(fault))
+        seconds = lasts(fault)
+        self.calm = max(self.calm, self.sched.clock.time + seconds)
         match fault:
-            case Partition(left, right, seconds):
+            case Partition(left, right):
                 cut = self.network.partition(left, right)
                 self.network.at(seconds, lambda: self.network.mend(cut))
-            case OneWay(source, target, seconds):
+            case OneWay(source, target):
                 way = self.network.cut_one_way(source, target)
                 self.network.at(seconds, lambda: self.network.mend(way))
             case Break(source, target):
                 self.network.break_connection(source, target)
-            case Pause(name, seconds):
+            case Pause(name):
                 self._pause_for(name, seconds, self._pause)
-            case Busy(name, seconds):
+            case Busy(name):
                 self._pause_for(name, seconds, lambda node: self.sched.pause(self.nodes[node]))
-            case Crash(name, seconds):
+            case Crash(name):
                 if name in self.nodes:
                     self._kill(name)
                     self.network.at(seconds, lambda: self._start_again(name))
-            case ClockSkew(name, rate, seconds):
+            case ClockSkew(name, rate):
                 self._skew(name, rate)
                 self._skewed[name] = mine = object()
                 self.network.at(seconds, lambda: self._end_skew(name, mine))
             case _:
                 assert_never(fault)
-        self.history.add("fault", "", fault, lasts(fault))
+        self.history.add("fault", "", fault, seconds)
 
     def _check_runs(self, what: str, name: str) -> None:
         check_nodes(f"{what}({shown(name)})", (name,), self.names)
@@ -410,7 +414,8 @@ class ClusterSimulation(Simulation):
 
         Raises ``BadArgument`` for an instant in the past, an invalid fault or an unknown node.
         """
-        for instant, fault in faults:
+        for time, fault in faults:
+            instant = in_seconds(time)
             check_fault(fault, self.names)
             wait = instant - self.elapsed
             if wait < 0:

@@ -10,10 +10,11 @@ from random import Random
 from typing import Any, cast
 
 from otpy.global_._machines.lease_granter import EPSILON
+from otpy.runtime.arguments import store_seconds
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import INFINITE as INF
-from otpy.terms.values import is_seconds
+from otpy.terms.values import Seconds, in_seconds, is_seconds
 
 Nodes = tuple[str, ...]
 SHORT, LONG = 0.01, 40.0  # seconds that a drawn fault lasts: unnoticed, up to noticed by all nodes
@@ -22,17 +23,26 @@ SHORT, LONG = 0.01, 40.0  # seconds that a drawn fault lasts: unnoticed, up to n
 SKEW = EPSILON
 
 
+class _Lasting:
+    """A fault with a field ``seconds``."""
+
+    __slots__ = ()
+
+    def __post_init__(self) -> None:
+        store_seconds(self, "seconds")
+
+
 @dataclass(frozen=True, slots=True)
-class Partition:
+class Partition(_Lasting):
     """The connections between two sides break, and no new ones can be opened."""
 
     left: Nodes
     right: Nodes
-    seconds: float
+    seconds: Seconds
 
 
 @dataclass(frozen=True, slots=True)
-class OneWay:
+class OneWay(_Lasting):
     """Messages from ``source`` to ``target`` are held up, and neither node is notified.
 
     Messages in the other direction arrive. The held ones arrive late, as with TCP.
@@ -40,7 +50,7 @@ class OneWay:
 
     source: str
     target: str
-    seconds: float
+    seconds: Seconds
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,34 +62,34 @@ class Break:
 
 
 @dataclass(frozen=True, slots=True)
-class Pause:
+class Pause(_Lasting):
     """A node runs nothing, as after SIGSTOP; its clock goes on and its connections stay."""
 
     node: str
-    seconds: float
+    seconds: Seconds
 
 
 @dataclass(frozen=True, slots=True)
-class Busy:
+class Busy(_Lasting):
     """The processes of a node do not run, while its connections are served.
 
     So sessions can end and begin before a process has read of either. Drawn only if asked for.
     """
 
     node: str
-    seconds: float
+    seconds: Seconds
 
 
 @dataclass(frozen=True, slots=True)
-class Crash:
+class Crash(_Lasting):
     """A node ends at once. After ``seconds`` a new one starts on the disk that the crash left."""
 
     node: str
-    seconds: float
+    seconds: Seconds
 
 
 @dataclass(frozen=True, slots=True)
-class ClockSkew:
+class ClockSkew(_Lasting):
     """A node's clock runs at ``rate`` times the normal speed, and afterwards at normal speed.
 
     The time that it has gained or lost remains until the node starts again.
@@ -89,11 +99,11 @@ class ClockSkew:
 
     node: str
     rate: float
-    seconds: float
+    seconds: Seconds
 
 
 Fault = Partition | OneWay | Break | Pause | Busy | Crash | ClockSkew
-Schedule = Sequence[tuple[float, Fault]]
+Schedule = Sequence[tuple[Seconds, Fault]]
 # The kinds that are drawn by default.
 KINDS: tuple[type[Fault], ...] = (Partition, OneWay, Break, Pause, Crash, ClockSkew)
 
@@ -102,15 +112,16 @@ def draw_schedule(
     draw: Random,
     nodes: Nodes,
     count: int,
-    window: tuple[float, float],
+    window: tuple[Seconds, Seconds],
     kinds: Sequence[type[Fault]] = KINDS,
 ) -> list[tuple[float, Fault]]:
     """Draw ``count`` faults that begin within ``window`` (seconds from, to), sorted by instant."""
+    begin, end = in_seconds(window[0]), in_seconds(window[1])
     if len(nodes) < 2:  # the other kinds need two nodes
         kinds = [kind for kind in kinds if kind in (Pause, Busy, Crash, ClockSkew)]
     if not kinds:
         return []
-    instants = sorted(round(draw.uniform(*window), 3) for _ in range(count))
+    instants = sorted(round(draw.uniform(begin, end), 3) for _ in range(count))
     return [(instant, draw_fault(draw, nodes, draw.choice(kinds))) for instant in instants]
 
 
@@ -175,7 +186,7 @@ def check_nodes(what: str, concerned: tuple[str, ...], nodes: Nodes) -> None:
 
 def lasts(fault: Fault) -> float:
     """Return the seconds until a fault is over."""
-    return 0.0 if isinstance(fault, Break) else fault.seconds
+    return 0.0 if isinstance(fault, Break) else in_seconds(fault.seconds)
 
 
 __all__ = [

@@ -23,6 +23,7 @@ from otpy.simulation.event_loop import LoopCallbacks, SimulatedLoop, SimulatedPo
 from otpy.simulation.sandbox import Sandbox
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.texts import shown
+from otpy.terms.values import Seconds, in_seconds
 
 DISPATCH_TIME = 1e-6  # virtual seconds that a dispatch takes while some process is always ready
 
@@ -319,7 +320,7 @@ class Simulation:
         fn: Callable[..., Any],
         *args: Any,
         node: str | None = None,
-        limit: float = 3600.0,
+        limit: Seconds = 3600.0,
     ) -> Any:
         """Run ``fn(*args)``, a function or coroutine function, and return its result.
 
@@ -327,6 +328,7 @@ class Simulation:
         node that does not run, and ``NodeError`` if ``fn`` has not ended after ``limit`` virtual
         seconds, or never can.
         """
+        limit = in_seconds(limit)
         target = self.nodes.get(node) if node else next(iter(self.nodes.values()), None)
         if target is None:
             running = ", ".join(self.nodes) or "but all are down"

@@ -28,7 +28,7 @@ from otpy.simulation.timeline import timeline
 from otpy.terms.defaults import PREVENT_OVERLAPPING_PARTITIONS
 from otpy.terms.errors import BadArgument, ProcessExit
 from otpy.terms.texts import MAX_TRACEBACK, shown, text_of
-from otpy.terms.values import is_whole
+from otpy.terms.values import Seconds, in_seconds, is_whole
 
 # Comparing failures. Two are the same if they have the same type and were raised at the same place.
 #
@@ -135,7 +135,7 @@ class _Search:
     nodes: tuple[str, ...]
     faults: int | Schedule
     kinds: tuple[type[Fault], ...]
-    window: tuple[float, float]
+    window: tuple[Seconds, Seconds]
     start: Callable[[], Any] | None
     options: dict[str, Any]
 
@@ -196,10 +196,10 @@ def simulate(
     nodes: tuple[str, ...] = ("a@sim", "b@sim", "c@sim"),
     faults: int | Schedule = 5,
     kinds: Sequence[type[Fault]] = KINDS,
-    window: tuple[float, float] = (1.0, 60.0),
+    window: tuple[Seconds, Seconds] = (1.0, 60.0),
     start: Callable[[], Any] | None = None,
     prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
-    lease_time: float = LEASE_TIME,
+    lease_time: Seconds = LEASE_TIME,
     state_dir: str | None = None,
     **more: Any,
 ) -> int:
@@ -220,6 +220,7 @@ def simulate(
     hundred times as many seeds. ``OTPY_TIMELINES`` is the directory for timelines, by default that
     of temporary files.
     """
+    lease_time = in_seconds(lease_time)
     _check(test, seeds, nodes, faults, kinds, window)
     if inspect.iscoroutinefunction(start):
         raise BadArgument(f"start={shown(start)} is a coroutine function; expected a function")
@@ -229,6 +230,8 @@ def simulate(
         "state_dir": state_dir,
         **more,
     }
+    if not isinstance(faults, int):
+        faults = [(in_seconds(instant), fault) for instant, fault in faults]
     search = _Search(test, tuple(nodes), faults, tuple(kinds), window, start, options)
     number = 0
     for seed in _chosen(seeds):
@@ -266,7 +269,7 @@ def _check(test: Any, seeds: Any, nodes: Any, faults: Any, kinds: Any, window: A
     if not isinstance(faults, int):
         for _, fault in cast("Sequence[tuple[float, Any]]", faults):
             check_fault(fault, tuple(nodes))
-    begin, end = window
+    begin, end = map(in_seconds, window)
     if not 0 <= begin <= end:
         raise BadArgument(
             f"window={shown(window)}; expected seconds (from, to) with 0 <= from <= to"

@@ -39,7 +39,7 @@ from otpy.terms.messages import Down
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL, KILLED, NOCONNECTION, NOPROC, SHUTDOWN, is_word, same_reason
 from otpy.terms.texts import shown
-from otpy.terms.values import is_tuple, is_whole
+from otpy.terms.values import Seconds, in_seconds, is_tuple, is_whole
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -115,7 +115,7 @@ def start_link(
     return _task.start("start_link", fn, args, green, limit_options(max_queue, overflow))
 
 
-def await_(task: Task[T], timeout: float | None = 5.0) -> T:
+def await_(task: Task[T], timeout: Seconds | None = 5.0) -> T:
     """Wait for the result of a task and return it; only once for each task.
 
     ``timeout`` is in seconds, None for ever. Raises ``CallTimeout`` if it passes (the task goes on,
@@ -123,7 +123,7 @@ def await_(task: Task[T], timeout: float | None = 5.0) -> T:
     ``BadArgument`` if the caller does not own the task. ``Task.await``.
     """
     own(task, current_for_blocking("task.await_"))
-    check_timeout(timeout)
+    timeout = check_timeout(timeout)
     request = ("task", "await_", (task, timeout))
     got = _receive(_of(task.ref), timeout)
     if got is NOTHING:
@@ -136,7 +136,7 @@ def await_(task: Task[T], timeout: float | None = 5.0) -> T:
     return result
 
 
-def await_many(tasks: Iterable[Task[T]], timeout: float | None = 5.0) -> list[T]:
+def await_many(tasks: Iterable[Task[T]], timeout: Seconds | None = 5.0) -> list[T]:
     """Return the results in the order of the tasks; ``timeout`` is for all of them together.
 
     Raises as ``await_`` at the first task that fails; the results of the others are dropped.
@@ -144,7 +144,7 @@ def await_many(tasks: Iterable[Task[T]], timeout: float | None = 5.0) -> list[T]
     """
     me = current_for_blocking("task.await_many")
     given = _checked(tasks, me)
-    check_timeout(timeout)
+    timeout = check_timeout(timeout)
     request = ("task", "await_many", (given, timeout))
     now = me.node.clock.now
     deadline = None if timeout is None else now() + timeout
@@ -167,14 +167,14 @@ def await_many(tasks: Iterable[Task[T]], timeout: float | None = 5.0) -> list[T]
     return [results[number] for number in range(len(given))]
 
 
-def yield_(task: Task[T], timeout: float | None = 5.0) -> Done[T] | Exited | None:
+def yield_(task: Task[T], timeout: Seconds | None = 5.0) -> Done[T] | Exited | None:
     """Return ``Done(result)``, ``Exited(reason)``, or None if it still runs after ``timeout``.
 
     After None it may be called again. Raises ``CallExit(("nodedown", node))``, and ``BadArgument``
     as ``await_``. ``Task.yield``.
     """
     own(task, current_for_blocking("task.yield_"))
-    check_timeout(timeout)
+    timeout = check_timeout(timeout)
     got = _receive(_of(task.ref), timeout)
     if got is NOTHING:
         return None
@@ -184,7 +184,7 @@ def yield_(task: Task[T], timeout: float | None = 5.0) -> Done[T] | Exited | Non
 
 def yield_many(
     tasks: Iterable[Task[T]],
-    timeout: float | None = 5.0,
+    timeout: Seconds | None = 5.0,
     *,
     limit: int | None = None,
     on_timeout: OnTimeout = "nothing",
@@ -197,7 +197,7 @@ def yield_many(
     """
     me = current_for_blocking("task.yield_many")
     given = _checked(tasks, me)
-    check_timeout(timeout)
+    timeout = check_timeout(timeout)
     if limit is not None and not is_whole(limit, 1):
         raise BadArgument(f"limit={shown(limit)}; expected a whole number of at least 1, or None")
     if on_timeout not in ON_TIMEOUT:
@@ -224,7 +224,7 @@ def yield_many(
 
 
 def shutdown(
-    task: Task[T], timeout: float | Literal["brutal_kill"] | None = 5.0
+    task: Task[T], timeout: Seconds | Literal["brutal_kill"] | None = 5.0
 ) -> Done[T] | Exited | None:
     """Unlink a task and end it with "shutdown", or with "kill" after ``timeout`` seconds.
 
@@ -232,6 +232,7 @@ def shutdown(
     another reason ("noproc" if its ``Down`` was received before), else None. Raises ``BadArgument``
     for a task of another owner or without a process. ``Task.shutdown``.
     """
+    timeout = in_seconds(timeout)
     own(task, current_for_blocking("task.shutdown"))
     brutal = timeout == "brutal_kill"
     shutdown_timeout = None if timeout == "brutal_kill" else timeout
@@ -296,7 +297,7 @@ def async_stream(
     *args: Any,
     max_concurrency: int | None = None,
     ordered: bool = True,
-    timeout: float | None = 5.0,
+    timeout: Seconds | None = 5.0,
     on_timeout: OnTaskTimeout = "exit",
     zip_input_on_exit: bool = False,
     green: bool = False,
@@ -334,7 +335,7 @@ def async_stream(
             args=args,
             max_concurrency=max_concurrency,
             ordered=ordered,
-            timeout=timeout,
+            timeout=in_seconds(timeout),
             on_timeout=on_timeout,
             zip_input_on_exit=zip_input_on_exit,
             green=green,

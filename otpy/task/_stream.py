@@ -50,7 +50,7 @@ from otpy.terms.messages import Down, Exit, Timeout
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_word
 from otpy.terms.texts import shown, text_of
-from otpy.terms.values import is_whole
+from otpy.terms.values import Seconds, is_whole
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -65,7 +65,7 @@ class StreamOptions(TypedDict, total=False):
 
     max_concurrency: int | None
     ordered: bool
-    timeout: float | None
+    timeout: Seconds | None
     on_timeout: OnTaskTimeout
     zip_input_on_exit: bool
     green: bool

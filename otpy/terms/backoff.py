@@ -12,9 +12,8 @@ from msgspec.structs import force_setattr
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
-from otpy.terms.values import INFINITE, Duration, in_seconds, is_seconds, is_tuple
+from otpy.terms.values import INFINITE, Seconds, in_seconds, is_seconds, is_tuple
 
-Seconds = float | Duration
 FIRST_PAUSE = 0.1  # seconds
 LONGEST_PAUSE = 10.0  # seconds, unless the first pause is longer than a tenth of this
 

@@ -2,8 +2,9 @@
 
 import enum
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
-from typing import Any, Final, Protocol, TypeGuard
+from typing import Any, Final, Protocol, TypeGuard, TypeVar
 
+T = TypeVar("T")
 LARGEST_FLOAT = 1.7976931348623157e308  # the largest finite float
 INFINITE = float("inf")
 type_of: Callable[[object], Any] = type  # type checkers report ``type(value)`` as unknown
@@ -74,9 +75,29 @@ class Duration(Protocol):
     def total_seconds(self) -> float: ...
 
 
-def in_seconds(value: Any) -> Any:
+# A time that the API takes. It is converted where it enters, so only numbers are stored or sent.
+Seconds = float | Duration
+
+
+def in_seconds(value: Seconds | T) -> float | T:
     """Return the seconds of a ``timedelta``, and any other value unchanged."""
-    return value.total_seconds() if hasattr(type_of(value), "total_seconds") else value
+    given: Any = value
+    kind = type_of(value)
+    if value is not None and kind is not float and hasattr(kind, "total_seconds"):
+        given = given.total_seconds()
+    converted: float | T = given
+    return converted
+
+
+def all_in_seconds(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a copy of some options in which each ``timedelta`` has become seconds.
+
+    ``id`` and ``arg`` stay as they are, because they may be any value.
+    """
+    return {
+        name: value if name in ("id", "arg") else in_seconds(value)
+        for name, value in options.items()
+    }
 
 
 def is_instant(value: object) -> TypeGuard[float]:

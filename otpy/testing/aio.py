@@ -13,6 +13,7 @@ from otpy.runtime._current import current_or_none, running_loop
 from otpy.runtime.arguments import check_function, check_seconds
 from otpy.terms.errors import BadArgument, ReceiveTimeout
 from otpy.terms.texts import shown
+from otpy.terms.values import Seconds, in_seconds
 from otpy.testing.assertions import (
     CONFIGURED,
     TIMEOUTS,
@@ -32,7 +33,7 @@ T = TypeVar("T")
 async def assert_receive(
     *what: Any,
     where: Where | None = None,
-    timeout: float | None = CONFIGURED,
+    timeout: Seconds | None = CONFIGURED,
     message: str | None = None,
 ) -> Any:
     """Wait up to ``timeout`` seconds for a message and take it out, as ``testing.assert_receive``.
@@ -40,6 +41,7 @@ async def assert_receive(
     Raises ``AssertionError``, and ``BadArgument`` in a task that is neither the test's own nor a
     process: ``async with aio.attached()`` makes it a process.
     """
+    timeout = in_seconds(timeout)
     expected = Expected(what, where)
     timeout = TIMEOUTS.assert_receive if timeout is CONFIGURED else timeout
     try:
@@ -52,13 +54,14 @@ async def assert_receive(
 async def refute_receive(
     *what: Any,
     where: Where | None = None,
-    timeout: float | None = CONFIGURED,
+    timeout: Seconds | None = CONFIGURED,
     message: str | None = None,
 ) -> None:
     """Fail the test if a matching message comes within ``timeout`` seconds.
 
     Raises as ``assert_receive``.
     """
+    timeout = in_seconds(timeout)
     expected = Expected(what, where)
     timeout = TIMEOUTS.refute_receive if timeout is CONFIGURED else timeout
     try:
@@ -84,9 +87,10 @@ async def catch_exit(awaited: Awaitable[Any]) -> Any:
 
 
 async def eventually(
-    probe: Callable[[], Awaitable[T]] | Callable[[], T], timeout: float | None = None
+    probe: Callable[[], Awaitable[T]] | Callable[[], T], timeout: Seconds | None = None
 ) -> T:
     """Return the first true result of ``probe``, which may be async, as ``testing.eventually``."""
+    timeout = in_seconds(timeout)
     check_function("eventually", probe)
     timeout = TIMEOUTS.eventually if timeout is None else timeout
     check_seconds("timeout", timeout)

@@ -15,7 +15,7 @@ from otpy.runtime.arguments import check_function, check_seconds
 from otpy.runtime.mailbox import queued
 from otpy.terms.errors import BadArgument, CallExit, ProcessExit, ReceiveTimeout
 from otpy.terms.texts import shown
-from otpy.terms.values import is_a, same
+from otpy.terms.values import Seconds, in_seconds, is_a, same
 
 # Waiting for a condition.
 
@@ -76,7 +76,7 @@ TIMEOUTS = Timeouts()
 CONFIGURED: Any = ...  # as a timeout: the one of ``TIMEOUTS``, because None means no limit
 
 
-def eventually(probe: Callable[[], T], timeout: float | None = None) -> T:
+def eventually(probe: Callable[[], T], timeout: Seconds | None = None) -> T:
     """Return the first true result of ``probe``, called repeatedly for ``timeout`` seconds.
 
     The default is the ini option ``otpy_eventually_timeout``, or 5 seconds. An ``AssertionError``
@@ -84,6 +84,7 @@ def eventually(probe: Callable[[], T], timeout: float | None = None) -> T:
     other processes run meanwhile, and measures the time by its node's clock. In a coroutine use
     ``await otpy.testing.aio.eventually``.
     """
+    timeout = in_seconds(timeout)
     check_function("eventually", probe)
     timeout = TIMEOUTS.eventually if timeout is None else timeout
     check_seconds("timeout", timeout)
@@ -150,7 +151,7 @@ def _mailbox() -> str:
 def assert_receive(
     *what: Any,
     where: Where | None = None,
-    timeout: float | None = CONFIGURED,
+    timeout: Seconds | None = CONFIGURED,
     message: str | None = None,
 ) -> Any:
     """Wait up to ``timeout`` seconds for a message and take it out: ExUnit's ``assert_receive``.
@@ -162,6 +163,7 @@ def assert_receive(
     ``AssertionError`` with ``message``, or with what is in the mailbox. In a coroutine use
     ``await otpy.testing.aio.assert_receive``.
     """
+    timeout = in_seconds(timeout)
     expected = Expected(what, where)
     timeout = TIMEOUTS.assert_receive if timeout is CONFIGURED else timeout
     _check_may_wait("assert_receive", timeout)
@@ -203,7 +205,7 @@ def assert_received(*what: Any, where: Where | None = None, message: str | None 
 def refute_receive(
     *what: Any,
     where: Where | None = None,
-    timeout: float | None = CONFIGURED,
+    timeout: Seconds | None = CONFIGURED,
     message: str | None = None,
 ) -> None:
     """Fail the test if a matching message comes within ``timeout`` seconds: ``refute_receive``.
@@ -211,6 +213,7 @@ def refute_receive(
     The default is the ini option ``otpy_refute_receive_timeout``, or 0.1 seconds, as in ExUnit.
     In a coroutine use ``await otpy.testing.aio.refute_receive``.
     """
+    timeout = in_seconds(timeout)
     expected = Expected(what, where)
     timeout = TIMEOUTS.refute_receive if timeout is CONFIGURED else timeout
     _check_may_wait("refute_receive", timeout)

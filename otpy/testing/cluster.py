@@ -28,7 +28,7 @@ from otpy.terms.defaults import NET_TICKTIME
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import is_whole
+from otpy.terms.values import Seconds, all_in_seconds, in_seconds, is_whole
 from otpy.testing import _cluster_node as there
 from otpy.testing._cluster_process import ClusterFailed as ClusterFailed
 from otpy.testing._cluster_process import Expected, Program, await_views, named, named_module
@@ -89,12 +89,13 @@ class Cluster:
         nodes: int = 3,
         *,
         network: Network = "mesh",
-        net_ticktime: float = NET_TICKTIME,
+        net_ticktime: Seconds = NET_TICKTIME,
         modules: Iterable[ModuleType | str] = (),
         folder: str | Path | None = None,
         forks: ForkServer | None = None,
         **options: Any,
     ) -> None:
+        net_ticktime, options = in_seconds(net_ticktime), all_in_seconds(options)
         if not is_whole(nodes, 1) or nodes > MAX_NODES:
             raise BadArgument(
                 f"Cluster({shown(nodes)}): expected a number of nodes from 1 to {MAX_NODES}"
@@ -210,7 +211,7 @@ class Cluster:
         node: str,
         fn: Callable[..., Coroutine[Any, Any, T]],
         *args: Any,
-        timeout: float | None = CALL_TIMEOUT,
+        timeout: Seconds | None = CALL_TIMEOUT,
         green: bool = False,
     ) -> T: ...
     @overload
@@ -219,7 +220,7 @@ class Cluster:
         node: str,
         fn: Callable[..., T],
         *args: Any,
-        timeout: float | None = CALL_TIMEOUT,
+        timeout: Seconds | None = CALL_TIMEOUT,
         green: bool = False,
     ) -> T: ...
     def call(
@@ -227,7 +228,7 @@ class Cluster:
         node: str,
         fn: Callable[..., Any],
         *args: Any,
-        timeout: float | None = CALL_TIMEOUT,
+        timeout: Seconds | None = CALL_TIMEOUT,
         green: bool = False,
     ) -> Any:
         """Return the result of ``fn(*args)``, run as a process on a node: ``peer:call``.
@@ -238,14 +239,16 @@ class Cluster:
         ``("erpc", "noconnection")`` if the node has ended; ``RemoteTimeout``; ``NotSendable``;
         ``BadArgument``.
         """
-        return value_of(self.multicall([node], fn, *args, timeout=timeout, green=green)[0])
+        return value_of(
+            self.multicall([node], fn, *args, timeout=in_seconds(timeout), green=green)[0]
+        )
 
     def multicall(
         self,
         nodes: Iterable[str],
         fn: Callable[..., Any],
         *args: Any,
-        timeout: float | None = CALL_TIMEOUT,
+        timeout: Seconds | None = CALL_TIMEOUT,
         green: bool = False,
     ) -> list[Outcome]:
         """Run ``call`` on several nodes in parallel: ``erpc:multicall``.
@@ -253,7 +256,7 @@ class Cluster:
         Return one outcome for each node, in the order of ``nodes``: ``("ok", value)``, or "error"
         or "exit" with the reason of a ``RemoteError``. Raises ``NotSendable`` and ``BadArgument``.
         """
-        check_timeout(timeout)
+        timeout = check_timeout(timeout)
         if isinstance(nodes, str):
             raise BadArgument(f"multicall({shown(nodes)}): expected several nodes' names")
         programs = [self._programs[self.name(node)] for node in nodes]
@@ -280,7 +283,7 @@ class Cluster:
         self,
         children: Any,
         nodes: Iterable[str] | None = None,
-        timeout: float | None = CALL_TIMEOUT,
+        timeout: Seconds | None = CALL_TIMEOUT,
         **options: Any,
     ) -> list[Pid]:
         """Run ``start`` on all nodes, or on these, in parallel, and return the pids in order.
@@ -288,19 +291,20 @@ class Cluster:
         Use it for supervision trees that wait for each other. ``timeout``: seconds. Raises as
         ``start``.
         """
+        timeout = in_seconds(timeout)
         if isinstance(children, (list, tuple)):
             options.setdefault("strategy", "one_for_one")
         chosen = self.nodes if nodes is None else nodes
         started = self.multicall(chosen, there.start_tree, children, options, timeout=timeout)
         return [value_of(outcome) for outcome in started]
 
-    def wait_for(self, condition: Callable[[], T], timeout: float = CALL_TIMEOUT) -> T:
+    def wait_for(self, condition: Callable[[], T], timeout: Seconds = CALL_TIMEOUT) -> T:
         """Return the first true result of ``condition``, as ``eventually`` does.
 
         Raises ``AssertionError``. Like all methods of a cluster it blocks the thread, even that of
         an event loop.
         """
-        return probed(condition, timeout)
+        return probed(condition, in_seconds(timeout))
 
     def logs(self, node: str) -> str:
         """Return all that a node has printed and logged (from INFO on), over all its restarts."""
@@ -359,11 +363,12 @@ class Cluster:
         self._cuts[sender, receiver] = None
         self._apply()
 
-    def heal(self, timeout: float = CLUSTER_TIMEOUT) -> None:
+    def heal(self, timeout: Seconds = CLUSTER_TIMEOUT) -> None:
         """Undo every cut, and wait until the nodes see each other and know their global names.
 
         Raises ``ClusterFailed`` when that takes longer than ``timeout`` seconds.
         """
+        timeout = in_seconds(timeout)
         before, self._cuts = self._cuts, {}
         self._apply(before)
         self.whole(timeout)
@@ -403,13 +408,13 @@ class Cluster:
     def _number(self, name: str) -> int:
         return list(self._programs).index(name) + 1
 
-    def whole(self, timeout: float = CLUSTER_TIMEOUT) -> None:
+    def whole(self, timeout: Seconds = CLUSTER_TIMEOUT) -> None:
         """Wait until all running nodes see each other, except across cuts.
 
         By then they also know each other's global names. Paused nodes are left out. Raises
         ``ClusterFailed``.
         """
-        self._see(present=True, timeout=timeout)
+        self._see(present=True, timeout=in_seconds(timeout))
 
     def _see(self, present: bool, timeout: float) -> None:
         awake = [program for program in self._alive() if not program.paused]
@@ -437,12 +442,13 @@ class Cluster:
         self._running(node).kill()
         self._gone(node)
 
-    def stop(self, node: str, timeout: float = CALL_TIMEOUT) -> None:
+    def stop(self, node: str, timeout: Seconds = CALL_TIMEOUT) -> None:
         """Stop a node gracefully: first the supervisors of ``start``, then the node itself.
 
         Raises ``ClusterFailed`` if the node still runs after ``timeout`` seconds, and
         ``BadArgument``.
         """
+        timeout = in_seconds(timeout)
         self._running(node).stop(timeout)
         self._gone(node)
 

@@ -23,7 +23,7 @@ from typing import Any
 from otpy.runtime.arguments import check_seconds
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
-from otpy.terms.values import is_whole
+from otpy.terms.values import Seconds, all_in_seconds, in_seconds, is_whole
 from otpy.testing._hosts import Host, Hosts, Target
 from otpy.testing.cluster import CALL_TIMEOUT
 from otpy.testing.proxy import Address, Proxy
@@ -32,7 +32,7 @@ from otpy.testing.tally import DrillFailed, Notice
 from otpy.testing.witness import WAIT_TIMEOUT, Clients, Witness, Work
 
 # The length of a fault: seconds, or a function that runs during the fault and ends it by returning.
-During = float | Callable[[], object]
+During = Seconds | Callable[[], object]
 Which = str | Iterable[str] | None  # one host, several, or all
 STALL = 10.0  # seconds without a success, which the log or ``otpy ls`` must explain
 
@@ -92,12 +92,12 @@ class Drill:
         store: DrillStore | None = None,
         new_names: bool = False,
         min_nodes: int = 1,
-        stall: float = STALL,
-        timeout: float = WAIT_TIMEOUT,
+        stall: Seconds = STALL,
+        timeout: Seconds = WAIT_TIMEOUT,
         **options: Any,
     ) -> None:
-        check_seconds("stall", stall)
-        check_seconds("timeout", timeout)
+        stall = check_seconds("stall", stall)
+        timeout, options = check_seconds("timeout", timeout), all_in_seconds(options)
         if isinstance(releases, (str, Path)) or not all(Path(one).is_dir() for one in releases):
             raise BadArgument(f"releases={shown(releases)}; expected a list of directories")
         self._env = {name: str(value) for name, value in (env or {}).items()}
@@ -207,12 +207,12 @@ class Drill:
         program = self._hosts.host(host).program
         return None if program is None else program.pid
 
-    def call(self, host: str, fn: Target, *args: Any, timeout: float = CALL_TIMEOUT) -> Any:
+    def call(self, host: str, fn: Target, *args: Any, timeout: Seconds = CALL_TIMEOUT) -> Any:
         """Return the result of ``fn(*args)`` on a host, as ``Cluster.call`` does.
 
         ``fn`` may be ``"module:function"``. The node runs the function of its own release.
         """
-        return self._witness.call(self._chosen(host), fn, args, timeout)
+        return self._witness.call(self._chosen(host), fn, args, in_seconds(timeout))
 
     def records(self, kind: str) -> list[Record]:
         """Return what the nodes have recorded of a kind so far."""
@@ -245,8 +245,8 @@ class Drill:
         request: Target,
         count: int = 6,
         *,
-        interval: float = 0.02,
-        timeout: float = CALL_TIMEOUT,
+        interval: Seconds = 0.02,
+        timeout: Seconds = CALL_TIMEOUT,
         refusals: Iterable[type[BaseException]] = (),
     ) -> Clients:
         """Start clients that call ``request(number)`` on the nodes; return when each is answered.
@@ -255,8 +255,8 @@ class Drill:
         ``timeout`` seconds for an answer. ``refusals`` are the exceptions which promise that the
         request was not done. Raises ``DrillFailed``.
         """
-        check_seconds("interval", interval)
-        check_seconds("timeout", timeout)
+        interval = check_seconds("interval", interval)
+        timeout = check_seconds("timeout", timeout)
         if not is_whole(count, 1):
             raise BadArgument(f"count={shown(count)}; expected an int of at least 1")
         function = self._hosts.named(request)
@@ -391,8 +391,9 @@ class Drill:
         """Have the store fail over. New connections through ``{store}`` reach the new server."""
         self._the_store().fail_over()
 
-    def slow_store(self, delay: float, during: During, hosts: Which = None) -> None:
+    def slow_store(self, delay: Seconds, during: During, hosts: Which = None) -> None:
         """Delay the data between hosts and the store by ``delay`` seconds in each direction."""
+        delay = in_seconds(delay)
         self._impair(lambda proxy: proxy.slow(delay), during, hosts)
 
     def silence_store(self, during: During, hosts: Which = None) -> None:
@@ -420,8 +421,7 @@ def _pass(during: During) -> None:
     if callable(during):
         during()
     else:
-        check_seconds("during", during)
-        time.sleep(during)
+        time.sleep(check_seconds("during", during))
 
 
 def _lasting(during: During, undo: Callable[[], None]) -> None:

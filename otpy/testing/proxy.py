@@ -6,6 +6,7 @@ import threading
 from collections.abc import Callable
 
 from otpy.runtime.arguments import check_seconds
+from otpy.terms.values import Seconds
 
 Address = tuple[str, int]
 READ_BYTES = 1 << 16  # bytes that are forwarded at once
@@ -31,9 +32,9 @@ class Proxy:
         self._accepting = threading.Thread(target=self._accept, name="otpy-proxy", daemon=True)
         self._accepting.start()
 
-    def slow(self, delay: float) -> None:
+    def slow(self, delay: Seconds) -> None:
         """Delay all data by ``delay`` seconds, in each direction."""
-        check_seconds("delay", delay)
+        delay = check_seconds("delay", delay)
         with self._changed:
             self._delay = delay
 

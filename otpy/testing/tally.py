@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any, Literal
 
+from otpy.terms.values import Seconds, in_seconds
 from otpy.testing.records import Key, Record, key_of
 
 SHOWN_ITEMS = 5  # of a list in a message
@@ -97,7 +98,7 @@ class Tally:
         failed: int | None = 0,
         overlaps: int | None = 0,
         exits: int | None = 0,
-        pause: float | None = None,
+        pause: Seconds | None = None,
         named: str = "",
     ) -> None:
         """Raise ``DrillFailed`` if a count, or the longest pause, is above its limit.
@@ -106,6 +107,7 @@ class Tally:
         ``unexpected``, and the log or ``otpy ls`` must have named every loss and every stall, in a
         line that matches the regular expression ``named``.
         """
+        pause = in_seconds(pause)
         counts: list[tuple[str, Sequence[Any], int | None]] = [
             ("lost", self.lost, lost),
             ("done twice", self.doubled, doubled),

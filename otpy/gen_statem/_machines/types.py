@@ -40,7 +40,7 @@ from typing import Any, Generic, TypeVar
 from otpy.terms.messages import TypedEvent
 from otpy.terms.reasons import NORMAL
 from otpy.terms.signals import From
-from otpy.terms.values import UNSET
+from otpy.terms.values import UNSET, Seconds, in_seconds
 
 S = TypeVar("S")
 D = TypeVar("D")
@@ -155,9 +155,12 @@ class SetStateTimeout:
     instant.
     """
 
-    seconds: float | None
+    seconds: Seconds | None
     content: Any = None
     abs: bool = False
+
+    def __post_init__(self) -> None:
+        self.seconds = in_seconds(self.seconds)
 
 
 @dataclass(slots=True)
@@ -167,9 +170,12 @@ class SetEventTimeout:
     With ``abs``, ``seconds`` is an instant.
     """
 
-    seconds: float | None
+    seconds: Seconds | None
     content: Any = None
     abs: bool = False
+
+    def __post_init__(self) -> None:
+        self.seconds = in_seconds(self.seconds)
 
 
 @dataclass(slots=True)
@@ -180,9 +186,12 @@ class SetTimeout:
     """
 
     name: Hashable
-    seconds: float | None
+    seconds: Seconds | None
     content: Any = None
     abs: bool = False
+
+    def __post_init__(self) -> None:
+        self.seconds = in_seconds(self.seconds)
 
 
 @dataclass(slots=True)

@@ -12,15 +12,16 @@ compares what is wanted with what is there, and returns the difference as effect
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
+from msgspec.structs import force_setattr
 
 from otpy.ra._machines.log import Log, Snapshot
 from otpy.ra._machines.messages import Entry, Membership, Message
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
-from otpy.terms.values import is_whole
+from otpy.terms.values import Seconds, in_seconds, is_whole
 
 Role = Literal["follower", "pre_candidate", "candidate", "leader", "removed"]
 
@@ -45,7 +46,25 @@ class Timings(msgspec.Struct, frozen=True):
     message_entries: int = 256  # entries in one message
     piece_bytes: int = 1 << 20  # bytes of a snapshot in one message
 
+    if TYPE_CHECKING:
+
+        def __init__(
+            self,
+            heartbeat: Seconds = ...,
+            election: Seconds = ...,
+            disk: Seconds = ...,
+            snapshot: Seconds = ...,
+            hold_timeouts: int = ...,
+            snapshot_entries: int = ...,
+            snapshot_bytes: int = ...,
+            kept_entries: int = ...,
+            message_entries: int = ...,
+            piece_bytes: int = ...,
+        ) -> None: ...
+
     def __post_init__(self) -> None:
+        for name in ("heartbeat", "election", "disk", "snapshot"):
+            force_setattr(self, name, in_seconds(getattr(self, name)))
         for name, least in (
             ("hold_timeouts", 0),
             ("snapshot_entries", 1),

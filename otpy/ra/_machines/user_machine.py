@@ -26,9 +26,10 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from string import ascii_lowercase
-from typing import Any, ClassVar, Generic, Literal, TypeVar, get_args
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, TypeVar, get_args
 
 import msgspec
+from msgspec.structs import force_setattr
 
 from otpy.ra._machines.commands import BOOKKEEPING, Command, marked, unmarked
 from otpy.ra._machines.commands import read_command as read_command
@@ -42,7 +43,7 @@ from otpy.terms.names import is_node_name
 from otpy.terms.pid import Pid
 from otpy.terms.plain import sendable
 from otpy.terms.texts import shown, text_of
-from otpy.terms.values import is_list, is_tuple
+from otpy.terms.values import Seconds, in_seconds, is_list, is_tuple
 
 S = TypeVar("S")
 
@@ -123,6 +124,15 @@ class Timer(msgspec.Struct, frozen=True):
     name: Any
     after: float | None = None
     at: float | None = None
+
+    if TYPE_CHECKING:
+
+        def __init__(
+            self, name: Any, after: Seconds | None = ..., at: float | None = ...
+        ) -> None: ...
+
+    def __post_init__(self) -> None:
+        force_setattr(self, "after", in_seconds(self.after))
 
     def due(self, now: float) -> float | None:
         """Return when the timer fires, or None if it is cancelled."""
