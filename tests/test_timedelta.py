@@ -152,7 +152,6 @@ def call_with(function, name, time):
         return type("Sub", (base,), {}, **{name: time})
     given = {
         "self": MagicMock(),
-        "task": otpy.task.completed(1),
         **ARGUMENTS,
         name: SHAPES.get(name, lambda one: one)(time),
     }

@@ -122,8 +122,8 @@ def await_(task: Task[T], timeout: Seconds | None = 5.0) -> T:
     and its result is dropped), ``CallExit(reason)`` if the task ends without a result, and
     ``BadArgument`` if the caller does not own the task. ``Task.await``.
     """
-    own(task, current_for_blocking("task.await_"))
     timeout = check_timeout(timeout)
+    own(task, current_for_blocking("task.await_"))
     request = ("task", "await_", (task, timeout))
     got = _receive(_of(task.ref), timeout)
     if got is NOTHING:
@@ -142,9 +142,9 @@ def await_many(tasks: Iterable[Task[T]], timeout: Seconds | None = 5.0) -> list[
     Raises as ``await_`` at the first task that fails; the results of the others are dropped.
     ``Task.await_many``.
     """
+    timeout = check_timeout(timeout)
     me = current_for_blocking("task.await_many")
     given = _checked(tasks, me)
-    timeout = check_timeout(timeout)
     request = ("task", "await_many", (given, timeout))
     now = me.node.clock.now
     deadline = None if timeout is None else now() + timeout
@@ -173,8 +173,8 @@ def yield_(task: Task[T], timeout: Seconds | None = 5.0) -> Done[T] | Exited | N
     After None it may be called again. Raises ``CallExit(("nodedown", node))``, and ``BadArgument``
     as ``await_``. ``Task.yield``.
     """
-    own(task, current_for_blocking("task.yield_"))
     timeout = check_timeout(timeout)
+    own(task, current_for_blocking("task.yield_"))
     got = _receive(_of(task.ref), timeout)
     if got is NOTHING:
         return None
@@ -195,9 +195,9 @@ def yield_many(
     running; with ``on_timeout`` "ignore" they are unlinked and ignored, with "kill_task" killed.
     ``Task.yield_many``.
     """
+    timeout = check_timeout(timeout)
     me = current_for_blocking("task.yield_many")
     given = _checked(tasks, me)
-    timeout = check_timeout(timeout)
     if limit is not None and not is_whole(limit, 1):
         raise BadArgument(f"limit={shown(limit)}; expected a whole number of at least 1, or None")
     if on_timeout not in ON_TIMEOUT:
