@@ -46,7 +46,7 @@ from otpy.runtime._current import THREAD, current, current_for_blocking
 from otpy.runtime.arguments import check_timeout, listed
 from otpy.runtime.delivery import answer
 from otpy.runtime.limits import Overflow, limit_options
-from otpy.runtime.logger import ASIDE, logger
+from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.mailbox import end_position
 from otpy.runtime.names import where
 from otpy.runtime.process_state import (
@@ -170,7 +170,7 @@ class GenServer(CallbackModule, Generic[S]):
         """Handle any other message: return ``NoReply``, ``Stop``, or None to keep the state."""
         name = type(self).__qualname__
         LOG.error("%s %s received unexpected message in handle_info: %r", name, _me(), message)
-        ASIDE.wait()
+        LOG_THREAD.wait()
         return None
 
     def handle_tick(self, state: S, /) -> Next[S]:

@@ -15,7 +15,6 @@ NO_MODULES = {
     *(released for released, _, _ in MOVED),  # modules of the released version
     *PRESENT,
     "otpy.applications",  # a group of entry points
-    "otpy.door",  # in the address of a socket
     "otpy.queue_seconds",  # an attribute of spans
 }
 

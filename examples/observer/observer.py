@@ -62,7 +62,7 @@ def report(members: list[str], level: str | None = None) -> bool:
 
 
 def main(arguments: list[str] | None = None) -> None:
-    """The command; its exit code is 1 if something is amiss."""
+    """The command; its exit code is 1 if there is a problem."""
     parser = argparse.ArgumentParser(prog="observer", description="Look into a cluster.")
     parser.add_argument("nodes", nargs="+", metavar="NODE", help="one or more of its nodes")
     levels = ["DEBUG", "INFO", "WARNING", "ERROR"]

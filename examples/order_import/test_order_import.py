@@ -39,7 +39,7 @@ def rows(job: Job, query: str) -> list[tuple[object, ...]]:
 
 
 def check(job: Job) -> None:
-    """Every order is there once, and the lines that crashed the parser stand aside."""
+    """Every order is there once, and the lines that crashed the parser are kept apart."""
     orders = rows(job, "SELECT line, cents FROM orders ORDER BY line")
     assert orders == [(n, n) for n in range(1, LINES + 1) if n not in (71, 4001)]
     assert rows(job, "SELECT * FROM rejected") == [(71, "coffee"), (4001, "milk;cheap")]

@@ -300,39 +300,39 @@ class Controller(InternalServer[ControllerState], kernel=True):
             table.clear()  # left by a controller that was killed; its masters ended with it
         return Ok(ControllerState(tables))
 
-    def handle_call(self, request: Any, from_: From, desk: ControllerState) -> Any:
+    def handle_call(self, request: Any, from_: From, state: ControllerState) -> Any:
         match as_request(request):
             case ("start", str(name), str(kind)) if kind in TYPES:
-                answer = _begin_start(desk, name, kind, from_)
+                answer = _begin_start(state, name, kind, from_)
             case ("stop", str(name), timeout) if timeout is None or is_seconds(timeout):
-                answer = _stop(desk, name, timeout, from_)
+                answer = _stop(state, name, timeout, from_)
             case ("stop_all", seconds) if is_seconds(seconds):
-                desk.closers.append(from_)
-                if desk.deadline is None:
-                    desk.deadline = current().node.clock.now() + seconds
-                _stop_next(desk)
+                state.closers.append(from_)
+                if state.deadline is None:
+                    state.deadline = current().node.clock.now() + seconds
+                _stop_next(state)
                 answer = None
             case _:
-                return super().handle_call(request, from_, desk)
+                return super().handle_call(request, from_, state)
         return NoReply() if answer is None else Reply(answer)
 
-    def handle_cast(self, request: Any, desk: ControllerState) -> None:
+    def handle_cast(self, request: Any, state: ControllerState) -> None:
         match request:
             case (str("started"), str(name), Pid() as pid) if (
-                desk.masters.get(pid) == name and name in desk.tables.starting
+                state.masters.get(pid) == name and name in state.tables.starting
             ):
-                with desk.tables.lock:
-                    del desk.tables.starting[name]
-                    desk.tables.running[name] = pid
-                _started(desk, name, desk.kinds.pop(name))
+                with state.tables.lock:
+                    del state.tables.starting[name]
+                    state.tables.running[name] = pid
+                _started(state, name, state.kinds.pop(name))
             case _:
                 pass  # from a master that has been killed since
 
-    def handle_info(self, message: Any, desk: ControllerState) -> None:
+    def handle_info(self, message: Any, state: ControllerState) -> None:
         match message:
-            case Exit(Pid() as pid, reason) if pid in desk.masters:
-                _ended(desk, desk.masters.pop(pid), end_reason(reason))
-            case (str("$kill"), str(name), Pid() as pid) if desk.masters.get(pid) == name:
+            case Exit(Pid() as pid, reason) if pid in state.masters:
+                _ended(state, state.masters.pop(pid), end_reason(reason))
+            case (str("$kill"), str(name), Pid() as pid) if state.masters.get(pid) == name:
                 LOG.error("application %s did not stop in time; what is left is killed", name)
                 for one in (*descendants(current().node, pid), pid):
                     process.exit(one, KILL)
@@ -340,13 +340,13 @@ class Controller(InternalServer[ControllerState], kernel=True):
                 pass  # the timer of a master that has ended since, or the exit of another process
 
 
-def _begin_start(desk: ControllerState, name: str, kind: str, from_: From) -> Answer | None:
+def _begin_start(state: ControllerState, name: str, kind: str, from_: From) -> Answer | None:
     """Begin a start; return the answer if it is known already, else None."""
-    tables = desk.tables
-    if desk.deadline is not None:
+    tables = state.tables
+    if state.deadline is not None:
         return SHUTTING_DOWN
     if name in tables.starting:
-        desk.starters[name].append(from_)
+        state.starters[name].append(from_)
         return None
     if name in tables.running:
         return False, ("already_started", name)
@@ -361,20 +361,20 @@ def _begin_start(desk: ControllerState, name: str, kind: str, from_: From) -> An
             tables.running[name] = None
         else:
             tables.starting[name] = None  # from now on it cannot be unloaded
-    desk.starters[name] = [from_]
+    state.starters[name] = [from_]
     if spec.mod is None:
-        _started(desk, name, kind)
+        _started(state, name, kind)
         return None
     cls, args = spec.mod
     job = StartPlan(name, cls, args, process.self_pid(), phases_of(spec, tables.loaded))
-    desk.kinds[name] = kind
+    state.kinds[name] = kind
     try:
         pid = gen_server.start_link(Master, job)
     except StartError as failed:  # the system has no more threads
-        _ended(desk, name, failed.reason)
+        _ended(state, name, failed.reason)
         return None
     tables.starting[name] = pid
-    desk.masters[pid] = name
+    state.masters[pid] = name
     return None
 
 
@@ -389,18 +389,18 @@ def _lacking(spec: ApplicationSpec, tables: Tables) -> tuple[str, str] | None:
     return None
 
 
-def _started(desk: ControllerState, name: str, kind: str) -> None:
-    with desk.tables.lock:
-        desk.tables.started[name] = kind
+def _started(state: ControllerState, name: str, kind: str) -> None:
+    with state.tables.lock:
+        state.tables.started[name] = kind
     report_started(name, current().node.name)
-    _answer(desk.starters.pop(name, []), (True, None))
+    _answer(state.starters.pop(name, []), (True, None))
 
 
-def _stop(desk: ControllerState, name: str, timeout: float | None, from_: From) -> Answer | None:
+def _stop(state: ControllerState, name: str, timeout: float | None, from_: From) -> Answer | None:
     """Begin a stop; return the answer if it is known already, else None."""
-    tables = desk.tables
-    if name in desk.stoppers:
-        desk.stoppers[name].append(from_)
+    tables = state.tables
+    if name in state.stoppers:
+        state.stoppers[name].append(from_)
         return None
     if name not in tables.started:
         return False, ("not_started", name)
@@ -408,54 +408,56 @@ def _stop(desk: ControllerState, name: str, timeout: float | None, from_: From) 
         with tables.lock:
             del tables.started[name]
         return True, None
-    if _begin_stop(desk, name, timeout, [from_]):
+    if _begin_stop(state, name, timeout, [from_]):
         return None
     return True, None
 
 
-def _begin_stop(desk: ControllerState, name: str, timeout: float | None, from_: list[From]) -> bool:
+def _begin_stop(
+    state: ControllerState, name: str, timeout: float | None, from_: list[From]
+) -> bool:
     """Begin to stop an application; return False if it has no process, so has stopped already."""
-    tables = desk.tables
+    tables = state.tables
     pid = tables.starting.get(name) or tables.running[name]
     if pid is None:
-        _forget(desk, name)
+        _forget(state, name)
         return False
-    desk.stoppers[name] = from_
+    state.stoppers[name] = from_
     gen_server.cast(pid, "stop")
     if timeout is not None:
         process.send_after(process.self_pid(), ("$kill", name, pid), timeout)
     return True
 
 
-def _forget(desk: ControllerState, name: str) -> None:
+def _forget(state: ControllerState, name: str) -> None:
     """Remove an application that has stopped on request from the tables, and log its end."""
-    tables = desk.tables
+    tables = state.tables
     with tables.lock:
         tables.running.pop(name, None)
         kind = tables.started.pop(name, NORMAL)
     report_exited(name, STOPPED, kind)
 
 
-def _ended(desk: ControllerState, name: str, why: Any) -> None:
+def _ended(state: ControllerState, name: str, why: Any) -> None:
     """Handle the end of an application, whose master has exited or did not start."""
-    tables = desk.tables
+    tables = state.tables
     failed = name in tables.starting
     with tables.lock:
         tables.starting.pop(name, None)
         tables.running.pop(name, None)
-    kind = desk.kinds.pop(name) if failed else tables.started.get(name, "temporary")
-    stoppers = desk.stoppers.pop(name, None)
+    kind = state.kinds.pop(name) if failed else tables.started.get(name, "temporary")
+    stoppers = state.stoppers.pop(name, None)
     if stoppers is not None and not failed:
-        _forget(desk, name)
+        _forget(state, name)
     else:
         report_exited(name, why, kind)
-        _answer(desk.starters.pop(name, []), (False, why))
-        if desk.deadline is None and takes_the_node_down(kind, why):
+        _answer(state.starters.pop(name, []), (False, why))
+        if state.deadline is None and takes_the_node_down(kind, why):
             label = "application_start_failure" if failed else "application_terminated"
             _take_down((label, name, why))
     _answer(stoppers or [], (True, None))
-    if desk.deadline is not None:
-        _stop_next(desk)
+    if state.deadline is not None:
+        _stop_next(state)
 
 
 def takes_the_node_down(kind: str, why: Any) -> bool:
@@ -470,22 +472,22 @@ def _take_down(reason: tuple[str, str, Any]) -> None:
     node.halt(reason)
 
 
-def _stop_next(desk: ControllerState) -> None:
+def _stop_next(state: ControllerState) -> None:
     """Stop the application that started last; if none is left, answer the callers of ``stop_all``.
 
     While other applications still run, it gets half of the remaining time, so that one that hangs
     leaves time for the others.
     """
-    assert desk.deadline is not None
-    tables = desk.tables
-    left = max(0.0, desk.deadline - current().node.clock.now())
+    assert state.deadline is not None
+    tables = state.tables
+    left = max(0.0, state.deadline - current().node.clock.now())
     names = [*tables.running, *tables.starting]
     while names:
         name = names.pop()
-        if name in desk.stoppers or _begin_stop(desk, name, left / 2 if names else left, []):
+        if name in state.stoppers or _begin_stop(state, name, left / 2 if names else left, []):
             return
-    _answer(desk.closers, (True, None))
-    desk.closers.clear()
+    _answer(state.closers, (True, None))
+    state.closers.clear()
 
 
 def _answer(askers: list[From], answer: Answer) -> None:

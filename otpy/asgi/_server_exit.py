@@ -19,7 +19,7 @@ from collections.abc import Iterator
 
 from otpy.runtime._current import running_loop
 from otpy.runtime.handlers import HANDLERS_TIMEOUT
-from otpy.runtime.logger import ASIDE
+from otpy.runtime.logger import LOG_THREAD
 
 FAILURE = 1  # the exit code, as that of ``otpy run`` when its tree has ended
 POLL_INTERVAL = 0.05  # seconds between two checks whether the server has raised the signal again
@@ -42,7 +42,7 @@ class ServerExit:
             is_worker = multiprocessing.parent_process() is not None
             code = 0 if "hypercorn" in servers and is_worker else FAILURE
             if loop is None or not on_main:
-                ASIDE.settle(HANDLERS_TIMEOUT)
+                LOG_THREAD.settle(HANDLERS_TIMEOUT)
                 logging.shutdown()
                 os._exit(code)
             loop.call_soon(sys.exit, code)

@@ -16,7 +16,7 @@ from otpy.behaviours.results import NoReply
 from otpy.gen_server import GenServer
 from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
-from otpy.runtime.logger import ASIDE, Logger, logger
+from otpy.runtime.logger import LOG_THREAD, Logger, logger
 from otpy.runtime.process_state import From
 from otpy.terms.errors import NotSendable
 from otpy.terms.patterns import guarded
@@ -56,7 +56,7 @@ class InternalServer(GenServer[S], kernel=True):
         self.log.error(
             "%s %r received unexpected %s: %r", self.title, me.name or me.pid, kind, what
         )
-        ASIDE.wait()
+        LOG_THREAD.wait()
 
 
 def refuse(from_: From, reason: Any) -> NoReply[Any]:

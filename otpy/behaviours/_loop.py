@@ -349,7 +349,7 @@ class BehaviourLoop:
 
     # One item.
 
-    def aside(self, item: Any, kind: type[Any]) -> Any:
+    def divert(self, item: Any, kind: type[Any]) -> Any:
         """Return ``NOW`` if the item must be handled now although ``special`` is set."""
         if self.debug is not None and kind is not System:
             self.debug.saw(item)

@@ -128,7 +128,7 @@ class Loop(BehaviourLoop):
     def handle(self, item: Any) -> Any:
         """Handle one item of the mailbox."""
         kind = type_of(item)
-        if self.special and (later := self.aside(item, kind)) is not NOW:
+        if self.special and (later := self.divert(item, kind)) is not NOW:
             return later
         if kind is Cast:
             callback = self.handle_cast  # calling the local variable avoids a slow method look-up

@@ -90,7 +90,7 @@ class Replica:
         return []
 
     def _receive(self, body: Any, now: float) -> list[Key]:
-        message = in_steps(reading(body), let_others_run)
+        message = in_steps(reading(body), yield_between_steps)
         connections = self.me.node.connections
         if message is None or message.pid.node in connections.hidden:
             return []
@@ -121,7 +121,7 @@ class Replica:
                     self._send(pid, message)
                 case SendChanges(pid, changes):
                     steps = packing(self.me.pid, changes, True)
-                    self._send(pid, in_steps(steps, let_others_run))
+                    self._send(pid, in_steps(steps, yield_between_steps))
                 case Discover(node):
                     with self.lock:
                         greeting = self.exchange.greeting()
@@ -163,6 +163,6 @@ class Replica:
 TICK_MESSAGE = ("$tick",)
 
 
-def let_others_run() -> None:
+def yield_between_steps() -> None:
     """Let the other processes of the scheduler run before the next step of long work."""
     process.sleep(0)

@@ -19,7 +19,7 @@ from otpy.cron._machines.expressions import (
     Expression,
     classic_spelling,
 )
-from otpy.cron._machines.intervals import Times, read_times, text_of
+from otpy.cron._machines.intervals import Times, interval_expression, read_times
 from otpy.cron._machines.slots import YEAR, CatchUp, Overlap, Policy, Promise, Terms
 from otpy.cron.callables import Call, check_job
 from otpy.cron.isolated_jobs import check_isolated
@@ -326,9 +326,9 @@ def schedule_text(expression: Any, every: Any = None, at: Any = None) -> str:
     if isinstance(expression, str):
         return expression
     if isinstance(expression, timedelta):
-        return text_of(expression, None)
+        return interval_expression(expression, None)
     if isinstance(expression, datetime):
-        return text_of(None, expression)
+        return interval_expression(None, expression)
     if expression is not None:
         raise BadArgument(f"expression={shown(expression)}; expected a str such as '0 9 * * *'")
     if is_seconds(every) and every < timedelta.max.total_seconds():
@@ -337,7 +337,7 @@ def schedule_text(expression: Any, every: Any = None, at: Any = None) -> str:
         raise BadArgument(f"every={shown(every)}; expected a timedelta, or seconds")
     if not (at is None or isinstance(at, datetime)):
         raise BadArgument(f"at={shown(at)}; expected a datetime with a time zone")
-    return text_of(every, at)
+    return interval_expression(every, at)
 
 
 def check_name(what: str, name: object) -> None:

@@ -40,7 +40,7 @@ from otpy.terms.errors import (
     StoreError,
     StoreRefused,
 )
-from otpy.terms.names import text_of_pid
+from otpy.terms.names import pid_to_stored
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.values import in_seconds, is_mapping
 
@@ -169,7 +169,7 @@ class Scheduler:
         self.renewal = claim_time / 3
         self.database: Database = ledger_of(options, entries.all)
         self.pid, self.name = process.self_pid(), str(options.get("name", NAME))
-        holder, name = text_of_pid(self.pid), self.name
+        holder, name = pid_to_stored(self.pid), self.name
         self.ledger = Ledger(self.database, holder, claim_time)
         self.timetable = Timetable(planned)
         self.deployment = Deployment(self.node, name, holder, self.timetable, entries.jobs)

@@ -151,7 +151,7 @@ class Directory:
         """
         self._check_free(entry)
         file = self._file(entry.name)
-        draft = _aside(file)
+        draft = _temporary_path(file)
         lock = FileLock(draft)
         try:
             locked = entry.pid == os.getpid() and _lock(lock)
@@ -238,7 +238,7 @@ class Directory:
         return held.entry
 
 
-def _aside(file: Path) -> Path:
+def _temporary_path(file: Path) -> Path:
     return file.with_suffix(f".{os.getpid()}-{secrets.token_hex(4)}")
 
 
@@ -254,13 +254,13 @@ def _lock(lock: FileLock) -> bool:
 
 def _clear(dead: _EntryFile) -> None:
     """Remove the file of a node that has ended, unless a new node has just replaced it."""
-    aside = _aside(dead.file)
+    moved = _temporary_path(dead.file)
     with contextlib.suppress(OSError):  # another node has removed it, or it cannot be removed
-        dead.file.replace(aside)
-        if aside.read_text() != dead.text:
+        dead.file.replace(moved)
+        if moved.read_text() != dead.text:
             with contextlib.suppress(FileExistsError):
-                os.link(aside, dead.file)
-        aside.unlink()
+                os.link(moved, dead.file)
+        moved.unlink()
 
 
 def _is_there(pid: int) -> bool:

@@ -78,7 +78,7 @@ MONITOR_EVENT = Struct("=Hi")  # the number of an event, and its value
 EVENTS, POLLIN = int(zmq.EVENTS), int(zmq.POLLIN)
 RCVMORE, NOBLOCK = int(zmq.RCVMORE), int(zmq.NOBLOCK)
 NO_FILES = (errno.EMFILE, errno.ENFILE)
-ZAP, DOOR = "inproc://zeromq.zap.01", "inproc://otpy.door"
+ZAP, ACCEPT_MONITOR = "inproc://zeromq.zap.01", "inproc://otpy-accept-monitor"
 REFUSAL_TIME = 1.0  # seconds in which a host refuses a connection; later it was out of reach
 LOOKUP_TIMEOUT = 0.5  # seconds until a host name is tried with IPv6; no event reports a failure
 FREE_FILES = 24  # descriptors that must be free when a node starts: libzmq aborts without them
@@ -91,7 +91,7 @@ WATCHED = (
     | zmq.EVENT_CONNECT_RETRIED
 )
 FOUND = zmq.EVENT_CONNECTED | zmq.EVENT_CONNECT_DELAYED  # the host name was resolved
-AT_THE_DOOR = zmq.EVENT_ACCEPTED | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL | zmq.EVENT_DISCONNECTED
+ACCEPT_EVENTS = zmq.EVENT_ACCEPTED | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL | zmq.EVENT_DISCONNECTED
 NOT_ITS_KEY = int(zmq.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC)
 WRONG_COOKIE, STRANGER = "wrong cookie", "it speaks ZeroMQ, but is not a node"
 SHUT_OUT = (
@@ -452,19 +452,19 @@ class Wire:
         self.context.set(zmq.MAX_SOCKETS, 4096)
         self.zap = self._socket(zmq.REP)
         self.zap.bind(ZAP)
-        self.door = self._socket(zmq.PAIR)
-        self.door.rcvhwm = 0
+        self.accept_monitor = self._socket(zmq.PAIR)
+        self.accept_monitor.rcvhwm = 0
         self.router = self._protected(self._socket(zmq.ROUTER), 0)
         self.router.curve_server = True
         self.router.rcvhwm = PIPE_FRAMES
         self.router.zap_domain = b"otpy"
         self.router.setsockopt(zmq.ZAP_ENFORCE_DOMAIN, 1)
         self.router.backlog = 1024
-        self.router.monitor(DOOR, AT_THE_DOOR)
-        self.door.connect(DOOR)
+        self.router.monitor(ACCEPT_MONITOR, ACCEPT_EVENTS)
+        self.accept_monitor.connect(ACCEPT_MONITOR)
         self._poll(self.router.getsockopt(zmq.FD), self.read_router)
         self._poll(self.zap.getsockopt(zmq.FD), self._authenticate)
-        self._poll(self.door.getsockopt(zmq.FD), self._read_door)
+        self._poll(self.accept_monitor.getsockopt(zmq.FD), self._read_accept_events)
         self._poll(self._waker.fd, self._waker.quiet)
 
     def _poll(self, fd: int, read: Callable[[], Any]) -> None:
@@ -756,10 +756,10 @@ class Wire:
                 why = SHUT_OUT
         self._lost(link, why, self.clock.now() + LAST_FRAMES_TIMEOUT)
 
-    def _read_door(self) -> None:
+    def _read_accept_events(self) -> None:
         """Record refused connections."""
-        while _brings(self.door):
-            event, value = _event(self.door)
+        while _brings(self.accept_monitor):
+            event, value = _event(self.accept_monitor)
             if event == zmq.EVENT_ACCEPTED:
                 self.refusals.accepted(value, self.port)
             elif event == zmq.EVENT_DISCONNECTED:
@@ -794,7 +794,7 @@ class Wire:
         code, text = (b"200", b"OK") if good else (b"400", b"wrong cookie")
         host = plain_host(parts[3].decode("ascii", "replace"))
         if good:
-            self._read_door()  # first record earlier refusals, which were of another spelling
+            self._read_accept_events()  # first record earlier refusals, of another spelling
             self.refusals.let_in(host)
         else:
             self.refusals.refused(host, WRONG_COOKIE)

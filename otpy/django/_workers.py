@@ -35,7 +35,7 @@ from otpy import asgi
 from otpy.asgi._server_exit import FAILURE
 from otpy.django._settings import EXAMPLE, Settings, is_testing, read_settings
 from otpy.runtime.handlers import HANDLERS_TIMEOUT
-from otpy.runtime.logger import ASIDE, logger
+from otpy.runtime.logger import LOG_THREAD, logger
 
 LOG = logger("otpy.django")
 SERVERS = (
@@ -157,7 +157,7 @@ def _stop_before_sigterm(tree: Tree) -> None:
     def terminate(number: int, _frame: object) -> None:
         signal.signal(number, signal.SIG_DFL)
         tree.stop()
-        ASIDE.settle(HANDLERS_TIMEOUT)
+        LOG_THREAD.settle(HANDLERS_TIMEOUT)
         if tree.has_failed:
             os._exit(FAILURE)
         signal.raise_signal(number)

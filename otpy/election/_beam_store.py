@@ -11,7 +11,7 @@ from otpy.runtime._current import current
 from otpy.terms.errors import BadArgument, NodeError, NotSendable, ReceiveTimeout, StoreError
 from otpy.terms.errors import StoreRefused as Refused
 from otpy.terms.messages import Down
-from otpy.terms.names import text_of_pid
+from otpy.terms.names import pid_to_stored
 from otpy.terms.pid import Pid
 
 RETRY_PAUSE = 1.0  # seconds until a follower tries again although nothing has changed
@@ -51,7 +51,7 @@ class BeamStore(Store[Pid]):
 
     def holder(self, timeout: float) -> Holder | None:
         pid = located(self.name.value)
-        return None if pid is None else Holder(text_of_pid(pid), None)
+        return None if pid is None else Holder(pid_to_stored(pid), None)
 
 
 class BeamWatch(Watch):

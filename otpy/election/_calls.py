@@ -14,7 +14,7 @@ from otpy.runtime._current import current
 from otpy.runtime.node import Node
 from otpy.terms.errors import CallExit, StoreError, StoreRefused
 from otpy.terms.handover import Proof
-from otpy.terms.names import pid_of_text
+from otpy.terms.names import pid_from_stored
 from otpy.terms.pid import Pid
 
 LOOKUP_INTERVAL = 0.1  # seconds between two questions of a node to a store, at least
@@ -70,7 +70,7 @@ class KnownLeaders:
 
 
 def _pid_of(holder: Holder | None) -> Pid | None:
-    found = None if holder is None else pid_of_text(holder.candidate)
+    found = None if holder is None else pid_from_stored(holder.candidate)
     return found if isinstance(found, Pid) else None
 
 

@@ -36,7 +36,7 @@ from otpy.runtime.process_state import Process
 from otpy.runtime.spawning import launch
 from otpy.terms.errors import ReceiveTimeout, StoreError, StoreRefused
 from otpy.terms.messages import Down, Notice
-from otpy.terms.names import pid_of_text, text_of_pid
+from otpy.terms.names import pid_from_stored, pid_to_stored
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import name_text, pid_text
 from otpy.terms.reasons import KILL
@@ -297,7 +297,7 @@ class Elector:
         """Start the watcher, and end the one before it."""
         if self.watcher is not None:
             process.exit(self.watcher, KILL)
-        candidate = text_of_pid(self.leader)
+        candidate = pid_to_stored(self.leader)
         self.watcher = process.spawn_link(watch, self.election, candidate, self.pid)
 
     def seconds_until_due(self) -> float | None:
@@ -497,7 +497,7 @@ class Elector:
 
     def observed(self, holder: Holder | None) -> None:
         """Notify an observer of a new leader."""
-        leader = None if holder is None else pid_of_text(holder.candidate)
+        leader = None if holder is None else pid_from_stored(holder.candidate)
         token = NO_TOKEN if holder is None or holder.token is None else holder.token
         # Another program's elector may change what stands for the token at each renewal.
         seen = (leader, token) if isinstance(leader, Pid) else (leader,)

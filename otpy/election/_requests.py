@@ -14,7 +14,7 @@ from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.terms.errors import NotDistributed, ReceiveTimeout, StoreError, StoreRefused
 from otpy.terms.messages import Down
-from otpy.terms.names import text_of_pid
+from otpy.terms.names import pid_to_stored
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
 from otpy.terms.texts import shown, text_of
@@ -47,7 +47,7 @@ class CheckHolder:
 def serve(election: StoreElection, leader: Pid, elector: Pid) -> None:
     """Make requests until the elector ends."""
     process.link(elector)
-    candidate = text_of_pid(leader)
+    candidate = pid_to_stored(leader)
     store: Store[Any] | None = None
     while True:
         number, what, session, timeout = process.receive(tuple)
@@ -113,7 +113,7 @@ def watch(election: StoreElection, candidate: str, elector: Pid) -> None:
 def look_up(election: StoreElection, timeout: float) -> Holder | None:
     """Return the holder, and leave no connection open. Raises what ``Store.holder`` does."""
     me = current()
-    candidate, now = text_of_pid(me.pid), me.node.clock.boottime
+    candidate, now = pid_to_stored(me.pid), me.node.clock.boottime
     if election.is_local:
         return election.store(candidate, now).holder(timeout)
     timeout = min(timeout, LONGEST_LOOKUP)

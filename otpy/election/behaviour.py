@@ -48,7 +48,7 @@ from otpy.runtime.process_state import Call, TracedCall
 from otpy.terms.errors import BadArgument, NoProcess
 from otpy.terms.handover import Proof, proof_of
 from otpy.terms.messages import Exit
-from otpy.terms.names import Global, pid_of_text
+from otpy.terms.names import Global, pid_from_stored
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL, is_word
 from otpy.terms.texts import shown
@@ -97,7 +97,7 @@ class LeaderLoop(Loop):
             self.stop(item.reason, item)
         if kind not in SIGNALS or item.elector != self.elector:
             return super().handle(item)
-        if self.special and (later := self.aside(item, kind)) is not NOW:
+        if self.special and (later := self.divert(item, kind)) is not NOW:
             return later
         return self._elected(item)
 
@@ -302,7 +302,7 @@ def leader(election: Election | type[Leader[Any]], timeout: Seconds = 5.0) -> Pi
     check_may_wait("election.leader")
     timeout = check_seconds("timeout", timeout)
     holder = look_up(_election_of("leader", election), timeout)
-    return None if holder is None else pid_of_text(holder.candidate)
+    return None if holder is None else pid_from_stored(holder.candidate)
 
 
 def _election_of(what: str, given: Any) -> StoreElection:

@@ -35,7 +35,7 @@ from otpy.terms.errors import (
     StoreRefused,
 )
 from otpy.terms.messages import GroupJoin, GroupLeave, NameFree
-from otpy.terms.names import Global, text_of_pid
+from otpy.terms.names import Global, pid_to_stored
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
 
@@ -128,7 +128,7 @@ class GlobalStore(Store[Any]):
 
     def holder(self, timeout: float) -> Holder | None:
         pid = self.service.whereis_name(self.name)
-        return None if pid is None else Holder(text_of_pid(pid), None)
+        return None if pid is None else Holder(pid_to_stored(pid), None)
 
 
 class GlobalWatch(Watch):
@@ -243,7 +243,7 @@ class PgStore(Store[bool]):
     def holder(self, timeout: float) -> Holder | None:
         process.sleep(min(self._settling(), timeout))
         first = min(pg.get_members(self.group, scope=self.scope), default=None)
-        return None if first is None else Holder(text_of_pid(first), None)
+        return None if first is None else Holder(pid_to_stored(first), None)
 
 
 class PgWatch(Watch):

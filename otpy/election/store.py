@@ -26,7 +26,7 @@ from typing import Any, ClassVar, Generic, Literal, TypeVar
 from otpy import process
 from otpy.runtime.arguments import store_seconds
 from otpy.terms.errors import BadArgument, StoreRefused
-from otpy.terms.names import pid_of_text
+from otpy.terms.names import pid_from_stored
 from otpy.terms.pid import Pid
 from otpy.terms.secrets import redacted, redacted_address
 from otpy.terms.texts import shown
@@ -225,6 +225,6 @@ def check_ttl(what: str, ttl: object, least: float, why: str) -> None:
 
 def pid_of(candidate: str) -> Pid:
     """Return the process of this program that takes part as ``candidate``."""
-    pid = pid_of_text(candidate)
+    pid = pid_from_stored(candidate)
     assert isinstance(pid, Pid)
     return pid

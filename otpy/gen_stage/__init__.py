@@ -53,7 +53,7 @@ from otpy.runtime._current import (
 )
 from otpy.runtime.arguments import check_flag
 from otpy.runtime.limits import Overflow
-from otpy.runtime.logger import ASIDE
+from otpy.runtime.logger import LOG_THREAD
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 from otpy.terms.plain import pid_text
@@ -165,7 +165,7 @@ class GenStage(GenServer[S], Generic[S]):
             len(events),
             reason,
         )
-        ASIDE.wait()
+        LOG_THREAD.wait()
         return None
 
     def handle_done(self, events: list[Any], state: S, /) -> Next[S]:

@@ -127,7 +127,7 @@ class StageLoop(DrainingLoop):
             own = StageLoop._request
         elif kind is Down and not self._of_subscription(item):
             return super().handle(item)
-        if self.special and (later := self.aside(item, kind)) is not NOW:
+        if self.special and (later := self.divert(item, kind)) is not NOW:
             return later
         return own(self, item)
 

@@ -13,7 +13,7 @@ Rules of a dispatcher:
   first ``most`` events that it has not reported can have ended it. Each of these is then delivered
   alone, and an event that ends ``max_deliveries`` consumers is given up.
 - A consumer *gives back* the events in flight that its node cannot read, and keeps their credit.
-  They are set aside until a subscriber that has not given them back has credit. Such an event is
+  They are held until a subscriber that has not given them back has credit. Such an event is
   neither confirmed nor given up, and is offered to the same consumer again only when that asks.
 - Each emitted list has a number. ``oldest`` is that of the oldest event that is still queued or in
   flight; a stage in the middle confirms its own events when everything made of them is gone.
@@ -38,7 +38,7 @@ WhenFull = Literal["fail", "wait"]
 NOBODY = frozenset[Any]()
 
 
-class Parcel:
+class Chunk:
     """Events that are queued or sent together.
 
     ``deliveries`` is 0, or for a single event the number of consumers that it may have ended.
@@ -67,36 +67,36 @@ class Notice:
 class Queue:
     """The events that wait for a consumer. Taking them costs no copy if whole lists fit."""
 
-    __slots__ = ("_begin", "_returned", "notices", "parcels", "size")
+    __slots__ = ("_begin", "_returned", "chunks", "notices", "size")
 
     def __init__(self, notices: list[Any]) -> None:
-        self.parcels: deque[Parcel | Notice] = deque()
+        self.chunks: deque[Chunk | Notice] = deque()
         self.size = 0  # events
         self.notices = notices  # receives the messages that have passed
-        self._begin = 0  # of the first parcel: the events before this index are taken
-        self._returned = 0  # parcels in front that were put back, so their numbers have no order
+        self._begin = 0  # of the first chunk: the events before this index are taken
+        self._returned = 0  # chunks in front that were put back, so their numbers have no order
 
     def put(self, events: list[Any], number: int) -> None:
         """Append events."""
-        self.parcels.append(Parcel(events, number))
+        self.chunks.append(Chunk(events, number))
         self.size += len(events)
 
     def put_notice(self, notice: Notice) -> None:
         """Append a message that is delivered when the events before it have been taken."""
-        self.parcels.append(notice)
+        self.chunks.append(notice)
         self._pass()
 
-    def put_back(self, parcels: list[Parcel]) -> None:
-        """Put parcels in front, because their consumer has ended."""
+    def put_back(self, chunks: list[Chunk]) -> None:
+        """Put chunks in front, because their consumer has ended."""
         if self._begin:
             first = self._cut(NO_LIMIT)
-            self.parcels.appendleft(first)
+            self.chunks.appendleft(first)
             self.size += len(first.events)
-        self.parcels.extendleft(reversed(parcels))
-        self._returned += len(parcels) + 1
-        self.size += sum(len(parcel.events) for parcel in parcels)
+        self.chunks.extendleft(reversed(chunks))
+        self._returned += len(chunks) + 1
+        self.size += sum(len(chunk.events) for chunk in chunks)
 
-    def take(self, most: float) -> Parcel:
+    def take(self, most: float) -> Chunk:
         """Take up to ``most`` events, of which there must be one. A suspect comes alone."""
         first = self._cut(most)
         if first.deliveries == 0:
@@ -108,7 +108,7 @@ class Queue:
                     events += more.events
                     left -= len(more.events)
                     number = min(number, more.number)
-                first = Parcel(events, number)
+                first = Chunk(events, number)
         self._pass()
         return first
 
@@ -125,54 +125,54 @@ class Queue:
 
     def oldest(self) -> float:
         """Return the lowest number of a queued event."""
-        numbers = (one.number for one in self.parcels if type(one) is Parcel)
+        numbers = (one.number for one in self.chunks if type(one) is Chunk)
         return min(islice(numbers, self._returned + 1), default=NO_LIMIT)
 
     def _goes_on(self) -> bool:
         """Return whether the next events may be sent together with those before them."""
-        if not self.parcels:
+        if not self.chunks:
             return False
-        first = self.parcels[0]
-        return type(first) is Parcel and first.deliveries == 0
+        first = self.chunks[0]
+        return type(first) is Chunk and first.deliveries == 0
 
-    def _cut(self, most: float) -> Parcel:
-        first = self.parcels[0]
-        assert type(first) is Parcel  # ``_pass`` leaves no notice in front
+    def _cut(self, most: float) -> Chunk:
+        first = self.chunks[0]
+        assert type(first) is Chunk  # ``_pass`` leaves no notice in front
         begin, events = self._begin, first.events
         left = len(events) - begin
         if left > most:
             end = begin + int(most)
             self._begin = end
             self.size -= end - begin
-            return Parcel(events[begin:end], first.number)
-        self.parcels.popleft()
+            return Chunk(events[begin:end], first.number)
+        self.chunks.popleft()
         self.size -= left
         if self._returned:
             self._returned -= 1
         if begin == 0:
             return first
         self._begin = 0
-        return Parcel(events[begin:], first.number)
+        return Chunk(events[begin:], first.number)
 
     def _cut_newest(self, most: int) -> list[Any]:
-        index = len(self.parcels) - 1
-        while type(last := self.parcels[index]) is not Parcel:
+        index = len(self.chunks) - 1
+        while type(last := self.chunks[index]) is not Chunk:
             index -= 1
         begin = self._begin if index == 0 else 0
         cut = max(begin, len(last.events) - most)
         dropped = last.events[cut:]
         self.size -= len(dropped)
         if cut > begin:
-            self.parcels[index] = Parcel(last.events[:cut], last.number, last.deliveries)
+            self.chunks[index] = Chunk(last.events[:cut], last.number, last.deliveries)
         else:
-            del self.parcels[index]
+            del self.chunks[index]
             self._begin = 0 if index == 0 else self._begin
             self._pass()
         return dropped
 
     def _pass(self) -> None:
-        while self.parcels and type(notice := self.parcels[0]) is Notice:
-            self.parcels.popleft()
+        while self.chunks and type(notice := self.chunks[0]) is Notice:
+            self.chunks.popleft()
             notice.queues -= 1
             if not notice.queues:
                 self.notices.append(notice.message)
@@ -202,9 +202,9 @@ class Subscriber:
         self.passed = 0  # how often others got the events since it got some
         self.most = most  # events that the consumer handles at once
         self.max_deliveries = max_deliveries
-        self.flight: deque[Parcel] | None = None if max_deliveries is None else deque()
+        self.flight: deque[Chunk] | None = None if max_deliveries is None else deque()
         self.place = place  # its partition or selector
-        self.withheld = 0  # credit that it gets back when fewer events are set aside
+        self.withheld = 0  # credit that it gets back when fewer events are unread
 
     def confirm(self, handled: int) -> None:
         """Forget the first ``handled`` events in flight."""
@@ -219,27 +219,27 @@ class Subscriber:
                 first.events = first.events[handled:]
             handled -= size
 
-    def remove(self, positions: list[int]) -> list[Parcel]:
+    def remove(self, positions: list[int]) -> list[Chunk]:
         """Remove the events at these positions from those in flight, and return each alone."""
         wanted, begin = set(positions), 0
-        kept: deque[Parcel] = deque()
-        removed: list[Parcel] = []
-        for parcel in self.flight or ():
-            events, begin = list(enumerate(parcel.events, begin)), begin + len(parcel.events)
+        kept: deque[Chunk] = deque()
+        removed: list[Chunk] = []
+        for chunk in self.flight or ():
+            events, begin = list(enumerate(chunk.events, begin)), begin + len(chunk.events)
             for at, event in events:
                 if at in wanted:
-                    removed.append(Parcel([event], parcel.number, parcel.deliveries))
-                    removed[-1].unable = parcel.unable
-            parcel.events = [event for at, event in events if at not in wanted]
-            if parcel.events:
-                kept.append(parcel)
+                    removed.append(Chunk([event], chunk.number, chunk.deliveries))
+                    removed[-1].unable = chunk.unable
+            chunk.events = [event for at, event in events if at not in wanted]
+            if chunk.events:
+                kept.append(chunk)
         if self.flight is not None:
             self.flight = kept
         return removed
 
     def in_flight(self) -> int | None:
         """Return how many events are not confirmed; None if nobody counts them."""
-        return None if self.flight is None else sum(len(parcel.events) for parcel in self.flight)
+        return None if self.flight is None else sum(len(chunk.events) for chunk in self.flight)
 
 
 class Dispatcher:
@@ -256,7 +256,7 @@ class Dispatcher:
         self.filled: list[Any] = []  # the partitions whose queue is full now and was not before
         self._full: set[Any] = set()
         # The events that were given back, by partition and by the subscribers that did so.
-        self.aside: dict[tuple[Any, frozenset[Any]], deque[Parcel]] = {}
+        self.unread_events: dict[tuple[Any, frozenset[Any]], deque[Chunk]] = {}
         self.used = False  # True once it belongs to a stage
 
     # Changes.
@@ -274,18 +274,18 @@ class Dispatcher:
         self.offer_again(key)
 
     def give_back(self, key: Any, positions: list[int]) -> None:
-        """Set aside the events in flight that a subscriber cannot read."""
+        """Hold the events in flight that a subscriber cannot read."""
         subscriber = self.subscribers[key]
-        for parcel in subscriber.remove(positions):
-            group = (self.partition(subscriber), parcel.unable | {key})
-            self.aside.setdefault(group, deque()).append(parcel)
+        for chunk in subscriber.remove(positions):
+            group = (self.partition(subscriber), chunk.unable | {key})
+            self.unread_events.setdefault(group, deque()).append(chunk)
             subscriber.withheld += 1
 
     def offer_again(self, key: Any) -> None:
         """Forget that a subscriber has given back events."""
-        for partition, unable in [group for group in self.aside if key in group[1]]:
-            parcels = self.aside.pop((partition, unable))
-            self.aside.setdefault((partition, unable - {key}), deque()).extend(parcels)
+        for partition, unable in [group for group in self.unread_events if key in group[1]]:
+            chunks = self.unread_events.pop((partition, unable))
+            self.unread_events.setdefault((partition, unable - {key}), deque()).extend(chunks)
 
     def close(self, key: Any) -> None:
         """Send a subscriber no more events; it leaves when it has handled those it has."""
@@ -336,34 +336,34 @@ class Dispatcher:
         """Return what can be sent, and record it as sent; then give up what no queue can hold."""
         raise NotImplementedError
 
-    def step_aside(self) -> list[Send]:
-        """Do as ``step`` for the events that are set aside; it must be called first."""
+    def step_unread(self) -> list[Send]:
+        """Do as ``step`` for the unread events; it must be called first."""
         sends: list[Send] = []
         for subscriber in self.subscribers.values():
             mine = [
                 group
-                for group in self.aside
+                for group in self.unread_events
                 if group[0] == self.partition(subscriber) and subscriber.key not in group[1]
             ]
-            if mine or self.set_aside() <= MAX_UNREAD:
+            if mine or self.unread_count() <= MAX_UNREAD:
                 subscriber.credit += 0 if subscriber.closed else subscriber.withheld
                 subscriber.withheld = 0
             for group in mine:
-                parcels = self.aside[group]
-                while parcels and subscriber.credit > 0:
-                    parcels[0].unable = group[1]
-                    self._deliver(subscriber, parcels.popleft(), sends)
-                if not parcels:
-                    del self.aside[group]
-        if self.set_aside() <= MAX_UNREAD and any(
+                chunks = self.unread_events[group]
+                while chunks and subscriber.credit > 0:
+                    chunks[0].unable = group[1]
+                    self._deliver(subscriber, chunks.popleft(), sends)
+                if not chunks:
+                    del self.unread_events[group]
+        if self.unread_count() <= MAX_UNREAD and any(
             one.withheld for one in self.subscribers.values()
         ):
-            return sends + self.step_aside()  # a later subscriber has made room
+            return sends + self.step_unread()  # a later subscriber has made room
         return sends
 
-    def set_aside(self) -> int:
+    def unread_count(self) -> int:
         """Return how many events wait for a consumer that can read them."""
-        return sum(map(len, self.aside.values()))
+        return sum(map(len, self.unread_events.values()))
 
     def wanted(self) -> int:
         """Return how many more events the consumers could be sent at once."""
@@ -384,16 +384,16 @@ class Dispatcher:
     def oldest(self) -> float:
         """Return the lowest number of an event that is queued or in flight; infinity for none."""
         flights = [one.flight for one in self.subscribers.values() if one.flight]
-        flights += self.aside.values()
+        flights += self.unread_events.values()
         queued = [queue.oldest() for queue in self.queues()]
         return min(
-            [*queued, *(parcel.number for flight in flights for parcel in flight)],
+            [*queued, *(chunk.number for flight in flights for chunk in flight)],
             default=NO_LIMIT,
         )
 
     def buffered(self) -> int:
         """Return how many events are queued."""
-        return sum(queue.size for queue in self.queues()) + self.set_aside()
+        return sum(queue.size for queue in self.queues()) + self.unread_count()
 
     def unconfirmed(self) -> int:
         """Return how many events in flight are kept until they are confirmed."""
@@ -421,46 +421,46 @@ class Dispatcher:
         """Queue emitted events."""
         raise NotImplementedError
 
-    def put_back(self, gone: Subscriber, parcels: list[Parcel]) -> None:
+    def put_back(self, gone: Subscriber, parcels: list[Chunk]) -> None:
         """Queue again what a subscriber has not confirmed."""
         raise NotImplementedError
 
     # Helpers.
 
-    def _returned(self, gone: Subscriber, crashed: bool) -> list[Parcel]:
+    def _returned(self, gone: Subscriber, crashed: bool) -> list[Chunk]:
         """Return the events in flight, with those alone that may have ended their consumer."""
-        flight = gone.flight or deque[Parcel]()
-        back: list[Parcel] = []
+        flight = gone.flight or deque[Chunk]()
+        back: list[Chunk] = []
         held = gone.held
         while held > 0 and flight:
             first = flight.popleft()
             if len(first.events) > held:
-                flight.appendleft(Parcel(first.events[held:], first.number, first.deliveries))
+                flight.appendleft(Chunk(first.events[held:], first.number, first.deliveries))
                 first.events = first.events[:held]
             held -= len(first.events)
             back.append(first)
         alone = bool(flight) and flight[0].deliveries > 0
         suspects = (1 if alone else gone.most) if crashed else 0
         while suspects > 0 and flight and (flight[0].deliveries > 0) is alone:
-            parcel = flight.popleft()
-            deliveries = parcel.deliveries + 1
-            count = int(min(suspects, len(parcel.events)))
+            chunk = flight.popleft()
+            deliveries = chunk.deliveries + 1
+            count = int(min(suspects, len(chunk.events)))
             suspects -= count
             if deliveries >= (gone.max_deliveries or NO_LIMIT):
-                self.failed.append((parcel.events[:count], "max_deliveries"))
+                self.failed.append((chunk.events[:count], "max_deliveries"))
             else:
-                back += [Parcel([one], parcel.number, deliveries) for one in parcel.events[:count]]
-            if count < len(parcel.events):
-                back.append(Parcel(parcel.events[count:], parcel.number))
+                back += [Chunk([one], chunk.number, deliveries) for one in chunk.events[:count]]
+            if count < len(chunk.events):
+                back.append(Chunk(chunk.events[count:], chunk.number))
         return [*back, *flight]
 
-    def _deliver(self, subscriber: Subscriber, parcel: Parcel, sends: list[Send]) -> None:
-        events = parcel.events
+    def _deliver(self, subscriber: Subscriber, chunk: Chunk, sends: list[Send]) -> None:
+        events = chunk.events
         subscriber.credit -= len(events)
         if subscriber.flight is not None:
-            subscriber.flight.append(parcel)
+            subscriber.flight.append(chunk)
             events = [*events]  # the consumer may change its list
-        sends.append((subscriber.key, events, parcel.deliveries > 0))
+        sends.append((subscriber.key, events, chunk.deliveries > 0))
 
     def _trim(self, queue: Queue, place: Any) -> None:
         """Give up the events that exceed the limit."""
@@ -492,14 +492,14 @@ class DemandDispatcher(Dispatcher):
     def accept(self, events: list[Any], number: int) -> None:
         self.queue.put(events, number)
 
-    def put_back(self, gone: Subscriber, parcels: list[Parcel]) -> None:
+    def put_back(self, gone: Subscriber, parcels: list[Chunk]) -> None:
         self.queue.put_back(parcels)
 
     def ask_alone(self, key: Any, demand: int, handled: int) -> int:
         subscriber = self.subscribers.get(key)
         if subscriber is None or subscriber.closed or len(self.subscribers) > 1:
             return -1
-        if self.queue.parcels or self._full or self.aside:
+        if self.queue.chunks or self._full or self.unread_events:
             return -1
         if handled and subscriber.flight:
             subscriber.confirm(handled)
@@ -511,14 +511,14 @@ class DemandDispatcher(Dispatcher):
         return missing
 
     def emit_alone(self, events: list[Any]) -> Any:
-        if self.queue.parcels or len(self.subscribers) != 1:
+        if self.queue.chunks or len(self.subscribers) != 1:
             return None
         (subscriber,) = self.subscribers.values()
         left = subscriber.credit - len(events)
         if left < 0 or subscriber.closed:
             return None
         if subscriber.flight is not None:
-            subscriber.flight.append(Parcel([*events], 0))  # the consumer may change its list
+            subscriber.flight.append(Chunk([*events], 0))  # the consumer may change its list
         subscriber.credit = left
         owed = self.owed - len(events)
         self.owed = owed if owed > 0 else 0
@@ -671,7 +671,7 @@ class PartitionDispatcher(Dispatcher):
         if lost:
             self.failed.append((lost, "no_partition"))
 
-    def put_back(self, gone: Subscriber, parcels: list[Parcel]) -> None:
+    def put_back(self, gone: Subscriber, parcels: list[Chunk]) -> None:
         self.by_partition[gone.place].put_back(parcels)
 
     def step(self) -> list[Send]:

@@ -225,8 +225,8 @@ class ProducingLoop(ConsumingLoop):
         assert dispatcher is not None
         sends: list[Send] = []
         if self.problem is not None:
-            sends = dispatcher.step_aside()
-            if not dispatcher.aside:
+            sends = dispatcher.step_unread()
+            if not dispatcher.unread_events:
                 self.problem.clear()
                 self.problem = None
         sends += dispatcher.step()

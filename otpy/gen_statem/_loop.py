@@ -141,7 +141,7 @@ class StatemLoop(BehaviourLoop):
     @handles_message
     def handle(self, item: Any) -> Any:
         kind = type_of(item)
-        if self.special and (later := self.aside(item, kind)) is not NOW:
+        if self.special and (later := self.divert(item, kind)) is not NOW:
             return later
         engine = self.engine
         assert engine is not None or kind is System or kind is Exit

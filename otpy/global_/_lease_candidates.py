@@ -28,7 +28,7 @@ from otpy.global_._machines.lease import (
     Changed,
     Effects,
     Lost,
-    Mistake,
+    Misconfigured,
     Refusals,
     Won,
 )
@@ -128,7 +128,7 @@ class Candidates:
                     if candidacy.deadline == NEVER:
                         self.answer(candidacy, False)
                     self.note_majority(candidacy)
-                case Mistake(node, refused):
+                case Misconfigured(node, refused):
                     LOG.error(
                         "%s: %s does not grant %r: %s; it sees %d nodes, itself among them, and "
                         "has %r and a lease_time of %s s; we have %r and %s s",

@@ -35,7 +35,7 @@ from otpy.global_._machines.names import (
 from otpy.global_._machines.rate_alarm import RateAlarm
 from otpy.runtime._current import current
 from otpy.runtime.connections import SessionUp
-from otpy.runtime.logger import ASIDE, logger
+from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import From
 from otpy.runtime.unreadable import UnreadMessage, accept_unread
@@ -238,7 +238,7 @@ class State:
             seconds=alarm.seconds,
             rate=alarm.rate,
         )
-        self.node.events.aside.wait()
+        self.node.events.handler_thread.wait()
         LOG.warning(
             "%s: %d global names registered within %.1f s, the last one %r: each is sent to every "
             "node, and granted by one; otpy.registry on one node, or otpy.pg, does better",
@@ -247,7 +247,7 @@ class State:
             alarm.seconds,
             name,
         )
-        ASIDE.wait()
+        LOG_THREAD.wait()
 
     def lock(self, event: TableEvent) -> None:
         """Pass an event to the lock table, and carry out the effects."""

@@ -19,12 +19,14 @@ def taken_over(horde: "Horde", spec: ChildSpec, node: str, reason: str) -> None:
     here = current().node
     away = horde.replica.exchange.away.items() if reason == "node_lost" else ()
     seconds = next((here.clock.now() - since for pid, (_, since) in away if pid.node == node), None)
-    _emit("child_moved", horde, _class_text(spec), node, here.name, reason, seconds)
+    _emit("child_moved", horde, _child_class_text(spec), node, here.name, reason, seconds)
 
 
 def given_up_for(horde: "Horde", spec: ChildSpec, node: str) -> None:
     """Emit ``child_moved``: this node stops its copy of a child, because another one runs it."""
-    _emit("child_moved", horde, _class_text(spec), current().node.name, node, "conflict", None)
+    _emit(
+        "child_moved", horde, _child_class_text(spec), current().node.name, node, "conflict", None
+    )
 
 
 def refused(horde: "Horde", key: Key, reason: Any) -> None:
@@ -59,11 +61,11 @@ def _emit(
 def child_text(spec: bytes) -> str:
     """Return the class of a child, or the module of its start function."""
     try:
-        return _class_text(decode(spec))
+        return _child_class_text(decode(spec))
     except DecodeError as error:
         return f"unreadable: {error}"
 
 
-def _class_text(spec: ChildSpec) -> str:
+def _child_class_text(spec: ChildSpec) -> str:
     code = spec.code
     return class_name(code[0]) if is_tuple(code) and code else str(plain(code))

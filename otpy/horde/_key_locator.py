@@ -23,7 +23,7 @@ from otpy.behaviours._internal_server import InternalServer, as_request, reply
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import child_spec
 from otpy.behaviours.results import NoReply, Ok, Reply
-from otpy.crdt.replica import let_others_run
+from otpy.crdt.replica import yield_between_steps
 from otpy.distribution.codec import DecodeError, decode
 from otpy.horde._key_loop import LOAD_FAILED, start_key
 from otpy.horde._key_values import KeyedChild
@@ -154,7 +154,7 @@ class Locator(InternalServer[State]):
                 for number, key in enumerate(list(state.askers), 1):
                     self._check(state, key)
                     if not number % AT_ONCE:
-                        let_others_run()
+                        yield_between_steps()
                 state.ticks = bool(state.askers)
                 if state.ticks:
                     process.send_after(process.self_pid(), TICK, tick_interval(len(state.askers)))

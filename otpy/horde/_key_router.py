@@ -13,7 +13,7 @@ from typing import Any
 from otpy import gen_server, process
 from otpy.behaviours._internal_server import InternalServer, as_request
 from otpy.behaviours.results import NoReply, Ok, Reply
-from otpy.crdt.replica import let_others_run
+from otpy.crdt.replica import yield_between_steps
 from otpy.horde._key_locator import (
     AT_ONCE,
     LOCATOR,
@@ -160,7 +160,7 @@ class Router(InternalServer[State]):
         for number in range(1, len(casts) + 1):
             self._do(state, state.machine.cast(*casts.popleft(), _now()))
             if not number % AT_ONCE:
-                let_others_run()
+                yield_between_steps()
 
     def _located(self, state: State, route: Route, ok: bool, answer: Any) -> Effects:
         machine, now = state.machine, _now()

@@ -17,7 +17,7 @@ from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.results import Ok, Reply
 from otpy.crdt._machines.messages import BLOCK_ROWS
 from otpy.crdt._machines.replicated_map import Key
-from otpy.crdt.replica import Replica, let_others_run
+from otpy.crdt.replica import Replica, yield_between_steps
 from otpy.crdt.values import cause_of, loaded, loaded_or_cause
 from otpy.distribution.codec import DecodeError
 from otpy.horde import _listing
@@ -181,7 +181,7 @@ class RegistryServer(InternalServer[State]):
                     return super().handle_info(message, state)
                 for first in range(0, len(keys), BLOCK_ROWS):
                     if first:
-                        let_others_run()
+                        yield_between_steps()
                     with registry.replica.lock:
                         registry.names.changed(keys[first : first + BLOCK_ROWS])
                 self._clean(message, state)
@@ -251,7 +251,7 @@ class RegistryServer(InternalServer[State]):
         """Remove the keys of ended processes, send what has changed, and notify listeners."""
         self._settle_some(state)
         while state.registry.ended.pids:
-            let_others_run()
+            yield_between_steps()
             self._settle_some(state)
 
     def _settle_some(self, state: State) -> None:

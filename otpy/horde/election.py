@@ -23,7 +23,7 @@ from otpy.horde import registry
 from otpy.horde._registry_server import ELECTION
 from otpy.runtime._current import current
 from otpy.terms.errors import NotRegistered, StoreRefused
-from otpy.terms.names import text_of_pid
+from otpy.terms.names import pid_to_stored
 from otpy.terms.pid import Pid
 
 RETRY_PAUSE = 5.0  # seconds until a follower tries again although nothing has changed
@@ -92,4 +92,4 @@ class HordeStore(Store[bool]):
 
     def holder(self, timeout: float) -> Holder | None:
         pid = self.election.leads()
-        return None if pid is None else Holder(text_of_pid(pid), None)
+        return None if pid is None else Holder(pid_to_stored(pid), None)

@@ -12,7 +12,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from otpy.inspection.rows import class_text, in_parts, living
+from otpy.inspection.rows import in_parts, living, process_class_text
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import key_of, stands_for_another
@@ -68,7 +68,7 @@ def is_of_class(proc: Process, known: dict[int, bool], fits: Callable[[str], boo
     kind = proc.fn if server is None else type(module)
     found = known.get(id(kind))  # not the class itself, whose hash may run user code
     if found is None:
-        text = class_text(proc)
+        text = process_class_text(proc)
         found = text is not None and fits(text)
         if server is None or not stands_for_another(kind):
             known[id(kind)] = found

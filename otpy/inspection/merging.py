@@ -111,15 +111,15 @@ def is_led(item: dict[str, Any]) -> bool:
     return bool(item.get("election")) or item["kind"] not in EXTENTS
 
 
-def is_amiss(item: dict[str, Any]) -> bool:
+def has_problem(item: dict[str, Any]) -> bool:
     """Return whether a name has several holders, or none although processes want to lead."""
     return bool(item["conflict"] or (item["holder"] is None and is_led(item)))
 
 
 def disputed(items: Iterable[dict[str, Any]]) -> list[tuple[str, list[dict[str, Any]]]]:
-    """Return each name of which ``is_amiss`` is True, with the items of its holders."""
+    """Return each name of which ``has_problem`` is True, with the items of its holders."""
     holders: dict[Key, list[dict[str, Any]]] = {}
-    for one in filter(is_amiss, items):
+    for one in filter(has_problem, items):
         found = holders.setdefault((one["name"], one["kind"], one.get("scope") or ""), [])
         if one["holder"] is not None:
             found.append(one)

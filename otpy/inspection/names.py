@@ -20,7 +20,7 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 from otpy import process
-from otpy.inspection.rows import READ_PAUSE, class_text
+from otpy.inspection.rows import READ_PAUSE, process_class_text
 from otpy.runtime.node import Node
 from otpy.terms.pid import Pid
 from otpy.terms.plain import name_text, pid_text, reason_text
@@ -45,7 +45,7 @@ def item(
         "name": name_text(name),
         "kind": kind,
         "holder": pid_text(holder) if isinstance(holder, Pid) else holder,
-        "class": None if proc is None else class_text(proc),
+        "class": None if proc is None else process_class_text(proc),
         "node": holder.node if isinstance(holder, Pid) else None,
         "leads": leads and holder is not None,
         "seconds": seconds,

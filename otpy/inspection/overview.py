@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
-from otpy.inspection.rows import class_text, in_parts, living
+from otpy.inspection.rows import in_parts, living, process_class_text
 from otpy.runtime.events import KeptEvent
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
@@ -25,9 +25,9 @@ CRASH_LOOP_PERIOD = 60.0  # seconds
 CRASH_LOOP_COUNT = 3  # crashes of one child in a row within that period that cause a warning
 MAX_WARNINGS = 20  # warnings of one kind
 MAX_LED_NAMES = 50  # names that a node leads
-ORDERLY = ("bye", "stopped")  # reasons of a disconnection that the other node has asked for
+GRACEFUL = ("bye", "stopped")  # reasons of a disconnection that the other node has asked for
 # Events that cause a warning for a while, and the text about them.
-AMISS = {
+WARNING_TEXTS = {
     "supervisor_gave_up": "{supervisor} gave up because {child} ended too often: {reason}",
     "name_conflict": "{lost} lost the name {name}, which {kept} had, too",
     "child_refused": "{supervisor} has given up {child}: {reason}",
@@ -74,7 +74,7 @@ def _lost(node: Node) -> dict[str, dict[str, Any]]:
         name: one
         for name, one in found.items()
         if one["at"] > now - RECENT_TIME
-        and one["reason"] not in ORDERLY
+        and one["reason"] not in GRACEFUL
         and not node.connections.sees(name)
     }
 
@@ -140,7 +140,7 @@ def _warning(kind: str, proc: Process, text: str) -> dict[str, Any]:
         "kind": kind,
         "pid": pid_text(proc.pid),
         "name": name_text(name_of(proc)),
-        "class": class_text(proc),
+        "class": process_class_text(proc),
         "text": text,
     }
 
@@ -208,7 +208,7 @@ def _orphans(node: Node) -> Iterator[dict[str, Any]]:
 
 def _events(node: Node) -> Iterator[dict[str, Any]]:
     now = node.clock.wall()
-    for event, text in AMISS.items():
+    for event, text in WARNING_TEXTS.items():
         events = node.events.kept.since(event=event)[-MAX_WARNINGS:]
         latest = {text.format_map(kept.data): kept.at for kept in events}
         for warning, at in latest.items():
@@ -225,7 +225,7 @@ def why_gave_up(node: Node, supervisor: Pid) -> str | None:
         return None
     while data["child_pid"] is not None and data["child_pid"] in by_pid:
         data = by_pid[data["child_pid"]]
-    return AMISS["supervisor_gave_up"].format_map(data)
+    return WARNING_TEXTS["supervisor_gave_up"].format_map(data)
 
 
 def _held(node: Node) -> Iterator[dict[str, Any]]:

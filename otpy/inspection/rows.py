@@ -52,7 +52,7 @@ def in_parts(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
         yield items[first : first + size]
 
 
-def class_text(proc: Process) -> str | None:
+def process_class_text(proc: Process) -> str | None:
     """Return the text for the class of a process, or for the function that it runs."""
     kind = class_of(proc)
     return None if kind is None else class_name(kind)
@@ -60,7 +60,7 @@ def class_text(proc: Process) -> str | None:
 
 def described(proc: Process) -> str:
     """Return a process as logs name it: ``b@10.0.0.2.40 ('orders')``."""
-    name = name_text(name_of(proc)) or class_text(proc)
+    name = name_text(name_of(proc)) or process_class_text(proc)
     return pid_text(proc.pid) + ("" if name is None else f" ({shown(name)})")
 
 
@@ -161,7 +161,7 @@ def _dest(node: Node, dest: Pid | At) -> str:
     if isinstance(dest, At):
         return f"{dest.name} on {dest.node}"
     proc = node.procs.get(dest)
-    kind = None if proc is None else class_text(proc)
+    kind = None if proc is None else process_class_text(proc)
     return pid_text(dest) if kind is None else f"{kind} {pid_text(dest)}"
 
 
@@ -192,7 +192,7 @@ def row(node: Node, proc: Process, interval: Interval | None) -> dict[str, Any]:
     return ({} if key is None else {"key": key}) | {
         "pid": pid_text(proc.pid),
         "name": name_text(name_of(proc)),
-        "class": class_text(proc),
+        "class": process_class_text(proc),
         "kind": proc.kind,
         "busy_ratio": busy,
         "messages_per_second": rate,

@@ -9,7 +9,7 @@ from typing import Any
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Child, Restarts
 from otpy.inspection.finding import PROCESSES_AT_ONCE, find
-from otpy.inspection.rows import class_text, in_parts, is_idle, living, os_process, work
+from otpy.inspection.rows import in_parts, is_idle, living, os_process, process_class_text, work
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
@@ -85,7 +85,7 @@ def _item(
     item |= {
         "pid": pid_text(proc.pid),
         "name": name_text(name_of(proc)),
-        "class": class_text(proc),
+        "class": process_class_text(proc),
         "doing": did["doing"],
         "doing_seconds": did["doing_seconds"],
         "queued": queue_length(proc),

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from otpy.observer.event_texts import story
+from otpy.observer.event_texts import describe_event
 from otpy.observer.poller import ClusterPoller
 from otpy.observer.threads import begin
 
@@ -57,7 +57,7 @@ def cron(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
             key=lambda one: (one["health"] not in UNHEALTHY, one["name"]),
         ),
         "has_more": has_more,
-        "runs": [story(one) for one in events[:SHOWN_EVENTS]],
+        "runs": [describe_event(one) for one in events[:SHOWN_EVENTS]],
         "failed": failed,
     }
 

@@ -6,7 +6,7 @@ from typing import Any
 from otpy.observer.texts import duration, short_node, short_pid
 
 Data = dict[str, Any]
-Story = tuple[Any, str, Any]  # about whom or what; what happened; why, or None
+Description = tuple[Any, str, Any]  # about whom or what; what happened; why, or None
 
 BAD = frozenset(
     (
@@ -34,31 +34,31 @@ def _named(data: Data) -> Any:
     return data.get("name") or data.get("registered_name") or data.get("class") or data.get("pid")
 
 
-def _crashed(data: Data) -> Story:
+def _crashed(data: Data) -> Description:
     where = f"in {data['callback']}" if data.get("callback") else ""
     message = f"with {data['message']}" if data.get("message") else ""
     error = data.get("text") if data.get("error") == "exit" else f"{data['error']}: {data['text']}"
     return _named(data), "crashed", " ".join(part for part in (error, where, message) if part)
 
 
-def _moved(data: Data) -> Story:
+def _moved(data: Data) -> Description:
     where = [short_node(data[key]) for key in ("from_node", "to_node") if data.get(key)]
     return data["child"], f"moved: {' to '.join(where)}", data["reason"]
 
 
-def _down(data: Data) -> Story:
+def _down(data: Data) -> Description:
     connected = _seconds(data, "connected_seconds", "connected for {}")
     return short_node(data["node"]), "disconnected", _joined(data.get("reason"), connected)
 
 
-def _ran(data: Data) -> Story:
+def _ran(data: Data) -> Description:
     late = data.get("late_seconds")
     late_text = f"{duration(late)} late" if late is not None and late >= 1 else None
     took = _seconds(data, "seconds", "took {}")
     return data["entry"], f"ran: {data['outcome']}", _joined(data.get("reason"), took, late_text)
 
 
-STORIES: dict[str, Callable[[Data], Story]] = {
+DESCRIBERS: dict[str, Callable[[Data], Description]] = {
     "child_started": lambda d: (
         d["class"] or d["child"],
         "restarted" if d["restart"] else "started",
@@ -122,14 +122,14 @@ STORIES: dict[str, Callable[[Data], Story]] = {
 }
 
 
-def story(item: dict[str, Any]) -> dict[str, Any]:
+def describe_event(item: dict[str, Any]) -> dict[str, Any]:
     """Return an event in words: ``about``, ``text`` and ``why``, beside its plain data.
 
     An event of a program or of another version has its name as ``about``, and its data as ``why``.
     """
     name, data, node = item["event"], item["data"], short_node(item["node"])
     try:
-        about, text, why = STORIES[name](data)
+        about, text, why = DESCRIBERS[name](data)
     except (KeyError, TypeError, ValueError, AttributeError):
         about, text = name, ""
         why = ", ".join(f"{key}={value}" for key, value in data.items())

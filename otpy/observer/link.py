@@ -1,4 +1,4 @@
-"""The door of ``otpy observer``: only the one who has the printed link gets in.
+"""The token check of ``otpy observer``: only the one who has the printed link gets in.
 
 The link has a random token. The first request with it gets a cookie, and is sent on to the same
 address without the token. A request without either is answered 401, also on loopback, where
@@ -31,7 +31,7 @@ VALID_TIME = 30 * 86400  # seconds for which a browser may come back
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 
-class Door:
+class TokenCheck:
     """An ASGI application that lets only those with the token through to another one."""
 
     def __init__(

@@ -12,9 +12,9 @@ from typing import Any
 from otpy.inspection.merging import merged_names, merged_processes
 from otpy.inspection.processes import SORTS
 from otpy.observer.cron_page import cron
-from otpy.observer.event_texts import news, story
+from otpy.observer.event_texts import describe_event, news
 from otpy.observer.poller import ClusterPoller
-from otpy.observer.problems import amiss, heading
+from otpy.observer.problems import heading, list_problems
 from otpy.observer.texts import short_node
 from otpy.observer.threads import begin
 from otpy.runtime.vitals import Record
@@ -42,7 +42,7 @@ def cluster(poller: ClusterPoller, query: Query, first: bool) -> Data:
     branches = tree(poller, query, first)
     names, now = merged_names(asked.result()), time.time()
     span = _span(history.result().values(), now)
-    items = amiss(rows, names, events.result(), now)
+    items = list_problems(rows, names, events.result(), now)
     return {
         "heading": heading(rows, items),
         "amiss": items,
@@ -50,7 +50,7 @@ def cluster(poller: ClusterPoller, query: Query, first: bool) -> Data:
         "graph_seconds": span,
         "busiest": busiest.result(),
         "leaders": [one for one in names if one["leads"]][:ROWS_PER_PAGE],
-        "events": [story(one) for one in list(news(events.result()))[:LATEST_EVENTS]],
+        "events": [describe_event(one) for one in list(news(events.result()))[:LATEST_EVENTS]],
         "tree": branches,
     }
 
@@ -157,7 +157,7 @@ def _with_state(answer: Data, states: Iterable[Data]) -> Data:
         details: Data = other.get("process") or {}
         if found["alive"] and details.get("pid") == found["pid"]:
             found |= {key: details.get(key) for key in STATE}
-    events = [story({**one, "node": node}) for one in reversed(found["events"])]
+    events = [describe_event({**one, "node": node}) for one in reversed(found["events"])]
     return {**found, "node": node, "events": events}
 
 
@@ -211,7 +211,7 @@ def events(poller: ClusterPoller, query: Query, first: bool) -> Data:
     found: list[Data] = []
     for one in kept:
         if wanted in ("", None, one["event"]):
-            described = story(one)
+            described = describe_event(one)
             text = " ".join(
                 str(described[key]) for key in ("node", "event", "about", "text", "why")
             )

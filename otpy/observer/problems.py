@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from otpy.inspection.merging import disputed, hangs, lost, unconnected_pairs
-from otpy.inspection.overview import ORDERLY
+from otpy.inspection.overview import GRACEFUL
 from otpy.observer.texts import duration, listed, number, short_node, short_pid
 from otpy.runtime.problems import NUMBER
 
@@ -16,7 +16,7 @@ Item = dict[str, Any]
 MAX_SHOWN_ITEMS = 20  # items
 
 
-def amiss(
+def list_problems(
     rows: list[Item], names: Iterable[Item], events: Iterable[Item], now: float
 ) -> list[Item]:
     """Return the warnings, from the nodes and events of a ``ClusterPoller`` and merged names."""
@@ -46,7 +46,7 @@ def _stopped(events: Iterable[Item]) -> set[str]:
     for one in events:
         if one["event"] == "node_down":
             reasons.setdefault(one["data"]["node"], one["data"]["reason"])
-    return {name for name, reason in reasons.items() if reason in ORDERLY}
+    return {name for name, reason in reasons.items() if reason in GRACEFUL}
 
 
 def _silent(rows: list[Item], stopped: set[str], now: float) -> Iterator[Item]:

@@ -11,7 +11,7 @@ from otpy.distribution._machines.dialing import MAX_PORT
 from otpy.distribution.cookie import stored_cookie
 from otpy.inspection.cluster import inspecting
 from otpy.observer.application import Observer
-from otpy.observer.link import Door, is_loopback
+from otpy.observer.link import TokenCheck, is_loopback
 from otpy.observer.permissions import check_actions
 from otpy.observer.poller import ClusterPoller
 from otpy.terms.errors import BadArgument
@@ -61,9 +61,9 @@ def serve(
         secret = stored_cookie() if cookie is None else cookie
         poller = ClusterPoller(lambda: inspecting(cookie=secret, **options))
         app = Observer(lambda _: actions, poller).app
-        door = Door(app, secret, place.host, port, place.names)
+        checked = TokenCheck(app, secret, place.host, port, place.names)
         config = uvicorn.Config(
-            door,
+            checked,
             log_level="warning",
             access_log=False,
             server_header=False,
@@ -77,7 +77,7 @@ def serve(
             poller.cluster.known  # connects now, so that a wrong cookie shows here  # noqa: B018
             host = f"[{place.host}]" if ":" in place.host else place.host
             scheme = "http" if place.certificate is None else "https"
-            on_link(f"{scheme}://{host}:{port}/?token={door.token}")
+            on_link(f"{scheme}://{host}:{port}/?token={checked.token}")
             uvicorn.Server(config).run(sockets=[listener])
         except KeyboardInterrupt:
             pass

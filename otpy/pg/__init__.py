@@ -45,7 +45,7 @@ from otpy.runtime.arguments import checked_ref
 from otpy.runtime.node import Node
 from otpy.terms.errors import BadArgument, CallExit, NotRegistered
 from otpy.terms.messages import GroupJoin, GroupLeave
-from otpy.terms.names import class_text, local_key
+from otpy.terms.names import class_wire_name, local_key
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NOPROC
 from otpy.terms.texts import shown
@@ -219,7 +219,7 @@ def demonitor(ref: Ref, *, scope: ScopeName = DEFAULT) -> bool:
 
 
 def _name(scope: ScopeName) -> str:
-    return class_text(scope) if isinstance(scope, type) else local_key(scope)
+    return class_wire_name(scope) if isinstance(scope, type) else local_key(scope)
 
 
 def checked_members(what: str, pids: Any) -> list[Pid]:

@@ -91,7 +91,7 @@ class PresenceLoop(Loop):
             return None
         if item is not READ_AGAIN and type_of(item) is not Changed:
             return super().handle(item)
-        if self.special and (later := self.aside(item, type_of(item))) is not NOW:
+        if self.special and (later := self.divert(item, type_of(item))) is not NOW:
             return later
         diff = self._read_again() if item is READ_AGAIN else self._readable(item.diff)
         return self._run(self.module.handle_diff, diff, item) if diff else None

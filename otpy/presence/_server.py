@@ -17,7 +17,7 @@ from otpy import process
 from otpy.behaviours._ended import Ended
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.results import Ok
-from otpy.crdt.replica import Replica, let_others_run
+from otpy.crdt.replica import Replica, yield_between_steps
 from otpy.crdt.values import cause_of
 from otpy.presence import _listing
 from otpy.presence._machine import Diff, Presences, Steps
@@ -115,7 +115,7 @@ class Tracker:
                 except StopIteration as end:
                     result: T = end.value
                     return result
-            let_others_run()
+            yield_between_steps()
 
     def changed(self) -> None:
         """Notify the server of changes."""
@@ -247,7 +247,7 @@ class PresenceServer(InternalServer[State]):
                     node.delivery.put_message(handler, Changed(diff))
             if not tracker.ended.pids:
                 break
-            let_others_run()
+            yield_between_steps()
         if wait is not None and not state.waits:
             state.waits = True
             process.send_after(tracker.replica.me.pid, GRACE_DUE, wait)

@@ -17,7 +17,7 @@ from otpy.ra._machines.membership import Vote
 from otpy.ra._machines.messages import Membership
 from otpy.ra._member import Change, ForcedChange, ListMembers, ReadIndex
 from otpy.ra._requests import ask
-from otpy.ra._store import Birth
+from otpy.ra._store import MemberConfig
 from otpy.ra._system import UNKNOWN, Create, call_system, manage
 from otpy.runtime._current import current
 from otpy.runtime.arguments import check_seconds
@@ -94,16 +94,16 @@ class Changes:
         view = self.committed()
         if node in view.names:
             raise NotDone("already_member")
-        there, birth = manage(view.leader, "birth", self.cluster)
-        if not there or not isinstance(birth, Birth):
-            raise NotDone(birth)
+        there, config = manage(view.leader, "birth", self.cluster)
+        if not there or not isinstance(config, MemberConfig):
+            raise NotDone(config)
         name = node
         if (unique and view.checks) or node in view.names.values():
             name = node.replace("@", f"-{current().node.entropy.getrandbits(32):08x}@")
-        birth = Birth(self.cluster, birth.uid, birth.machine, Membership(()))
-        answer = call_system(node, ("create", birth, name, view.term, view.index))[1]
+        config = MemberConfig(self.cluster, config.uid, config.machine, Membership(()))
+        answer = call_system(node, ("create", config, name, view.term, view.index))[1]
         if answer == UNKNOWN and name == node:
-            answer = call_system(node, Create(birth))[1]
+            answer = call_system(node, Create(config))[1]
         if answer != "ok":
             raise NotDone(why_not_created(node, self.cluster, answer))
         return self.request(Change(name, vote))

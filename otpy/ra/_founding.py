@@ -29,7 +29,7 @@ from otpy.ra._machines.messages import Membership
 from otpy.ra._machines.user_machine import Machine
 from otpy.ra._member import ReadIndex, Stand
 from otpy.ra._requests import ask, call_member
-from otpy.ra._store import Birth
+from otpy.ra._store import MemberConfig
 from otpy.ra._system import UNKNOWN, Create, Members, call_system, manage
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -106,9 +106,9 @@ def check_nodes(nodes: Sequence[Any]) -> None:
         raise BadArgument(f"nodes={shown(nodes)}; expected at least one, and each one once")
 
 
-def _new_birth(cluster: str, setup: bytes, nodes: Sequence[str]) -> Birth:
+def _new_config(cluster: str, setup: bytes, nodes: Sequence[str]) -> MemberConfig:
     uid = f"{current().node.entropy.getrandbits(64):016x}"
-    return Birth(cluster, uid, origin_for(nodes, setup), Membership(tuple(nodes)))
+    return MemberConfig(cluster, uid, origin_for(nodes, setup), Membership(tuple(nodes)))
 
 
 # By one call.
@@ -134,7 +134,7 @@ def found_cluster(cluster: str, setup: bytes, nodes: Sequence[str], timeout: flo
                     f"cluster_not_formed: exists: {cluster!r} already runs on {', '.join(running)}",
                     "start a cluster once, because its members restart with their nodes",
                 )
-        elif _create_all(_new_birth(cluster, setup, reached)):
+        elif _create_all(_new_config(cluster, setup, reached)):
             _elect(cluster, reached, deadline)
             return reached
         process.sleep(LEADER_RETRY)
@@ -152,16 +152,16 @@ def _majority_of(asked: dict[str, tuple[bool, Any]]) -> list[str]:
     return reached
 
 
-def _create_all(birth: Birth) -> bool:
+def _create_all(config: MemberConfig) -> bool:
     """Make all members, or none. Returns False if another call was first; raises ``NotDone``."""
-    nodes = sorted(birth.members.voters)
+    nodes = sorted(config.members.voters)
     for place, node in enumerate(nodes):
-        answer = call_system(node, Create(birth))[1]
+        answer = call_system(node, Create(config))[1]
         if answer != "ok":
-            _delete(nodes[:place], birth.cluster)
-            if answer == "exists" and not _is_stopped(node, birth.cluster):
+            _delete(nodes[:place], config.cluster)
+            if answer == "exists" and not _is_stopped(node, config.cluster):
                 return False
-            raise NotDone(f"cluster_not_formed: {why_not_created(node, birth.cluster, answer)}")
+            raise NotDone(f"cluster_not_formed: {why_not_created(node, config.cluster, answer)}")
     return True
 
 
@@ -205,7 +205,7 @@ class About:
     """The part of a cluster that a node has. ``term`` is None if no member runs there."""
 
     declared: bool
-    birth: Birth | None
+    birth: MemberConfig | None  # the fields are named as the keys of the answer to "about"
     name: str | None = None
     term: int | None = None
 
@@ -293,9 +293,9 @@ class Joining:
             if is_mapping(about):
                 answers[node] = About(*(about[key] for key in About.__match_args__))
             elif about == UNKNOWN:  # an earlier release
-                birth = manage(node, "birth", self.cluster)[1]
-                if isinstance(birth, Birth):
-                    answers[node] = About(False, birth)
+                config = manage(node, "birth", self.cluster)[1]
+                if isinstance(config, MemberConfig):
+                    answers[node] = About(False, config)
         return answers
 
     def found(self, nodes: dict[str, About]) -> str:
@@ -312,16 +312,16 @@ class Joining:
         if own is not None and (own != wanted or nodes[me].name != me or me not in founders):
             call_system(me, ("delete_unused", self.cluster))
         elif own is None and me == founders[0]:
-            self.create(_new_birth(self.cluster, self.setup, founders))
+            self.create(_new_config(self.cluster, self.setup, founders))
         elif own is None and wanted is not None and me in founders:
             self.create(wanted)
         elif me == founders[0] and all(nodes[node].birth == own for node in founders):
             call_member(At(self.cluster, me), Stand())
         return "the first election"
 
-    def create(self, birth: Birth) -> None:
+    def create(self, config: MemberConfig) -> None:
         """Make the own member of a new cluster."""
-        answer = call_system(self.node.name, Create(birth))[1]
+        answer = call_system(self.node.name, Create(config))[1]
         if answer != "ok":
             raise NotDone(why_not_created(self.node.name, self.cluster, answer))
 

@@ -70,7 +70,7 @@ from otpy.ra._machines.state import (
     Timings,
     Write,
 )
-from otpy.ra._store import Birth
+from otpy.ra._store import MemberConfig
 from otpy.ra._transfers import Transfers
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -216,7 +216,7 @@ TO_LEADER = (Propose, Ask, ReadIndex, Change, Transfer, ListMembers, FailCommand
 class Start:
     """The arguments of a member."""
 
-    birth: Birth
+    config: MemberConfig
     identity: Identity
     stored: Stored
     origin: Origin
@@ -378,7 +378,7 @@ class MemberState:
     def __init__(self, start: Start) -> None:
         me = current()
         self.me, self.node = me, me.node
-        self.cluster, self.uid = start.birth.cluster, start.birth.uid
+        self.cluster, self.uid = start.config.cluster, start.config.uid
         self.disk, self.table = start.disk, start.table
         self.alarm = Alarm("tick")
         self.batch: list[tuple[Caller | None, bytes]] = []

@@ -28,7 +28,7 @@ from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.terms.errors import BadArgument, CallExit, CallTimeout, ReceiveTimeout, StoreError
 from otpy.terms.messages import Down
-from otpy.terms.names import At, text_of_pid
+from otpy.terms.names import At, pid_to_stored
 from otpy.terms.texts import shown
 from otpy.terms.values import is_list, is_mapping, is_tuple
 
@@ -63,7 +63,7 @@ def next_number(me: Process) -> tuple[str, int]:
 
     Its pid alone is not enough: processes of a node that was restarted have the same numbers.
     """
-    return text_of_pid(me.pid), next(me.node.numbers)
+    return pid_to_stored(me.pid), next(me.node.numbers)
 
 
 def checked_once(once: object) -> tuple[str, int]:

@@ -46,7 +46,7 @@ from otpy.ra._machines.messages import Entry, pack, read_membership, weight_of
 from otpy.ra._machines.state import Identity, Stored, Write
 from otpy.ra._progress import Progress, Reached
 from otpy.ra._reserve import Reserve
-from otpy.ra._store import TRIM_ENTRIES, Birth, Found, Store
+from otpy.ra._store import TRIM_ENTRIES, Found, MemberConfig, Store
 from otpy.ra._wal import PAGE, read_wal
 from otpy.runtime.logger import logger
 from otpy.terms.texts import shown
@@ -74,7 +74,7 @@ LATER_TABLES = ("identities(number INTEGER PRIMARY KEY, data BLOB)", "in_use(nod
 ACCEPT_LOSS = "accept-loss"  # a file that an operator creates
 CLOSED_BY_OTHERS = re.compile(rb"the OS process \d+|nobody")
 REPLACE = "call on another node: ra.replace_member({!r}, {!r})"
-_birth = msgspec.msgpack.Decoder(tuple[str, bytes, bytes])
+_config_record = msgspec.msgpack.Decoder(tuple[str, bytes, bytes])
 State = tuple[int, str | None, int]  # the term, the vote and the commit index
 _state = msgspec.msgpack.Decoder(State)
 _run = msgspec.msgpack.Decoder(tuple[State, list[Entry]])
@@ -360,11 +360,13 @@ class SqliteStore(Store):
         """Read a member. Damage in its rows keeps only this member from starting."""
         self._numbers[cluster] = number
         where = f"the member of {shown(cluster)} in {self.path}"
-        birth = Birth(cluster, "", b"", read_membership(b"\x92\x90\x80"))
+        config = MemberConfig(cluster, "", b"", read_membership(b"\x92\x90\x80"))
         identity = None
         try:
-            uid, machine, members = _birth.decode(opened(data, number, f"{where}: its record"))
-            birth = Birth(cluster, uid, machine, read_membership(members))
+            uid, machine, members = _config_record.decode(
+                opened(data, number, f"{where}: its record")
+            )
+            config = MemberConfig(cluster, uid, machine, read_membership(members))
             identity = self._identity(number, where)
             stored = self._stored(number, where)
         except sqlite3.Error as error:  # a damaged page, which cannot be deleted either
@@ -375,8 +377,8 @@ class SqliteStore(Store):
             damage = f"{where}: {error}; {REPLACE.format(cluster, self._node)}"
         else:
             self._reached[number] = Reached.of(number, stored)
-            return Found(birth, stored, identity=identity)
-        return Found(birth, None, damage, identity)
+            return Found(config, stored, identity=identity)
+        return Found(config, None, damage, identity)
 
     def _identity(self, number: int, where: str) -> Identity:
         """Return the identity of a member. That of an earlier release is the folder's node."""
@@ -470,7 +472,7 @@ class SqliteStore(Store):
             f"{self.path}: {error}; the disk may have lost data, so restart the node"
         )
 
-    def create(self, birth: Birth, identity: Identity | None = None) -> None:
+    def create(self, birth: MemberConfig, identity: Identity | None = None) -> None:
         self._begin()
         db = self._connected()
         with self._transaction():

@@ -19,7 +19,7 @@ TRIM_ENTRIES = 200  # entries before a snapshot that are removed with one write
 
 
 @dataclass(frozen=True, slots=True)
-class Birth:
+class MemberConfig:
     """The facts about a member that never change.
 
     ``uid`` is that of the cluster: another cluster with the same name has another one. ``machine``
@@ -39,7 +39,7 @@ class Found:
     A member without an ``identity`` is a founder with the name of its node.
     """
 
-    birth: Birth
+    config: MemberConfig
     stored: Stored | None
     damage: str = ""
     identity: Identity | None = None
@@ -61,7 +61,7 @@ class Store(ABC):
         """Return a member as it is on the disk, or None if there is none."""
 
     @abstractmethod
-    def create(self, birth: Birth, identity: Identity | None = None) -> None:
+    def create(self, birth: MemberConfig, identity: Identity | None = None) -> None:
         """Add a member without entries; by default a founder with the name of the node."""
 
     @abstractmethod
@@ -99,7 +99,7 @@ class Store(ABC):
 class MemberData:
     """The data of one member in a ``MemoryStore``."""
 
-    birth: Birth
+    config: MemberConfig
     snapshot: Snapshot
     entries: list[Entry] = field(default_factory=list[Entry])
     term: int = 0
@@ -145,9 +145,9 @@ class MemoryStore(Store):
         if one is None:
             return None
         stored = Stored(one.snapshot, tuple(one.entries), one.term, one.vote, one.commit)
-        return Found(one.birth, stored, identity=one.identity)
+        return Found(one.config, stored, identity=one.identity)
 
-    def create(self, birth: Birth, identity: Identity | None = None) -> None:
+    def create(self, birth: MemberConfig, identity: Identity | None = None) -> None:
         self._check()
         if identity is None and self._node is not None:
             identity = Identity(self._node)
@@ -158,7 +158,7 @@ class MemoryStore(Store):
         self.checkpoints.forget(cluster)
         kept = self.members.pop(cluster, None)
         if kept is not None and whole:
-            self.gone.add(kept.birth.uid)
+            self.gone.add(kept.config.uid)
 
     def deleted(self, uid: str) -> bool:
         return uid in self.gone
@@ -172,7 +172,7 @@ class MemoryStore(Store):
             (
                 one,
                 MemberData(
-                    one.birth, one.snapshot, list(one.entries), one.term, one.vote, one.commit
+                    one.config, one.snapshot, list(one.entries), one.term, one.vote, one.commit
                 ),
             )
             for one in changed.values()
@@ -194,4 +194,12 @@ class MemoryStore(Store):
             raise DiskFull("the store in memory was set to be full")
 
 
-__all__ = ["Birth", "DamagedData", "DiskFull", "Found", "MemoryStore", "RaftStoreError", "Store"]
+__all__ = [
+    "DamagedData",
+    "DiskFull",
+    "Found",
+    "MemberConfig",
+    "MemoryStore",
+    "RaftStoreError",
+    "Store",
+]

@@ -9,7 +9,7 @@ releases can read and refuse:
 | request                                | effect                                                  |
 |----------------------------------------|---------------------------------------------------------|
 | ``("about", cluster)``                 | answers with what the node has: ``_founding.About``     |
-| ``("create", birth, *identity)``       | makes a member that joins a cluster                     |
+| ``("create", config, *identity)``      | makes a member that joins a cluster                     |
 | ``("delete_removed", cluster, index)`` | deletes a member unless it has been added after `index` |
 | ``("delete_unused", cluster)``         | deletes a member that has never voted or followed       |
 """
@@ -37,7 +37,7 @@ from otpy.ra._formats import read_origin
 from otpy.ra._health import silent_members
 from otpy.ra._machines.state import Identity, Timings
 from otpy.ra._member import Member, MemberState, Start
-from otpy.ra._store import Birth, Found, Store
+from otpy.ra._store import Found, MemberConfig, Store
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
@@ -59,7 +59,7 @@ CRASHES, WITHIN = 3, 5.0  # a member that crashes so often in so many seconds st
 class Create:
     """Make and start a member."""
 
-    birth: Birth
+    birth: MemberConfig
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,14 +152,14 @@ class System(GenServer["SystemState"]):
 
     def handle_call(self, request: Any, from_: Any, state: "SystemState") -> Any:
         match request:
-            case Create(birth):
-                return Reply(state.create(birth))
+            case Create(config):
+                return Reply(state.create(config))
             case Manage(what, cluster):
                 return Reply(state.manage(what, cluster))
             case ("about", str(cluster)):
                 return Reply(state.about(cluster))
-            case ("create", Birth() as birth, str(name), int(term), int(index)):
-                return Reply(state.create(birth, Identity(name, term, index)))
+            case ("create", MemberConfig() as config, str(name), int(term), int(index)):
+                return Reply(state.create(config, Identity(name, term, index)))
             case ("delete_removed", str(cluster), int(index)):
                 return Reply(state.delete_removed(cluster, index))
             case ("delete_unused", str(cluster)):
@@ -235,12 +235,12 @@ class SystemState:
         node.listings["raft"] = partial(_listing.clusters, node, self.members)
         self.pids: dict[Pid, str] = {}
         self.crashes: dict[str, deque[float]] = {}
-        self.known: dict[str, tuple[Birth, Identity]] = {}  # all members that the store has
+        self.known: dict[str, tuple[MemberConfig, Identity]] = {}  # all members that the store has
         self.unloaded: set[str] = set()  # members that wait for the module of their machine
         for one in found:
             answer = self.start(one)
             if answer != "ok":
-                self.report_stopped(one.birth.cluster, f"does not start: {answer}")
+                self.report_stopped(one.config.cluster, f"does not start: {answer}")
         self.declared = frozenset(options.joining)
         self.members.forming.update(dict.fromkeys(options.joining, "this node has just started"))
         self.joining = [spawn(run, link=True, green=True) for run in options.joining.values()]
@@ -255,14 +255,14 @@ class SystemState:
 
     def start(self, found: Found, resume: bool = True) -> Any:
         """Start a member; return "ok" or an error. ``resume``: after its checkpoint."""
-        cluster = found.birth.cluster
+        cluster = found.config.cluster
         identity = found.identity or Identity(self.node.name)
-        self.known[cluster] = (found.birth, identity)
+        self.known[cluster] = (found.config, identity)
         self.members.removed.discard(cluster)
         if found.stored is None:
             return ("error", found.damage)
         try:
-            origin = read_origin(found.birth.machine)
+            origin = read_origin(found.config.machine)
         except DecodeError as error:
             if cluster not in self.unloaded:
                 self.unloaded.add(cluster)
@@ -270,7 +270,7 @@ class SystemState:
             return ("error", f"{error}; import the machine's module before ra is started")
         self.unloaded.discard(cluster)
         start = Start(
-            found.birth,
+            found.config,
             identity,
             found.stored,
             origin,
@@ -279,7 +279,7 @@ class SystemState:
             self.members.table,
             self.rng,
             current().pid,
-            self.disk.store.checkpoints.latest(cluster, found.birth.uid) if resume else None,
+            self.disk.store.checkpoints.latest(cluster, found.config.uid) if resume else None,
         )
         try:
             pid = gen_server.start(Member, start, name=cluster)
@@ -293,7 +293,7 @@ class SystemState:
         member = self.members.table.get(cluster)  # or it has just ended
         nodes = () if member is None else member.addresses.nodes_of(member.raft.members.names)
         others = [node for node in nodes if node != self.node.name]
-        spawn(ask_if_deleted, current().pid, cluster, found.birth.uid, others, green=True)
+        spawn(ask_if_deleted, current().pid, cluster, found.config.uid, others, green=True)
         return "ok"
 
     def start_if_loaded(self, cluster: str) -> None:
@@ -316,11 +316,11 @@ class SystemState:
 
     def about(self, cluster: str) -> dict[str, Any]:
         """Return what the node has of a cluster."""
-        birth, identity = self.known.get(cluster, (None, None))
+        config, identity = self.known.get(cluster, (None, None))
         member = self.members.table.get(cluster)
         return {
             "declared": cluster in self.declared,
-            "birth": birth,
+            "birth": config,
             "name": None if identity is None else identity.name,
             "term": None if member is None else member.raft.term,
         }
@@ -344,19 +344,19 @@ class SystemState:
         self.manage("stop", cluster)
         return self.manage("restart" if member.raft.term else "delete", cluster)
 
-    def create(self, birth: Birth, identity: Identity | None = None) -> Any:
+    def create(self, config: MemberConfig, identity: Identity | None = None) -> Any:
         """Make a member, unless there is data of one."""
         store = self.disk.store
         try:
-            if self.disk.ask(lambda: store.read(birth.cluster)) is not None:
+            if self.disk.ask(lambda: store.read(config.cluster)) is not None:
                 return "exists"
-            self.disk.ask(lambda: store.create(birth, identity))
-            found = self.disk.ask(lambda: store.read(birth.cluster))
+            self.disk.ask(lambda: store.create(config, identity))
+            found = self.disk.ask(lambda: store.read(config.cluster))
         except RaftStoreError as error:
             return ("error", str(error))
         answer = self.start(found)
         if answer != "ok":
-            self.manage("delete", birth.cluster)
+            self.manage("delete", config.cluster)
         return answer
 
     def manage(self, what: str, cluster: str) -> Any:
@@ -385,7 +385,7 @@ class SystemState:
                 found = self.disk.ask(lambda: self.disk.store.read(cluster))
                 if found is None:
                     return "name_not_registered"
-                return found.birth if what == "birth" else self.start(found)
+                return found.config if what == "birth" else self.start(found)
         except RaftStoreError as error:
             return ("error", str(error))
         return "ok"

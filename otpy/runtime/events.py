@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from otpy.runtime._current import ends_caller
-from otpy.runtime.handlers import Aside
+from otpy.runtime.handlers import HandlerThread
 from otpy.runtime.logger import logger
 from otpy.runtime.marks import uninterrupted
 from otpy.terms.plain import error_name, plain_data
@@ -149,7 +149,7 @@ class Events:
     def __init__(self, node: str = "", wall: Callable[[], float] = time.time) -> None:
         self.handlers: Table = {}
         self.of_kept: Table = {}  # handlers of kept events only
-        self.aside = Aside(f"otpy-telemetry-{node}")
+        self.handler_thread = HandlerThread(f"otpy-telemetry-{node}")
         self.kept = EventHistory(wall)
 
     def attach(self, handler_id: str, event: str, handler: Handler, *, often: bool = True) -> None:
@@ -197,13 +197,13 @@ class Events:
     def _call_handlers(self, table: Table, event: str, data: dict[str, Any]) -> None:
         handlers = list(table.get(event, {}).items())
         if handlers:
-            self.aside.call(lambda: self._call(table, handlers, event, data))
+            self.handler_thread.call(lambda: self._call(table, handlers, event, data))
 
     @uninterrupted
     def _call(
         self, table: Table, handlers: list[tuple[str, Handler]], event: str, data: dict[str, Any]
     ) -> None:
-        dropped, self.aside.dropped = self.aside.dropped, 0
+        dropped, self.handler_thread.dropped = self.handler_thread.dropped, 0
         if dropped:
             LOG.warning(
                 "the handlers of %d telemetry events were not called: a handler had not returned "

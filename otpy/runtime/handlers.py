@@ -32,7 +32,7 @@ def _needs_other_thread() -> bool:
     return shares_thread() or (me is not None and me.pooled)
 
 
-class Aside:
+class HandlerThread:
     """Calls functions in order, on a thread that exists only while there is work."""
 
     def __init__(self, name: str) -> None:

@@ -14,7 +14,7 @@ import threading
 from collections.abc import Mapping
 from typing import Any
 
-from otpy.runtime.handlers import Aside
+from otpy.runtime.handlers import HandlerThread
 from otpy.runtime.marks import uninterrupted
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.secrets import redacted
@@ -28,7 +28,7 @@ PLAIN = frozenset((int, float, bool, type(None), Pid, Ref))  # types of argument
 STACK_LEVEL = 3  # stack level of the caller: two frames are the logger's own
 MAX_TEXT = 100_000  # characters of a str that is logged as it is
 _FAILED = logging.NullHandler()  # its ``handleError`` reports on stderr
-ASIDE = Aside("otpy-log")
+LOG_THREAD = HandlerThread("otpy-log")
 
 
 def _is_plain(arg: Any) -> bool:
@@ -131,11 +131,11 @@ class Logger:
             _failed(record)
         if error is not None and (not is_printable(error) or shows_secret(error)):
             record.exc_text = traceback_of(error).rstrip("\n")  # handlers print this instead
-        ASIDE.call(lambda: _handle(logger, record))
+        LOG_THREAD.call(lambda: _handle(logger, record))
 
 
 def _handle(logger: logging.Logger, record: logging.LogRecord) -> None:
-    dropped, ASIDE.dropped = ASIDE.dropped, 0
+    dropped, LOG_THREAD.dropped = LOG_THREAD.dropped, 0
     try:
         if dropped:
             lost = "%d log records of otpy were dropped: a log handler had not returned for long"
@@ -168,7 +168,7 @@ def _finish() -> None:
 
     ``logging`` then closes all handlers, and takes the lock of each without a time-out.
     """
-    ASIDE.settle(EXIT_TIMEOUT)
+    LOG_THREAD.settle(EXIT_TIMEOUT)
     handlers: dict[int, logging.Handler] = {}
     for name in _NAMES:
         above: logging.Logger | None = logging.getLogger(name)
@@ -184,5 +184,5 @@ def _finish() -> None:
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=ASIDE.reset)
+    os.register_at_fork(after_in_child=LOG_THREAD.reset)
 atexit.register(_finish)

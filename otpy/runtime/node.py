@@ -15,7 +15,7 @@ from otpy.runtime.delivery import Delivery
 from otpy.runtime.disposal import Disposal
 from otpy.runtime.events import Events
 from otpy.runtime.handlers import HANDLERS_TIMEOUT
-from otpy.runtime.logger import ASIDE
+from otpy.runtime.logger import LOG_THREAD
 from otpy.runtime.names import LocalNames
 from otpy.runtime.offload import Jobs, Pool
 from otpy.runtime.orphans import Orphans
@@ -263,7 +263,7 @@ class Node:
             self.resources.wait(timeout)
         self.pool.stop()
         if not self.simulated:
-            for handlers in (self.events.aside, ASIDE):
+            for handlers in (self.events.handler_thread, LOG_THREAD):
                 handlers.leave(min(timeout, HANDLERS_TIMEOUT))
             self.disposal.leave()
 

@@ -172,7 +172,7 @@ def wait_until(
     """Wait, as the current process, for something that has no result.
 
     ``begin(done)`` starts it, and any thread calls ``done()``. Without that the wait ends at
-    ``deadline``. A pending call of the process is set aside meanwhile.
+    ``deadline``. A pending call of the process is suspended meanwhile.
     """
     now = me.node.clock.now
     with Interrupted(me):

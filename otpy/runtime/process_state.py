@@ -358,7 +358,6 @@ class Process:
         "alive",
         "ancestors",
         "args",
-        "aside",
         "at_work",
         "born",
         "call_tag",
@@ -394,6 +393,7 @@ class Process:
         "server",
         "spared",
         "standby_allowed",
+        "suspended_calls",
         "taken",
         "trap_exit",
         "unlinking",
@@ -431,7 +431,8 @@ class Process:
         self.call_tag = 0
         self.call_to: tuple[int, Pid | At] | None = None  # the latest call's tag and destination
         self.reply: tuple[bool, Any] | None = None
-        self.aside: dict[int, tuple[bool, Any] | None] | None = None  # see ``Interrupted``
+        # See ``Interrupted``.
+        self.suspended_calls: dict[int, tuple[bool, Any] | None] | None = None
         self.cause: tuple[Any, BaseException] | None = None  # see ``behaviours/_causes.py``
         self.born = node.clock.now()
         self.handled = 0  # messages that its behaviour has handled, added up once per dispatch
@@ -808,8 +809,8 @@ class Process:
             self.reply = (ok, value)
             if self.waiting:
                 self.wake()
-        elif self.aside and tag in self.aside:
-            self.aside[tag] = (ok, value)
+        elif self.suspended_calls and tag in self.suspended_calls:
+            self.suspended_calls[tag] = (ok, value)
         elif self.monitors:
             ref = self.pid.request(tag)
             if type(self.monitors.get(ref)) is CallRequest:
@@ -818,7 +819,7 @@ class Process:
 
     def awaits(self, tag: int) -> bool:
         """Return whether this process still wants the answer to its call ``tag``."""
-        if self.call_tag == tag or (self.aside and tag in self.aside):
+        if self.call_tag == tag or (self.suspended_calls and tag in self.suspended_calls):
             return True
         monitors = self.monitors  # read once, because a death on another thread sets it to None
         return monitors is not None and self.pid.request(tag) in monitors
@@ -1004,7 +1005,7 @@ def is_task(proc: Process) -> "TypeGuard[TaskProcess]":
 
 
 class Interrupted:
-    """Sets a pending call aside while code that interrupted its wait makes another call.
+    """Suspends a pending call while code that interrupted its wait makes another call.
 
     That code is a signal handler or a destructor, which runs as the same process. If the answer to
     the interrupted call arrives meanwhile, it is kept.
@@ -1020,19 +1021,23 @@ class Interrupted:
         with me.owned:
             self._tag, self._to, self._reply = me.call_tag, me.call_to, me.reply
             if self._tag:  # else there is no call, or its answer has come
-                if me.aside is None:
-                    me.aside = {}
-                me.aside[self._tag] = NO_REPLY
+                if me.suspended_calls is None:
+                    me.suspended_calls = {}
+                me.suspended_calls[self._tag] = NO_REPLY
             me.call_tag, me.reply = 0, NO_REPLY
 
     def __exit__(self, *_: object) -> None:
         me = self._me
         with me.owned:
-            me.reply = me.aside.pop(self._tag) if self._tag and me.aside else self._reply
+            me.reply = (
+                me.suspended_calls.pop(self._tag)
+                if self._tag and me.suspended_calls
+                else self._reply
+            )
             me.call_tag = self._tag if me.reply is None and me.alive else 0
             me.call_to = self._to
             if me.waiting and me.reply is not None:
-                me.wake()  # the answer arrived while the call was set aside
+                me.wake()  # the answer arrived while the call was suspended
 
 
 _HANDLERS: dict[type, Callable[[Process, Any], Effects]] = {

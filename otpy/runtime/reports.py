@@ -10,7 +10,7 @@ from types import MethodType
 from typing import TYPE_CHECKING, Any
 
 from otpy.runtime._current import is_cancelled
-from otpy.runtime.logger import ASIDE, logger
+from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.mailbox import queue_length, queued
 from otpy.runtime.marks import uninterrupted
 from otpy.runtime.source_lines import Steps, places, steps_of
@@ -93,7 +93,7 @@ class Reporting:
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
         try:
             if error is None:
-                ASIDE.wait()
+                LOG_THREAD.wait()
         except ProcessExit:
             raise
         except BaseException as failure:  # noqa: BLE001 - a handler may raise anything

@@ -235,7 +235,7 @@ def _append_to_all(procs: list[GreenProcess], item: Any) -> None:
             proc.append(item)
 
 
-def let_others_run() -> None:
+def yield_if_user_green() -> None:
     """Yield if the current process is green and runs on the scheduler for users' processes.
 
     Called in the middle of long work, such as packing a large message.

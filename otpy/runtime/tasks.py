@@ -14,7 +14,7 @@ import greenlet
 
 from otpy.runtime._current import TASK_PROCESS, THREAD, SyncCode, sync_code
 from otpy.runtime.framework import JOINED, Surrounded, scoped
-from otpy.runtime.logger import ASIDE, logger
+from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.process_state import ANY, RUNNING, BehaviourLoop, LastWork
 from otpy.runtime.reports import outcome, reason_of
 from otpy.runtime.scheduler import FOREVER, MAX_DISPATCH_MESSAGES, TIME_SLICE, TIMED_OUT
@@ -316,7 +316,7 @@ class TaskProcess(LockedProcess):
         try:
             if self.node.resources.table:
                 await self.node.resources.task_over(self)
-            await ASIDE.wait_async(self)  # a report is logged before the end is announced
+            await LOG_THREAD.wait_async(self)  # a report is logged before the end is announced
         finally:
             self.task = None
             TASK_PROCESS.set(None)

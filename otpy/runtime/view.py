@@ -84,11 +84,11 @@ class View(DataClass, frozen=True):
             cells = [self._cell(one, other).rjust(gap) for other in nodes]
             row = " ".join([place.rjust(gap), one.ljust(width), *cells])
             lines.append(f"{row}  {self._remark(one)}".rstrip())
-        amiss = [
+        problems = [
             *(f"{one} and {other} do not see each other" for one, other in self.missing),
             *(f"{one} sees {other}, which does not see it" for one, other in self.one_way),
         ]
-        return "\n".join([*lines, *([""] if amiss else []), *amiss])
+        return "\n".join([*lines, *([""] if problems else []), *problems])
 
     def _cell(self, one: str, other: str) -> str:
         if one == other:

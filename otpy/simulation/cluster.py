@@ -395,7 +395,7 @@ class ClusterSimulation(Simulation):
 
     def _pause_for(self, name: str, seconds: float, pause: Callable[[str], None]) -> None:
         node = self.nodes.get(name)
-        if node is None or node in self.sched.drawn.aside:
+        if node is None or node in self.sched.drawn.paused:
             return
 
         def resume() -> None:

@@ -102,25 +102,25 @@ class RandomQueue(deque[GreenProcess]):
     def __init__(self, draw: random.Random) -> None:
         super().__init__()
         self.draw = draw
-        self.aside: dict[Node, list[GreenProcess]] = {}
+        self.paused: dict[Node, list[GreenProcess]] = {}
 
     def append(self, proc: GreenProcess, /) -> None:
-        aside = self.aside.get(proc.node) if self.aside else None
-        if aside is None:
+        held = self.paused.get(proc.node) if self.paused else None
+        if held is None:
             super().append(proc)
         else:
-            aside.append(proc)
+            held.append(proc)
 
     def pause(self, node: Node) -> None:
-        """Set the processes of a node aside until ``resume``."""
-        self.aside[node] = [proc for proc in self if proc.node is node]
+        """Hold the processes of a node until ``resume``."""
+        self.paused[node] = [proc for proc in self if proc.node is node]
         others = [proc for proc in self if proc.node is not node]
         self.clear()
         self.extend(others)
 
     def resume(self, node: Node) -> None:
         """Undo ``pause``."""
-        self.extend(self.aside.pop(node, ()))
+        self.extend(self.paused.pop(node, ()))
 
     def popleft(self) -> GreenProcess:
         if len(self) > 1:
@@ -184,13 +184,13 @@ class SimulatedScheduler(Scheduler):
 
     def pause(self, node: Node) -> None:
         """Run no process and fire no timer of a node until ``resume``, while time goes on."""
-        if node not in self.drawn.aside:
+        if node not in self.drawn.paused:
             self.drawn.pause(node)
             self._take(node)
 
     def resume(self, node: Node) -> None:
         """Undo ``pause``. Timers that came due meanwhile fire now. A second call has no effect."""
-        if node in self.drawn.aside:
+        if node in self.drawn.paused:
             self.drawn.resume(node)
             self.sources.extend(self._sources[node])
 
@@ -198,7 +198,7 @@ class SimulatedScheduler(Scheduler):
         """Run a node's clock at ``rate`` times the normal speed from now on."""
         clock = node.clock
         assert isinstance(clock, NodeClock)
-        runs = node not in self.drawn.aside
+        runs = node not in self.drawn.paused
         if not clock.skewed:
             self._take(node)
             self._sources[node] = [_Skewed(clock, source) for source in self._sources[node]]
@@ -232,7 +232,7 @@ class SimulatedScheduler(Scheduler):
         if self.ready:
             return True
         for node in self._sources:
-            if node.problems.open and node not in self.drawn.aside:
+            if node.problems.open and node not in self.drawn.paused:
                 node.problems.check()  # it arms no timer, so that the simulation can go quiet
         if self.ready:
             return True  # a telemetry handler has sent a message

@@ -64,7 +64,7 @@ def to_bytes(text: str) -> bytes:
     return text.encode("utf-8", ESCAPE)
 
 
-def text_of(data: bytes) -> str:
+def from_bytes(data: bytes) -> str:
     """Return a binary as a ``str`` that keeps its bytes, for ``to_bytes``."""
     try:
         return data.decode()

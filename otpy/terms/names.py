@@ -36,7 +36,7 @@ def is_node_name(name: object) -> TypeGuard[str]:
     )
 
 
-def class_text(cls: type) -> str:
+def class_wire_name(cls: type) -> str:
     """Return the text by which every node knows a class, ``module:qualname``.
 
     Raises ``NotAName`` for a class that another node could not name in the same way.
@@ -85,7 +85,7 @@ def local_key(name: object) -> str:
 
 def _global_key(name: object) -> Any:
     if isinstance(name, type):
-        return class_text(name)
+        return class_wire_name(name)
     if is_tuple(name):
         return tuple(_global_key(part) for part in name)
     if isinstance(name, (int, bytes)) and not isinstance(name, bool):
@@ -196,7 +196,7 @@ class At(msgspec.Struct, frozen=True, array_like=True, tag=13):
             raise NotAName(f"node {shown(self.node):.80} of At; expected {NODE_EXPECTED}")
         name = self.name
         if type(name) is not str or not 0 < len(name) <= MAX_NAME:
-            name = class_text(name) if isinstance(name, type) else local_key(name)
+            name = class_wire_name(name) if isinstance(name, type) else local_key(name)
             msgspec.structs.force_setattr(self, "name", name)
         if not name.isascii():
             _sendable(name)
@@ -205,12 +205,12 @@ class At(msgspec.Struct, frozen=True, array_like=True, tag=13):
 # Processes as texts, for stores outside the cluster.
 
 
-def text_of_pid(pid: Pid) -> str:
+def pid_to_stored(pid: Pid) -> str:
     """Return the text by which a store names a process: node, incarnation and number."""
     return f"{pid.node}/{pid.started:x}.{pid.bits:x}/{pid.number}"
 
 
-def pid_of_text(text: str) -> Pid | str:
+def pid_from_stored(text: str) -> Pid | str:
     """Return the process that a store names, or the text itself if another program wrote it."""
     match text.rsplit("/", 2):  # the name of a node may contain a slash
         case [node, incarnation, number] if is_node_name(node):

@@ -1,4 +1,4 @@
-"""The released names of modules, functions and classes that have moved.
+"""The released names of modules, functions and classes that have moved or been renamed.
 
 Nodes send, store and hash a function or class as its name, ``module:qualname``. After a move they
 go on using the released name: nodes of earlier versions know no other, and the members of a Raft
@@ -222,13 +222,22 @@ MOVED: tuple[tuple[str, str, str], ...] = (
     ("otpy.terms.calls", "otpy.terms.signals", "From"),
 )
 
-# By module, then by name: the module where it is now, and the one that it was released in.
-_NOW: dict[str, dict[str, str]] = {}
-_RELEASED: dict[str, dict[str, str]] = {}
-for _old, _new, _names in MOVED:
-    for _name in _names.split():
-        _NOW.setdefault(_old, {})[_name] = _new
-        _RELEASED.setdefault(_new, {})[_name] = _old
+# Functions and classes that have a new name: the released one, and the present one.
+RENAMED_MEMBERS = (
+    (("otpy.horde._replica", "let_others_run"), ("otpy.crdt.replica", "yield_between_steps")),
+    (("otpy.ra._store", "Birth"), ("otpy.ra._store", "MemberConfig")),
+)
+
+# By module, then by name: the present module and name, and the released ones.
+_Table = dict[str, dict[str, tuple[str, str]]]
+_NOW: _Table = {}
+_RELEASED: _Table = {}
+for _was, _is in (
+    *(((old, name), (new, name)) for old, new, names in MOVED for name in names.split()),
+    *RENAMED_MEMBERS,
+):
+    _NOW.setdefault(_was[0], {})[_was[1]] = _is
+    _RELEASED.setdefault(_is[0], {})[_is[1]] = _was
 
 
 def stable_module(module: str) -> str:
@@ -238,14 +247,18 @@ def stable_module(module: str) -> str:
 
 def released_name(module: str, qualname: str) -> tuple[str, str]:
     """Return the name for other nodes of what is at ``module:qualname``."""
-    return _moved(_RELEASED, module, qualname) or RENAMED.get(module, module), qualname
+    return _moved(_RELEASED, module, qualname) or (RENAMED.get(module, module), qualname)
 
 
 def current_name(module: str, qualname: str) -> tuple[str, str]:
     """Return where the function or class is that another node names so."""
-    return _moved(_NOW, module, qualname) or PRESENT.get(module, module), qualname
+    return _moved(_NOW, module, qualname) or (PRESENT.get(module, module), qualname)
 
 
-def _moved(table: dict[str, dict[str, str]], module: str, qualname: str) -> str | None:
+def _moved(table: _Table, module: str, qualname: str) -> tuple[str, str] | None:
     names = table.get(module)  # almost always None: this runs for each object that is sent
-    return None if names is None else names.get(qualname.partition(".")[0])
+    if names is None:
+        return None
+    name, dot, member = qualname.partition(".")
+    found = names.get(name)
+    return None if found is None else (found[0], found[1] + dot + member)

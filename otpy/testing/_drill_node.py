@@ -11,7 +11,7 @@ from otpy import process
 from otpy.cluster.ready import join_cluster
 from otpy.peer._loading import load
 from otpy.runtime._current import current
-from otpy.runtime.logger import ASIDE
+from otpy.runtime.logger import LOG_THREAD
 from otpy.runtime.node import Node
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
@@ -64,5 +64,5 @@ def _end_with(top: Pid) -> None:
 
 def _exit(node: Node) -> NoReturn:
     node.stop()
-    ASIDE.settle(LOG_TIMEOUT)
+    LOG_THREAD.settle(LOG_TIMEOUT)
     os._exit(1)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from typing import Any, TypeVar
 
-from otpy.runtime.logger import ASIDE
+from otpy.runtime.logger import LOG_THREAD
 
 T = TypeVar("T")
 RECORDS_TIMEOUT = 5.0  # seconds to wait for records that are on their way
@@ -26,7 +26,7 @@ class Reports(logging.Handler):
     @property
     def records(self) -> list[logging.LogRecord]:
         """The records, including all that otpy has logged so far."""
-        ASIDE.settle(RECORDS_TIMEOUT)
+        LOG_THREAD.settle(RECORDS_TIMEOUT)
         return self._records
 
     @property
@@ -57,7 +57,7 @@ def listening(name: str, handler: logging.Handler, level: int) -> Generator[None
     try:
         yield
     finally:
-        ASIDE.settle(RECORDS_TIMEOUT)
+        LOG_THREAD.settle(RECORDS_TIMEOUT)
         logger.removeHandler(handler)
         logger.setLevel(before)
 
@@ -77,7 +77,7 @@ class Log(logging.Handler):
     @property
     def text(self) -> str:
         """The text of all records, each on a new line, with tracebacks."""
-        ASIDE.settle(RECORDS_TIMEOUT)
+        LOG_THREAD.settle(RECORDS_TIMEOUT)
         return "".join(f"{line}\n" for line in self._lines)
 
     def __contains__(self, part: str) -> bool:

@@ -225,7 +225,7 @@ class SettledLog(pytest.LogCaptureFixture):  # type: ignore[misc]  # pyright: ig
         """The handler with the records."""
         logger = sys.modules.get("otpy.runtime.logger")
         if logger is not None:  # None if the test does not use otpy
-            logger.ASIDE.settle()
+            logger.LOG_THREAD.settle()
         return super().handler
 
 

@@ -180,7 +180,7 @@ class Demo:
         found = self.leaders(names)
         return len(found) == 1 and None not in found and self.members[names[0]].leader in names
 
-    def story(self) -> None:
+    def play(self) -> None:
         """Run the steps: start, kill the leader, bring its node back, split, heal."""
         show = self.timeline.show
         for short in "abc":
@@ -308,7 +308,7 @@ def run(*, keep: bool = False, plain: bool = False) -> int:
 def _play(demo: Demo, keep: bool) -> int:
     played = False
     try:
-        demo.story()
+        demo.play()
         played = True
         if keep:
             demo.stay()

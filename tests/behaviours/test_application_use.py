@@ -98,9 +98,9 @@ def test_included_applications_are_loaded_and_unloaded_together(node: Node) -> N
 def test_a_controller_that_was_killed_takes_its_applications_with_it(node: Node) -> None:
     load("one", (Bare, "one"))
     application.start("one")
-    desk = process.whereis("application_controller")
-    assert desk is not None
-    process.exit(desk, "kill")
+    controller = process.whereis("application_controller")
+    assert controller is not None
+    process.exit(controller, "kill")
     eventually(lambda: process.whereis("one") is None)
     application.start("one")
     assert names() == ["one"]

@@ -194,9 +194,9 @@ def test_app_12_two_starts_at_once_get_the_one_result(run: Runner) -> None:
         for _ in range(2):
             process.spawn(starter, green=run.green)
         [(_, master)] = told(1)
-        desk = process.whereis("application_controller")
+        controller = process.whereis("application_controller")
         # Both have asked, and the controller, which answers one after the other, has read that.
-        until(lambda: waiting_starters(desk) == 2)
+        until(lambda: waiting_starters(controller) == 2)
         process.send(master, "go on")
         assert told(2) == [("bad", (Calls, "start", ("normal", slow)))] * 2
         assert starts == ["start"]
@@ -204,8 +204,8 @@ def test_app_12_two_starts_at_once_get_the_one_result(run: Runner) -> None:
     run(body)
 
 
-def waiting_starters(desk: Any) -> int:
-    return sum(len(askers) for askers in sys.get_state(desk).starters.values())
+def waiting_starters(controller: Any) -> int:
+    return sum(len(askers) for askers in sys.get_state(controller).starters.values())
 
 
 def test_app_14_optional_applications_may_be_missing(run: Runner) -> None:

@@ -22,16 +22,16 @@ def canonical(log: list[Entry]) -> list[Entry]:
     bosses = {entry[1]: entry[3] for entry in log if entry[0] == "start"}
     killed = _killed(log)
     order: list[Entry] = []
-    aside: list[Entry] = []
+    unordered: list[Entry] = []
     for number, entry in enumerate(log):
         if entry[0] in ("stopping", "end") and (
             any(number >= killed.get(one, len(log)) for one in _above(entry[1], bosses))
             or (entry[0] == "end" and entry[2].startswith(UNSTARTED))
         ):
-            aside.append(["aside", *entry])
+            unordered.append(["unordered", *entry])
         else:
             order.append(entry)
-    aside.sort(key=lambda entry: entry[2])  # stable: each one's own entries stay in order
+    unordered.sort(key=lambda entry: entry[2])  # stable: each one's own entries stay in order
     lanes = {label: _lane(label, bosses) for label in bosses}
     late = _late(order, bosses)
     told: list[Entry] = []
@@ -43,7 +43,7 @@ def canonical(log: list[Entry]) -> list[Entry]:
         for (_, ends), own in groupby(entries, key=lambda e: (lanes[e[1]], e[0] == "end")):
             kept = [["late", *entry] if id(entry) in late else entry for entry in own]
             told += sorted(kept) if ends else kept
-    return told + aside
+    return told + unordered
 
 
 def _is_stop(entry: Entry) -> bool:

@@ -235,7 +235,7 @@ REACHED = (
     "ok none",
     "absent",
     "left",
-    "aside stopping",
+    "unordered stopping",
     "raised",
     "killed",
     "{shutdown,x}",

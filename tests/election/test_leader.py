@@ -24,7 +24,7 @@ from otpy import (
 from otpy.election import Leader, LeaderChanged, Memory, MemoryServer, Pg, _elector
 from otpy.election.names import GlobalElection
 from otpy.terms.errors import StoreError, StoreRefused
-from otpy.terms.names import pid_of_text, text_of_pid
+from otpy.terms.names import pid_from_stored, pid_to_stored
 from otpy.terms.pid import Pid
 from otpy.testing import eventually
 from tests.election.fixtures import STORES, Recording
@@ -367,11 +367,11 @@ def test_elec_16_a_restarted_process_is_a_new_candidate(nodes):
     pids = [process.self_pid()]
     with nodes[0].attached():
         pids += [process.spawn(process.sleep, 0) for _ in range(2)]
-    assert len({text_of_pid(pid) for pid in pids}) == 3
-    assert [pid_of_text(text_of_pid(pid)) for pid in pids] == pids
-    assert pid_of_text("host-1/etcdctl") == "host-1/etcdctl"
+    assert len({pid_to_stored(pid) for pid in pids}) == 3
+    assert [pid_from_stored(pid_to_stored(pid)) for pid in pids] == pids
+    assert pid_from_stored("host-1/etcdctl") == "host-1/etcdctl"
     elsewhere = Pid(1, "shop/a@10.0.0.1", 2, 3)
-    assert pid_of_text(text_of_pid(elsewhere)) == elsewhere
+    assert pid_from_stored(pid_to_stored(elsewhere)) == elsewhere
 
 
 def test_elec_17_a_leader_that_does_not_react_loses_its_term(nodes, log, start):

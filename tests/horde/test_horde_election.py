@@ -83,14 +83,14 @@ def electors():
 
 
 def test_a_leader_that_was_paused_hears_of_its_successor_at_any_time():
-    """Its lookout may just begin to wait anew when the node continues."""
+    """Its watcher may just begin to wait anew when the node continues."""
     for seconds in range(10, 80, 10):
         sim = ClusterSimulation(1, NODES, start=start)
         try:
             sim.wait(sim.meshed)
             sim.let_pass(10.0)
             (first,) = leaders(sim)
-            sim.kill(first.node)  # the change lets the lookouts of the others pause
+            sim.kill(first.node)  # the change lets the watchers of the others pause
             sim.let_pass(3.0)
             sim.restart(first.node)
             sim.let_pass(seconds)

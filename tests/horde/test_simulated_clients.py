@@ -56,7 +56,7 @@ def play(sim, options, alone):
         sim.call(sim.names[0], add, user)
     clients, deploy = {}, None
     while sim.calm > sim.sched.clock.time:
-        awake = [node for node in sim.nodes.values() if node not in sim.sched.drawn.aside]
+        awake = [node for node in sim.nodes.values() if node not in sim.sched.drawn.paused]
         for node in awake:
             if node not in clients:
                 clients[node] = sim.call(

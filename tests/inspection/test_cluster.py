@@ -151,7 +151,7 @@ def candidate(node, holder):
     return {"node": node, "items": [item]}
 
 
-def test_cli_14_an_election_without_a_leader_is_amiss():
+def test_cli_14_an_election_without_a_leader_is_a_problem():
     (name,) = found = merged_names([candidate(A, None), candidate(B, None)])
     assert name["seen_by"] == [A, B]
     assert disputed(found) == [("boss", [])]

@@ -1,4 +1,4 @@
-"""What is amiss on a node, as ``otpy ls`` and the observer say it."""
+"""The problems of a node, as ``otpy ls`` and the observer say it."""
 
 import threading
 
@@ -30,7 +30,7 @@ class Blocked(GenServer):
         return NoReply()
 
 
-def test_a_server_that_leaves_its_callers_waiting_is_amiss_for_a_minute(monkeypatch):
+def test_a_server_that_leaves_its_callers_waiting_is_a_problem_for_a_minute(monkeypatch):
     release = threading.Event()
     with Node("a@127.0.0.1") as node, node.attached():
         pid = gen_server.start(Blocked, release, name="orders")
@@ -76,7 +76,7 @@ def crash_loops(node):
     return [one for one in overview(node)["warnings"] if one["kind"] == "crash_loop"]
 
 
-def test_a_child_that_crashes_again_and_again_is_amiss_for_a_minute(node, monkeypatch):
+def test_a_child_that_crashes_again_and_again_is_a_problem_for_a_minute(node, monkeypatch):
     child = supervisor.child_spec((Ending, {}), id="rates")
     tree = supervisor.start_link([child], strategy="one_for_one", max_restarts=100)
     for request in ("eur", "stop", "stop", "stop", "eur", "kill"):

@@ -21,7 +21,7 @@ STEPS_OF_A_PROCESS = 35  # a look takes 2 to 24
 STEPS_OF_A_SLICE = 35_000  # about 2 ms
 
 
-def test_cli_10_what_is_amiss_is_said_in_words(start):
+def test_cli_10_problems_are_said_in_words(start):
     looked = start()
     looked.nodes.call("b", shop.order, "long", 1_500)
     (warning,) = looked.ask("node")["warnings"]

@@ -17,7 +17,7 @@ from otpy.observer.application import STATIC
 from otpy.observer.event_texts import news
 from otpy.observer.headers import POLICY
 from otpy.observer.poller import ClusterPoller
-from otpy.observer.problems import amiss
+from otpy.observer.problems import list_problems
 from otpy.runtime.vitals import Record
 from otpy.testing import eventually
 from tests.observer import shop
@@ -65,7 +65,7 @@ def test_obs_04_a_branch_of_the_tree_opens_by_its_pid(observer, two):
     assert len(opened["branches"][top["pid"]]) == len(shop.children())
 
 
-def test_obs_05_what_is_amiss_stands_on_top_with_a_link(observe, own):
+def test_obs_05_problems_stand_on_top_with_a_link(observe, own):
     one = observe(own)
     one.enter()
     assert next(one.stream("cluster"))["page"]["heading"] == "All is well"
@@ -100,7 +100,7 @@ def test_obs_05_a_node_that_hangs_may_lead():
     name = {"name": "boss", "kind": "pg", "election": True, "holder": None, "conflict": False}
     silent = row("b@h", 1.0, ["a@h"])
     for sees, about in (["b@h"], ["b"]), ([], ["b", "boss"]):
-        items = amiss([row("a@h", None, sees), silent], [name], [], 2.0)
+        items = list_problems([row("a@h", None, sees), silent], [name], [], 2.0)
         assert [item["about"] for item in items] == about
 
 

@@ -9,8 +9,8 @@ import pytest
 from otpy.ra._errors import DamagedData, RaftStoreError
 from otpy.ra._machines.state import Identity
 from otpy.ra._sqlite import ACCEPT_LOSS, FILE, SqliteStore
-from otpy.ra._store import Birth
-from tests.ra.test_stores import ABC, BIRTH, entries, write
+from otpy.ra._store import MemberConfig
+from tests.ra.test_stores import ABC, CONFIG, entries, write
 
 WAL, WRITES, ROUND = f"{FILE}-wal", 20, 1 << 18
 
@@ -19,7 +19,7 @@ def use(folder):
     """Return an open store with acknowledged writes, of which the main file has the first."""
     store = SqliteStore(folder, ROUND)
     store.open("a@h")
-    store.create(BIRTH, Identity("a@first", 1, 7))
+    store.create(CONFIG, Identity("a@first", 1, 7))
     for at in range(WRITES):
         if at == 3:
             store.close()
@@ -138,7 +138,7 @@ def test_a_store_whose_only_member_is_damaged_changes_when_that_is_deleted(kille
         assert files(killed) == before
         assert "is damaged" in store.open("a@h")[0].damage
     store.delete("bank")
-    store.create(Birth("bank", "new", b"", ABC))
+    store.create(MemberConfig("bank", "new", b"", ABC))
     store.close()
     assert count_entries(killed) == 0
 

@@ -11,7 +11,7 @@ from otpy.distribution.start import start_mesh
 from otpy.ra import _founding
 from otpy.ra._formats import write_origin
 from otpy.ra._machines.messages import Membership
-from otpy.ra._store import Birth
+from otpy.ra._store import MemberConfig
 from otpy.ra._system import Create, call_system
 from otpy.testing import eventually
 from tests.cluster.nodes import COOKIE, cluster  # noqa: F401 - a fixture
@@ -142,8 +142,10 @@ def test_a_majority_that_has_lost_its_disks_is_named_with_the_way_out(pods, monk
 def test_a_founding_that_was_cut_off_is_finished(pods):
     """A founder has lost its disk after one other node had made its member."""
     pods.boot("ab")
-    birth = Birth("counter", "old", write_origin(Counter, None), Membership(tuple(pods.names())))
-    assert pods.run("b", call_system, pods.name("b"), Create(birth))[1] == "ok"
+    config = MemberConfig(
+        "counter", "old", write_origin(Counter, None), Membership(tuple(pods.names()))
+    )
+    assert pods.run("b", call_system, pods.name("b"), Create(config))[1] == "ok"
     pods.boot("c")
     assert pods.add(1, "b", timeout=30.0).reply == 1
     pods.await_voters("abc")

@@ -24,7 +24,7 @@ from otpy.distribution.codec import encode
 from otpy.ra import _member
 from otpy.ra._machines.messages import NOTHING, Membership
 from otpy.ra._machines.state import Write
-from otpy.ra._store import Birth
+from otpy.ra._store import MemberConfig
 from otpy.ra._system import Create, Members
 from otpy.runtime._current import current
 from otpy.testing import eventually
@@ -107,8 +107,10 @@ def test_ra_07_a_member_on_a_node_that_is_down_cannot_be_stopped(nodes):
 
 def test_ra_06_a_new_member_waits_for_its_first_election_and_a_known_one_does_not(nodes):
     with nodes["a"].attached():
-        birth = Birth("counter", "1", encode((Counter, None, 0)), Membership(nodes.names("a")))
-        assert gen_server.call("ra", Create(birth)) == "ok"
+        config = MemberConfig(
+            "counter", "1", encode((Counter, None, 0)), Membership(nodes.names("a"))
+        )
+        assert gen_server.call("ra", Create(config)) == "ok"
         raft = nodes.raft("a")
         assert (raft.role, raft.term, raft.wake_at) == ("follower", 0, float("inf"))
         ra.trigger_election("counter")
@@ -479,7 +481,7 @@ def test_rbet_18_a_log_that_is_longer_but_of_an_earlier_term_is_not_the_best(nod
     members = Membership((*nodes.names("ab"), *away))
     for short, terms in (("a", (1, 1, 1)), ("b", (1, 2))):
         store = nodes.store(nodes.name(short))
-        store.create(Birth("counter", "uid", encode((Counter, None, 0)), members))
+        store.create(MemberConfig("counter", "uid", encode((Counter, None, 0)), members))
         entries = [(term, NOTHING, b"") for term in terms]
         store.write([("counter", Write(1, terms[-1], None, 0, 1, entries))])
         nodes.run(short, ra.restart_server, "counter")

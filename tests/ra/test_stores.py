@@ -16,11 +16,11 @@ from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.messages import COMMAND, Membership
 from otpy.ra._machines.state import Write
 from otpy.ra._sqlite import CHECKPOINT_BYTES, FILE, SqliteStore
-from otpy.ra._store import TRIM_ENTRIES, Birth, MemoryStore
+from otpy.ra._store import TRIM_ENTRIES, MemberConfig, MemoryStore
 from otpy.ra._wal import read_wal
 
 ABC = Membership(("a", "b", "c"))
-BIRTH = Birth("bank", "uid", b"machine", ABC)
+CONFIG = MemberConfig("bank", "uid", b"machine", ABC)
 
 
 def entries(count, term=1, text=b"x"):
@@ -35,7 +35,7 @@ def write(first=1, new=(), term=1, vote="a", commit=0, snapshot=None, received=F
 def store(request, tmp_path):
     made = SqliteStore(tmp_path / "data") if request.param == "sqlite" else MemoryStore()
     assert made.open("a@h") == []
-    made.create(BIRTH)
+    made.create(CONFIG)
     yield made
     made.close()
 
@@ -48,7 +48,7 @@ def reopened(store, node="a@h"):
 def stored(store):
     (found,) = reopened(store)
     assert found.damage == ""
-    assert found.birth == BIRTH
+    assert found.config == CONFIG
     return found.stored
 
 
@@ -59,10 +59,10 @@ def test_rlog_01_12_entries_term_and_vote_are_there_after_a_restart(store):
 
 
 def test_rlog_02_one_step_writes_for_all_clusters(store):
-    other = Birth("shop", "other", b"", ABC)
+    other = MemberConfig("shop", "other", b"", ABC)
     store.create(other)
     store.write([("bank", write(1, entries(1))), ("shop", write(1, entries(2)))])
-    found = {one.birth.cluster: len(one.stored.entries) for one in reopened(store)}
+    found = {one.config.cluster: len(one.stored.entries) for one in reopened(store)}
     assert found == {"bank": 1, "shop": 2}
 
 
@@ -93,13 +93,13 @@ def test_a_deleted_member_leaves_nothing_for_a_new_one_of_its_name(store):
     store.write([("bank", write(1, entries(5), 7))])
     store.delete("bank")
     assert reopened(store) == []
-    store.create(BIRTH)
+    store.create(CONFIG)
     assert (len(stored(store).entries), stored(store).term) == (0, 0)
 
 
 def test_the_twin_in_memory_refuses_fails_and_loses():
     store = MemoryStore()
-    store.create(BIRTH)
+    store.create(CONFIG)
     store.write([("bank", write(1, entries(1)))])
     store.full = True
     with pytest.raises(DiskFull):
@@ -128,11 +128,11 @@ def test_ra_09_a_write_that_waits_for_space_reaches_no_new_member_of_its_name():
     store, written = TightStore(), []
     disk = Disk(store, None)
     disk.start()
-    disk.ask(lambda: store.create(BIRTH))
+    disk.ask(lambda: store.create(CONFIG))
     store.tight = True
     disk.write(WriteRequest("old", "bank", write(1, entries(3)), None, written.append))
     disk.delete("bank", whole=False)
-    disk.ask(lambda: store.create(BIRTH))
+    disk.ask(lambda: store.create(CONFIG))
     store.tight = False
     disk.write(WriteRequest("new", "bank", write(1, entries(1)), None, written.append))
     disk.stop()
@@ -171,7 +171,7 @@ def disk(tmp_path, request):
     """An open store. A test may give the bytes of its rounds as the parameter."""
     made = SqliteStore(tmp_path / "data", getattr(request, "param", CHECKPOINT_BYTES))
     made.open("a@h")
-    made.create(BIRTH)
+    made.create(CONFIG)
     yield made
     made.close()
 
@@ -258,7 +258,7 @@ def test_rlog_05_a_damaged_head_of_the_log_is_not_taken_for_an_empty_one(disk, t
 
 
 def test_rbet_07_08_damage_in_one_cluster_leaves_the_others_alone(disk):
-    disk.create(Birth("shop", "other", b"", ABC))
+    disk.create(MemberConfig("shop", "other", b"", ABC))
     disk.write([("bank", write(1, entries(2))), ("shop", write(1, entries(3)))])
     disk.write([("bank", write(3, entries(1)))])
     disk.close()
@@ -335,7 +335,7 @@ def test_rlog_09_the_reserve_is_taken_again_when_there_is_space(disk, monkeypatc
         full.setattr(os, "posix_fallocate", lambda *_: (_ for _ in ()).throw(OSError("full")))
         disk.delete("bank")
     assert not reserve.exists()
-    disk.create(BIRTH)
+    disk.create(CONFIG)
     disk._room = 0
     disk.write([("bank", write(1, entries(100)))])
     assert reserve.exists()
@@ -379,8 +379,8 @@ def write_format(folder):
     """Write the file that ``test_rlog_20_a_stored_file_opens_for_ever`` opens; once a format."""
     store = SqliteStore(folder)
     store.open("a@127.0.0.1")
-    for birth in (BIRTH, Birth("old", "gone", b"", ABC)):
-        store.create(birth)
+    for config in (CONFIG, MemberConfig("old", "gone", b"", ABC)):
+        store.create(config)
     store.delete("old", whole=True)
     store.write([("bank", write(1, entries(5), 2, "b", 4))])
     store.write([("bank", write(6, (), 3, "c", 5, Snapshot(3, 1, ABC, b"state")))])
@@ -395,7 +395,7 @@ def test_rlog_20_a_stored_file_opens_for_ever(tmp_path, version):
     assert store.deleted("gone")
     store.close()
     kept = found.stored
-    assert found.birth == BIRTH
+    assert found.config == CONFIG
     assert (kept.snapshot, kept.entries) == (Snapshot(3, 1, ABC, b"state"), entries(2))
     assert (kept.term, kept.vote, kept.commit) == (3, "c", 5)
 
@@ -440,11 +440,11 @@ def test_rlog_02_11_14_no_crash_leaves_half_a_step(disk, tmp_path, step):
     """Of what a step adds to the write-ahead log, any part may be on the disk."""
 
     def content(store):
-        found = {one.birth.cluster: one for one in reopened(store)}
+        found = {one.config.cluster: one for one in reopened(store)}
         assert not any(one.damage for one in found.values())
         return {cluster: one.stored for cluster, one in found.items()}
 
-    disk.create(Birth("shop", "other", b"", ABC))
+    disk.create(MemberConfig("shop", "other", b"", ABC))
     disk.write([("bank", write(1, entries(5)))])
     wal = disk.folder / f"{FILE}-wal"
     before = wal.read_bytes()

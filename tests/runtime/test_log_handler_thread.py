@@ -4,7 +4,7 @@ import threading
 import time
 
 from otpy.runtime import handlers
-from otpy.runtime.handlers import Aside
+from otpy.runtime.handlers import HandlerThread
 
 
 def test_a_call_that_was_taken_but_has_not_begun_is_waited_for(monkeypatch):
@@ -21,10 +21,10 @@ def test_a_call_that_was_taken_but_has_not_begun_is_waited_for(monkeypatch):
             return time.monotonic()
 
     monkeypatch.setattr(handlers, "time", Time)
-    aside = Aside("handlers")
-    aside._put(done.set)
+    thread = HandlerThread("handlers")
+    thread._put(done.set)
     assert taken.wait(5)
-    assert not aside.settle(0.01)
+    assert not thread.settle(0.01)
     go.set()
-    assert aside.settle(5)
+    assert thread.settle(5)
     assert done.is_set()

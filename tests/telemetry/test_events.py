@@ -172,7 +172,7 @@ def test_tel_03_events_that_no_handler_gets_behind_one_that_hangs_are_counted(no
     process.spawn(emit, [0], green=True)
     assert begun.wait(60)
     process.spawn(emit, range(1, handlers.MAX_QUEUED_CALLS + 15), green=True)
-    assert eventually(lambda: node.events.aside.dropped == 14)
+    assert eventually(lambda: node.events.handler_thread.dropped == 14)
     go_on.set()
     assert eventually(lambda: seen == list(range(handlers.MAX_QUEUED_CALLS + 1)))
     assert "the handlers of 14 telemetry events were not called" in caplog.text

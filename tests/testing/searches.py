@@ -13,7 +13,7 @@ NAMES = ("a@sim", "b@sim", "c@sim")
 
 def at_rest(sim: ClusterSimulation, quiet: float, changed: float = 0.0) -> bool:
     """Whether nothing has happened for so long, nor since ``changed``, and nothing is held up."""
-    if sim.sched.drawn.aside or any(cut.silent for cut in sim.network.cuts):
+    if sim.sched.drawn.paused or any(cut.silent for cut in sim.network.cuts):
         return False
     kinds = ("up", "down", "session", "session_end", "fault")
     now, events = sim.sched.clock.time, sim.history.events

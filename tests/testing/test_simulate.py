@@ -40,7 +40,7 @@ def never_paused_while_cut(sim: ClusterSimulation) -> None:
     """Fails if a node is paused while some cut is there: two faults are needed."""
     met: list[Any] = []
     sim.sched.at_rest = lambda: (
-        met.append(sim.elapsed) if sim.network.cuts and sim.sched.drawn.aside else None
+        met.append(sim.elapsed) if sim.network.cuts and sim.sched.drawn.paused else None
     )
     sim.let_faults_pass()
     assert not met, "paused while cut"

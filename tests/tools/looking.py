@@ -157,7 +157,7 @@ class Shop:
             )
         for name in names:
             self.nodes[name].until(f" runs {target}")
-        rows = eventually(lambda: self.json("ls"))["items"]  # something is amiss without a leader
+        rows = eventually(lambda: self.json("ls"))["items"]  # without a leader there is a problem
         self.programs |= {one["node"].partition("@")[0]: one["os_pid"] for one in rows}
 
     def close(self):

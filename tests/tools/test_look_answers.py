@@ -6,7 +6,7 @@ from otpy.testing import eventually
 from tests.tools.looking import rows
 
 
-def test_cli_10_ls_shows_the_nodes_and_what_is_amiss(shop):
+def test_cli_10_ls_shows_the_nodes_and_their_problems(shop):
     before = rows(shop.look("ls"))
     assert [(row["NODE"], row["STATE"]) for row in before] == [
         (f"{name}@127.0.0.1", "ready") for name in "abc"

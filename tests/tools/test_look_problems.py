@@ -11,7 +11,7 @@ from otpy.inspection.cluster import Cluster
 from otpy.inspection.overview import MAX_WARNINGS, overview
 from otpy.observer import pages
 from otpy.observer.poller import ClusterPoller
-from otpy.observer.problems import amiss
+from otpy.observer.problems import list_problems
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from tests.released.released import unpack_for_tests
@@ -88,7 +88,7 @@ def test_the_observer_shows_once_what_several_nodes_have_alike():
         with Node(f"{name}@127.0.0.1") as node:
             Problem(node, LOG, "store", "orders").report(f"{node.name}: {cause}")
             rows.append(overview(node) | {"node": node.name, "silent_since": None, "sees": None})
-    items = amiss(rows, [], [], 0.0)
+    items = list_problems(rows, [], [], 0.0)
     assert [one["about"] for one in items] == ["a and b", "c"]
     assert items[1]["text"].startswith(": no rights (for ")
 

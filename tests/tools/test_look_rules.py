@@ -128,7 +128,7 @@ def test_cli_04_a_node_that_hangs_is_a_row_and_the_others_are_complete(alone):
     assert alone.look("inspect", "orders-a", "--timeout", "1").startswith("a.")
 
 
-def test_cli_10_and_obet_06_a_node_that_died_is_amiss_until_it_is_back(alone):
+def test_cli_10_and_obet_06_a_node_that_died_is_a_problem_until_it_is_back(alone):
     alone.start("a", "b")
     alone.tell("b", signal.SIGKILL)
     told = eventually(lambda: alone.look("ls", code=1))

@@ -26,7 +26,7 @@ from typing import Any, Final
 import msgspec
 
 from otpy.beam._machines.classes import STRUCT, Form, form_of, struct_of
-from otpy.terms.atom import MAX_ATOM, Atom, text_of, to_bytes
+from otpy.terms.atom import MAX_ATOM, Atom, from_bytes, to_bytes
 from otpy.terms.atom import ExternalFun as ExternalFun
 from otpy.terms.errors import NotSendable, OtpyError
 from otpy.terms.names import At
@@ -231,7 +231,7 @@ class Codec:
             if end > len(b):
                 raise BadTerm("the term is cut short")
             raw = b[i + 4 : end]
-            return (raw.decode() if raw.isascii() else text_of(raw)), end
+            return (raw.decode() if raw.isascii() else from_bytes(raw)), end
         if tag == INTEGER:
             return _I32.unpack_from(b, i)[0], i + 4
         if tag == NIL:
@@ -274,7 +274,7 @@ class Codec:
             bits, data = b[i + 4], _within(b, i + 5, end)
             if bits > 8 or (bits == 0) is not (data == b""):
                 raise BadTerm(f"{len(data)} bytes with {bits} bits in the last one")
-            return (BitString(data, bits) if 0 < bits < 8 else text_of(data)), end
+            return (BitString(data, bits) if 0 < bits < 8 else from_bytes(data)), end
         if tag == EXPORT:
             module, i = self._name(b, i)
             function, i = self._name(b, i)

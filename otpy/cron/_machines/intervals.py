@@ -95,7 +95,7 @@ def read_times(text: str, days: Days = "either") -> Times:
             return parse(text, days)
 
 
-def text_of(every: timedelta | None, at: datetime | None) -> str:
+def interval_expression(every: timedelta | None, at: datetime | None) -> str:
     """Return the text of an interval, a time, or both. Raises ``BadExpression``."""
     if every is None:
         assert at is not None

@@ -41,7 +41,7 @@ from otpy.distribution.codec.naming import LateModule, is_named, module_name, na
 from otpy.distribution.codec.projection import Projection
 from otpy.distribution.codec.text_values import TEXTS, text_items
 from otpy.distribution.fragments import copied, join
-from otpy.runtime.scheduler import let_others_run
+from otpy.runtime.scheduler import yield_if_user_green
 from otpy.terms.atom import Atom
 from otpy.terms.errors import OtpyError, ProcessExit
 from otpy.terms.pid import Pid, Ref
@@ -192,7 +192,7 @@ class Packing:
             data = write(self.items)[1 if count < 16 else 3 if count < 1 << 16 else 5 :]
             self.chunks.append(data)
             self.items.clear()
-            let_others_run()
+            yield_if_user_green()
 
     def get(self) -> bytes:
         """The bytes of everything that was appended, without ``parts``."""

@@ -39,7 +39,7 @@ from otpy.distribution.codec.packing import COLLECTIONS, Packing
 from otpy.distribution.codec.projection import Projection
 from otpy.distribution.fragments import join
 from otpy.runtime.logger import logger
-from otpy.runtime.scheduler import let_others_run
+from otpy.runtime.scheduler import yield_if_user_green
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import class_name
 from otpy.terms.values import type_of
@@ -144,7 +144,7 @@ class Search:
                 if (kind := self.kind(one)) is not None:
                     yield kind, some if len(types) == 1 else [v for v in some if type_of(v) is one]
             if first:
-                let_others_run()
+                yield_if_user_green()
 
     def _search(self, value: Any) -> None:
         level, depth = [value], 0
@@ -271,7 +271,7 @@ class GraphPacking(Packing):
                 raise
             packed.append(self._taken())
             if not number % ITEMS_PER_STEP:
-                let_others_run()
+                yield_if_user_green()
         order, blanks = self._order()
         for number in blanks:
             self.items.append(number)

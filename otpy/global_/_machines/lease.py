@@ -53,7 +53,7 @@ from otpy.global_._machines.lease_granter import Send
 from otpy.global_._machines.lease_messages import (
     BEHIND,
     HELD,
-    MISTAKES,
+    MISCONFIGURATIONS,
     STALE,
     Accepted,
     Ask,
@@ -94,7 +94,7 @@ class Refusals(msgspec.Struct):
     why: dict[str, str]  # by node; a node that is missing here has not answered
 
 
-class Mistake(msgspec.Struct):
+class Misconfigured(msgspec.Struct):
     """A granter refuses because its settings, given in ``refused``, differ: waiting cannot help."""
 
     node: str
@@ -107,7 +107,7 @@ class Changed(msgspec.Struct):
     quorum: Quorum
 
 
-Effects = list[Send | Won | Lost | Refusals | Mistake | Changed]
+Effects = list[Send | Won | Lost | Refusals | Misconfigured | Changed]
 
 
 class Candidate:
@@ -150,7 +150,7 @@ class Candidate:
         self.wish: tuple[str, ...] | None = None  # members requested by ``change``
         self.proposal: tuple[str, ...] | None = None  # members proposed with this token
         self.accepted: dict[str, None] = {}
-        self.mistaken: dict[tuple[str, str], None] = {}
+        self.misconfigured: dict[tuple[str, str], None] = {}
 
     # Events.
 
@@ -325,7 +325,7 @@ class Candidate:
             return []
         if refused.why == STALE and refused.quorum.version > self.quorum.version:
             return self._adopt(refused.quorum, now)
-        effects = self._mistake(sender, refused)
+        effects = self._misconfiguration(sender, refused)
         if self.state == ASKING and sender not in self.granted:
             self.refused[sender] = refused
             if len(self.places) - len(self.refused) < self.quorum.majority:
@@ -335,12 +335,12 @@ class Candidate:
             self.proposal, self.accepted = None, {}
         return effects
 
-    def _mistake(self, sender: str, refused: Refused) -> Effects:
+    def _misconfiguration(self, sender: str, refused: Refused) -> Effects:
         key = sender, refused.why
-        if refused.why not in MISTAKES or key in self.mistaken:
+        if refused.why not in MISCONFIGURATIONS or key in self.misconfigured:
             return []
-        self.mistaken[key] = None
-        return [Mistake(sender, refused)]
+        self.misconfigured[key] = None
+        return [Misconfigured(sender, refused)]
 
     # Holding.
 

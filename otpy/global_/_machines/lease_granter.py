@@ -174,7 +174,7 @@ class Granter:
         )
         if not promise.given or ask.quorum.version > promise.quorum.version:
             promise.quorum, promise.pending = ask.quorum, None  # no earlier promise forbids it
-        why = self._mistake(promise, ask) or self._denied(promise, ask, now)
+        why = self._misconfiguration(promise, ask) or self._denied(promise, ask, now)
         if why is not None:
             if why == HELD:
                 promise.refused[sender] = None
@@ -212,7 +212,7 @@ class Granter:
         """Return whether only the token of a promise still binds this granter."""
         return now >= promise.until and promise.quorum.version == 0 and promise.pending is None
 
-    def _mistake(self, promise: Promise, ask: Ask) -> str | None:
+    def _misconfiguration(self, promise: Promise, ask: Ask) -> str | None:
         """Return the reason to refuse a request, whichever process has the promise, or None."""
         if ask.lease != self.lease:
             return OTHER_LEASE

@@ -31,7 +31,7 @@ HELD, BEHIND, STALE, OTHER_QUORUM, OTHER_LEASE, CROWDED, NO_MEMBER = (
     "crowded",  # more nodes are running than the quorum's size
     "no_member",  # the granter is not one of the members
 )
-MISTAKES = (OTHER_QUORUM, OTHER_LEASE, CROWDED, NO_MEMBER)  # waiting does not help
+MISCONFIGURATIONS = (OTHER_QUORUM, OTHER_LEASE, CROWDED, NO_MEMBER)  # waiting does not help
 
 Count = Annotated[int, msgspec.Meta(ge=0)]
 Positive = Annotated[int, msgspec.Meta(ge=1)]

@@ -27,15 +27,15 @@ export function cluster({ page, nodes, allowed }) {
   ];
 }
 
-function top({ heading, amiss, rows, busiest }, nodes) {
+function top({ heading, amiss: problems, rows, busiest }, nodes) {
   const whole = rows.every((one) => one.silent_since == null && (one.sees == null || one.sees.length >= rows.length - 1));
   const seen = rows.length > 1 && whole ? ", all connected" : "";
   const handled = busiest.messages_per_second == null ? "" : `, which handle ${plural(busiest.messages_per_second, "message")} a second`;
   return h("section", { class: "top" },
-    h("h1", {}, amiss.length === 0 && nodes.length > 0 && icon("good"), heading),
+    h("h1", {}, problems.length === 0 && nodes.length > 0 && icon("good"), heading),
     nodes.length > 0 ? soft(`${plural(rows.length, "node")}${seen}. ${plural(busiest.processes, "process")}${handled}.`)
       : soft("The page goes on by itself as soon as one starts."),
-    h("ul", { class: "look" }, amiss.map((one) => h("li", { class: one.calm ? "calm" : "", key: one.about + one.text.split(/\d/)[0] },
+    h("ul", { class: "look" }, problems.map((one) => h("li", { class: one.calm ? "calm" : "", key: one.about + one.text.split(/\d/)[0] },
       icon(one.calm ? "calm" : "warn"),
       h("span", {}, h("b", {}, one.about), one.text.startsWith(":") ? one.text : ` ${one.text}`),
       one.link && link(to(one.link.page, one.link.query), one.link.text)))));

@@ -8,7 +8,7 @@ from typing import Any, NoReturn
 
 from otpy.tools.look import LOOKS, eval, events, inspect, ls, names, top, trace, tree
 from otpy.tools.look.arguments import seconds
-from otpy.tools.look.errors import CLOSED, INTERRUPTED, MISUSED, Mistake
+from otpy.tools.look.errors import CLOSED, INTERRUPTED, MISUSED, CommandError
 from otpy.tools.look.output import complain, standard
 from otpy.tools.parser import BaseParser
 
@@ -71,12 +71,12 @@ def look(name: str, words: Sequence[str]) -> int:
     options = parser_of(name).parse_args(words)
     output = standard(options.json)
     try:
-        from otpy.tools.look.connecting import reaching  # the mesh, which --help does not need
+        from otpy.tools.look.connecting import connected  # --help does not need the mesh
 
-        with reaching(options.node, options.timeout, os.environ) as cluster:
+        with connected(options.node, options.timeout, os.environ) as cluster:
             code: int = COMMANDS[name].run(cluster, options, output)
             return code
-    except Mistake as error:
+    except CommandError as error:
         if output.json:
             output.document([], [])
         complain(name, str(error))

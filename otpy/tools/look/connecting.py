@@ -1,4 +1,4 @@
-"""Reaching the cluster of this machine and user, or the one to which a given node belongs."""
+"""Connecting to the cluster of this machine and user, or the one to which a given node belongs."""
 
 import logging
 import re
@@ -16,7 +16,7 @@ from otpy.runtime.arguments import typed_path
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import is_node_name
 from otpy.terms.secrets import trimmed
-from otpy.tools.look.errors import REFUSED, WRONG_COOKIE, Mistake, Unreached
+from otpy.tools.look.errors import REFUSED, WRONG_COOKIE, CommandError, Unreached
 from otpy.tools.run.options import NODE_VARIABLE, users_cookie
 
 DIRECTORY_VARIABLE = "OTPY_DIRECTORY"  # as for ``otpy run``
@@ -39,7 +39,7 @@ class RefusalHandler(logging.Handler):
 
 
 @contextmanager
-def reaching(
+def connected(
     node: str | None, timeout: float, environment: Mapping[str, str]
 ) -> Generator[Cluster, None, None]:
     """Run a hidden node of the cluster for the block. Raises ``Unreached`` if it reaches no other.
@@ -68,7 +68,7 @@ def reaching(
             f"no local node can be found: {error.why}; give --node app@HOST:PORT"
         ) from None
     except (BadArgument, NodeError) as error:
-        raise Mistake(str(error)) from None
+        raise CommandError(str(error)) from None
     finally:
         log.removeHandler(refusals)
         log.propagate = propagates

@@ -2,7 +2,7 @@
 
 from otpy.tools.look.text import clean
 
-WELL, AMISS, MISUSED, UNREACHED = 0, 1, 2, 3  # exit codes
+SUCCESS, PROBLEM, MISUSED, UNREACHED = 0, 1, 2, 3  # exit codes
 INTERRUPTED, CLOSED = 130, 141  # as if ended by SIGINT or SIGPIPE
 REFUSED = "handshake refused"  # in the log of a node with another cookie
 WRONG_COOKIE = (
@@ -16,22 +16,22 @@ ERRORS = {  # of nodes that have not answered, as the end of a sentence
 }
 
 
-class Mistake(Exception):
+class CommandError(Exception):
     """A wrong command line, or a node or process that does not exist."""
 
     code = MISUSED
 
 
-class Unreached(Mistake):
+class Unreached(CommandError):
     """No node of the cluster was reached."""
 
     code = UNREACHED
 
 
-class Trouble(Mistake):
+class NoAnswer(CommandError):
     """A node did not answer, so the question is open."""
 
-    code = AMISS
+    code = PROBLEM
 
 
 def unanswered(error: str) -> str:

@@ -6,7 +6,7 @@ import socket
 import sys
 from typing import TYPE_CHECKING
 
-from otpy.tools.look.errors import AMISS, WELL, Trouble, unanswered
+from otpy.tools.look.errors import PROBLEM, SUCCESS, NoAnswer, unanswered
 from otpy.tools.look.finding import the_node
 from otpy.tools.look.output import Output
 from otpy.tools.look.text import clean
@@ -35,12 +35,12 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
         keys = ("node", "value", "raised", "traceback")
         output.document([answer], [{key: answer.get(key) for key in keys}])
     elif answer["error"]:
-        raise Trouble(f"{clean(node)} {unanswered(answer['error'])}")
+        raise NoAnswer(f"{clean(node)} {unanswered(answer['error'])}")
     elif answer["raised"] is None:
         output.line(clean(answer["value"], LAYOUT), whole=True)
     else:
         print(clean(answer["traceback"], LAYOUT).rstrip(), file=sys.stderr)
-    return AMISS if answer["error"] or answer["raised"] is not None else WELL
+    return PROBLEM if answer["error"] or answer["raised"] is not None else SUCCESS
 
 
 def _asker() -> str:

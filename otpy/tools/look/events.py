@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from otpy.terms.values import is_list
-from otpy.tools.look.errors import AMISS, WELL, Mistake, unanswered
+from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, unanswered
 from otpy.tools.look.finding import Short
 from otpy.tools.look.output import Output, complain
 from otpy.tools.look.text import clean, clock, columns, pad
@@ -50,7 +50,7 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
     short = Short(cluster.known)
     if output.json and not options.follow:
         output.document(answers, found)
-        return AMISS if any(one["error"] for one in answers) else WELL
+        return PROBLEM if any(one["error"] for one in answers) else SUCCESS
     shown = found if options.all or output.rows is None else found[-output.rows :]
     width = max([columns(one["event"]) for one in shown], default=0)
     for one in shown:
@@ -65,12 +65,12 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
             for one in Following(cluster, options.event, answers).events():
                 _print(one, Short(cluster.known), output, width)
         except KeyboardInterrupt:
-            return WELL
-    return AMISS if any(one["error"] for one in answers) else WELL
+            return SUCCESS
+    return PROBLEM if any(one["error"] for one in answers) else SUCCESS
 
 
 def _check(event: str | None) -> None:
-    """Raise ``Mistake`` if otpy has no event of this name. Names with a dot are the user's."""
+    """Raise ``CommandError`` if otpy has no event of this name. Names with a dot are the user's."""
     import difflib
 
     from otpy.telemetry import EVENTS
@@ -78,7 +78,7 @@ def _check(event: str | None) -> None:
     if event is not None and event not in EVENTS and "." not in event:
         close = difflib.get_close_matches(event, EVENTS, 3)
         like = f"; did you mean {' or '.join(close)}?" if close else ""
-        raise Mistake(f"there is no event {clean(event)}{like}")
+        raise CommandError(f"there is no event {clean(event)}{like}")
 
 
 def _items(answers: list[dict[str, Any]]) -> Iterator[Event]:

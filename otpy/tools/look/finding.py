@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from otpy.tools.look.errors import Mistake, Trouble
+from otpy.tools.look.errors import CommandError, NoAnswer
 from otpy.tools.look.text import clean, joined
 
 if TYPE_CHECKING:  # the mesh takes long to import, and ``otpy --help`` needs none
@@ -51,7 +51,7 @@ class Short:
 
 
 def node_of(cluster: "Cluster", text: str) -> str | None:
-    """Return the node that a text stands for, or None. Raises ``Mistake`` if there are several."""
+    """Return the node with this name, or None. Raises ``CommandError`` if several match."""
     names = list(cluster.known)
     if text not in names and not _called(text, names):
         names = [one["node"] for one in cluster.ask("node")]  # those that only others know
@@ -59,7 +59,7 @@ def node_of(cluster: "Cluster", text: str) -> str | None:
         return text
     found = _called(text, names)
     if len(found) > 1:
-        raise Mistake(f"{text} may be {joined(sorted(found))}; give the complete name")
+        raise CommandError(f"{text} may be {joined(sorted(found))}; give the complete name")
     return found[0] if found else None
 
 
@@ -68,10 +68,12 @@ def _called(text: str, names: Iterable[str]) -> list[str]:
 
 
 def the_node(cluster: "Cluster", text: str) -> str:
-    """Return the node that a text stands for. Raises ``Mistake`` if there is none."""
+    """Return the node that a text stands for. Raises ``CommandError`` if there is none."""
     found = node_of(cluster, text)
     if found is None:
-        raise Mistake(f"there is no node {clean(text)}; there is {joined(sorted(cluster.known))}")
+        raise CommandError(
+            f"there is no node {clean(text)}; there is {joined(sorted(cluster.known))}"
+        )
     return found
 
 
@@ -87,8 +89,8 @@ class Found:
 def the_process(cluster: "Cluster", text: str) -> Found:
     """Return the process that a text stands for: ``b.40``, a name, or the only one of a class.
 
-    Raises ``Mistake`` if there is none or several, and ``Trouble`` if a node that may have it does
-    not answer.
+    Raises ``CommandError`` unless exactly one matches, and ``NoAnswer`` if a node that may have it
+    does not answer.
     """
     place, dot, number = text.strip("<>").rpartition(".")
     node = node_of(cluster, place) if dot and number.isdecimal() else None
@@ -104,7 +106,7 @@ def the_process(cluster: "Cluster", text: str) -> Found:
         return Found(rows[0]["node"], rows[0]["pid"], row=rows[0])
     short = Short(cluster.known)
     if rows:
-        raise Mistake(_several(text, rows, short))
+        raise CommandError(_several(text, rows, short))
     ended = [(one["process"]["events"][-1]["at"], one) for one in answers if one.get("process")]
     if ended:
         _, last = max(ended, key=lambda pair: pair[0])
@@ -113,9 +115,9 @@ def the_process(cluster: "Cluster", text: str) -> Found:
         short.node(one["node"]) for one in answers if one["error"] and one["node"] not in older
     ]
     if silent:
-        raise Trouble(f"no process {clean(text)} was found, but {joined(silent)} did not answer")
+        raise NoAnswer(f"no process {clean(text)} was found, but {joined(silent)} did not answer")
     where = "" if node is None else f" on {short.node(node)}"
-    raise Mistake(f"there is no process {clean(text)}{where}{_hint(cluster, text, short)}")
+    raise CommandError(f"there is no process {clean(text)}{where}{_hint(cluster, text, short)}")
 
 
 def _on_older(cluster: "Cluster", nodes: list[str], text: str) -> list[dict[str, Any]]:

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from operator import add
 from typing import TYPE_CHECKING, Any
 
-from otpy.tools.look.errors import AMISS, WELL, Trouble
+from otpy.tools.look.errors import PROBLEM, SUCCESS, NoAnswer
 from otpy.tools.look.events import described, places
 from otpy.tools.look.finding import Found, Short, the_process
 from otpy.tools.look.output import BOLD, Output
@@ -49,11 +49,11 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
         output.line(head[1], BOLD, whole=True)
         for label, text in parts:
             output.line(f"{pad(label, LABEL_WIDTH)} {text}")
-    return WELL if about["alive"] else AMISS
+    return SUCCESS if about["alive"] else PROBLEM
 
 
 def details(cluster: "Cluster", found: Found) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return all about a process, and the answer of its node. Raises ``Trouble`` without one."""
+    """Return all about a process, and the answer of its node. Raises ``NoAnswer`` without one."""
     (answer,) = cluster.ask(
         "process",
         of=[found.node],
@@ -65,7 +65,7 @@ def details(cluster: "Cluster", found: Found) -> tuple[dict[str, Any], dict[str,
         # A node of an older version, or a process that has ended meanwhile without an event.
         about = {**found.row, "alive": answer["error"] is not None}
     if about is None:
-        raise Trouble(f"{found.node} does not answer")
+        raise NoAnswer(f"{found.node} does not answer")
     return about, answer
 
 

@@ -4,7 +4,7 @@ import argparse
 from typing import TYPE_CHECKING, Any
 
 from otpy.inspection.merging import lost, unconnected_pairs, unled
-from otpy.tools.look.errors import AMISS, WELL, unanswered
+from otpy.tools.look.errors import PROBLEM, SUCCESS, unanswered
 from otpy.tools.look.finding import Short
 from otpy.tools.look.output import RED, Output
 from otpy.tools.look.text import UNKNOWN, ago, clean, columns, count, share, size, table, uptime
@@ -35,7 +35,7 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
         for warning in warnings:
             # The line of a lasting problem often ends with the cause, so it is not cut.
             output.line(*_line(warning, short, output.width), whole="subject" in warning)
-    return AMISS if warnings else WELL
+    return PROBLEM if warnings else SUCCESS
 
 
 def warnings_of(answers: list[dict[str, Any]]) -> list[dict[str, Any]]:

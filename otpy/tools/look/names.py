@@ -4,8 +4,8 @@ import argparse
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from otpy.inspection.merging import disputed, is_amiss, is_led, merged_names, unconnected_pairs
-from otpy.tools.look.errors import AMISS, WELL
+from otpy.inspection.merging import disputed, has_problem, is_led, merged_names, unconnected_pairs
+from otpy.tools.look.errors import PROBLEM, SUCCESS
 from otpy.tools.look.finding import Short
 from otpy.tools.look.output import RED, Output
 from otpy.tools.look.text import UNKNOWN, clean, joined, period, table
@@ -29,7 +29,7 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
     answers = cluster.ask("names", match=options.pattern, most=MAX_NAMES)
     items = sorted(merged_names(answers), key=lambda one: not one["conflict"])
     short = Short(cluster.known)
-    amiss = [*_disputed(items), *_between(cluster, answers, short)]
+    problems = [*_disputed(items), *_between(cluster, answers, short)]
     if output.json:
         output.document(answers, items)
     elif items:
@@ -39,14 +39,14 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
     else:
         output.line(f"no name fits {options.pattern}" if options.pattern else "there are no names")
     if not output.json:
-        for text in amiss:
+        for text in problems:
             output.line(text, RED, whole=True)
-    return AMISS if amiss else WELL
+    return PROBLEM if problems else SUCCESS
 
 
 def _cells(one: dict[str, Any], short: Short) -> tuple[str, ...]:
     return (
-        f"! {one['name']}" if is_amiss(one) else one["name"],
+        f"! {one['name']}" if has_problem(one) else one["name"],
         one["kind"],
         short.pid(one["holder"]) if is_led(one) else _extent(one),
         period(one["seconds"]),

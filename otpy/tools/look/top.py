@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from otpy.inspection.merging import merged_processes
-from otpy.tools.look.errors import AMISS, WELL, Mistake, unanswered
+from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, unanswered
 from otpy.tools.look.finding import Found, Short, the_node
 from otpy.tools.look.inspect import LABEL_WIDTH, described_process, details
 from otpy.tools.look.output import BOLD, DIM, RED, Output
@@ -61,7 +61,7 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
             Top(cluster, of, screen).run()
     except KeyboardInterrupt:
         pass
-    return WELL
+    return SUCCESS
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +143,7 @@ def _once(cluster: "Cluster", of: Sequence[str] | None, all: bool, output: Outpu
     output.rest(len(snapshot.rows), snapshot.total)
     for text in silence(snapshot, short):
         output.line(text, RED)
-    return AMISS if snapshot.silent else WELL
+    return PROBLEM if snapshot.silent else SUCCESS
 
 
 def _stream(
@@ -160,7 +160,7 @@ def _stream(
         ):
             output.object({"at": at, **one})
         if options.once:
-            return AMISS if snapshot.silent else WELL
+            return PROBLEM if snapshot.silent else SUCCESS
         pause.wait(REFRESH_INTERVAL)
 
 
@@ -225,7 +225,7 @@ class Top:
         try:
             about, _ = details(self.cluster, Found(row["node"], row["pid"], row))
             parts = list(described_process(about, Short(self.cluster.known)))
-        except Mistake as error:
+        except CommandError as error:
             parts = [("", str(error))]
         if self.inspected is row:
             self.parts = parts

@@ -7,7 +7,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 from otpy.tools.look.arguments import whole
-from otpy.tools.look.errors import AMISS, ERRORS, WELL, Mistake
+from otpy.tools.look.errors import ERRORS, PROBLEM, SUCCESS, CommandError
 from otpy.tools.look.finding import Short, the_process
 from otpy.tools.look.output import Output, complain
 from otpy.tools.look.text import clean, clock, duration, pad, plural
@@ -40,7 +40,9 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
     """Print the events of the process until the trace ends, and then why it has ended."""
     found = the_process(cluster, options.process)
     if found.row is None:
-        raise Mistake(f"{clean(options.process)} has ended; see: otpy inspect {options.process}")
+        raise CommandError(
+            f"{clean(options.process)} has ended; see: otpy inspect {options.process}"
+        )
     short = Short(cluster.known)
     if output.terminal:
         print(f"traces {short.pid(found.pid)} until Ctrl-C", file=sys.stderr)
@@ -55,7 +57,7 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
         except KeyboardInterrupt:
             pass
     complain("trace", f"{plural(shown, 'event')}; {_why(end, options)}")
-    return AMISS if end.get("error") else WELL
+    return PROBLEM if end.get("error") else SUCCESS
 
 
 def _next(events: Generator[Any, None, Any], end: dict[str, Any]) -> dict[str, Any] | None:

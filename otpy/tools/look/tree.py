@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from otpy.tools.look.arguments import whole
-from otpy.tools.look.errors import AMISS, WELL, unanswered
+from otpy.tools.look.errors import PROBLEM, SUCCESS, unanswered
 from otpy.tools.look.finding import Short, node_of, the_process
 from otpy.tools.look.output import BOLD, RED, Output
 from otpy.tools.look.text import (
@@ -68,7 +68,7 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
             elif not one["items"]:
                 output.line("has no supervisor")
             _print(one.get("items", []), leads, output)
-    return AMISS if any(one["error"] for one in answers) else WELL
+    return PROBLEM if any(one["error"] for one in answers) else SUCCESS
 
 
 def _leads(answers: list[dict[str, Any]]) -> Leads:

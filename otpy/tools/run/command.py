@@ -3,14 +3,14 @@
 import os
 
 from otpy.tools.run.options import for_node, parse
-from otpy.tools.run.pipe import Line
+from otpy.tools.run.pipe import Pipe
 from otpy.tools.run.program import Program
 
 __all__ = ["run_command"]
 
 
-def run_command(words: list[str], line: Line) -> int:
+def run_command(words: list[str], pipe: Pipe) -> int:
     """Run the tree that the command line names; return the exit code."""
-    code = Program(for_node(parse(words, os.environ), line.node), line).run()
-    line.report("ends", code)
+    code = Program(for_node(parse(words, os.environ), pipe.node), pipe).run()
+    pipe.report("ends", code)
     return code

@@ -21,7 +21,7 @@ import sys
 import time
 from typing import Any
 
-from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, STACKS, STOPS, Line, ignore
+from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, STACKS, STOPS, Pipe, ignore
 from otpy.tools.run.stacks import places
 from otpy.tools.run.systemd import Notifier
 
@@ -126,7 +126,7 @@ class Guardian:
             if not ignored and (os.getpid() == 1 or number not in JOB_CONTROL):
                 signal.signal(number, ignore)
 
-    def run(self) -> Line | int:
+    def run(self) -> Pipe | int:
         """Return the exit code when all programs have ended.
 
         In the process of a new program, return its connection to here.
@@ -134,9 +134,9 @@ class Guardian:
         while True:
             for member in self.members:
                 if member.due is not None and member.due <= time.monotonic():
-                    line = self._start(member)
-                    if line is not None:
-                        return line
+                    pipe = self._start(member)
+                    if pipe is not None:
+                        return pipe
             running = [member for member in self.members if member.pid]
             if not running and all(member.due is None for member in self.members):
                 return max(member.code for member in self.members)
@@ -147,7 +147,7 @@ class Guardian:
             self._collect()
             self._decide()
 
-    def _start(self, member: Member) -> Line | None:
+    def _start(self, member: Member) -> Pipe | None:
         """Start a program; return None here, and in the new process its connection."""
         outer, inner = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
         read, write = os.pipe()
@@ -169,10 +169,10 @@ class Guardian:
         for end in (outer, self.inbox, self.outbox):
             end.close()
         os.close(read)
-        line = Line(inner, member.number, self.notifier)
-        line.begin(me, write, {**self.handlers, signal.SIGCHLD: signal.SIG_DFL})
+        pipe = Pipe(inner, member.number, self.notifier)
+        pipe.begin(me, write, {**self.handlers, signal.SIGCHLD: signal.SIG_DFL})
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
-        return line
+        return pipe
 
     def _wait(self, running: list[Member]) -> None:
         """Wait for a signal, a report, or the time of the next step."""

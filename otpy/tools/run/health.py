@@ -15,7 +15,7 @@ from otpy.inspection.overview import leads
 from otpy.runtime.node import Node
 from otpy.runtime.problems import duration_text
 from otpy.tools.look.text import clean
-from otpy.tools.run.pipe import Line
+from otpy.tools.run.pipe import Pipe
 from otpy.tools.run.probe_port import MAX_CONNECTIONS, TEXT, Answer, ProbeServer
 
 LIVENESS_TIMEOUT = 10.0  # seconds without a sign of life of the kernel scheduler until /livez fails
@@ -29,13 +29,13 @@ class Health:
 
     def __init__(
         self,
-        line: Line,
+        pipe: Pipe,
         min_nodes: int,
         silence: float = LIVENESS_TIMEOUT,
         interval: float = PROBE_INTERVAL,
     ) -> None:
         """``silence`` and ``interval`` are in seconds, and others than the defaults for tests."""
-        self.line = line
+        self.pipe = pipe
         self.min_nodes = min_nodes
         self.silence = silence
         self.interval = interval
@@ -56,12 +56,12 @@ class Health:
     def ready(self) -> None:
         """Report that the tree is up."""
         self.started, self.reason = True, ""
-        self.line.notify("READY=1", self._status())
+        self.pipe.notify("READY=1", self._status())
 
     def leave(self, reason: str) -> None:
         """Report that the program is no longer ready, because it stops."""
         self.reason = reason
-        self.line.notify("STOPPING=1", f"STATUS={reason}")
+        self.pipe.notify("STOPPING=1", f"STATUS={reason}")
 
     def alive(self) -> str:
         """Return why the program must be started again; nothing if it lives."""
@@ -100,20 +100,20 @@ class Health:
     def _watch(self) -> None:
         node = self.node
         assert node is not None
-        every = self.line.watchdog  # seconds between two signs of life for systemd
+        every = self.pipe.watchdog  # seconds between two signs of life for systemd
         due = time.monotonic() if every is not None else float("inf")
         reported = ""
         while node.state == "running":
             node.kernel.post(None, self._answer)
             time.sleep(max(0.0, min(self.interval, due - time.monotonic())))
             if every is not None and due <= time.monotonic() and not self.alive():
-                self.line.notify("WATCHDOG=1")
+                self.pipe.notify("WATCHDOG=1")
                 due = time.monotonic() + every
-            if self.line.service and self.started and not self.reason:
+            if self.pipe.service and self.started and not self.reason:
                 status = self._status()
                 if status != reported:
                     reported = status
-                    self.line.notify(status)
+                    self.pipe.notify(status)
 
     def _answer(self) -> None:
         self._answered = time.monotonic()

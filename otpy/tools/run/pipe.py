@@ -25,7 +25,7 @@ PR_SET_PDEATHSIG = 1
 POLL_INTERVAL = 1.0
 
 
-class Line:
+class Pipe:
     """The connection of a program. ``node`` is its number among ``--nodes``, from 1.
 
     ``service`` says whether systemd listens, and ``watchdog`` is the number of seconds between two

@@ -19,7 +19,7 @@ from otpy.cluster.options import NodeOptions
 from otpy.cluster.ready import join_cluster
 from otpy.cluster.start import open_node
 from otpy.distribution.directory import NoDirectory
-from otpy.runtime.logger import ASIDE
+from otpy.runtime.logger import LOG_THREAD
 from otpy.runtime.node import Node
 from otpy.runtime.reports import shown_reason
 from otpy.terms.errors import (
@@ -48,7 +48,7 @@ from otpy.tools.run.exit_report import (
 from otpy.tools.run.health import Health, serve
 from otpy.tools.run.log_formats import JsonFormatter, TextFormatter, escaped
 from otpy.tools.run.options import Options, level_of, misspelt, node_arguments, unusual_paths
-from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, Line
+from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, Pipe
 from otpy.tools.run.target import NoTarget, find, find_beam, start
 
 OTHERS_TIME = 2.0  # seconds that a child which hangs in its ``init`` leaves the others to stop
@@ -77,11 +77,11 @@ def _is_no_report(record: logging.LogRecord) -> bool:
 class Program:
     """A run of a tree."""
 
-    def __init__(self, options: Options, line: Line) -> None:
+    def __init__(self, options: Options, pipe: Pipe) -> None:
         self.options = options
-        self.line = line
+        self.pipe = pipe
         self.events: queue.SimpleQueue[tuple[str, Any]] = queue.SimpleQueue()
-        self.health = Health(line, options.min_nodes)
+        self.health = Health(pipe, options.min_nodes)
         self.causes = Causes()
         self.handler = logging.StreamHandler()
         self.node: Node | None = None
@@ -98,7 +98,7 @@ class Program:
         options = self.options
         self._log()
         self._listen()
-        self.line.report("handles", options.drain + options.shutdown)
+        self.pipe.report("handles", options.drain + options.shutdown)
         for warning in (*misspelt(os.environ), *unusual_paths(options)):
             LOG.warning(warning)
         try:
@@ -122,7 +122,7 @@ class Program:
         self.loading = False
         self._listen()  # the module may have changed the handlers of signals
         self._read_reports()
-        self.line.report("nodes", options.nodes)
+        self.pipe.report("nodes", options.nodes)
         if options.ops is not None:
             try:
                 serve(options.ops, self.health)
@@ -163,7 +163,7 @@ class Program:
 
     def _say(self, code: int, text: str) -> int:
         """Write the last line of the program; return the exit code."""
-        ASIDE.settle(LOG_TIMEOUT)
+        LOG_THREAD.settle(LOG_TIMEOUT)
         print(f"otpy run: {escaped(text)}", file=sys.stderr, flush=True)
         return code
 
@@ -171,7 +171,7 @@ class Program:
     # and ends the program at the second one.
 
     def _listen(self) -> None:
-        self.line.listen(self._signalled)
+        self.pipe.listen(self._signalled)
         signal.signal(signal.SIGUSR1, self._dump)
 
     def _signalled(self, number: int, _frame: Any) -> None:
@@ -275,7 +275,7 @@ class Program:
         self.stopping = True
         self.health.leave("it stops")
         node, seconds = self.node, self.options.shutdown
-        self.line.report("stops", drain + seconds)
+        self.pipe.report("stops", drain + seconds)
         if node is None:
             return 0
         if drain and self.up:
@@ -286,7 +286,7 @@ class Program:
         threading.Thread(target=self._end_late, args=(until + EXIT_TIME, done), daemon=True).start()
         over = not self._stop_tree(node, until)
         if over:
-            self.line.report("stops", EXIT_TIME)
+            self.pipe.report("stops", EXIT_TIME)
             self._kill_rest(node)
         left = node.stop(max(0.1, until - time.monotonic()))
         orphans = [proc for pid in left if (proc := node.orphans.get(pid)) is not None]
@@ -323,8 +323,8 @@ class Program:
 
         ``over`` says whether the time for the stop is over.
         """
-        self.line.report("stops", LOG_TIMEOUT)
-        ASIDE.settle(LOG_TIMEOUT)
+        self.pipe.report("stops", LOG_TIMEOUT)
+        LOG_THREAD.settle(LOG_TIMEOUT)
         killed = self.causes.killed
         late = [text for pid, text in self.late.items() if pid not in killed]
         texts = list(killed.values())[:SHOWN_PROCESSES]

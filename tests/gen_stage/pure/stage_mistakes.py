@@ -4,9 +4,9 @@ from typing import Any
 
 from otpy.gen_stage._machine import (
     BroadcastDispatcher,
+    Chunk,
     DemandDispatcher,
     Dispatcher,
-    Parcel,
     PartitionDispatcher,
     Send,
     Subscriber,
@@ -65,15 +65,15 @@ class AsksOnce(DemandDispatcher):
 
 
 class LosesTheFlight(DemandDispatcher):
-    def put_back(self, gone: Subscriber, parcels: list[Parcel]) -> None:
+    def put_back(self, gone: Subscriber, parcels: list[Chunk]) -> None:
         pass
 
 
 class ReturnsInReverse(PartitionDispatcher):
     """Gives back the events in flight behind newer ones that it forgets to count."""
 
-    def put_back(self, gone: Subscriber, parcels: list[Parcel]) -> None:
-        self.by_partition[gone.place].parcels.extend(parcels)
+    def put_back(self, gone: Subscriber, parcels: list[Chunk]) -> None:
+        self.by_partition[gone.place].chunks.extend(parcels)
 
 
 class ConfirmsTooMuch(DemandDispatcher):

@@ -13,7 +13,7 @@ from otpy.gen_stage._machine import DemandDispatcher, Intake, PartitionDispatche
 def sent(dispatcher):
     return [
         (key, event)
-        for key, events, _ in dispatcher.step_aside() + dispatcher.step()
+        for key, events, _ in dispatcher.step_unread() + dispatcher.step()
         for event in events
     ]
 
@@ -66,8 +66,8 @@ def test_a_consumer_gets_no_more_events_while_too_many_wait_that_it_cannot_read(
         if missing := dispatcher.request():
             dispatcher.emit(["unreadable"] * missing)
         dispatcher.give_back("old", [*range(len(sent(dispatcher)))])
-        dispatcher.step_aside()
-    assert (dispatcher.set_aside(), dispatcher.request()) == (3 * demand, 0)
+        dispatcher.step_unread()
+    assert (dispatcher.unread_count(), dispatcher.request()) == (3 * demand, 0)
     dispatcher.subscribe("new", 2, 3, None)
     dispatcher.ask("new", 3 * demand, 0)
     assert sent(dispatcher) == [("new", "unreadable")] * (3 * demand)

@@ -261,7 +261,7 @@ class World:
                 case Changed(quorum):
                     self.changes += 1
                     self.chosen(quorum.version, quorum.members)
-                case lease_granter.Send() | lease.Refusals() | lease.Mistake():
+                case lease_granter.Send() | lease.Refusals() | lease.Misconfigured():
                     pass
                 case _:
                     raise AssertionError(f"an effect that nobody knows: {effect}")

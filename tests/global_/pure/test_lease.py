@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.global_._machines.lease import Candidate, Changed, Lost, Mistake, Refusals, Won
+from otpy.global_._machines.lease import Candidate, Changed, Lost, Misconfigured, Refusals, Won
 from otpy.global_._machines.lease_granter import (
     EPSILON,
     FEW_NAMES,
@@ -342,7 +342,7 @@ def test_a_mistake_is_told_once_for_each_node() -> None:
     one = Candidate("a", "x", P, ABC, 1.0, ("b", "c"))
     one.tick(0.0, 0.5)
     other = Refused("x", P, 1, "other_quorum", 0, 0.0, Quorum.of(5), 1.0, 3)
-    assert one.message("b", other, 0.0, 0.5) == [Mistake("b", other)]
+    assert one.message("b", other, 0.0, 0.5) == [Misconfigured("b", other)]
     assert one.message("b", other, 0.0, 0.5) == []
 
 
