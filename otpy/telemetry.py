@@ -1,12 +1,20 @@
-"""The telemetry events of otpy: ``EVENTS`` has each with its data, their units and its metric.
+"""The telemetry events of otpy, in ``EVENTS``, and the kinds of lasting problems, in ``PROBLEMS``.
 
-``node.events.attach(id, event, handler)`` calls ``handler(event, data)`` for each event of a name,
-and ``node.events.emit("shop.order_paid", euros=3)`` emits one of your own. The names of yours have
-a dot, those of otpy have none.
+``node.events.attach(id, event, handler)`` calls ``handler(event, data)`` for each event of that
+name, until ``node.events.detach(id)``. ``node.events.emit("shop.order_paid", euros=3)`` emits an
+event of your own. Your events have a dot in their names, and otpy's have none.
 
-The data are plain: numbers, texts, and lists of these. Durations are in seconds. The events that
-version 0.1.0 had are the exception: a pid, a class or a reason may be an object there. ``plain``
-turns the data of any event into what can go into JSON.
+A handler runs on the thread that emits the event. If many processes share that thread, a thread of
+the node runs the handler instead, and up to 10,000 later events wait for it. Further events are
+dropped and counted in the log. A handler that raises is logged and detached.
+
+The data are numbers, strings, and lists of these. Durations are in seconds. In ``node_down``,
+``busy_peer`` and the events of schedulers and orphans, a pid, a class or a reason is an object.
+``plain`` converts the data of any event for JSON.
+
+Each node keeps its latest 1,000 events, in at most 1 MB. Frequent events are evicted first.
+
+Only a ``Leader`` emits ``elected``. A standby that takes over a ``Global`` name logs that instead.
 """
 
 from collections.abc import Mapping
@@ -376,6 +384,81 @@ EVENTS: dict[str, Event] = {
     ),
 }
 
+# The subject and the meaning of each kind of lasting problem.
+PROBLEMS: dict[str, tuple[str, str]] = {
+    "child_failing": (
+        "the child and its supervisor",
+        "A child with `backoff=` has failed three times in a row",
+    ),
+    "mailbox_full": (
+        "the process",
+        "Its mailbox has refused or dropped messages in the last 5 seconds",
+    ),
+    "late_threads": ("`node`", "Threads that compute keep otpy's own threads waiting"),
+    "pool_full": ("the pool", "It refuses requests"),
+    "pool_worker_fails": ("the pool", "A worker cannot start"),
+    "overlapping_partition": ("`mesh`", "Two nodes are not connected, and Raft needs both"),
+    "election_store": ("the election", "Its store does not answer, or refuses the candidate"),
+    "unreadable_values": (
+        "the registry, presence or scope of `pg`",
+        "The node ignores entries that it cannot read",
+    ),
+    "horde_children_wait": (
+        "the horde",
+        "No node can read the specification or state of some children",
+    ),
+    "horde_children_fail": ("the horde", "Children pause, wait for their names, or were given up"),
+    "horde_children_unplaced": ("the horde", "No node has room for some children"),
+    "horde_requests_wait": ("the horde", "Requests have waited 10 s for the process of a key"),
+    "horde_store": ("the horde", "`load_state` or `save_state` raises"),
+    "stage_events_unreadable": ("the consumer's class", "It cannot read some events"),
+    "stage_events_wait": ("the producer's class", "Events wait for a consumer that can read them"),
+    "raft_not_joined": ("the cluster", "The node has waited 10 s to found or join it"),
+    "raft_no_leader": ("the cluster", "The member has known no leader for 10 s"),
+    "raft_member_missing": (
+        "the cluster",
+        "A member does not answer the leader, or has lost its data",
+    ),
+    "raft_member_down": ("the cluster", "The member cannot run, for example with damaged data"),
+    "raft_stopped": (
+        "the cluster",
+        "The member applies no commands: it lacks code, or its state differs",
+    ),
+    "raft_version": ("the cluster", "The conversion to a new version of the machine has raised"),
+    "raft_unstorable": ("the cluster", "The state cannot be encoded, so the log grows"),
+    "raft_shared_objects": (
+        "the cluster",
+        "The state holds one object in several places while a member runs otpy 0.2",
+    ),
+    "raft_disk_full": ("`ra`", "The node's members cannot write"),
+    "raft_state_too_large": ("the cluster", "The state does not fit into a snapshot"),
+    "cron_ledger": ("the `Cron`", "Its ledger is unreachable or refuses it, so no job starts"),
+    "cron_pruning": ("the `Cron`", "Deleting old rows has failed for a minute"),
+    "cron_ledgers_differ": ("the `Cron`", "A connected node runs the same entry on another ledger"),
+    "cron_schedules_differ": (
+        "the `Cron`",
+        "A newer crontab has overridden a schedule for 15 minutes",
+    ),
+    "cron_job_failing": (
+        "the entry",
+        "Two attempts in a row have failed, or their nodes died. It ends when the entry "
+        "succeeds, is paused or has no further runs",
+    ),
+    "cron_job_hanging": ("the entry", "Its job holds up later slots, or still runs after a kill"),
+    "cron_single_runs_failing": (
+        "the job",
+        "Two stored entries with one run each have failed in a row. It ends when the job "
+        "succeeds, or after an hour",
+    ),
+    "cron_job_missing": ("the job", "A stored entry names a job that no running node has declared"),
+    "cron_entry_unreadable": (
+        "the entry",
+        "A stored entry is damaged, comes from a later version, or has the name of a crontab's "
+        "entry",
+    ),
+    "cron_queue_full": ("the queue", "Slots have waited a minute, and no job has begun or ended"),
+}
+
 
 def plain(data: Mapping[str, Any]) -> dict[str, Any]:
     """Return the data of an event in the form that can go into JSON."""
@@ -392,4 +475,4 @@ def table() -> str:
     return "\n".join(rows) + "\n"
 
 
-__all__ = ["EVENTS", "Event", "plain"]
+__all__ = ["EVENTS", "PROBLEMS", "Event", "plain"]

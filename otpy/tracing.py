@@ -49,6 +49,11 @@ def start() -> None:
 
     It concerns all nodes of this program. Set up OpenTelemetry's SDK beside it, or nothing is
     recorded. Calling this again does nothing.
+
+    Spans are named after the server and the request, as in ``shop.Orders/Buy``. If the server runs
+    on another node and is not called by its class, the caller's span is just ``Buy``.
+    ``error.type`` is ``CallTimeout``, ``noproc`` or the class of an exception. Nodes that have not
+    called this function answer without spans.
     """
     if TRACING.tracer is None:
         TRACING.tracer = OpenTelemetry()

@@ -344,7 +344,7 @@ MODULES = [
         start_link which_groups which_local_groups
         """,
     ),
-    (telemetry, "EVENTS Event plain"),
+    (telemetry, "EVENTS Event PROBLEMS plain"),
     (observer, "Access app"),
     (metrics, "ALERTS METRICS app collector registry"),
     (tracing, "start stop"),

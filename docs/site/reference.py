@@ -33,6 +33,7 @@ def pages() -> dict[str, str]:
         "commands": "\n".join(commands_page()),
         "events": f"# Telemetry events\n\n{telemetry.table()}",
         "metrics": "\n".join(metrics_page()),
+        "problems": "\n".join(problems_page()),
     }
 
 
@@ -225,3 +226,10 @@ def metrics_page() -> Iterator[str]:
     for name, metric in METRICS.items():
         labels = ", ".join(f"`{label}`" for label in metric.labels)
         yield f"| `{name}` | {metric.kind} | {labels} | {metric.help} |"
+
+
+def problems_page() -> Iterator[str]:
+    """Yield the page of the kinds of lasting problems."""
+    yield "# Lasting problems\n\n| kind | subject | meaning |\n|---|---|---|"
+    for kind, (subject, meaning) in telemetry.PROBLEMS.items():
+        yield f"| `{kind}` | {subject} | {meaning}. |"

@@ -14,6 +14,21 @@ process until it ends. ``async with aio.attached()`` makes it one for a block.
 and with "shutdown" if it is cancelled, which also ends linked processes. If a start is cancelled or
 times out, the new process is killed and its name is free. If an event loop is closed, its processes
 end with "killed", at the latest when something is sent to them.
+
+Classes that are ready-made children follow the same rule: ``await aio.PubSub.start_link(...)``.
+Start a subclass of one through a supervisor. ``node.wait()`` and ``node.stop()`` raise no
+``WouldBlockLoop`` but block the event loop, as does the end of ``with node:``. Use ``await
+aio.Node.wait(node)`` and ``await aio.Node.stop(node)``.
+
+A function that you pass in, as to ``await aio.global_.trans(lock, fn)``, may be async, or may call
+otpy without ``await aio.``. The event loop runs other tasks while it waits.
+
+``aio.task.async_`` links a task to the calling coroutine. The task ends if the coroutine raises or
+is cancelled, and continues if it returns.
+
+In a notebook, plain code works as at a prompt, and what a cell starts is still there in the next. A
+cell with an ``await`` is a process of its own, so a tree that it starts with ``start_link`` ends
+with the cell, unless you call ``process.unlink(tree)``.
 """
 
 from typing import Any

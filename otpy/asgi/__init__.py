@@ -20,6 +20,15 @@ lifespan on SIGTERM and SIGINT.
 The node's async processes run on the server's event loop. It is the default node during the
 lifespan, so handlers find its names. If the task is a process already, as in a test with the
 ``node`` fixture, the tree runs on the node of that process.
+
+The web server must run the lifespan, which Daphne and ``uvicorn --lifespan off`` do not.
+``Lifespan`` then logs an error at the first request, and repeats it at growing intervals.
+``lifespan`` sees no requests and cannot notice it. If the tree cannot start, the web server does
+not start either.
+
+When the whole server stops, no worker takes over a job. After ``kill -HUP`` on Linux, an old worker
+of gunicorn keeps its jobs until a new one has imported the application, for at most half of
+``shutdown``.
 """
 
 import asyncio
@@ -90,7 +99,13 @@ Children = list[Any] | tuple[Any, ...] | type[plain.Supervisor]
 def end_server(reason: Any) -> None:
     """Stop the server gracefully, with exit code 1: the default ``on_end``.
 
-    A server that has several workers replaces this one, or stops.
+    - uvicorn and ``hypercorn --workers 0`` finish their requests and exit.
+    - With ``uvicorn --workers N`` and gunicorn, the worker finishes its requests and is replaced.
+    - With hypercorn's workers, the worker cancels its requests and is replaced.
+    - With granian, the whole server exits.
+    - With ``uvicorn --reload``, the worker exits, and the next change of a file starts a new one.
+    - Without a server, or with one on another thread, the program exits. If it handles SIGTERM
+      itself, it gets that signal instead.
     """
     cause = _CAUSE.get() or shown_reason(reason)
     LOG.critical("the supervision tree ended: %s; the server stops", cause)
@@ -135,8 +150,8 @@ def running(
     - None: the node of the process that the task is, or acts for, or else a new node of its own.
 
     ``shutdown`` is the time in seconds in which everything must stop: first the application that
-    ``Lifespan`` wraps, then the tree and the node. A child that takes longer is killed. If its code
-    runs on even so, that is logged.
+    ``Lifespan`` wraps, then the tree and the node. It is 10 by default, and the tree gets at least
+    0.1 s of it. A child that takes longer is killed, and code that still runs then is logged.
 
     ``on_end(reason)`` is called when the tree ends by itself. By default the server stops and
     exits with a failure, as an OTP node does when a permanent application ends.

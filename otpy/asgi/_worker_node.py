@@ -45,6 +45,10 @@ def worker_node(
     Without ``cookie`` the node has the one that ``otpy run`` would take: from ``OTPY_COOKIE``, the
     file ``OTPY_COOKIE_FILE``, or the user's file. The other options are those of ``start_node``,
     which also says what is raised.
+
+    A cookie of its own keeps an application out of the cluster of the user's other applications.
+    Where the hosts share a DNS name, ``[Dns("web.default.svc.cluster.local", 9100)]`` replaces the
+    list of hosts.
     """
     short, _, host = name.partition("@")
     host = host or "127.0.0.1"

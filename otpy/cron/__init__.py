@@ -6,6 +6,50 @@ which node runs a slot.
 The functions ask the ``Cron`` of this node, or the one that ``cron=`` names. With ``ledger=`` they
 need none, and use the ledger directly. It takes what the option "ledger" of ``Cron`` takes, or the
 dict of all its options. In a coroutine use ``await aio.cron.add(...)`` and so on.
+
+## Ledgers
+
+The ledger's clock decides when a slot is due: that of the host for SQLite, of the server for a
+database, and of the leader for Raft. A ``Path`` names an SQLite file. A URL may be written as for
+SQLAlchemy, such as ``postgresql+psycopg://...``; whitespace and quotes around it are ignored. The
+default file is ``~/.otpy/cron/FOLDER-NUMBER.db``. otpy leaves the header and journal mode of an
+SQLite file alone. Rows have no checksums, so only some damage to a file is noticed.
+
+For PostgreSQL, libpq's form ``host=db dbname=shop`` works too. The URL may name several hosts, of
+which ``Cron`` uses one that accepts writes, and may lead to PgBouncer in transaction mode. The
+role's ``search_path`` decides where the tables are. Two roles with a schema each would get separate
+ledgers, so the second is refused. Give all nodes the same ``schema`` to share a ledger, or
+different ones to keep applications apart. A missing schema is created.
+
+A transaction handles about 900 entries or slots at most, so other jobs continue while thousands are
+due at once. If many short jobs start too slowly, raise their queue's limit. While 900 entries wait
+for a queue, its other stored entries stay due, and ``catch_up`` applies to those that outlast their
+``grace``. Stored entries that are not due cost the nodes nothing.
+
+## Outages
+
+- If the ledger is unreachable for all nodes, no job is killed. Afterwards each node has
+  ``claim_time``, and at least 8 s, to renew its claims. A node that has just started waits up to 8
+  s before it treats another as dead.
+- When a node that was treated as dead returns, an "interrupted" slot whose job has ended meanwhile
+  gets its real outcome.
+- If a node freezes in a transaction, PostgreSQL ends it after 3 s, and a Raft ledger frees its lock
+  after 5 s. With SQLite on Linux, the problem names the process id of the frozen program.
+- If the answer to a commit is lost, the node looks up the outcome, so a claimed slot runs once.
+- If the ledger is dropped, emptied or restored from a backup, running nodes log a warning, and
+  write their entries, pauses and running jobs again. Stored entries, the history and waiting slots
+  are lost. If no node is running, a deleted ledger looks like a first start.
+
+## Deploys
+
+- When the times of an entry change, the newest crontab applies even if an old node restarts. A slot
+  that falls between the two releases runs if both have it. If only the old one has it, it is
+  skipped with a warning, as are the old schedule's slots that passed before a rollback.
+- If an entry comes back more than an hour after a release removed it, its missed slots are skipped.
+- Crontabs with an entry in common count as one application, so ``@reboot`` runs when the first of
+  its nodes starts.
+- A stored entry whose job no node declares waits, and is reported as a problem. To rename such a
+  function, declare it under its old name: ``"jobs": {"shop.jobs:remind": send_reminder}``.
 """
 
 import secrets
@@ -83,6 +127,10 @@ def add(
       ``backoff`` can only be declared.
 
     Raises ``BadArgument``, and ``StoreError`` if the ledger does not answer.
+
+    Nodes notice the entry within ``poll`` seconds. A single run whose time has passed is caught up.
+    Arguments are stored unencrypted. An entry that was removed or has had its only run is deleted
+    after ``keep`` seconds.
     """
     check_may_wait("cron.add")
     entry = define(name, job, expression, every=every, at=at, args=args, kwargs=kwargs, **options)
@@ -142,7 +190,10 @@ def run_now(name: str, *, cron: Any = NAME, ledger: Any = None) -> str:
 
 
 def pause(name: str, *, cron: Any = NAME, ledger: Any = None) -> None:
-    """Plan no further slots of an entry on any node, until ``resume``. Raises as ``run_now``."""
+    """Plan no further slots of an entry on any node, until ``resume``. Raises as ``run_now``.
+
+    The pause survives restarts. The single run of a stored entry is only postponed.
+    """
     check_may_wait("cron.pause")
     _ask(cron, ledger, "pause", name, True)
 
@@ -181,6 +232,8 @@ def backfill(
     """Run the slots after ``since`` and not after ``until`` that have not run; return their number.
 
     Raises as ``run_now``, and ``BadArgument`` for more than 10,000 slots.
+
+    Other slots of the same queue go first.
     """
     check_may_wait("cron.backfill")
     for what, at in (("since", since), ("until", until)):

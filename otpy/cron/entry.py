@@ -86,13 +86,49 @@ class Entry:
       it is late by ``grace`` seconds, and never runs if it is late by ``max_lateness`` seconds.
     - ``overlap``: what happens to a slot while an earlier run still goes on, on any node: "skip" to
       leave it out, "queue" to let one wait, "allow" to run both, "replace" to end the earlier one.
-    - ``jitter``: the seconds over which the runs of many entries are spread.
+    - ``jitter``: delays each slot by a pseudo-random time up to this value, the same on every node.
     - ``max_attempts`` and ``backoff``: how often a job that fails is tried, and the seconds between
       two attempts, or a function of the attempt's number.
     - ``timeout``: the seconds after which the job is killed, and has failed.
     - ``queue``: jobs of one queue share a limit on how many run at once on a node.
     - ``isolated``: the job runs in an OS process of its own, which ``timeout`` really ends, and
       which may have ``max_memory`` bytes resident. It has no ``slot.transaction()``.
+
+    **Jobs.** A job is a function, a coroutine function, a ``cron.Call``, or a class with
+    ``start_link``, which is called with the slot; the slot then ends with that process. A job
+    succeeds if it returns or calls ``sys.exit(0)``, and an awaitable or future that it returns is
+    awaited first. It fails if it raises, exits with another code, returns a generator or is killed.
+    ``Cron`` refuses to start with a job that could never work, such as a string.
+
+    **Expressions** have five fields (minute, hour, day of month, month, day of week), or six that
+    begin with seconds.
+
+    - Days may be ``L`` (the last of the month), ``LW`` (the last weekday), ``5L`` (the last
+      Friday), ``MON#2`` (the second Monday), or ``?`` for any. Names are case-insensitive, 0 and 7
+      are Sunday, and a range may end on Sunday, as in ``SAT-SUN``. If both day fields are
+      restricted, either one is enough, as in crontab(5).
+    - ``@daily`` and similar names work. ``@every 90m`` is an interval, which runs at each multiple
+      of its length since 1970 and ignores daylight saving time.
+    - A prefix ``CRON_TZ=Europe/Berlin`` or ``TZ=...`` sets the zone.
+    - A time of day that daylight saving time skips runs at the end of the gap. An expression whose
+      minute or hour begins with ``*`` follows elapsed time.
+    - ``Cron`` warns of likely mistakes. ``*/90 * * * *`` runs hourly, because a step restarts each
+      hour. Seconds come first, unlike in croniter, and day 2 is Tuesday, unlike in Quartz. The zone
+      ``Etc/GMT+2`` is two hours behind UTC, and ``EST`` has no daylight saving time.
+
+    **Skipped slots** have a row with the reason, and emit ``cron_skipped``. After a long outage
+    only the latest 100 are recorded. ``max_lateness`` also applies while a slot waits in a queue,
+    counts as at least 1 s plus ``jitter``, and does not apply to retries or backfills.
+
+    After a short outage, several slots may be within their ``grace``, and run one after the other.
+    With ``overlap="skip"`` they are skipped if a run from before the outage is still going, when
+    their ``grace`` is over, or when two new slots have come. Backfills and ``catch_up="all"`` are
+    exempt.
+
+    **A slot counts as running** while it waits for its next attempt, so a long ``backoff`` skips
+    slots with ``overlap="skip"``. A killed job counts as running until its code has ended,
+    including its tasks and thread calls but not its subprocesses. If its node loses the ledger or
+    stops ``Cron``, other nodes wait only for ``claim_time``.
     """
 
     expression: Any = None

@@ -77,10 +77,17 @@ class Cron(GenServer["Scheduler"]):
     - ``around``: a function that returns a context manager, inside which each attempt of each job
       runs. If it has a parameter, it gets the slot.
     - ``name``: the local name of the process, "otpy_cron" by default.
-    - ``poll``: the seconds between two polls for what other nodes have written to the ledger.
-    - ``claim_time``: the seconds after which the slots of a silent node are taken over.
-    - ``keep``: the seconds for which the ledger keeps slots that have ended.
-    - ``shutdown``: the seconds for which jobs may go on when the process is shut down.
+    - ``poll``: the seconds between two polls for changes in the ledger; 1 by default.
+    - ``claim_time``: the seconds after which a silent node's slots are taken over; 15 by default.
+    - ``keep``: the seconds for which the ledger keeps finished slots; 30 days by default. The last
+      slot of each entry is always kept.
+    - ``shutdown``: the seconds for which jobs may continue when ``Cron`` stops; 30 by default.
+
+    The hook ``around`` runs on the job's thread, which for a coroutine function is that of the
+    event loop. An async context manager works for both kinds of job, and runs on the event loop. If
+    a manager supports both protocols, plain jobs use ``with`` and coroutines ``async with``. The
+    hook sees the job's exception but cannot suppress it, and an exception of the hook fails the
+    attempt.
     """
 
     _otpy_takes_name = False  # its name is in its argument

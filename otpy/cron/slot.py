@@ -40,6 +40,18 @@ class Slot:
         ``with slot.transaction() as connection:`` gives the connection of the ledger's database.
         Raises ``SlotLost`` if another node has the slot by now. Only such an effect happens
         exactly once, whatever fails.
+
+        The commit ends the slot: a later exception is only logged, and a second block raises
+        ``SlotLost``. The connection blocks, so there is no ``async with``. Keep the block short,
+        because with SQLite no other node can use the ledger meanwhile.
+
+        If the connection is lost, let the driver's error end the job. An "at_least_once" slot then
+        runs again unless its commit went through, up to 20 times beyond ``max_attempts``.
+
+        The block waits for an unreachable ledger for ``claim_time``, and at least 6 s. After the
+        same time PostgreSQL rolls it back if the job's program is silent, or pauses in psycopg's
+        ``stream``, ``copy`` or ``pipeline``. With SQLite it is rolled back if the job runs no
+        statement for that long or is killed, and raises ``StoreError``.
         """
         return self._transaction()
 

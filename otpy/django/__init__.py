@@ -13,6 +13,12 @@
   It is "web" by default.
 - ``SHUTDOWN``: the seconds in which the tree must stop. It is 25 by default, a little less than
   gunicorn and Kubernetes wait.
+
+A server on a thread follows ``CONN_MAX_AGE``, and keeps a connection that is in a transaction.
+
+Without the app, ``Cron`` returns the connections of plain jobs only. If you add the app to such a
+project, a ``Cron`` that names no ledger moves from its file to the database, and starts without its
+history.
 """
 
 from typing import Any

@@ -5,6 +5,12 @@
     app.mount("/metrics", metrics.app())
 
 ``ALERTS`` is a file with alert rules, which Prometheus loads.
+
+Label values come from your code, such as classes, ids of children and names of elections. A label
+has at most 100 values, and further ones are added up as ``other``. The series about a node that has
+gone end after 5 minutes. ``otpy_child_restarts_total``, ``otpy_leader_changes_total`` and
+``otpy_cron_runs_total`` start at 0, so that ``increase()`` sees the first event. A series of
+``otpy_crashes_total`` begins with the first crash of its class.
 """
 
 import asyncio
@@ -172,6 +178,9 @@ def registry(node: Node | None = None) -> CollectorRegistry:
 
     It also has what the program has in ``prometheus_client.REGISTRY``. Events count from the first
     call on.
+
+    Without a web server, pass it as ``registry=`` to ``start_http_server`` of
+    ``prometheus_client``. It always has the metrics of just one node.
     """
     source = current().node if node is None else node
     return source.own(_Registry).of(source)
@@ -208,6 +217,8 @@ def app(node: Node | None = None, *, workers: bool = True) -> Answer:
 
     If the workers of the web server are connected, as with ``node="web"``, each answers for all,
     and the series have the label ``worker``. Pass ``workers=False`` if each has its own port.
+
+    A worker that does not answer within 3 seconds is left out, as are the nodes of other servers.
     """
 
     async def answer(scope: Any, receive: Any, send: Any) -> None:

@@ -18,7 +18,10 @@ from otpy.tools.run.options import NODE_VARIABLE
 INSTALL = "otpy observer needs two more packages: pip install 'otpy-actors[observer]'"
 EPILOG = """\
 Without --node the cluster of this machine and user is shown. The cookie comes from
-OTPY_COOKIE, from the file OTPY_COOKIE_FILE, or from ~/.otpy/cookie."""
+OTPY_COOKIE, from the file OTPY_COOKIE_FILE, or from ~/.otpy/cookie.
+
+The token in the link becomes a browser cookie that is valid for 30 days, even after a restart.
+Requests without either get 401, and requests for an unknown host name get 403."""
 
 
 def add_command(commands: Any) -> None:

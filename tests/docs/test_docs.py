@@ -111,20 +111,13 @@ def test_two_web_workers_of_the_documentation_run_one_job(text: str, tmp_path: P
 
 
 JOB = """
-from otpy import GenServer, Global, Ok, Reply, gen_server
+from otpy import GenServer, Global, Reply
 
-class Reminders(GenServer[int]):
-    @classmethod
-    def start_link(cls, arg):
-        return gen_server.start_link(cls, arg, name=Global("reminders"))
-
-    def init(self, arg):
-        return Ok(7)
-
+class Reminders(GenServer, name=Global("shop.reminders")):
     def handle_call(self, request, from_, runs):
         return Reply(runs)
 
-children = [(Reminders, None)]
+children = [(Reminders, 7)]
 """
 
 
@@ -132,6 +125,7 @@ children = [(Reminders, None)]
 def test_forked_workers_of_the_documentation_call_a_job_beside_them(
     text: str, tmp_path: Path, own_cluster: dict[str, str]
 ) -> None:
+    pytest.importorskip("flask")
     (tmp_path / "worker.py").write_text(JOB)
     (tmp_path / "app.py").write_text(text)
     env = {**own_cluster, "PYTHONPATH": f"{ROOT}{os.pathsep}{tmp_path}", "OTPY_COOKIE": "deployed"}

@@ -29,8 +29,6 @@ from otpy.terms.plain import class_name, plain, reason_text
 from otpy.terms.texts import shown
 from otpy.testing import eventually
 
-PAGE = Path(__file__).parents[2] / "docs" / "telemetry.md"
-
 
 class Loud:
     """A value of a user whose text cannot be had."""
@@ -49,10 +47,12 @@ def made():
     return Events()
 
 
-def test_tel_01_the_page_has_the_table_of_all_events():
-    text = PAGE.read_text()
-    table = text[text.index("| event |") :].partition("\n\n")[0] + "\n"
-    assert table == telemetry.table(), "python -m tests.telemetry writes the present one"
+def test_tel_01_each_kind_of_problem_is_described():
+    source = "".join(file.read_text() for file in Path(telemetry.__file__).parent.glob("*/**/*.py"))
+    reported = set(re.findall(r'\bProblem\([^"\n]*LOG, "(\w+)"', source))
+    assert len(reported) > 20
+    assert reported <= telemetry.PROBLEMS.keys()
+    assert [kind for kind in telemetry.PROBLEMS if f'"{kind}"' not in source] == []
 
 
 def test_tel_01_released_events_keep_their_keys():

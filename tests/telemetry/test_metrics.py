@@ -448,13 +448,5 @@ def test_a_green_process_can_scrape(node):
     eventually(lambda: found == [1])
 
 
-def test_the_documentation_has_the_table_of_all_metrics():
-    rows = ["| metric | labels | meaning |", "|---|---|---|"]
-    for name, metric in metrics.METRICS.items():
-        labels = ", ".join(f"`{label}`" for label in metric.labels)
-        rows.append(f"| `{name}` | {labels} | {metric.help} |".replace("|  |", "| |"))
-    assert "\n".join(rows) + "\n\n" in (ROOT / "docs" / "metrics.md").read_text()
-
-
 def test_5_minutes_are_the_limit():
     assert collector.GONE_PEER_TIME == 300.0

@@ -1,4 +1,4 @@
-"""Each command of ``docs/operations.md`` runs, and its events and metrics exist."""
+"""Each command of ``docs/operations.md`` runs."""
 
 import re
 import shlex
@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from otpy.telemetry import EVENTS
 from otpy.tools.look import LOOKS
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -15,8 +14,8 @@ PAGE = (DOCS / "operations.md").read_text()
 COMMANDS = dict.fromkeys(
     re.findall(r"`(otpy [^`\n]+)`", PAGE) + re.findall(r"^(?:\$ )?(otpy .*)$", PAGE, re.MULTILINE)
 )
-QUESTIONS = re.findall(r"^\| [^|]+\? \|(.*)\|(.*)\|(.*)\|$", PAGE, re.MULTILINE)
 NAMES = [f"otpy {name}" for name in ("top", "trace", "events -f", "inspect", "eval")]  # no lines
+NAMES += [line for line in COMMANDS if line.startswith(("otpy observer", "otpy run"))]
 
 
 @pytest.mark.parametrize("line", [line for line in COMMANDS if line not in NAMES])
@@ -33,10 +32,5 @@ def test_each_command_of_the_page_answers(shop, line):
         assert shop.look(name, *words)
 
 
-def test_the_page_names_events_and_metrics_that_exist():
-    metrics = re.findall(r"^\| `(otpy_\w+)`", (DOCS / "metrics.md").read_text(), re.MULTILINE)
-    assert len(QUESTIONS) >= 5
-    for _, events, named in QUESTIONS:
-        assert set(re.findall(r"`(\w+)`", events)) <= EVENTS.keys()
-        assert set(re.findall(r"`(\w+)`", named)) <= {*metrics}
+def test_the_page_has_each_command():
     assert {name for name in LOOKS if f"`otpy {name}" in PAGE} == LOOKS.keys()

@@ -31,7 +31,15 @@ class Tables:
 
 
 class RaftLedger(Machine[Tables]):
-    """The machine of the ledger: ``ra.start_cluster("cron", cron.RaftLedger, nodes)``."""
+    """The machine of the ledger: ``ra.start_cluster("cron", cron.RaftLedger, nodes)``.
+
+    Under a supervisor, give each node the child ``ra.child_spec(folder,
+    clusters=[ra.ClusterSpec("cron", cron.RaftLedger, nodes)])``, and give ``Cron`` the ledger
+    "raft", or ``raft://NAME`` for a cluster of another name.
+
+    The ledger needs a majority of its members. It keeps stored entries in memory and in each
+    snapshot. Only nodes of its cluster can use it, so ``otpy cron`` cannot.
+    """
 
     def init(self, config: Any, /) -> Tables:
         return Tables()

@@ -24,10 +24,15 @@ COMMANDS: dict[str, Any] = {
 }
 DEFAULT_TIMEOUT = 5.0  # seconds
 EPILOG = """\
-Without --node the cluster of this machine and user is meant. The cookie comes from
-OTPY_COOKIE, from the file OTPY_COOKIE_FILE, or from ~/.otpy/cookie.
+Without --node, the command uses the nodes of this user on this machine. The cookie comes
+from OTPY_COOKIE, from the file OTPY_COOKIE_FILE, or from ~/.otpy/cookie.
 
-exit codes: 0 all is well, 1 there is a problem, 2 wrong use, 3 no node was reached.
+--json prints {"version": 1, "at": ..., "nodes": [...], "items": [...]}, where "nodes" has the
+error of each node that did not answer. Unknown values are null, and later versions only add
+keys. Live commands print one object per line instead. On a terminal, lists are cut to fit; a
+pipe gets all rows, or the first 1,000 from otpy top.
+
+exit codes: 0 no problems, 1 there is a problem, 2 usage error, 3 no node was reached.
 """
 
 

@@ -50,10 +50,22 @@ YES, NO = ("true", "yes", "on", "1"), ("false", "no", "off", "0")
 FORMATS = ("text", "json")
 HELP = "'otpy run --help' lists the options"
 EPILOG = """\
-exit codes: 0 stopped by a signal or finished, 1 the tree ended by itself, 2 wrong use,
-3 it did not start, 4 it did not stop in time, 128+N a second signal N.
+exit codes: 0 stopped by a signal or finished, 1 the tree gave up, 2 usage error,
+3 it did not start, 4 it or a child did not stop in time, 128+N ended at once by signal N.
+
+A second signal, or SIGQUIT, ends the program at once; the same signal again within 0.25 s is
+ignored. SIGUSR1 writes what each process is doing to stderr. A child that hangs in init is
+killed 2 s before --shutdown is over, so that the others have time to stop.
+
+With --nodes, a node that dies is restarted after a second. If one dies more than 3 times in a
+row, each time within 5 s of its start, all nodes stop with exit code 1.
+
+Whitespace around values is ignored, fixed words such as info are case-insensitive, and ~ in a
+path is the home directory. In the JSON log, a key of extra= that the record already has gets
+the prefix extra_.
 
 The cookie comes from OTPY_COOKIE, from the file OTPY_COOKIE_FILE, or from ~/.otpy/cookie.
+It has no option, because ps would show it to other users.
 """
 
 

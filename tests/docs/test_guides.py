@@ -1,0 +1,142 @@
+"""The programs of the guides that need another library or a client do what their pages say."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from websockets.sync.client import connect
+
+from otpy.testing import eventually
+
+DOCS = Path(__file__).parents[2] / "docs"
+TIMEOUT = 60.0  # seconds; for a busy machine
+
+
+def block(page, kind):
+    return re.search(rf"```python {kind}\n(.*?)```", (DOCS / page).read_text(), re.DOTALL)[1]
+
+
+def output_of(program, folder, environment):
+    """Run a program in a folder, and return what it has printed."""
+    done = subprocess.run(
+        [sys.executable, "-c", program],
+        cwd=folder,
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+# For each library: the task, and a function for the arguments that its broker has received.
+QUEUES = {
+    "celery": """
+from celery import Celery
+app = Celery(broker="memory://")
+@app.task
+def export(tenant, key): ...
+def enqueued():
+    queue = app.connection().SimpleQueue("celery")
+    return [queue.get_nowait().payload[0] for _ in range(queue.qsize())]
+""",
+    "dramatiq": """
+import dramatiq
+from dramatiq.brokers.stub import StubBroker
+dramatiq.set_broker(broker := StubBroker())
+@dramatiq.actor
+def export(tenant, key): ...
+def enqueued():
+    return [dramatiq.Message.decode(one).args for one in broker.queues["default"].queue]
+""",
+    "django.tasks": """
+import django.conf
+backend = {"BACKEND": "django.tasks.backends.dummy.DummyBackend"}
+django.conf.settings.configure(TASKS={"default": backend})
+from django.tasks import task
+from django.tasks.signals import task_enqueued
+results = []
+task_enqueued.connect(lambda task_result, **_: results.append(task_result), weak=False)
+@task
+def export(tenant, key): ...
+def enqueued():
+    return [one.args for one in results]
+""",
+}
+RUN_THE_JOB = """
+import json, shop
+from otpy import cron, supervisor
+from otpy.testing import eventually
+supervisor.start_link(children)
+(name,) = cron.entries()
+slot = cron.run_now(name)
+eventually(lambda: cron.last_run(name).state == "done", 30)
+print(json.dumps([slot, shop.enqueued()]))
+"""
+
+
+@pytest.mark.parametrize(
+    ("library", "method"), [("celery", "delay"), ("dramatiq", "send"), ("django.tasks", "enqueue")]
+)
+def test_a_job_hands_work_to_a_task_queue(library, method, tmp_path, own_cluster):
+    pytest.importorskip(library)
+    assert f"export.{method}(tenant, key)" in (DOCS / "from-celery.md").read_text()
+    (tmp_path / "shop.py").write_text(QUEUES[library] + "def active_tenants(): return 'a', 'b'\n")
+    program = block("from-celery.md", "queue").replace(".delay(", f".{method}(") + RUN_THE_JOB
+    slot, enqueued = json.loads(output_of(program, tmp_path, own_cluster))
+    assert enqueued == [["a", f"{slot}/a"], ["b", f"{slot}/b"]]
+
+
+CRASH = """
+import json
+from otpy import CallExit, GenServer, Reply, gen_server, supervisor
+
+class Divider(GenServer, name="divider", hide_state=True):
+    def handle_call(self, number, from_, state):
+        return Reply(1 / number)
+
+events = []
+sentry_sdk.get_client().options["before_send"] = lambda event, hint: events.append(event)
+supervisor.start_link([(Divider, "confidential".upper())])
+try:
+    gen_server.call("divider", 0)
+except CallExit:
+    gen_server.call("divider", 1, wait=True)
+print(json.dumps(events, default=repr))
+"""
+
+
+def test_sentry_gets_a_crash_without_the_hidden_state(tmp_path, own_cluster):
+    pytest.importorskip("sentry_sdk")
+    environment = {**own_cluster, "SENTRY_DSN": ""}  # so that nothing is sent
+    output = output_of(block("metrics.md", "sentry") + CRASH, tmp_path, environment)
+    of_server, of_supervisor = json.loads(output)
+    assert of_server["exception"]["values"][0]["type"] == "ZeroDivisionError"
+    assert of_supervisor["logger"] == "otpy.supervisor"
+    assert "CONFIDENTIAL" not in output
+
+
+@pytest.mark.skipif(os.name != "posix", reason="nodes connect on Linux and macOS only")
+def test_the_players_of_a_room_see_each_others_moves(tmp_path, own_cluster):
+    (tmp_path / "game.py").write_text(block("from-asyncio.md", "websocket"))
+    command, log = [sys.executable, "-m", "uvicorn", "game:app", "--port", "0"], tmp_path / "log"
+    with (
+        log.open("w") as file,
+        subprocess.Popen(command, cwd=tmp_path, env=own_cluster, stderr=file) as server,
+    ):
+        try:
+            found = eventually(lambda: re.search(r"on http://(\S+)", log.read_text()), TIMEOUT)
+            room = f"ws://{found[1]}/rooms/chess"
+            with connect(room, proxy=None) as ann, connect(room, proxy=None) as bob:
+                assert [json.loads(one.recv(TIMEOUT)) for one in (ann, bob)] == [[], []]
+                ann.send("e4")
+                assert [json.loads(one.recv(TIMEOUT)) for one in (ann, bob)] == [["e4"], ["e4"]]
+        finally:
+            server.terminate()
+    assert "Traceback" not in log.read_text()
