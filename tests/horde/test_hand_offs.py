@@ -187,6 +187,21 @@ def test_each_child_starts_once_although_a_node_joins_while_two_others_stop(shop
     assert [sim.items(user) for user in range(12)] == [["tea"]] * 12
 
 
+def test_a_node_that_is_behind_takes_no_child_without_its_hand_off(shop):
+    sim = shop(open_on=(A, B), mesh={"prevent_overlapping_partitions": False})
+    sim.cart("ann", B)
+    sim.call(A, sys.suspend, "carts")
+    sim.partition([A], [C])
+    sim.open(C)
+    sim.let_pass(0.1)
+    sim.stop(B)  # its last changes wait on a for those of c
+    sim.call(A, sys.resume, "carts")
+    sim.let_pass(0.5)
+    sim.heal()
+    sim.let_pass(10.0)
+    assert sim.items("ann") == ["tea"]
+
+
 def test_a_node_that_is_cut_off_for_a_moment_waits_to_hand_over(shop):
     sim = shop()
     sim.cart("ann", A)

@@ -140,6 +140,8 @@ class Exchange:
         ``connected`` is False if the session in which the message arrived is over. Its changes are
         as good as any, and may be the last that their author could send.
         """
+        if not self.map.early:
+            self.early_at = now  # the last tick may be long ago, if this node was suspended
         effects = self._meet(heard.pid, now) if connected else []
         peer = self.peers.get(heard.pid.node)
         if peer is None or peer.pid != heard.pid:
@@ -251,6 +253,12 @@ class Exchange:
     def is_behind(self) -> bool:
         """Return whether a peer has seen an event that this replica has not."""
         return not all(self._has_seen(peer.latest) for peer in self.peers.values())
+
+    def awaits(self, replica: Pid) -> bool:
+        """Return whether events of a replica are known to exist that are not applied here yet."""
+        vectors = [peer.latest for peer in self.peers.values()]
+        vectors += [changes.vector for changes in self.map.early]
+        return any(vector.get(replica, 0) > self.map.seen(replica) for vector in vectors)
 
     def _has_seen(self, vector: Vector) -> bool:
         return all(self.map.seen(one) >= number for one, number in vector.items())

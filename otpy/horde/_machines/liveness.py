@@ -16,7 +16,7 @@ reach a majority all the same, or this one may have been the one that was cut of
 
 from collections.abc import Iterable
 
-from otpy.crdt._machines.exchange import Exchange
+from otpy.crdt._machines.exchange import LAST_CHANGES_TIMEOUT, Exchange
 from otpy.horde._machines.supervisor import May
 from otpy.horde._machines.table import LEAVING, LOST
 from otpy.terms.pid import Pid
@@ -108,6 +108,8 @@ class Liveness:
         """Return whether the children of a supervisor may start elsewhere."""
         exchange = self.exchange
         ended_at = exchange.ended_at(pid, now)
+        if ended_at is not None and now - ended_at < LAST_CHANGES_TIMEOUT and exchange.awaits(pid):
+            return False  # its hand-offs may be among these changes
         if self.quorum is None:
             return ended_at is not None or self._is_lost(pid, now)
         if ended_at is not None:  # if it was killed, its children may still be stopping

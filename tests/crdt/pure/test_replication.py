@@ -174,6 +174,23 @@ def test_a_replica_that_asks_is_answered_when_its_changes_have_waited_for_others
     assert first.seen_by_one(1)
 
 
+def test_changes_that_wait_for_others_outlast_the_first_tick_after_a_suspension():
+    network = Network(0, size=3)
+    network.settle()
+    first, second, third = network.replicas.values()
+    network.now += 60.0
+    third.map.put("x", 1)
+    network.do("n2", third.flush())
+    network.deliver("n2", "n0")  # and not yet to n1
+    first.map.put("y", 1)
+    network.do("n0", first.flush())
+    network.deliver("n0", "n1")
+    second.tick(network.now)
+    assert second.awaits(first.me)
+    network.deliver("n2", "n1")
+    assert second.map.versions("y")
+
+
 ME, OTHER = Pid(1, "a", 0, 1), Pid(1, "b", 0, 1)
 
 
