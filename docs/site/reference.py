@@ -74,17 +74,17 @@ def awaitables(aio: ModuleType) -> Iterator[str]:
     """Yield the table of what ``aio`` has; the functions are documented where they come from."""
     yield "| after `await aio.` | functions |\n|---|---|"
     left = [(name, getattr(aio, name)) for name in sorted(aio.__all__)]
-    yield f"| | {', '.join(f'`{name}`' for name, value in left if callable(value))} |"
+    yield f"| | {', '.join(f'`{name}`' for name, value in left if inspect.isroutine(value))} |"
     while left:
         path, value = left.pop(0)
-        if not callable(value):
-            names = getattr(value, "__all__", None) or vars(value)
+        if not inspect.isroutine(value):
+            names = getattr(value, "__all__", None) or [n for n in vars(value) if n[0] != "_"]
             inner = [(f"{path}.{name}", getattr(value, name)) for name in names]
-            left[:0] = [one for one in inner if not callable(one[1])]
+            left[:0] = [one for one in inner if not inspect.isroutine(one[1])]
             links = [
                 f"{{py:obj}}`{name.rpartition('.')[2]} <otpy.{name}>`"
                 for name, one in inner
-                if callable(one)
+                if inspect.isroutine(one)
             ]
             if links:
                 yield f"| `{path}.` | {', '.join(links)} |"

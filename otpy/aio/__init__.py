@@ -31,19 +31,143 @@ cell with an ``await`` is a process of its own, so a tree that it starts with ``
 with the cell, unless you call ``process.unlink(tree)``.
 """
 
-from typing import Any
+from importlib import import_module
+from typing import TYPE_CHECKING
 
-from otpy.aio._modules import MADE_LATER, NAMES, make
+from otpy.aio import (
+    agent,
+    dynamic_supervisor,
+    erpc,
+    gen_server,
+    gen_statem,
+    node,
+    partition_supervisor,
+    process,
+    registry,
+    rpc,
+    supervisor,
+    sys,
+    task,
+    task_supervisor,
+    timer,
+)
+from otpy.aio._functions import sending
+from otpy.aio._node import Node
+from otpy.aio._run import attached
+from otpy.aio.gen_server import (
+    call,
+    cast,
+    enter_loop,
+    multi_call,
+    receive_response,
+    start,
+    start_link,
+    start_monitor,
+    stop,
+    wait_response,
+)
+from otpy.aio.node import connect, disconnect, ping, spawn, spawn_link, spawn_monitor, view
+from otpy.aio.process import blocking, receive, sleep
 
-__all__ = [*NAMES]  # pyright: ignore[reportUnsupportedDunderAll]  # type checkers read the stub
+# The others load a subject or the whole cluster, so they are imported when they are first used.
+_HOMES = {
+    "Cron": "_cron",
+    "Presence": "_presence",
+    "PubSub": "_pubsub",
+    "cluster_ready": "_cluster",
+    "start_node": "_cluster",
+}
 
-for _name, _path in NAMES.items():
-    if _name not in MADE_LATER:
-        _module = _path.rpartition(".")[0]
-        globals()[_name] = getattr(globals()[_module], _name) if _module else make(_name)
+if TYPE_CHECKING:
+    from otpy.aio import (
+        application,
+        beam,
+        consumer_supervisor,
+        cron,
+        election,
+        ets,
+        gen_stage,
+        global_,
+        horde,
+        peer,
+        pg,
+        pool,
+        ra,
+    )
+    from otpy.aio._cluster import cluster_ready, start_node
+    from otpy.aio._cron import Cron
+    from otpy.aio._presence import Presence
+    from otpy.aio._pubsub import PubSub
+else:
 
-
-def __getattr__(name: str) -> Any:
-    if name not in MADE_LATER:
+    def __getattr__(name):
+        if name in _HOMES:
+            value = getattr(import_module(f"{__name__}.{_HOMES[name]}"), name)
+            return globals().setdefault(name, value)
+        if name in __all__:
+            return import_module(f"{__name__}.{name}")
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return globals().setdefault(name, make(name))
+
+
+__all__ = [
+    "Cron",
+    "Node",
+    "Presence",
+    "PubSub",
+    "agent",
+    "application",
+    "attached",
+    "beam",
+    "blocking",
+    "call",
+    "cast",
+    "cluster_ready",
+    "connect",
+    "consumer_supervisor",
+    "cron",
+    "disconnect",
+    "dynamic_supervisor",
+    "election",
+    "enter_loop",
+    "erpc",
+    "ets",
+    "gen_server",
+    "gen_stage",
+    "gen_statem",
+    "global_",
+    "horde",
+    "multi_call",
+    "node",
+    "partition_supervisor",
+    "peer",
+    "pg",
+    "ping",
+    "pool",
+    "process",
+    "ra",
+    "receive",
+    "receive_response",
+    "registry",
+    "rpc",
+    "sending",
+    "sleep",
+    "spawn",
+    "spawn_link",
+    "spawn_monitor",
+    "start",
+    "start_link",
+    "start_monitor",
+    "start_node",
+    "stop",
+    "supervisor",
+    "sys",
+    "task",
+    "task_supervisor",
+    "timer",
+    "view",
+    "wait_response",
+]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -1,16 +1,17 @@
 """The functions of ``aio`` that are more than a wrapper.
 
 ``call`` and ``receive`` are called most. They avoid the greenlet of ``run_sync``, which would
-double the cost of a ``receive``. ``_types.pyi`` has the overloads.
+double the cost of a ``receive``.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, NoReturn, ParamSpec, TypeVar
+from typing import Any, NoReturn, ParamSpec, TypeVar, overload
 
 from otpy import gen_server, gen_statem, task
 from otpy.aio._run import leave, own_process, persistent_process, process, receiver
+from otpy.behaviours._requests import Request, Untyped
 from otpy.behaviours._start import entered, entered_server
 from otpy.behaviours.results import UNSET
 from otpy.gen_server import GenServer, call_exit
@@ -43,6 +44,24 @@ D = TypeVar("D")
 T = TypeVar("T")
 
 
+@overload
+async def call(
+    server: Dest,
+    request: Request[T],
+    timeout: Seconds | None = 5.0,
+    wait: bool = False,
+    *,
+    node: Node | None = None,
+) -> T: ...
+@overload
+async def call(
+    server: Dest,
+    request: Untyped,
+    timeout: Seconds | None = 5.0,
+    wait: bool = False,
+    *,
+    node: Node | None = None,
+) -> Any: ...
 async def call(
     server: Dest,
     request: Any,
@@ -51,7 +70,12 @@ async def call(
     *,
     node: Node | None = None,
 ) -> Any:
-    """Do as ``gen_server.call``. Raises ``CallTimeout`` or ``CallExit``."""
+    """Send a request, wait for the reply and return it, as ``gen_server.call`` does.
+
+    Raises ``CallTimeout`` after ``timeout``, and ``CallExit`` if the server is missing or ends.
+    With ``wait=True`` the call waits through a restart or a hand-over. ``node`` is the node from
+    which a task without a process calls.
+    """
     timeout = 5.0 if timeout == 5.0 else check_timeout(timeout)
     me = own_process()
     if node is not None:
@@ -111,10 +135,44 @@ async def call(
     raise call_exit(value, server, request, timeout)
 
 
+@overload
+async def multi_call(
+    name: str | type,
+    request: Request[T],
+    nodes: list[str] | None = None,
+    timeout: Seconds | None = 5.0,
+    *,
+    node: Node | None = None,
+) -> tuple[list[tuple[str, T]], list[str]]: ...
+@overload
+async def multi_call(
+    name: str | type,
+    request: Untyped,
+    nodes: list[str] | None = None,
+    timeout: Seconds | None = 5.0,
+    *,
+    node: Node | None = None,
+) -> tuple[list[tuple[str, Any]], list[str]]: ...
+async def multi_call(
+    name: str | type,
+    request: Any,
+    nodes: list[str] | None = None,
+    timeout: Seconds | None = 5.0,
+    *,
+    node: Node | None = None,
+) -> tuple[list[tuple[str, Any]], list[str]]:
+    """Call the server registered as ``name`` on each node, as ``gen_server.multi_call`` does.
+
+    Returns ``([(node, reply), ...], [node without a reply, ...])``.
+    """
+    async with process(node):
+        return await run_sync(gen_server.multi_call, name, request, nodes, timeout)
+
+
 async def receive(
     *types: type, where: Callable[[Any], bool] | None = None, timeout: Seconds | None = None
 ) -> Any:
-    """Do as ``process.receive``, for messages to ``self_pid()``. Raises ``ReceiveTimeout``.
+    """Wait for a message to ``self_pid()``, as ``process.receive``. Raises ``ReceiveTimeout``.
 
     Raises ``BadArgument`` for a bad ``types`` or ``where``, and in a task that is not a process
     itself, even if it acts for the process that started it. ``async with aio.attached()`` makes
@@ -154,6 +212,24 @@ async def sending(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T
     return await run_sync(fn, *args, **kwargs)
 
 
+@overload
+async def call_statem(
+    server: Dest,
+    request: Request[T],
+    timeout: Seconds | None = None,
+    wait: bool = False,
+    *,
+    node: Node | None = None,
+) -> T: ...
+@overload
+async def call_statem(
+    server: Dest,
+    request: Untyped,
+    timeout: Seconds | None = None,
+    wait: bool = False,
+    *,
+    node: Node | None = None,
+) -> Any: ...
 async def call_statem(
     server: Dest,
     request: Any,
@@ -162,7 +238,10 @@ async def call_statem(
     *,
     node: Node | None = None,
 ) -> Any:
-    """Do as ``gen_statem.call``. Raises ``CallTimeout`` or ``CallExit``."""
+    """Send a request, wait for the reply and return it, as ``gen_statem.call`` does.
+
+    Raises ``CallTimeout`` or ``CallExit``.
+    """
     timeout = in_seconds(timeout)
     try:
         return await call(server, request, timeout, wait, node=node)
@@ -170,6 +249,24 @@ async def call_statem(
         raise with_request(ended, gen_statem.called("call", server, request, timeout)) from None
 
 
+@overload
+def async_(
+    fn: Callable[..., Coroutine[Any, Any, T]],
+    *args: Any,
+    green: bool = ...,
+    isolated: bool = ...,
+    max_memory: int | None = ...,
+    node: Node | None = ...,
+) -> Task[T]: ...
+@overload
+def async_(
+    fn: Callable[..., T],
+    *args: Any,
+    green: bool = ...,
+    isolated: bool = ...,
+    max_memory: int | None = ...,
+    node: Node | None = ...,
+) -> Task[T]: ...
 def async_(
     fn: Callable[..., Any],
     *args: Any,

@@ -113,8 +113,8 @@ class Coroutines:
         return result
 
 
-def replace_aio(child: "Child", names: ModuleType) -> None:
-    """Give ``aio`` the functions for a child; ``names`` is its module that has their table."""
+def replace_aio(child: "Child", module: ModuleType) -> None:
+    """Give a module of ``aio``, which has just been imported, the functions for a child."""
 
     def awaited(path: str) -> Callable[..., Any]:
         async def function(*args: Any, **kwargs: Any) -> Any:
@@ -146,16 +146,30 @@ def replace_aio(child: "Child", names: ModuleType) -> None:
     async def sending(fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         return await child.coroutines.waiting(fn, *args, **kwargs)
 
-    made: dict[str, Any] = {"attached": attached, "sending": sending}
-    for owner, members in names.MEMBERS.items():
-        for path in (f"{owner}.{name}" for name in members.split() if owner != "Node"):
-            wrapper = names.wrapper_of(path)
-            if path in NOT_AWAITED:
-                made[path] = attrgetter(path)(otpy)
-            elif wrapper != "unchanged" and path not in names.MEMBERS:
-                made[path] = streamed(path) if wrapper == "streamed" else awaited(path)
-    made |= {"process.sleep": asyncio.sleep, "timer.sleep": asyncio.sleep}
-    names.WRITTEN_OUT.update(made, **{"process.receive": receive, "process.blocking": _blocking})
+    if module.__name__ == "otpy.aio":  # its short names come from modules that are replaced already
+        vars(module).update(attached=attached, sending=sending)
+        return
+    own: dict[str, Any] = {
+        **dict.fromkeys(("process.sleep", "timer.sleep"), asyncio.sleep),
+        "process.receive": receive,
+        "process.blocking": _blocking,
+    }
+
+    def replace(holder: Any, prefix: str) -> None:
+        for name, value in [*vars(holder).items()]:
+            path = prefix + name
+            if name[0] == "_" or not getattr(value, "__module__", "").startswith("otpy.aio"):
+                continue  # also a function that does not wait, which is the module's own
+            if isinstance(value, type):
+                replace(value, f"{path}.")
+            elif path in NOT_AWAITED:
+                setattr(holder, name, attrgetter(path)(otpy))
+            else:
+                made = streamed(path) if name.startswith("async_stream") else awaited(path)
+                setattr(holder, name, own.get(path, made))
+
+    path = module.__name__.removeprefix("otpy.aio.")
+    replace(module, "" if path[0] == "_" else f"{path}.")
 
 
 async def _blocking(fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:

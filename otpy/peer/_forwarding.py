@@ -111,6 +111,12 @@ def _no_node() -> NoReturn:
     )
 
 
+def _is_public_in_aio(name: str) -> bool:
+    """Return whether a module is ``aio``, or one within it that has functions for programs."""
+    private = ("_functions", "_keys", "_run", "_stream", "_wrappers", "_node", "_cluster")
+    return f"{name}.".startswith("otpy.aio.") and name.rpartition(".")[2] not in private
+
+
 class _Finder:
     """Has the functions of a module replaced as soon as it is imported."""
 
@@ -118,9 +124,11 @@ class _Finder:
         self.child = child
 
     def find_spec(self, name: str, path: Any, target: Any = None) -> ModuleSpec | None:
-        if name not in MODULES and name != "otpy.aio._modules":
+        if name not in MODULES and not _is_public_in_aio(name):
             return None
         spec: Any = PathFinder.find_spec(name, path)
+        if spec is None:
+            return None
         run = spec.loader.exec_module
 
         def exec_module(module: ModuleType) -> None:

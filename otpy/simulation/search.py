@@ -142,7 +142,7 @@ class _Search:
     def schedule(self, seed: int) -> Drawn:
         """Return the faults for a seed."""
         if not isinstance(self.faults, int):
-            return list(self.faults)
+            return [(in_seconds(instant), fault) for instant, fault in self.faults]
         # Seeded with a text, so that the draws differ from those of the simulation itself.
         draw = Random(f"faults {seed}")
         return draw_schedule(draw, self.nodes, self.faults, self.window, self.kinds)
@@ -230,8 +230,6 @@ def simulate(
         "state_dir": state_dir,
         **more,
     }
-    if not isinstance(faults, int):
-        faults = [(in_seconds(instant), fault) for instant, fault in faults]
     search = _Search(test, tuple(nodes), faults, tuple(kinds), window, start, options)
     number = 0
     for seed in _chosen(seeds):

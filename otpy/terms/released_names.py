@@ -12,7 +12,6 @@ RENAMED = {
     "otpy.agent": "otpy.behaviours.agent",
     "otpy.aio": "otpy.bridges.aio",
     "otpy.aio._functions": "otpy.bridges.aio._functions",
-    "otpy.aio._modules": "otpy.bridges.aio._modules",
     "otpy.aio._run": "otpy.bridges.aio._run",
     "otpy.aio._stream": "otpy.bridges.aio._stream",
     "otpy.application": "otpy.behaviours.application",

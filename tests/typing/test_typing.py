@@ -9,8 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.typing import aio_stub
-
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 GOOD, BAD = HERE / "must_check.py", HERE / "must_not_check.py"
@@ -49,7 +47,3 @@ def test_what_must_check_does_and_every_mistake_is_found(checker: Callable[[], L
     wrong = {number for number, line in marked if line.endswith("# wrong")}
     assert len(wrong) == 59
     assert found[BAD.name] == wrong
-
-
-def test_the_stub_of_aio_is_up_to_date() -> None:
-    assert aio_stub.STUB.read_text() == aio_stub.text(), "run python -m tests.typing.aio_stub"

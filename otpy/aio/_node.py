@@ -1,0 +1,15 @@
+"""``aio.Node``, whose functions take the node: ``await aio.Node.stop(node)``."""
+
+from otpy.aio import _functions
+from otpy.aio._wrappers import Wrappers
+from otpy.runtime import node
+
+_wrap = Wrappers("Node")
+
+
+class Node:
+    """The methods of ``otpy.Node`` that wait, for coroutines."""
+
+    stop = _wrap.on_thread(node.Node.stop)
+    """Stop the node; return the pids of the processes whose bodies still run."""
+    wait = _functions.wait_for_node

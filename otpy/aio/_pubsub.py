@@ -1,0 +1,13 @@
+"""``aio.PubSub``."""
+
+from otpy import pubsub
+from otpy.aio import _wrappers
+
+_wrap = _wrappers.Wrappers("PubSub")
+
+
+class PubSub:
+    """The methods of ``otpy.PubSub`` that wait, for coroutines."""
+
+    start_link = _wrap.on_node(pubsub.PubSub.start_link, links=True)
+    """Start this node's part of a pubsub, linked to the caller; return a supervisor's pid."""

@@ -1,0 +1,24 @@
+"""The functions of ``otpy.application`` that wait, for coroutines."""
+
+from otpy import application as _sync
+from otpy.aio import _wrappers
+
+_wrap = _wrappers.Wrappers("application")
+
+ensure_all_started = _wrap.awaited(_sync.ensure_all_started)
+"""Start applications, each after those it needs; return the names that this call started."""
+
+ensure_started = _wrap.awaited(_sync.ensure_started)
+"""Start an application unless it runs. ``Application.ensure_started/2``."""
+
+start = _wrap.awaited(_sync.start)
+"""Load and start an application; return when its ``start`` and start phases have finished."""
+
+stop = _wrap.awaited(_sync.stop)
+"""Stop an application; return when it has ended. ``Application.stop/1``."""
+
+__all__ = ["ensure_all_started", "ensure_started", "start", "stop"]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -1,0 +1,30 @@
+"""The functions of ``otpy.beam.global_`` that wait, for coroutines."""
+
+from otpy.aio import _wrappers
+from otpy.beam import global_ as _sync
+
+_wrap = _wrappers.Wrappers("beam.global_")
+
+del_lock = _wrap.awaited(_sync.del_lock)
+"""Release a lock of the current process: ``global:del_lock/2``. Raises as ``set_lock``."""
+
+register_name = _wrap.awaited(_sync.register_name)
+"""Give a process of this node a name on all BEAM nodes."""
+
+send = _wrap.awaited(_sync.send)
+"""Send a message to the process with this name and return its pid."""
+
+set_lock = _wrap.awaited(_sync.set_lock, links=True)
+"""Take the lock ``(resource, requester)`` on BEAM nodes."""
+
+unregister_name = _wrap.awaited(_sync.unregister_name)
+"""Free a name on all BEAM nodes, whoever has it."""
+
+whereis_name = _wrap.awaited(_sync.whereis_name)
+"""Return the process that has a name in ``global``, or None."""
+
+__all__ = ["del_lock", "register_name", "send", "set_lock", "unregister_name", "whereis_name"]
+
+
+def __dir__() -> list[str]:
+    return __all__

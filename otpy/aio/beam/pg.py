@@ -1,0 +1,21 @@
+"""The functions of ``otpy.beam.pg`` that wait, for coroutines."""
+
+from otpy.aio import _wrappers
+from otpy.beam import pg as _sync
+
+_wrap = _wrappers.Wrappers("beam.pg")
+
+join = _wrap.awaited(_sync.join)
+"""Let processes of this node join a group."""
+
+leave = _wrap.awaited(_sync.leave)
+"""Let processes of this node leave a group."""
+
+start_link = _wrap.awaited(_sync.start_link, links=True)
+"""Start a scope on this node, linked to the caller."""
+
+__all__ = ["join", "leave", "start_link"]
+
+
+def __dir__() -> list[str]:
+    return __all__

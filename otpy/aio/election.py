@@ -1,0 +1,18 @@
+"""The functions of ``otpy.election`` that wait, for coroutines."""
+
+from otpy import election as _sync
+from otpy.aio import _wrappers
+
+_wrap = _wrappers.Wrappers("election")
+
+call = _wrap.on_node(_sync.call)
+"""Call the process that leads, on this node or a connected one, and return its reply."""
+
+leader = _wrap.offloaded(_sync.leader)
+"""Return the present leader, or None: a pid, or a string if another program leads."""
+
+__all__ = ["call", "leader"]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -1,0 +1,20 @@
+"""The functions of ``otpy.ets`` that wait, for coroutines."""
+
+from otpy import ets as _sync
+from otpy.aio import _wrappers
+
+_wrap = _wrappers.Wrappers("ets.Table")
+
+
+class Table:
+    """The methods of ``otpy.ets.Table`` that wait, for coroutines."""
+
+    start_link = _wrap.on_node(_sync.Table.start_link, links=True)
+    """Start a process that owns a public table, linked to the caller; return its pid."""
+
+
+__all__ = ["Table"]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -1,0 +1,61 @@
+"""The functions of ``otpy.global_`` that wait, for coroutines."""
+
+from otpy import global_ as _sync
+from otpy.aio import _wrappers
+
+_wrap = _wrappers.Wrappers("global_")
+
+add_member = _wrap.awaited(_sync.add_member)
+"""Add a node to the members that grant a leased name; the majority then includes it."""
+
+del_lock = _wrap.awaited(_sync.del_lock)
+"""Release a lock, even if this process has set it several times."""
+
+disconnect = _wrap.awaited(_sync.disconnect)
+"""End the sessions with all visible nodes; return these nodes."""
+
+members = _wrap.awaited(_sync.members)
+"""Return the nodes that grant a leased name now; [] if its quorum is a number."""
+
+re_register_name = _wrap.awaited(_sync.re_register_name)
+"""Register ``pid`` in place of the present holder."""
+
+register_name = _wrap.awaited(_sync.register_name)
+"""Register ``pid`` under ``name`` in the whole cluster."""
+
+remove_member = _wrap.awaited(_sync.remove_member)
+"""Remove a node from the members that grant a leased name."""
+
+set_lock = _wrap.awaited(_sync.set_lock, links=True)
+"""Take the lock ``(resource, requester)`` on the nodes."""
+
+start = _wrap.on_thread(_sync.start)
+"""Start the global name server of a node."""
+
+sync = _wrap.awaited(_sync.sync)
+"""Return when this node and every connected one know each other's names."""
+
+trans = _wrap.awaited(_sync.trans, links=True)
+"""Call ``fun()`` under the lock; return its result, or "aborted"."""
+
+unregister_name = _wrap.awaited(_sync.unregister_name)
+"""Release a name; an unknown name is ignored."""
+
+__all__ = [
+    "add_member",
+    "del_lock",
+    "disconnect",
+    "members",
+    "re_register_name",
+    "register_name",
+    "remove_member",
+    "set_lock",
+    "start",
+    "sync",
+    "trans",
+    "unregister_name",
+]
+
+
+def __dir__() -> list[str]:
+    return __all__

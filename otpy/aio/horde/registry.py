@@ -1,0 +1,18 @@
+"""The functions of ``otpy.horde.registry`` that wait, for coroutines."""
+
+from otpy.aio import _wrappers
+from otpy.horde import registry as _sync
+
+_wrap = _wrappers.Wrappers("horde.registry")
+
+start_link = _wrap.on_node(_sync.start_link, links=True)
+"""Start this node's part of a registry, linked to the caller."""
+
+stop = _wrap.awaited(_sync.stop)
+"""Stop this node's part of a registry. The processes stay registered on the other nodes."""
+
+__all__ = ["start_link", "stop"]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -1,0 +1,24 @@
+"""The functions of ``otpy.pg`` that wait, for coroutines."""
+
+from otpy import pg as _sync
+from otpy.aio import _wrappers
+
+_wrap = _wrappers.Wrappers("pg")
+
+join = _wrap.awaited(_sync.join)
+"""Let processes of this node join a group."""
+
+leave = _wrap.awaited(_sync.leave)
+"""Let processes of this node leave a group."""
+
+start = _wrap.awaited(_sync.start)
+"""Start a scope as ``start_link`` does, but without a link."""
+
+start_link = _wrap.awaited(_sync.start_link, links=True)
+"""Start a scope on this node, linked to the caller."""
+
+__all__ = ["join", "leave", "start", "start_link"]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -1,0 +1,105 @@
+"""The functions of ``otpy.ra`` that wait, for coroutines."""
+
+from otpy import ra as _sync
+from otpy.aio import _wrappers
+
+_wrap = _wrappers.Wrappers("ra")
+
+add_member = _wrap.awaited(_sync.add_member)
+"""Start a member on a node and add it to the cluster."""
+
+aux_command = _wrap.awaited(_sync.aux_command)
+"""Give a command to ``handle_aux`` of one member, and return its reply."""
+
+consistent_query = _wrap.awaited(_sync.consistent_query)
+"""Call a function with a state that has every command answered before this call."""
+
+delete_cluster = _wrap.awaited(_sync.delete_cluster)
+"""Delete a cluster on all nodes; return the nodes that did not answer, or could not do it."""
+
+fail_command = _wrap.awaited(_sync.fail_command)
+"""Declare a command failed at which the leader has stopped, so that the cluster goes on."""
+
+force_delete_server = _wrap.awaited(_sync.force_delete_server)
+"""Stop a member and delete its data, without asking the others."""
+
+force_shrink_to = _wrap.awaited(_sync.force_shrink_to)
+"""Continue with one member, after a majority of a cluster was lost for good."""
+
+key_metrics = _wrap.awaited(_sync.key_metrics)
+"""Return role, term, leader and indexes of a member, also while it is busy."""
+
+leader_query = _wrap.awaited(_sync.leader_query)
+"""Call a function with the state of the leader. It may be old if there is a newer leader."""
+
+leave_and_delete_server = _wrap.awaited(_sync.leave_and_delete_server)
+"""Remove a member as ``remove_member`` does, and delete its data if its node answers."""
+
+local_query = _wrap.awaited(_sync.local_query)
+"""Call a function with the state of the member that is asked, which may be old."""
+
+members = _wrap.awaited(_sync.members)
+"""Return the nodes of the members and the leader."""
+
+members_info = _wrap.awaited(_sync.members_info)
+"""Return the members by their node, with their ``key_metrics`` and a "status"."""
+
+process_command = _wrap.awaited(_sync.process_command, links=True)
+"""Apply a command on all members; return the machine's reply when it is applied."""
+
+remove_member = _wrap.awaited(_sync.remove_member)
+"""Remove a member, which may be lost; its data stays."""
+
+replace_member = _wrap.awaited(_sync.replace_member)
+"""Replace a member whose data is damaged or lost by one that copies the others' state."""
+
+restart_server = _wrap.awaited(_sync.restart_server)
+"""Start a stopped member with its data. Raises ``NotDone``: "already_started", or no data."""
+
+start = _wrap.awaited(_sync.start)
+"""Start the Raft members of this node as ``start_link`` does, but without a link."""
+
+start_cluster = _wrap.awaited(_sync.start_cluster)
+"""Start a member on each node and have one elected."""
+
+start_link = _wrap.awaited(_sync.start_link, links=True)
+"""Start the Raft members of this node, linked to the caller."""
+
+stop_server = _wrap.awaited(_sync.stop_server)
+"""Stop a member; its data stays. A second call does nothing."""
+
+transfer_leadership = _wrap.awaited(_sync.transfer_leadership)
+"""Make the member on a node the leader; return when it leads."""
+
+trigger_election = _wrap.awaited(_sync.trigger_election)
+"""Make a member stand for election now. Raises ``NotDone`` if it does not run."""
+
+__all__ = [
+    "add_member",
+    "aux_command",
+    "consistent_query",
+    "delete_cluster",
+    "fail_command",
+    "force_delete_server",
+    "force_shrink_to",
+    "key_metrics",
+    "leader_query",
+    "leave_and_delete_server",
+    "local_query",
+    "members",
+    "members_info",
+    "process_command",
+    "remove_member",
+    "replace_member",
+    "restart_server",
+    "start",
+    "start_cluster",
+    "start_link",
+    "stop_server",
+    "transfer_leadership",
+    "trigger_election",
+]
+
+
+def __dir__() -> list[str]:
+    return __all__

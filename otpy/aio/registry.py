@@ -1,0 +1,18 @@
+"""The functions of ``otpy.registry`` that wait, for coroutines."""
+
+from otpy import registry as _sync
+from otpy.aio import _wrappers
+
+_wrap = _wrappers.Wrappers("registry")
+
+dispatch = _wrap.offloaded(_sync.dispatch)
+"""Call ``fn([(pid, value), ...])`` in the caller for each partition that has ``key``."""
+
+start_link = _wrap.on_node(_sync.start_link, links=True)
+"""Start a registry linked to the caller; return its supervisor's pid."""
+
+__all__ = ["dispatch", "start_link"]
+
+
+def __dir__() -> list[str]:
+    return __all__

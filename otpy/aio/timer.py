@@ -1,0 +1,15 @@
+"""The functions of ``otpy.timer`` that wait, for coroutines."""
+
+from otpy import timer as _sync
+from otpy.aio import _wrappers
+
+_wrap = _wrappers.Wrappers("timer")
+
+sleep = _wrap.awaited(_sync.sleep)
+"""Wait ``seconds`` (``float("inf")`` for ever); messages stay in the mailbox."""
+
+__all__ = ["sleep"]
+
+
+def __dir__() -> list[str]:
+    return __all__
