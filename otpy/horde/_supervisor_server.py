@@ -102,7 +102,7 @@ class Horde:
         self.pid = me.pid
         self.replica = Replica(me, local_key(options.name), released_entry)
         given = options.distribution
-        distribution: Distribution = given if isinstance(given, str) else "function"
+        distribution: Distribution = "function" if callable(given) else given
         self.children = Children(self.replica.map, me.pid, distribution, options.max_children)
         self.liveness = Liveness(
             self.replica.exchange, options.takeover_after, options.quorum, options.net_ticktime
