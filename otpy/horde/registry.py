@@ -185,6 +185,7 @@ def _register(
         return _put(node, registries, found, made, kept, pid, 0)
     registry = local_key(found.name)
     name = ChildName(registry, made, claim(registry, made), via)
+    holder: Pid | None
     if tenure.table.is_reserved(name.claim, tenure.key):
         holder = registries.whereis(node, registry, made) or tenure.table.me
     else:

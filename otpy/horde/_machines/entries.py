@@ -142,7 +142,7 @@ def name_epoch(entry: Entry, node: str) -> int:
     In a conflict a registry then prefers the older of two children. Of two copies of one child it
     prefers the copy that the supervisors prefer, or else each would end another one.
     """
-    latest = 2**BIRTH_BITS - 1
+    latest = (1 << BIRTH_BITS) - 1
     age = latest - min(latest, max(0, int(entry.facts.born * BIRTH_TICKS)))
-    epoch = min(max(0, entry.epoch), 2**EPOCH_BITS - 1)
+    epoch = min(max(0, entry.epoch), (1 << EPOCH_BITS) - 1)
     return (age << EPOCH_BITS | epoch) << SCORE_BITS | score(entry.spec, node)[0]
