@@ -40,6 +40,8 @@ import threading
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
+from importlib import import_module
 from math import ceil
 from struct import Struct
 from threading import get_ident
@@ -47,8 +49,10 @@ from typing import Any, Literal
 
 import msgspec
 import zmq
+import zmq.backend
 from zmq.utils import z85
 
+from otpy.distribution import libzmq
 from otpy.distribution._machines.dialing import tcp
 from otpy.distribution.outbox import Outbox
 from otpy.distribution.refusals import Refusals, plain_host
@@ -157,6 +161,23 @@ def _is_name(address: str) -> bool:
     return False
 
 
+def _error(code: int) -> Exception:
+    return zmq.Again() if code == errno.EAGAIN else zmq.ZMQError(code)
+
+
+def _libzmq() -> Any:
+    """Return libzmq for calls that keep the interpreter's lock, or None."""
+    return libzmq.library(str(import_module(zmq.backend.Socket.__module__).__file__))
+
+
+def _sender(socket: Any) -> Callable[[bytes], None]:
+    """Return a function that sends a frame at once, or raises ``zmq.Again``."""
+    lib = _libzmq()
+    return (
+        partial(socket.send, flags=NOBLOCK) if lib is None else libzmq.sender(lib, socket, _error)
+    )
+
+
 def _brings(socket: Any) -> bool:
     """Return whether a socket can be read. This is cheaper than a read that raises."""
     return bool(socket.getsockopt(EVENTS) & POLLIN)
@@ -199,6 +220,7 @@ class ZeroLink:
         try:
             self.socket: Any = self.wire.dealer(self.rid, self.way.key)
             made.append(self.socket)
+            self.send = _sender(self.socket)
             self.socket.ipv6 = "[" in self.address or self.way.ipv6
             self.fd: int = self.socket.getsockopt(zmq.FD)
             self.monitor: zmq.Socket[bytes] = self.socket.get_monitor_socket(WATCHED | FOUND)
@@ -254,7 +276,7 @@ class ZeroLink:
         try:
             with self.lock:
                 while self.controls and self.open:
-                    self.socket.send(self.controls[0], zmq.NOBLOCK)
+                    self.send(self.controls[0])
                     self.controls.popleft()
                     self._check_input()
         except zmq.Again:
@@ -314,7 +336,7 @@ class ZeroLink:
             # ``stuck`` is also the frame of a send that a destructor has interrupted.
             if items.queue or items.lanes or self.stuck or not self.ready or not self.open:
                 return False
-            self.socket.send(b"D\x91" + data, NOBLOCK)  # a frame with an array of one signal
+            self.send(b"D\x91" + data)  # a frame with an array of one signal
             self.outbox.traffic.sent += len(data) + 2
         except zmq.Again:
             return False
@@ -355,7 +377,7 @@ class ZeroLink:
                 if self.stuck is None:
                     return "none"
             try:
-                self.socket.send(self.stuck, zmq.NOBLOCK)
+                self.send(self.stuck)
             except zmq.Again:
                 return "full"
             sent, self.stuck = self.stuck, None
@@ -370,7 +392,7 @@ class ZeroLink:
         """
         with suppress(zmq.Again):
             for _ in range(PIPE_FRAMES // PIPE_PIECES - 1):
-                self.socket.send(b"T", NOBLOCK)
+                self.send(b"T")
 
     def _check_input(self) -> None:
         """Read the socket soon if a send has consumed the event of input. The lock is held."""
@@ -437,6 +459,7 @@ class Wire:
         self.refusals = Refusals(self.later, timings.refusal_pause, handler.on_refusal)
         self._begun = self._over = False
         self._own: list[Any] = []
+        self._receiver: libzmq.Receiver | None = None
         _check_files()
         self._waker = Waker()
         self.context = zmq.Context()
@@ -455,6 +478,11 @@ class Wire:
         self.accept_monitor = self._socket(zmq.PAIR)
         self.accept_monitor.rcvhwm = 0
         self.router = self._protected(self._socket(zmq.ROUTER), 0)
+        lib = _libzmq()
+        self._receiver = None if lib is None else libzmq.Receiver(lib, self.router, _error)
+        self._receive: Callable[[], bytes] = (
+            partial(self.router.recv, NOBLOCK) if self._receiver is None else self._receiver.receive
+        )
         self.router.curve_server = True
         self.router.rcvhwm = PIPE_FRAMES
         self.router.zap_domain = b"otpy"
@@ -690,17 +718,17 @@ class Wire:
 
     def read_router(self) -> bool:
         """Deliver incoming frames for about ``READ_TURN_TIME``. Return whether none is left."""
-        router, until = self.router, 0.0
+        router, receive, until = self.router, self._receive, 0.0
         while True:
             try:
-                peer: bytes = router.recv(NOBLOCK)
+                peer = receive()
             except zmq.Again:
                 return True
-            data: bytes = router.recv(NOBLOCK)
+            data = receive()
             more = _brings(router)  # other messages, or further parts of this one
             if more and router.getsockopt(RCVMORE):
                 while router.getsockopt(RCVMORE):
-                    router.recv(NOBLOCK)
+                    receive()
                 more = _brings(router)
             else:
                 self.serving.catch_up()
@@ -821,6 +849,8 @@ class Wire:
             if socket.type == zmq.ROUTER:
                 socket.disable_monitor()
             socket.close(0)
+        if self._receiver is not None:
+            self._receiver.close()
         self.context.term()
         self._waker.close()
 

@@ -200,9 +200,6 @@ class Endless:
     def getsockopt(self, option: int) -> int:
         return POLLIN if option == EVENTS else 0  # no message has further parts
 
-    def recv(self, flags: int) -> bytes:
-        return b"what"
-
 
 class Open:
     """A connection that nobody has closed."""
@@ -214,6 +211,7 @@ def test_who_sends_without_a_pause_keeps_nobody_else_from_being_heard() -> None:
     clock, heard = Steps(), Heard()
     wire = Wire(bytes(range(32)), Scheduler("of a test", clock), clock, heard, 10.0, Timings())
     wire.router, router = Endless(), wire.router
+    wire._receive = lambda: b"what"
     try:
         assert not wire.read_router()
         assert 1 < heard.frames < 10
@@ -233,6 +231,7 @@ def test_a_message_in_several_parts_is_dropped_and_those_around_it_are_heard() -
     clock, heard = Steps(), Heard()
     wire = Wire(bytes(range(32)), Scheduler("of a test", clock), clock, heard, 10.0, Timings())
     own, wire.router = wire.router, wire.context.socket(zmq.ROUTER)
+    wire._receive = lambda: wire.router.recv(zmq.NOBLOCK)
     peer = wire.context.socket(zmq.DEALER)
     wire.router.bind("inproc://parts")
     peer.connect("inproc://parts")
@@ -257,6 +256,7 @@ def test_libzmq_buffers_fewer_pieces_than_small_frames(size, kind, buffered):
     clock = Steps()
     wire = Wire(bytes(range(32)), Scheduler("of a test", clock), clock, Heard(), 10.0, Timings())
     peer = wire.context.socket(zmq.ROUTER)
+    wire._receive = lambda: wire.router.recv(zmq.NOBLOCK)
     peer.rcvhwm = 1
     peer.bind("inproc://peer")
     link = wire.connect("inproc://peer", threading.Lock())

@@ -72,7 +72,7 @@ def test_the_start_of_a_node_loads_no_module_that_takes_long(tmp_path):
         "import pykka, zmq; needed = set(sys.modules)  # older versions need some of them\n"
         "from otpy import start_node\n"
         f"with start_node('a@127.0.0.1', cookie='c' * 32, directory={str(tmp_path)!r}):\n"
-        "    slow = {'asyncio', 'ctypes', 'dataclasses', 'inspect', 'tempfile'}\n"
+        "    slow = {'asyncio', 'dataclasses', 'inspect', 'tempfile'}\n"
         "    print(*slow & set(sys.modules) - needed)"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60)
