@@ -8,7 +8,6 @@
 stop every actor of the interpreter on a ``BaseException``.
 """
 
-# pyright: reportPrivateUsage=false
 # Pykka has no public hooks around an actor's loop.
 
 import sys

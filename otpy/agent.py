@@ -58,9 +58,9 @@ class Agent(FunctionClass):
         if cls is Agent:
             return start_link(arg)
         current_for_blocking("agent.start_link")
-        module, planned = plan("start_link", cls.first, (arg,), cls.green)
+        module, planned = _plan("start_link", cls.first, (arg,), cls.green)
         if cls._otpy_hides_state:
-            module = HidingGreenAgentServer if cls.green else HidingAgentServer
+            module = _HidingGreenAgentServer if cls.green else _HidingAgentServer
         max_queue, overflow = cls._otpy_limit or (None, None)
         return gen_server.start_link(
             module, planned, name=name_of(cls, arg), max_queue=max_queue, overflow=overflow
@@ -129,11 +129,11 @@ class AgentServer(GenServer[Any]):
                 return super().handle_cast(request, state)
 
 
-class HidingAgentServer(AgentServer, hide_state=True):
+class _HidingAgentServer(AgentServer, hide_state=True):
     """An agent whose state reports do not show."""
 
 
-class HidingGreenAgentServer(HidingAgentServer, green=True):
+class _HidingGreenAgentServer(_HidingAgentServer, green=True):
     """The same on the user scheduler."""
 
 
@@ -152,7 +152,7 @@ def request(what: str, fn: Callable[..., Any], args: tuple[Any, ...]) -> tuple[A
     return (what, fn, args)
 
 
-def plan(
+def _plan(
     how: str, fn: Callable[..., Any], args: tuple[Any, ...], green: bool
 ) -> tuple[type[GenServer[Any]], Any]:
     """Return the server class behind an agent, and the argument to start it with."""
@@ -178,7 +178,7 @@ def start_link(
     """
     timeout = in_seconds(timeout)
     current_for_blocking("agent.start_link")
-    module, arg = plan("start_link", fn, args, green)
+    module, arg = _plan("start_link", fn, args, green)
     return gen_server.start_link(
         module, arg, name=name, timeout=timeout, max_queue=max_queue, overflow=overflow
     )
@@ -196,7 +196,7 @@ def start(
     """Start an agent as ``start_link`` does, without a link. ``Agent.start``."""
     timeout = in_seconds(timeout)
     current_for_blocking("agent.start")
-    module, arg = plan("start", fn, args, green)
+    module, arg = _plan("start", fn, args, green)
     return gen_server.start(
         module, arg, name=name, timeout=timeout, max_queue=max_queue, overflow=overflow
     )
@@ -264,3 +264,7 @@ __all__ = [
     "stop",
     "update",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

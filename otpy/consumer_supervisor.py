@@ -34,7 +34,7 @@ from otpy.gen_stage._options import subscriptions
 from otpy.gen_stage._results import Consumer, Manual
 from otpy.process import Dest
 from otpy.runtime._current import current_for_blocking
-from otpy.supervisor import flags_of
+from otpy.supervisor import _flags_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
 from otpy.terms.messages import Exit
@@ -136,7 +136,7 @@ class _ConsumerDriver(Driver, GenStage[Dynamic]):
     def init(self, arg: Any) -> Any:
         become_supervisor()
         self.callback, given = arg
-        flags = flags_of(self.callback, given, Flags)
+        flags = _flags_of(self.callback, given, Flags)
         if not isinstance(flags, Flags):
             return flags
         self.template = flags.child
@@ -254,3 +254,7 @@ __all__ = [
     "terminate_child",
     "which_children",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -126,3 +126,7 @@ __all__ = [
     "sub",
     "sub_get",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -37,6 +37,7 @@ from otpy.behaviours._children import (
     start_result,
     stop_children,
 )
+from otpy.behaviours._flags import check_intensity, wrong_flag
 from otpy.behaviours._internal_server import InternalServer, as_request, safe_get
 from otpy.behaviours._machines.supervision import (
     Child,
@@ -53,7 +54,7 @@ from otpy.behaviours.results import Ignore, Ok, Reply, Stop
 from otpy.process import Dest
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag
-from otpy.supervisor import check_intensity, flags_of, wrong_flag
+from otpy.supervisor import _flags_of
 from otpy.terms.backoff import backoff_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
@@ -167,7 +168,7 @@ class Driver(InternalServer[Dynamic]):
         become_supervisor()
         module, given = arg
         self.callback = module or DynamicSupervisor
-        flags = flags_of(module, given, Flags)
+        flags = _flags_of(module, given, Flags)
         if not isinstance(flags, Flags):
             return flags
         self.extra = flags.extra_arguments
@@ -253,7 +254,7 @@ class Driver(InternalServer[Dynamic]):
     def start_one(self, spec: Any, state: Dynamic) -> tuple[bool, Any]:
         """Start a child; return ``(True, (pid or None, info))`` or ``(False, reason)``."""
         try:
-            spec = check_child(spec)  # any process may have sent it
+            spec = _check_child(spec)  # any process may have sent it
         except BadChildSpec as bad:
             return False, ("bad_spec", bad.reason, str(bad))
         if state.full():
@@ -351,7 +352,7 @@ def child_spec(arg: Mapping[str, Any] | None = None, /, **options: Any) -> Child
     return DynamicSupervisor.child_spec({**_options(arg), **options})
 
 
-def check_child(child: Any) -> ChildSpec:
+def _check_child(child: Any) -> ChildSpec:
     """Return the checked specification of a child to start. Raises ``BadChildSpec``."""
     spec = checked(child)
     if spec.significant:
@@ -383,10 +384,10 @@ def start_child(supervisor: Dest, child: Any) -> Any:
     Raises ``BadChildSpec``, ``ChildError("max_children")``, or ``StartError``
     (``AlreadyStarted`` if its name is taken).
     """
-    return start_result(accepted(_ask(supervisor, "start_child", check_child(child))))
+    return start_result(accepted(_ask(supervisor, "start_child", _check_child(child))))
 
 
-def check_pid(pid: Any) -> Pid:
+def _check_pid(pid: Any) -> Pid:
     """Return ``pid``; raise ``BadArgument`` if it is no pid, for example the id of a child."""
     if not isinstance(pid, Pid):
         raise BadArgument(f"terminate_child({shown(pid)}): expected the Pid of a child")
@@ -398,7 +399,7 @@ def terminate_child(supervisor: Dest, pid: Pid) -> None:
 
     Raises ``ChildError("not_found")``, or ``BadArgument`` for a value that is not a pid.
     """
-    accepted(_ask(supervisor, "terminate_child", check_pid(pid)))
+    accepted(_ask(supervisor, "terminate_child", _check_pid(pid)))
 
 
 def stop(supervisor: Dest, reason: Any = "normal", timeout: Seconds | None = None) -> None:
@@ -423,3 +424,7 @@ __all__ = [
     "terminate_child",
     "which_children",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

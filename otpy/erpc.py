@@ -80,7 +80,7 @@ def run(token: Ref, fn: Callable[..., Any], args: tuple[Any, ...]) -> NoReturn:
     try:
         value: Any = fn(*args)
     except BaseException as error:  # noqa: BLE001 - the caller gets any exception
-        failed(token, error)
+        _failed(token, error)
     raise ProcessExit((token, "ok", value))
 
 
@@ -89,16 +89,16 @@ async def run_later(token: Ref, fn: Callable[..., Any], args: tuple[Any, ...]) -
     try:
         value: Any = await fn(*args)
     except BaseException as error:  # noqa: BLE001 - the caller gets any exception
-        failed(token, error)
+        _failed(token, error)
     raise ProcessExit((token, "ok", value))
 
 
-def body_of(fn: Callable[..., Any]) -> Callable[..., Any]:
+def _body_of(fn: Callable[..., Any]) -> Callable[..., Any]:
     """Return ``run_later`` for an async function, else ``run``."""
     return run_later if is_coroutine_function(fn) else run
 
 
-def failed(token: Ref, error: BaseException) -> NoReturn:
+def _failed(token: Ref, error: BaseException) -> NoReturn:
     """End the process with the exception of a function, whose own frame begins the traceback."""
     if isinstance(error, RemoteError):
         raise ProcessExit((token, "exit", ("exception", error.reason))) from None
@@ -112,7 +112,7 @@ def failed(token: Ref, error: BaseException) -> NoReturn:
 # On the caller's node.
 
 
-def checked(what: str, fn: Function, args: tuple[Any, ...], node: str) -> Any:
+def _checked(what: str, fn: Function, args: tuple[Any, ...], node: str) -> Any:
     """Return a function, or that of a BEAM with this name. Raises ``BadArgument``.
 
     ``what`` is the function that the user called, as errors name it.
@@ -133,14 +133,14 @@ def checked(what: str, fn: Function, args: tuple[Any, ...], node: str) -> Any:
     return fn
 
 
-def ask(
+def _ask(
     what: str, me: Process, node: str, fn: Function, args: tuple[Any, ...], green: bool
 ) -> RequestId[Any]:
     """Request the process. Raises ``BadArgument`` and ``NotSendable``, which leave no request."""
-    function = checked(what, fn, args, node)
+    function = _checked(what, fn, args, node)
     token = me.node.new_ref()
     ref = spawn_request(
-        body_of(function),
+        _body_of(function),
         token,
         function,
         args,
@@ -152,7 +152,7 @@ def ask(
     return RequestId(ref, node, token)
 
 
-def outcome(request: RequestId[Any], message: Down | SpawnReply) -> Outcome:
+def _outcome(request: RequestId[Any], message: Down | SpawnReply) -> Outcome:
     """The outcome in the message that ended a request."""
     reason = message.what if isinstance(message, SpawnReply) else message.reason
     if is_tuple(reason) and len(reason) == 3 and same(reason[0], request.token):
@@ -164,7 +164,7 @@ def outcome(request: RequestId[Any], message: Down | SpawnReply) -> Outcome:
     return "exit", ("signal", reason)
 
 
-def value_of(result: Outcome, label: Any = None) -> Any:
+def _value_of(result: Outcome, label: Any = None) -> Any:
     """The value of an outcome. Raises ``RemoteError`` or ``RemoteTimeout`` if there is none."""
     how, value = result
     if how == "ok":
@@ -183,14 +183,14 @@ def forget(me: Process, request: RequestId[Any]) -> None:
         demonitor(ref)
 
 
-def wait_call(
+def _wait_call(
     what: str, node: str, fn: Function, args: Any, timeout: Within, green: bool
 ) -> Outcome:
     """Make a ``call`` and wait for its outcome. Raises ``WouldBlockLoop`` in a coroutine."""
     me = current_for_blocking(what)
     deadline = deadline_of(me, timeout)
     seen = end_position(me)  # the answer can only arrive after the messages that are there
-    asked = PendingResponse(what, ask(what, me, node, fn, args, green), KINDS, delete=True)
+    asked = PendingResponse(what, _ask(what, me, node, fn, args, green), KINDS, delete=True)
     asked.seen = seen
     try:
         message = await_answer(me, asked.find, deadline)
@@ -200,10 +200,10 @@ def wait_call(
         raise
     if message is None:
         message = asked.give_up(me, forget)
-    return ("error", TIMEOUT) if message is None else outcome(asked.of(message)[0], message)
+    return ("error", TIMEOUT) if message is None else _outcome(asked.of(message)[0], message)
 
 
-def wait_multicall(
+def _wait_multicall(
     what: str, nodes: list[str], fn: Function, args: Any, timeout: Within, green: bool
 ) -> list[Outcome]:
     """Make a ``call`` on each node at once, and wait for all outcomes, as ``wait_call``.
@@ -222,7 +222,7 @@ def wait_multicall(
     asked.seen = end_position(me)
     try:
         for name in names:
-            request = ask(what, me, name, fn, args, green)
+            request = _ask(what, me, name, fn, args, green)
             requests.append(request)
             pending.add(request, None)
         while not asked.empty:
@@ -230,20 +230,20 @@ def wait_multicall(
             if message is None:
                 break
             request, _ = asked.of(message)
-            outcomes[request.ref] = outcome(request, message)
+            outcomes[request.ref] = _outcome(request, message)
     finally:
         if me.alive and not asked.empty:
             asked.give_up(me, forget)
     return [outcomes.get(request.ref, ("error", TIMEOUT)) for request in requests]
 
 
-def value_in(asked: PendingResponse, message: Any) -> Any:
+def _value_in(asked: PendingResponse, message: Any) -> Any:
     """The value in a message, with label and collection if ``asked`` has one.
 
     Raises as ``value_of``.
     """
     request, label = asked.of(message)
-    value = value_of(outcome(request, message), label)
+    value = _value_of(_outcome(request, message), label)
     return value if asked.reqids is None else (value, label, asked.reqids)
 
 
@@ -263,7 +263,7 @@ def call(node: str, fn: Function, *args: Any, timeout: Within = None, green: boo
     Raises ``RemoteError``, ``RemoteTimeout``, ``BadArgument``, ``NotSendable``, and in a
     coroutine ``WouldBlockLoop``.
     """
-    return value_of(wait_call("erpc.call", node, fn, args, in_seconds(timeout), green))
+    return _value_of(_wait_call("erpc.call", node, fn, args, in_seconds(timeout), green))
 
 
 def cast(node: str, fn: Function, *args: Any, green: bool = False) -> None:
@@ -271,9 +271,9 @@ def cast(node: str, fn: Function, *args: Any, green: bool = False) -> None:
 
     Raises ``BadArgument`` and ``NotSendable``.
     """
-    function = checked("cast", fn, args, node)
+    function = _checked("cast", fn, args, node)
     token = current().node.new_ref()
-    spawn_request(body_of(function), token, function, args, node=node, green=green, reply="no")
+    spawn_request(_body_of(function), token, function, args, node=node, green=green, reply="no")
 
 
 def multicall(
@@ -290,7 +290,7 @@ def multicall(
     ``("exception", _)`` and ``("signal", _)``.
     Raises ``BadArgument`` and ``NotSendable``.
     """
-    return wait_multicall("erpc.multicall", nodes, fn, args, in_seconds(timeout), green)
+    return _wait_multicall("erpc.multicall", nodes, fn, args, in_seconds(timeout), green)
 
 
 def multicast(nodes: list[str], fn: Function, *args: Any, green: bool = False) -> None:
@@ -338,7 +338,7 @@ def send_request(
     under ``label``.
     Raises ``BadArgument`` and ``NotSendable``.
     """
-    request = ask("erpc.send_request", current(), node, fn, args, green)
+    request = _ask("erpc.send_request", current(), node, fn, args, green)
     return request if reqids is None else reqids_add(request, label, reqids)
 
 
@@ -365,7 +365,7 @@ def receive_response(source: Any, timeout: Within = None, delete: bool = True) -
     message = await_answer(me, asked.find, deadline_of(me, timeout))
     if message is None:
         message = asked.give_up(me, forget)
-    return value_of(("error", TIMEOUT)) if message is None else value_in(asked, message)
+    return _value_of(("error", TIMEOUT)) if message is None else _value_in(asked, message)
 
 
 @overload
@@ -389,7 +389,7 @@ def wait_response(source: Any, timeout: Within = 0.0, delete: bool = True) -> An
     if asked.empty:
         return "no_request"
     message = await_answer(me, asked.find, deadline_of(me, timeout))
-    return "no_response" if message is None else ("response", value_in(asked, message))
+    return "no_response" if message is None else ("response", _value_in(asked, message))
 
 
 @overload
@@ -410,7 +410,7 @@ def check_response(message: Any, source: Any, delete: bool = True) -> Any:
         return "no_request"
     if not asked.is_answer(message):
         return "no_response"
-    return "response", value_in(asked, message)
+    return "response", _value_in(asked, message)
 
 
 __all__ = [
@@ -429,3 +429,7 @@ __all__ = [
     "send_request",
     "wait_response",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

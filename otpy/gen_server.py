@@ -14,8 +14,16 @@ from otpy.behaviours._callback_module import (
     CodeChangeRefused,
     successor,
 )
-from otpy.behaviours._causes import taken_cause
-from otpy.behaviours._handover import call_name, note_timeout
+from otpy.behaviours._calls import (
+    call_exit,
+    end,
+    give_up,
+    interrupted,
+    resolve,
+    timed_out,
+    unsent,
+)
+from otpy.behaviours._handover import call_name
 from otpy.behaviours._requests import (
     KINDS,
     PendingResponse,
@@ -37,7 +45,7 @@ from otpy.behaviours._requests import (
     wait_response,
 )
 from otpy.behaviours._server_loop import Loop
-from otpy.behaviours._start import TIMED_OUT, await_reply, enter_loop, forget_call, start_and_wait
+from otpy.behaviours._start import TIMED_OUT, await_reply, enter_loop, start_and_wait
 from otpy.behaviours._ticker import TICKING_CHILD, checked_interval
 from otpy.behaviours.isolation import isolation_of
 from otpy.behaviours.results import CallResult, InitResult, Next, Ok, Stop
@@ -64,15 +72,12 @@ from otpy.runtime.threads import LockedProcess, put_from
 from otpy.runtime.traces import TRACING, Sending
 from otpy.terms.errors import (
     BadArgument,
-    CallExit,
-    CallTimeout,
-    NotHandled,
     NotRegistered,
 )
-from otpy.terms.handover import Proof, Unhandled
+from otpy.terms.handover import Proof
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import NOPROC, NORMAL, is_word, same_reason
+from otpy.terms.reasons import NOPROC, NORMAL
 from otpy.terms.signals import CallSignal, CancelCallSignal, CastSignal
 from otpy.terms.texts import shown
 from otpy.terms.values import UNSET, Seconds, in_seconds, type_of
@@ -302,12 +307,12 @@ def _start(
     overflow: Overflow | None,
 ) -> tuple[Pid, Ref | None]:
     me = current_for_blocking(f"gen_server.{how}")
-    check_module(module)
+    _check_module(module)
     limit = limit_options(max_queue, overflow, module._otpy_limit)
     return start_and_wait(me, how, module._otpy_loop, module, arg, name, timeout, limit)
 
 
-def check_module(module: object) -> None:
+def _check_module(module: object) -> None:
     """Raise ``BadArgument`` unless ``module`` is a ``GenServer`` class."""
     if not (isinstance(module, type) and issubclass(module, GenServer)):
         raise BadArgument(f"{shown(module)} is not a GenServer class")
@@ -432,94 +437,6 @@ def _traced_call(
         raise call_exit(value, server, request, timeout)
 
 
-def timed_out(
-    me: Process, dest: Pid | At, server: Any, request: Any, timeout: float | None
-) -> CallTimeout:
-    """Emit ``call_timed_out``; return the error for the caller."""
-    note_timeout(me, dest, server, request, timeout)
-    return CallTimeout("timeout", ("gen_server", "call", (server, request, timeout)))
-
-
-def interrupted(me: Process, dest: Pid | At, tag: int) -> None:
-    """Cancel a call after an exception has ended the wait for its answer.
-
-    This is not part of ``call``, because the closure would make every call slower.
-    """
-    forget_call(me, lambda: give_up(me, dest, tag))
-
-
-def give_up(me: Process, dest: Pid | At, tag: int) -> None:
-    """Stop waiting for the answer, and let the server forget the call."""
-    with me.owned:
-        me.call_tag = 0
-    me.node.delivery.send_signal(me, CancelCallSignal(me.pid, dest, me.pid.request(tag)))
-
-
-def call_exit(reason: Any, server: Any, request: Any, timeout: float | None) -> CallExit:
-    """Return the error for a call that failed with ``reason``."""
-    called = ("gen_server", "call", (server, request, timeout))
-    if type(reason) is not Unhandled:
-        failed = CallExit(reason, called)
-        failed.__cause__ = taken_cause(reason)
-        return failed
-    error = NotHandled(reason.reason, called)
-    error.final = reason.final
-    return error
-
-
-def unsent(reason: str, server: Any, request: Any, timeout: float | None, wait: int) -> CallExit:
-    """Return the error for a call whose request was not sent."""
-    why = Unhandled(reason, final=reason != NOPROC) if wait else reason
-    return call_exit(why, server, request, timeout)
-
-
-def resolve(
-    me: Process, server: Any, request: Any, timeout: float | None, wait: int = 0
-) -> Pid | At:
-    """Return the destination of a call. Raises ``CallExit("noproc", ...)`` if the name is free."""
-    if isinstance(server, At):
-        if not me.node.is_here(server):
-            return server
-        found = me.node.names.whereis(server.name)
-    else:
-        found = where(me, server)
-    if found is None:
-        raise unsent(NOPROC, server, request, timeout, wait)
-    return found
-
-
-def system(
-    server: Dest, kind: str, request: Any, timeout: float | None, called: tuple[str, str, Any]
-) -> Any:
-    """Send a request of the ``sys`` protocol, otherwise like ``call``. Errors show ``called``."""
-    ok, value = _ask_system(server, kind, request, timeout, called)
-    if ok:
-        return value
-    raise CallExit(value, called)
-
-
-def _ask_system(
-    server: Dest, kind: str, request: Any, timeout: float | None, called: tuple[str, str, Any]
-) -> tuple[bool, Any]:
-    """Do what ``system`` does; return True and the answer, or False and why there is none."""
-    me = current_for_blocking(f"{called[0]}.{called[1]}")
-    check_timeout(timeout)
-    try:
-        pid = resolve(me, server, request, timeout) if type(server) is not Pid else server
-    except CallExit as nobody:
-        raise CallExit(nobody.reason, called) from None
-    if pid == me.pid:
-        raise CallExit("calling_self", called)
-    if me.call_tag or me.reply is not None:
-        with Interrupted(me):
-            return _ask_system(server, kind, request, timeout, called)
-    tag = me.ask(pid, kind, request)
-    ok, value = await_reply(me, timeout, lambda: give_up(me, pid, tag))
-    if value is TIMED_OUT:
-        raise CallTimeout("timeout", called)
-    return ok, value
-
-
 def cast(server: Dest, request: Any) -> None:
     """Send a request without an answer; a missing server is not an error."""
     # As in ``call``, the usual cases are written out. ``_traced_cast`` is the same in short.
@@ -604,13 +521,6 @@ def stop(server: Dest, reason: Any = NORMAL, timeout: Seconds | None = None) -> 
     """
     timeout = in_seconds(timeout)
     end(server, reason, timeout, ("gen_server", "stop", (server, reason, timeout)))
-
-
-def end(server: Dest, reason: Any, timeout: float | None, called: tuple[str, str, Any]) -> None:
-    """Stop a process of any behaviour. Errors show ``called``."""
-    ok, why = _ask_system(server, "terminate", reason, timeout, called)
-    if not ok and (not same_reason(why, reason) or is_word(reason, NOPROC)):
-        raise CallExit(why, called)
 
 
 def whereis(server: Dest) -> Pid | At | None:
@@ -709,3 +619,7 @@ __all__ = [
     "wait_response",
     "whereis",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -156,3 +156,7 @@ __all__ = [
     "stop",
     "view",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -281,3 +281,7 @@ __all__ = [
     "whereis_name",
     "which_children",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

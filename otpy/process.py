@@ -55,8 +55,7 @@ them harms at most their own process.
   and the log says how many more were dropped. The program's exit waits two seconds for them.
 """
 
-from collections.abc import Callable, Iterable
-from itertools import islice
+from collections.abc import Callable
 from typing import Any, Literal, TypeVar, overload
 
 from otpy.runtime._current import THREAD, current, current_for_blocking, may_wait
@@ -70,22 +69,22 @@ from otpy.runtime.arguments import (
     checked_pid,
     checked_ref,
 )
-from otpy.runtime.limits import Limit, Overflow, limit_of, limit_options
+from otpy.runtime.limits import Overflow, limit_of, limit_options
 from otpy.runtime.mailbox import queue_length, queued
 from otpy.runtime.marks import expects_exit
 from otpy.runtime.names import register, registered, unregister, where, whereis
 from otpy.runtime.offload import await_coroutine, blocking, offload
-from otpy.runtime.process_state import ANY, REPLY, Alias, Leave, Monitor, Process, Timed, timed
+from otpy.runtime.process_state import ANY, Alias, Leave, Monitor, Process, timed
 from otpy.runtime.reports import initial_call
 from otpy.runtime.resources import controlling_process, disown, own
 from otpy.runtime.scheduler import GreenProcess
 from otpy.runtime.spawning import spawn, spawn_link, spawn_monitor, spawn_request
+from otpy.runtime.waiting import active_monitor, check_instant, no_message, scan, sleep_until
 from otpy.terms.errors import (
     BadArgument,
     NoProcess,
     NotRegistered,
     ProcessExit,
-    ReceiveTimeout,
 )
 from otpy.terms.messages import Down, TimerCancelled, TimerFired, TimerRead
 from otpy.terms.names import MAX_NAME, At, Global, Via, local_key
@@ -100,32 +99,15 @@ from otpy.terms.signals import (
     UnlinkSignal,
 )
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, is_a, is_instant, same
+from otpy.terms.values import Seconds, in_seconds, same
 
 T = TypeVar("T")
 Dest = Pid | Ref | str | type | Global | Via | At
 Sent = Literal["ok", "nosuspend", "noconnect"]
 AliasMode = Literal["explicit_unalias", "reply", "demonitor", "reply_demonitor"]
-READ_SINGLY = 64  # the first messages of a mailbox, read one at a time; later ones in batches
 ALIAS_MODES = ("explicit_unalias", "reply", "demonitor", "reply_demonitor")
 
 # Time and timers.
-
-
-def check_instant(value: object) -> None:
-    """Raise ``BadArgument`` unless ``value`` can be a time of ``monotonic_time``."""
-    if not is_instant(value):
-        raise BadArgument(f"abs: {shown(value)}; expected an instant of process.monotonic_time()")
-
-
-def sleep_until(me: Process, now: Callable[[], float], deadline: float) -> None:
-    """Park ``me`` until ``now()`` reaches ``deadline``; yield once if it already has."""
-    waited = False
-    while now() < deadline:
-        me.park(REPLY, None if deadline == float("inf") else deadline)
-        waited = True
-    if not waited:
-        me.yield_now()
 
 
 def monotonic_time() -> float:
@@ -382,85 +364,6 @@ def _send_if(me: Process, dest: Dest, message: Any, nosuspend: bool, noconnect: 
 
 
 @expects_exit
-def _matches(item: Any, types: tuple[type, ...], where: Callable[[Any], bool] | None) -> bool:
-    return (not types or is_a(item, types)) and (where is None or where(item))
-
-
-@expects_exit
-def scan(
-    proc: Process, seen: int, types: tuple[type, ...], where: Callable[[Any], bool] | None
-) -> tuple[bool, Any, int]:
-    """Take the first match from position ``seen`` on: return (found, message, where to go on)."""
-    if proc.limit is not None:
-        return _scan_limited(proc, proc.limit, seen, types, where)
-    mailbox = proc.mailbox
-    if mailbox and not seen and where is None and proc.sched is not None:
-        # The usual case of a green process, in less time. Only its own code takes its messages.
-        first = mailbox.popleft()
-        if (not types or type(first) is types[0]) and type(first) is not Timed:
-            proc.taken += 1
-            return True, first, 0
-        mailbox.appendleft(first)
-    taken = proc.taken
-    while seen < len(mailbox):
-        if seen < READ_SINGLY:
-            some: Iterable[Any] = (mailbox[seen],)
-        else:
-            # Access to the middle of a deque takes linear time. Batches that double in size keep
-            # the whole scan linear in the number of messages passed over.
-            with proc.owned:
-                some = list(islice(mailbox, seen, 2 * seen))
-        for item in some:
-            if type(item) is Timed:
-                item = item.message
-            matches = _matches(item, types, where)
-            if proc.taken != taken:  # ``where`` or a signal handler took a message
-                return scan(proc, 0, types, where)
-            if matches:
-                with proc.owned:
-                    del mailbox[seen]
-                    proc.taken += 1
-                return True, item, seen
-            seen += 1
-    return False, None, seen
-
-
-@expects_exit
-def _scan_limited(
-    proc: Process,
-    limit: Limit,
-    seen: int,
-    types: tuple[type, ...],
-    where: Callable[[Any], bool] | None,
-) -> tuple[bool, Any, int]:
-    """Do as ``scan`` in a mailbox from which other threads may drop messages meanwhile."""
-    while True:
-        with proc.owned:
-            taken, seen = proc.taken, max(seen, proc.dropped)
-            start = seen - proc.dropped
-            some = list(islice(proc.mailbox, start, 2 * start + 1))
-        if not some:
-            return False, None, seen
-        for item in some:
-            message = item.message if type(item) is Timed else item
-            matches = _matches(message, types, where)
-            if proc.taken != taken:  # ``where`` or a signal handler took a message
-                seen = 0
-                break
-            if matches and limit.take(item, seen):
-                return True, message, seen
-            seen += 1
-
-
-def receive_nowait(*types: type, where: Callable[[Any], bool]) -> Any:
-    """Receive with a time-out of 0 and without yielding to other processes; for otpy's own code."""
-    found, item, _ = scan(current(), 0, types, where)
-    if not found:
-        raise no_message(types, 0)
-    return item
-
-
-@expects_exit
 def receive(
     *types: type,
     where: Callable[[Any], bool] | None = None,
@@ -498,16 +401,6 @@ def receive(
             raise no_message(types, timeout)
         proc.park(ANY, deadline, seen)
         waited = True
-
-
-def no_message(types: tuple[type, ...], timeout: float | None) -> ReceiveTimeout:
-    """Return the exception for a receive that got no message of ``types`` in time."""
-    names = ", ".join(map(_name, types)) or "any message"
-    return ReceiveTimeout(f"no matching message ({names}) within {timeout} seconds")
-
-
-def _name(kind: Any) -> str:
-    return kind.__name__ if isinstance(kind, type) else str(kind)
 
 
 def sleep(seconds: Seconds) -> None:
@@ -598,12 +491,6 @@ def monitor(target: Dest, alias: AliasMode | None = None, tag: Any = None) -> Re
     return ref
 
 
-def active_monitor(me: Process, ref: Ref) -> Monitor | None:
-    """Return a monitor; None if it is over, or still a call or spawn request without a reply."""
-    held = me.monitors.get(ref) if me.monitors else None
-    return held if type(held) is Monitor else None
-
-
 def demonitor(ref: Ref, flush: bool = False, info: bool = False) -> bool:
     """Remove a monitor; no new ``Down`` of it arrives after this returns.
 
@@ -669,7 +556,7 @@ def exit(target: Any = "normal", *reason: Any) -> None:
         me.raise_dead()
 
 
-def shut_down(pid: Pid, seconds: float | None = None) -> None:
+def _shut_down(pid: Pid, seconds: float | None = None) -> None:
     """Ask a child to end with "shutdown" after its current callback; for supervisors.
 
     The caller must kill the child when its shutdown time of ``seconds`` is over. A child on another
@@ -775,3 +662,7 @@ __all__ = [
     "unregister",
     "whereis",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -13,7 +13,7 @@ from otpy import erpc, gen_server
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._requests import PendingResponse, RequestId, Within, await_answer, deadline_of
 from otpy.behaviours.results import Ok, Reply
-from otpy.erpc import KINDS, Function, Outcome, ask, outcome, wait_call, wait_multicall
+from otpy.erpc import KINDS, Function, Outcome, _ask, _outcome, _wait_call, _wait_multicall
 from otpy.process import await_coroutine
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_function, listed
@@ -35,7 +35,7 @@ class BadRpc(DataClass, frozen=True):
     reason: Any
 
 
-def as_rpc(result: Outcome) -> Any:
+def _as_rpc(result: Outcome) -> Any:
     """The value of an outcome, or a ``BadRpc``."""
     match result:
         case ("ok", value):
@@ -67,13 +67,13 @@ class Rex(InternalServer[None], green=False):
     def handle_call(self, request: Any, from_: Any, state: None, /) -> Any:
         match request:
             case (fn, args) if callable(fn) and is_tuple(args):
-                return Reply(_outcome(fn, args))
+                return Reply(_outcome_of(fn, args))
             case _:
                 return super().handle_call(request, from_, state)
 
 
 @expects_exit
-def _outcome(fn: Callable[..., Any], args: tuple[Any, ...]) -> Outcome:
+def _outcome_of(fn: Callable[..., Any], args: tuple[Any, ...]) -> Outcome:
     try:
         value = fn(*args)
         return "ok", await_coroutine(value) if is_coroutine(value) else value
@@ -95,7 +95,7 @@ def call(node: str, fn: Function, *args: Any, timeout: Within = None, green: boo
 
     Raises ``BadArgument``, ``NotSendable``, and in a coroutine ``WouldBlockLoop``.
     """
-    return as_rpc(wait_call("rpc.call", node, fn, args, in_seconds(timeout), green))
+    return _as_rpc(_wait_call("rpc.call", node, fn, args, in_seconds(timeout), green))
 
 
 def block_call(node: str, fn: Callable[..., Any], *args: Any, timeout: Within = None) -> Any:
@@ -106,8 +106,8 @@ def block_call(node: str, fn: Callable[..., Any], *args: Any, timeout: Within = 
     timeout = in_seconds(timeout)
     what = "rpc.block_call"
     check_function(what, fn)
-    result = wait_call(what, node, in_turn, (fn, args), timeout, green=True)
-    return as_rpc(result[1] if result[0] == "ok" else result)
+    result = _wait_call(what, node, in_turn, (fn, args), timeout, green=True)
+    return _as_rpc(result[1] if result[0] == "ok" else result)
 
 
 def cast(node: str, fn: Function, *args: Any, green: bool = False) -> Literal[True]:
@@ -138,9 +138,9 @@ def multicall(
     names = listed(what, nodes)
     values: list[Any] = []
     bad_nodes: list[str] = []
-    results = wait_multicall(what, names, fn, args, timeout, green)
+    results = _wait_multicall(what, names, fn, args, timeout, green)
     for name, result in zip(names, results, strict=True):
-        value = as_rpc(result)
+        value = _as_rpc(result)
         if result[0] != "ok" and value.reason in ("timeout", "nodedown"):
             bad_nodes.append(name)
         else:
@@ -150,7 +150,7 @@ def multicall(
 
 def async_call(node: str, fn: Function, *args: Any, green: bool = False) -> RequestId[Any]:
     """``call`` without waiting: ``rpc:async_call/4``. Returns the key for ``yield_``."""
-    return ask("rpc.async_call", current(), node, fn, args, green)
+    return _ask("rpc.async_call", current(), node, fn, args, green)
 
 
 def yield_(key: RequestId[Any]) -> Any:
@@ -160,7 +160,7 @@ def yield_(key: RequestId[Any]) -> Any:
     """
     me = current_for_blocking("rpc.yield_")
     asked = PendingResponse("yield_", key, KINDS, delete=True)
-    return as_rpc(outcome(key, await_answer(me, asked.find, None)))
+    return _as_rpc(_outcome(key, await_answer(me, asked.find, None)))
 
 
 def nb_yield(
@@ -175,7 +175,7 @@ def nb_yield(
     me = current_for_blocking("rpc.nb_yield")
     asked = PendingResponse("nb_yield", key, KINDS, delete=True)
     message = await_answer(me, asked.find, deadline_of(me, timeout))
-    return "timeout" if message is None else ("value", as_rpc(outcome(key, message)))
+    return "timeout" if message is None else ("value", _as_rpc(_outcome(key, message)))
 
 
 __all__ = [
@@ -189,3 +189,7 @@ __all__ = [
     "nb_yield",
     "yield_",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -49,6 +49,7 @@ from otpy.behaviours._children import (
     start_result,
 )
 from otpy.behaviours._children import start as start_child_process
+from otpy.behaviours._flags import check_intensity, wrong_flag
 from otpy.behaviours._internal_server import InternalServer, as_request, safe_get
 from otpy.behaviours._machines.supervision import (
     AutoShutdown,
@@ -66,6 +67,7 @@ from otpy.behaviours._pauses import begin_pause, draw_for, forget_failures
 from otpy.behaviours.child_spec import ChildSpec, check, child_spec, keyed, of_class
 from otpy.behaviours.results import Ignore, Ok, Reply, Stop
 from otpy.process import Dest
+from otpy.runtime import waiting
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag
 from otpy.terms.backoff import backoff_of
@@ -83,7 +85,7 @@ from otpy.terms.patterns import Asking, guarded
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL, KILLED, NOPROC, SHUTDOWN, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import INFINITE, Seconds, in_seconds, is_hashable, is_seconds, is_whole
+from otpy.terms.values import Seconds, in_seconds, is_hashable
 
 # The flags and child specifications of a supervisor.
 
@@ -145,24 +147,11 @@ def init(
             )
         seen[spec.id] = None
         if spec.significant:
-            check_significant(spec, auto_shutdown)
+            _check_significant(spec, auto_shutdown)
     return Flags(specs, strategy, max_restarts, max_seconds, auto_shutdown)
 
 
-def check_intensity(max_restarts: Any, max_seconds: Any) -> None:
-    """Raise ``BadFlags`` unless these are a number of restarts and a period in seconds."""
-    if not is_whole(max_restarts, 0):
-        raise wrong_flag("invalid_intensity", max_restarts, "max_restarts, an int of at least 0")
-    if not is_seconds(max_seconds) or max_seconds in (0, INFINITE):
-        raise wrong_flag("invalid_period", max_seconds, "max_seconds, a finite number above 0")
-
-
-def wrong_flag(kind: str, value: Any, expected: str) -> BadFlags:
-    """Return the error for an invalid supervisor flag: OTP's ``{supervisor_data, ...}``."""
-    return BadFlags(("supervisor_data", (kind, value)), f"{shown(value)}: expected {expected}")
-
-
-def check_significant(spec: ChildSpec, auto_shutdown: str) -> None:
+def _check_significant(spec: ChildSpec, auto_shutdown: str) -> None:
     """Raise ``BadChildSpec`` if a significant child does not go with the other options."""
     never = auto_shutdown == "never"
     if never or spec.restart == "permanent":
@@ -174,7 +163,7 @@ def check_significant(spec: ChildSpec, auto_shutdown: str) -> None:
         )
 
 
-def flags_of(module: type[Any] | None, given: Any, kind: type[F]) -> F | Ignore | Stop[Any]:
+def _flags_of(module: type[Any] | None, given: Any, kind: type[F]) -> F | Ignore | Stop[Any]:
     """Return the flags from ``init`` of a supervisor's class; without a class, ``given`` itself.
 
     If ``init`` returns ``Ignore``, so does this function. For any other value it returns ``Stop``
@@ -189,7 +178,7 @@ def flags_of(module: type[Any] | None, given: Any, kind: type[F]) -> F | Ignore 
 # ``sys.change_code`` for supervisors: new flags and specifications, the same running children.
 
 
-def change(before: type, arg: Any, module: type, state: Restarts) -> type:
+def _change(before: type, arg: Any, module: type, state: Restarts) -> type:
     """Apply the flags and specifications of ``module``; return the callback class from now on.
 
     ``before`` is ``Supervisor`` itself if the supervisor was started with a list. Then nothing
@@ -201,7 +190,7 @@ def change(before: type, arg: Any, module: type, state: Restarts) -> type:
     if before is Supervisor:
         return before
     try:
-        flags = flags_of(module, arg, Flags)
+        flags = _flags_of(module, arg, Flags)
     except (BadFlags, BadChildSpec) as bad:
         raise CodeChangeRefused(bad.reason) from None
     if isinstance(flags, Stop):
@@ -273,7 +262,7 @@ class Driver(InternalServer[Restarts]):
         become_supervisor()
         module, given = arg
         self.callback, self.arg = module or Supervisor, given
-        flags = flags_of(module, given, Flags)
+        flags = _flags_of(module, given, Flags)
         if not isinstance(flags, Flags):
             return flags
         state = Restarts(
@@ -304,7 +293,7 @@ class Driver(InternalServer[Restarts]):
         return Ok(state)
 
     def _otpy_changed_to(self, module: type, old_vsn: Any, state: Restarts, extra: Any) -> Any:
-        self.callback = change(self.callback, self.arg, module, state)
+        self.callback = _change(self.callback, self.arg, module, state)
         return self, state
 
     def handle_info(self, message: Any, state: Restarts) -> Any:
@@ -400,7 +389,7 @@ class Driver(InternalServer[Restarts]):
         try:
             spec = check(keyed(spec))  # any process may have sent it
             if spec.significant:
-                check_significant(spec, state.auto_shutdown)
+                _check_significant(spec, state.auto_shutdown)
         except BadChildSpec as bad:
             return False, ("bad_spec", bad.reason, str(bad))
         try:
@@ -457,7 +446,7 @@ def _stop(child: Child) -> None:
     if timeout == 0.0:
         process.exit(pid, KILL)
     else:
-        process.shut_down(pid, timeout)
+        process._shut_down(pid, timeout)
     expected = KILLED if timeout == 0.0 else SHUTDOWN
     try:
         down = _down(ref, None if timeout == 0.0 else timeout)
@@ -471,7 +460,7 @@ def _stop(child: Child) -> None:
             down = process.receive(Exit, where=lambda exit_: exit_.pid == pid, timeout=EXIT_TIMEOUT)
     process.unlink(pid)
     try:
-        reason = process.receive_nowait(Exit, where=lambda exit_: exit_.pid == pid).reason
+        reason = waiting.receive_nowait(Exit, where=lambda exit_: exit_.pid == pid).reason
     except ReceiveTimeout:
         reason = down.reason
     if not is_word(reason, expected) and ended_badly(child, reason):
@@ -671,3 +660,7 @@ __all__ = [
     "terminate_child",
     "which_children",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

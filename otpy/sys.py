@@ -9,8 +9,8 @@ caller gets ``CallExit``: ("unknown_debug", ...), ("unknown_system_msg", ...) or
 from collections.abc import Callable
 from typing import Any, Literal
 
+from otpy.behaviours._calls import end, system
 from otpy.behaviours._sys_protocol import is_debug_function, is_log, is_path, is_statistics
-from otpy.gen_server import end, system
 from otpy.process import Dest
 from otpy.runtime.arguments import check_flag, check_function
 from otpy.terms.errors import BadArgument
@@ -181,3 +181,7 @@ __all__ = [
     "terminate",
     "trace",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -104,7 +104,7 @@ def start_link(
 # Tasks as children.
 
 
-def spec(
+def _spec(
     called: str,
     supervisor: Dest,
     origin: Origin,
@@ -131,7 +131,7 @@ def spec(
     start = (_task.start_child, given)
     if isinstance(fn, isolation.IsolatedFunction):
         isolation.functions().check(fn.fn, args)  # here, because the supervisor will pack them
-    return dynamic_supervisor.check_child(
+    return dynamic_supervisor._check_child(
         ChildSpec(Task, start, restart=restart, shutdown=shutdown, backoff=backoff)
     )
 
@@ -163,7 +163,7 @@ def _async(
 ) -> Task[T]:
     called = f"task_supervisor.{what}"
     me = current_for_blocking(called)
-    child = spec(called, supervisor, origin(me), me.pid, fn, args, shutdown=shutdown, green=green)
+    child = _spec(called, supervisor, origin(me), me.pid, fn, args, shutdown=shutdown, green=green)
     return adopt(me, _start(supervisor, child), fn, link)
 
 
@@ -267,7 +267,7 @@ def start_child(
     called = "task_supervisor.start_child"
     fn = marked(called, fn, green, isolated, max_memory)
     me = current_for_blocking(called)
-    child = spec(
+    child = _spec(
         called,
         supervisor,
         origin(me),
@@ -297,7 +297,7 @@ def _stream(
     def start(
         me: Process, fn: Callable[..., Any], args: tuple[Any, ...], green: bool, origin: Origin
     ) -> Task[Any]:
-        child = spec(called, supervisor, origin, me.pid, fn, args, shutdown=shutdown, green=green)
+        child = _spec(called, supervisor, origin, me.pid, fn, args, shutdown=shutdown, green=green)
         return adopt(me, _start(supervisor, child, FULL_STREAM), fn, link)
 
     is_local = not given.get("isolated") or _is_local(supervisor)
@@ -389,3 +389,7 @@ __all__ = [
     "stop",
     "terminate_child",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

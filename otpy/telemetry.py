@@ -465,7 +465,7 @@ def plain(data: Mapping[str, Any]) -> dict[str, Any]:
     return plain_data(data)[0]
 
 
-def table() -> str:
+def _table() -> str:
     """Return the table of all events, as the documentation shows it."""
     rows = ["| event | data | metrics |", "|---|---|---|"]
     for name, event in EVENTS.items():
@@ -476,3 +476,7 @@ def table() -> str:
 
 
 __all__ = ["EVENTS", "PROBLEMS", "Event", "plain"]
+
+
+def __dir__() -> list[str]:
+    return __all__

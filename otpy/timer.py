@@ -290,3 +290,7 @@ __all__ = [
     "sleep",
     "tc",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

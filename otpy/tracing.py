@@ -56,7 +56,7 @@ def start() -> None:
     called this function answer without spans.
     """
     if TRACING.tracer is None:
-        TRACING.tracer = OpenTelemetry()
+        TRACING.tracer = _OpenTelemetry()
 
 
 def stop() -> None:
@@ -64,7 +64,7 @@ def stop() -> None:
     TRACING.tracer = None
 
 
-class Present:
+class _Present:
     """The context of the current process, to be sent along with a message."""
 
     __slots__ = ("_context", "_me")
@@ -84,7 +84,7 @@ class Present:
         return carrier.get("traceparent")
 
 
-class Request(Present):
+class _Request(_Present):
     """The context of a span for one request."""
 
     __slots__ = ("_request", "_span")
@@ -102,7 +102,7 @@ class Request(Present):
         return super().to(dest)
 
 
-class Carried:
+class _Carried:
     """A function that runs in a context: the body of a process, or what a timer calls."""
 
     __slots__ = ("__wrapped__", "_context", "_fn")
@@ -121,7 +121,7 @@ class Carried:
             detach(token)
 
 
-class OpenTelemetry:
+class _OpenTelemetry:
     """The tracer for OpenTelemetry: see ``otpy/runtime/traces.py``."""
 
     def __init__(self) -> None:
@@ -131,19 +131,19 @@ class OpenTelemetry:
 
     def call(
         self, me: Process, server: Any, request: Any
-    ) -> AbstractContextManager[Present] | None:
+    ) -> AbstractContextManager[_Present] | None:
         """Return a ``CLIENT`` span, or None outside of a trace."""
         return self._span(me, server, request, SpanKind.CLIENT) if get_current() else None
 
     def cast(
         self, me: Process, server: Any, request: Any
-    ) -> AbstractContextManager[Present] | None:
+    ) -> AbstractContextManager[_Present] | None:
         """Return a ``PRODUCER`` span, or None outside of a trace."""
         return self._span(me, server, request, SpanKind.PRODUCER) if get_current() else None
 
     def _span(
         self, me: Process, server: Any, request: Any, kind: SpanKind
-    ) -> AbstractContextManager[Present] | None:
+    ) -> AbstractContextManager[_Present] | None:
         if not otel.get_current_span().is_recording():
             present = self.sending(me)
             return None if present is None else nullcontext(present)
@@ -157,19 +157,19 @@ class OpenTelemetry:
     @contextmanager
     def _sent(
         self, me: Process, request: Any, kind: SpanKind, method: str
-    ) -> Generator[Present, None, None]:
+    ) -> Generator[_Present, None, None]:
         span = self._tracer.start_span(method, kind=kind, attributes=_attributes(method))
         try:
-            yield Request(me, span, request)
+            yield _Request(me, span, request)
         except BaseException as error:
             _failed(span, error)
             raise
         finally:
             span.end()
 
-    def sending(self, me: Process) -> Present | None:
+    def sending(self, me: Process) -> _Present | None:
         """Return the present context, or None outside of a trace."""
-        return Present(me, get_current()) if _in_trace() else None
+        return _Present(me, get_current()) if _in_trace() else None
 
     def timed(self, me: Process) -> Context | None:
         """Return the context for a timer's message.
@@ -230,7 +230,7 @@ class OpenTelemetry:
         if proc.server is not None:
             context = Context()
         elif proc.fn is not None and proc.kind != "async" and context:
-            proc.fn = Carried(proc.fn, context)
+            proc.fn = _Carried(proc.fn, context)
         token = attach(context)  # tasks and pooled processes copy it when they start
         try:
             proc.start()
@@ -240,7 +240,7 @@ class OpenTelemetry:
     def bound(self, fn: Callable[..., Any]) -> Callable[..., Any]:
         """Return a function that runs ``fn`` in the present context."""
         context = get_current()
-        return Carried(fn, context) if context else fn
+        return _Carried(fn, context) if context else fn
 
 
 def _in_trace() -> bool:
@@ -312,3 +312,7 @@ def _error_type(error: BaseException) -> str:
 
 
 __all__ = ["start", "stop"]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -31,7 +31,7 @@ def pages() -> dict[str, str]:
     return made | {
         "fixtures": "\n".join(fixtures_page()),
         "commands": "\n".join(commands_page()),
-        "events": f"# Telemetry events\n\n{telemetry.table()}",
+        "events": f"# Telemetry events\n\n{telemetry._table()}",
         "metrics": "\n".join(metrics_page()),
         "problems": "\n".join(problems_page()),
     }

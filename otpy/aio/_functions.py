@@ -11,13 +11,15 @@ from typing import Any, NoReturn, ParamSpec, TypeVar, overload
 
 from otpy import gen_server, gen_statem, task
 from otpy.aio._run import leave, own_process, persistent_process, process, receiver
+from otpy.behaviours import _calls
+from otpy.behaviours._calls import call_exit
 from otpy.behaviours._requests import Request, Untyped
 from otpy.behaviours._start import entered, entered_server
 from otpy.behaviours.results import UNSET
-from otpy.gen_server import GenServer, call_exit
+from otpy.gen_server import GenServer
 from otpy.gen_statem import Actions, GenStatem, Ok
 from otpy.gen_statem._loop import StatemLoop
-from otpy.process import Dest, no_message, scan
+from otpy.process import Dest
 from otpy.runtime._current import TASK_PROCESS
 from otpy.runtime._default import check_node, surrounding_node
 from otpy.runtime.arguments import (
@@ -32,6 +34,7 @@ from otpy.runtime.process_state import ANY, NO_REPLY, REPLY, Call, From
 from otpy.runtime.tasks import TaskProcess, await_step, run_sync, task_process
 from otpy.runtime.threads import LockedProcess, put_from
 from otpy.runtime.traces import TRACING
+from otpy.runtime.waiting import no_message, scan
 from otpy.task import Task
 from otpy.terms.errors import BadArgument, CallExit, WouldBlockLoop, with_request
 from otpy.terms.handover import Proof
@@ -95,17 +98,13 @@ async def call(
     if TRACING.tracer is not None or (wait and type_of(wait) is not Proof):
         return await run_sync(gen_server.call, server, request, timeout, wait)
     try:
-        dest = (
-            server
-            if type(server) is Pid
-            else gen_server.resolve(me, server, request, timeout, wait)
-        )
+        dest = server if type(server) is Pid else _calls.resolve(me, server, request, timeout, wait)
     except WouldBlockLoop:  # the registry of a ``Via`` name waits for its answer
-        dest = await run_sync(gen_server.resolve, me, server, request, timeout, wait)
+        dest = await run_sync(_calls.resolve, me, server, request, timeout, wait)
     here = me.node
     target = here.procs.get(dest)  # type: ignore[arg-type]  # an At is simply not found
     if target is me:
-        raise gen_server.unsent("calling_self", server, request, timeout, wait)
+        raise _calls.unsent("calling_self", server, request, timeout, wait)
     if here.delivery.is_limited(dest) or (target is None and here.connections.busy):
         return await run_sync(gen_server.call, server, request, timeout, wait)  # the send may wait
     if isinstance(target, LockedProcess):  # as ``ask``, in less time
@@ -113,7 +112,7 @@ async def call(
         me.reply, me.call_to = NO_REPLY, (tag, dest)
         if not put_from(me, target, Call(From(me.pid, tag, target.pid), request)):
             me.call_tag = 0
-            raise gen_server.unsent("noproc", server, request, timeout, wait)
+            raise _calls.unsent("noproc", server, request, timeout, wait)
     else:
         tag = me.ask(dest, "call", request, None, wait)
     deadline = None if timeout is None else here.clock.now() + timeout
@@ -121,14 +120,14 @@ async def call(
         while me.reply is None:
             await me.wait(REPLY, deadline)
             if me.reply is None and deadline is not None and here.clock.now() >= deadline:
-                gen_server.give_up(me, dest, tag)
+                _calls.give_up(me, dest, tag)
                 break
     except asyncio.CancelledError:
-        gen_server.interrupted(me, dest, tag)
+        _calls.interrupted(me, dest, tag)
         raise
     reply, me.reply = me.reply, None
     if reply is None:
-        raise gen_server.timed_out(me, dest, server, request, timeout)
+        raise _calls.timed_out(me, dest, server, request, timeout)
     ok, value = reply
     if ok:
         return value
@@ -246,7 +245,7 @@ async def call_statem(
     try:
         return await call(server, request, timeout, wait, node=node)
     except CallExit as ended:
-        raise with_request(ended, gen_statem.called("call", server, request, timeout)) from None
+        raise with_request(ended, gen_statem._called("call", server, request, timeout)) from None
 
 
 @overload
@@ -329,7 +328,7 @@ async def enter_statem_loop(
 ) -> NoReturn:
     """Do as ``gen_statem.enter_loop``, in a process whose body is a coroutine."""
     me = _entering()
-    gen_statem.check_module(module)
+    gen_statem._check_module(module)
     loop = entered(me, StatemLoop, module, name)
     loop.is_async = True  # a later callback module may have coroutines
     await await_step(loop.enter, Ok(state, data, actions))

@@ -451,3 +451,7 @@ __all__ = [
     "unload",
     "which_applications",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -545,3 +545,7 @@ class _Inner:
 
 
 __all__ = ["Lifespan", "end_server", "lifespan", "running", "worker_node"]
+
+
+def __dir__() -> list[str]:
+    return __all__

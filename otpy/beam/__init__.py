@@ -50,3 +50,7 @@ __all__ = [
     "tagged",
     "to_bytes",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

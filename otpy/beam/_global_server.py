@@ -27,7 +27,7 @@ from otpy.beam._pg_server import beams_of
 from otpy.behaviours._children import stop_trees
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.results import NoReply, Ok, Reply
-from otpy.global_ import end_holders
+from otpy.global_ import _end_holders
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
@@ -125,7 +125,7 @@ class HeldNames:
         node = current().node
         until = node.clock.now() + seconds
         stop_trees(node, seconds)
-        end_holders(list(self.machine.held.copy()), max(0.0, until - node.clock.now()))
+        _end_holders(list(self.machine.held.copy()), max(0.0, until - node.clock.now()))
 
 
 def server_of(node: Node) -> str:

@@ -62,7 +62,7 @@ def register_name(name: Any, pid: Pid) -> bool:
     ``WouldBlockLoop``.
     """
     check_may_wait("beam.global_.register_name")
-    node, key = current().node, key_of(name)
+    node, key = current().node, _key_of(name)
     if not node.is_here(checked_pid(pid, "register_name")):
         raise BadArgument(f"register_name({shown(name)}, {pid!r}): expected a process of this node")
     request: Any = Register(key, pid)
@@ -78,7 +78,7 @@ def unregister_name(name: Any) -> None:
     Raises as ``register_name``.
     """
     check_may_wait("beam.global_.unregister_name")
-    node, key = current().node, key_of(name)
+    node, key = current().node, _key_of(name)
     request: Any = Release(key)
     face: Any = gen_server.call(server_of(node), request, timeout=None)
     peers = _connected()
@@ -97,7 +97,7 @@ def whereis_name(name: Any) -> Pid | None:
     It asks a BEAM node, unless a process of this node has the name. Raises as ``register_name``.
     """
     check_may_wait("beam.global_.whereis_name")
-    node, key = current().node, key_of(name)
+    node, key = current().node, _key_of(name)
     held = node.own(HeldNames)
     claim = held.machine.claims.get(key)
     if claim is not None and claim.held:
@@ -161,7 +161,7 @@ def _request(place: str, what: str, lock: LockId) -> str:
     return TAKEN if done else REFUSED
 
 
-def key_of(name: Any) -> Name:
+def _key_of(name: Any) -> Name:
     """Return a name as it would come back from a BEAM node."""
     beams_of(current().node).beams.codec.encode(name, "name")  # may be an atom too many
     term = decode(encode(name, "name"))
@@ -211,3 +211,7 @@ __all__ = [
     "unregister_name",
     "whereis_name",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -77,7 +77,7 @@ def join(group: Any, pids: Pid | list[Pid] | tuple[Pid, ...], *, scope: str = DE
     check_may_wait("beam.pg.join")
     key = _key(group)
     beams_of(current().node).beams.codec.encode(key.value, "group")  # may be an atom too many
-    request: Any = Join(key, pg.checked_members("join", pids))
+    request: Any = Join(key, pg._checked_members("join", pids))
     gen_server.call(PREFIX + local_key(scope), request, timeout=None)
 
 
@@ -87,7 +87,7 @@ def leave(group: Any, pids: Pid | list[Pid] | tuple[Pid, ...], *, scope: str = D
     Returns False if none of them was a member (OTP: ``not_joined``). Raises as ``join``.
     """
     check_may_wait("beam.pg.leave")
-    request: Any = Leave(_key(group), pg.checked_members("leave", pids))
+    request: Any = Leave(_key(group), pg._checked_members("leave", pids))
     left: bool = gen_server.call(PREFIX + local_key(scope), request, timeout=None)
     return left
 
@@ -179,3 +179,7 @@ __all__ = [
     "which_groups",
     "which_local_groups",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -88,7 +88,7 @@ def _is_slip(letters: str) -> bool:
 
 
 def _check_name(cls: "type[ChildClass]", name: object) -> None:
-    if not cls._otpy_takes_name:  # pyright: ignore[reportPrivateUsage]
+    if not cls._otpy_takes_name:
         raise BadArgument(f"class {cls.__name__}: this kind of class takes no option name=")
     if not (name is None or isinstance(name, (str, Global, Via)) or callable(name)):
         raise BadArgument(

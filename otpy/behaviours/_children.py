@@ -489,7 +489,7 @@ class _Stopping:
                     if child.spec.shutdown_timeout == 0.0:
                         process.exit(child.pid, KILL)
                     else:
-                        process.shut_down(child.pid, child.spec.shutdown_timeout)
+                        process._shut_down(child.pid, child.spec.shutdown_timeout)
             self.collect()  # after each batch, so that no pass takes long
 
     def find(self) -> None:

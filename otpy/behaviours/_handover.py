@@ -9,7 +9,6 @@ from collections.abc import Callable
 from typing import Any
 
 from otpy.behaviours._departure import Departures
-from otpy.process import sleep_until
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag, check_timeout
 from otpy.runtime.delivery import answer
@@ -17,6 +16,7 @@ from otpy.runtime.mailbox import queue_length
 from otpy.runtime.names import where
 from otpy.runtime.process_state import From, Process
 from otpy.runtime.reports import class_of
+from otpy.runtime.waiting import sleep_until
 from otpy.terms.errors import (
     CallExit,
     MaybeHandled,

@@ -6,13 +6,14 @@ from functools import wraps
 from typing import Any, Generic, Literal, TypeVar, cast, overload
 
 from otpy.behaviours.results import UNSET
-from otpy.process import Dest, check_instant, scan
+from otpy.process import Dest
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_seconds
 from otpy.runtime.mailbox import end_position
 from otpy.runtime.names import where
 from otpy.runtime.process_state import ANY, CallRequest, Process
 from otpy.runtime.traces import TRACING
+from otpy.runtime.waiting import check_instant, scan
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument
 from otpy.terms.messages import Response

@@ -11,6 +11,7 @@ from otpy.behaviours._causes import taken_cause
 from otpy.behaviours._loop import BehaviourLoop
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.results import UNSET, Ignore
+from otpy.runtime import waiting
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.limits import LimitOptions, limit_of
@@ -188,7 +189,7 @@ def _part(how: str, pid: Pid, ref: Ref | None) -> None:
     if how == "start_link":
         process.unlink(pid)
         with contextlib.suppress(ReceiveTimeout):  # as in OTP 26, the caller gets no ``Exit``
-            process.receive_nowait(Exit, where=lambda exit_: exit_.pid == pid)
+            waiting.receive_nowait(Exit, where=lambda exit_: exit_.pid == pid)
     if ref is not None:
         process.demonitor(ref, flush=True)  # the caller has no ``ref`` to match a ``Down``
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Annotated, Any, Self
 
 from otpy.distribution.start import MeshOptions
-from otpy.global_ import check_names_options
+from otpy.global_ import _check_names_options
 from otpy.runtime.arguments import check_flag, check_seconds
 from otpy.runtime.switch_interval import check_switch_interval
 from otpy.runtime.watchdog import Watchdog
@@ -53,7 +53,7 @@ class NodeOptions(MeshOptions, frozen=True, kw_only=True):
         """Return the checked options, as ``MeshOptions.checked`` does."""
         check_seconds("sync_nodes_timeout", self.sync_nodes_timeout)
         check_seconds("orphan_grace", self.orphan_grace)
-        check_names_options(self.lease_time, self.names_per_minute)
+        _check_names_options(self.lease_time, self.names_per_minute)
         Watchdog.check_limit(self.green_limit)
         check_switch_interval(self.switch_interval)
         check_flag("watchdog", self.watchdog)

@@ -183,6 +183,6 @@ class Meeting:
                         inquiry = erpc.send_request(peer, has_formed, self.min_nodes, green=True)
                         self.inquiries[inquiry.ref] = inquiry
             case Down(ref) | SpawnReply(ref) if ref in self.inquiries:
-                self.formed |= erpc.outcome(self.inquiries.pop(ref), message) == ("ok", True)
+                self.formed |= erpc._outcome(self.inquiries.pop(ref), message) == ("ok", True)
             case _:
                 pass  # an answer of a session that has ended

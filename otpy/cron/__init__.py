@@ -307,3 +307,7 @@ __all__ = [
     "run_now",
     "runs",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -96,7 +96,7 @@ def check_job(job: object, has_arguments: bool = False) -> None:
 
 def check_hook(around: object) -> None:
     """Raise ``BadArgument`` unless ``around`` can give a context manager for each attempt."""
-    if isinstance(around, contextlib._GeneratorContextManagerBase):  # pyright: ignore[reportPrivateUsage]
+    if isinstance(around, contextlib._GeneratorContextManagerBase):
         raise BadArgument("around= got a context manager that works only once; leave out the ()")
     if is_manager(around) or is_manager(around, "__aenter__"):
         return

@@ -36,3 +36,7 @@ __all__ = [
     "Static",
     "Strategy",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -37,3 +37,7 @@ def children() -> Any:
 
 
 __all__ = ["DatabaseElection", "DatabaseLedger", "children"]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -177,7 +177,7 @@ def _stop_before_sigterm(tree: Tree) -> None:
 
 
 def _callers() -> Iterator[FrameType]:
-    return (frame for frame, _ in traceback.walk_stack(sys._getframe()))  # pyright: ignore[reportPrivateUsage]
+    return (frame for frame, _ in traceback.walk_stack(sys._getframe()))
 
 
 def _module(frame: FrameType) -> str:

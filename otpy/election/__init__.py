@@ -47,3 +47,7 @@ __all__ = [
     "leader",
     "resign",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

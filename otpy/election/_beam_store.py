@@ -23,7 +23,7 @@ class BeamStore(Store[Pid]):
     def __init__(self, name: Any, candidate: str, now: Now) -> None:
         self.node = current().node
         try:
-            self.name = beam_global.key_of(name)
+            self.name = beam_global._key_of(name)
             self.server = server_of(self.node)
         except (BadArgument, NotSendable) as error:
             raise Refused(str(error)) from None

@@ -27,7 +27,7 @@ from otpy.election import _listing
 from otpy.election._machine import FOREVER, Candidate, Effect, Elected, Ended, Term, Why
 from otpy.election._requests import GRACE, Answer, CheckHolder, Request, serve, watch
 from otpy.election.store import Acquired, Holder, Lost, Now, StoreElection, Taken
-from otpy.global_ import end_holders
+from otpy.global_ import _end_holders
 from otpy.global_._lease import NO_TOKEN, NoToken
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -197,7 +197,7 @@ class Elections:
         stop_trees(node, seconds)
         ending = {process.monitor(elector.pid) for elector in electors if elector.leads}
         leaders = [elector.leader for elector in electors if process.alive(elector.leader)]
-        end_holders(leaders, max(0.0, until - node.clock.now()))
+        _end_holders(leaders, max(0.0, until - node.clock.now()))
         while ending:
             left = until - node.clock.now()
             try:

@@ -21,7 +21,7 @@ from otpy.election.store import (
     Watch,
     pid_of,
 )
-from otpy.global_ import GlobalNames
+from otpy.global_ import _GlobalNames
 from otpy.global_._lease_candidates import SERVER as LEASE_SERVER
 from otpy.global_._server import SERVER
 from otpy.pg._server import key_of
@@ -79,7 +79,7 @@ class GlobalStore(Store[Any]):
         self.pid = pid
         self.now = now
         service = current().node.name_services.get("global")
-        if not isinstance(service, GlobalNames):
+        if not isinstance(service, _GlobalNames):
             raise StoreRefused(
                 f"{current().node.name} is not part of a cluster; start it with "
                 'start_node("NAME@HOST")'

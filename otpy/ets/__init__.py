@@ -757,3 +757,7 @@ __all__ = [
     "update_element",
     "whereis",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -463,3 +463,7 @@ __all__ = [
     "stream",
     "sync_subscribe",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -9,7 +9,6 @@ next list of events or a request to the producer's own code, is one more item (`
 messages have their turn, and an async callback needs no second path.
 """
 
-# pyright: reportPrivateUsage=false
 # The table at the end of the file refers to private methods of ``StageLoop``.
 
 from collections import deque

@@ -28,6 +28,7 @@ from otpy.gen_stage._subscriptions import (
     located,
 )
 from otpy.gen_stage._unreadable import Keeps, read_message
+from otpy.runtime import waiting
 from otpy.runtime._current import (
     TASK_PROCESS,
     current,
@@ -119,7 +120,7 @@ class Stream(ClosingIterator, Generic[T]):
         if mine:
             with contextlib.suppress(ReceiveTimeout):
                 while True:
-                    process.receive_nowait(*STREAMED, where=lambda one: _ref(one) in upstreams)
+                    waiting.receive_nowait(*STREAMED, where=lambda one: _ref(one) in upstreams)
 
     def __del__(self) -> None:
         if self._upstreams:

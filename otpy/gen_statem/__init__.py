@@ -32,6 +32,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, ClassVar, Generic, Literal, NoReturn, TypeVar, Unpack, get_args, overload
 
 from otpy import gen_server
+from otpy.behaviours import _calls
 from otpy.behaviours._callback_module import (
     CallbackModule,
     ClassOptions,
@@ -303,7 +304,7 @@ def _start(
     overflow: Overflow | None,
 ) -> tuple[Pid, Ref | None]:
     me = current_for_blocking(f"gen_statem.{how}")
-    check_module(module)
+    _check_module(module)
     limit = limit_options(max_queue, overflow, module._otpy_limit)
     return start_and_wait(me, how, StatemLoop, module, arg, name, timeout, limit)
 
@@ -317,7 +318,7 @@ def enter_loop(
     The process must already have the ``name``. Exits and raises as ``gen_server.enter_loop``.
     """
     me = current_for_blocking("gen_statem.enter_loop")
-    check_module(module)
+    _check_module(module)
     check_not_async(module, "aio.gen_statem.enter_loop")
     loop = entered(me, StatemLoop, module, name)
     loop.enter(Ok(state, data, actions))
@@ -325,7 +326,7 @@ def enter_loop(
     me.raise_dead()
 
 
-def check_module(module: object) -> None:
+def _check_module(module: object) -> None:
     """Raise ``BadArgument`` unless ``module`` is a GenStatem class with a callback mode."""
     given: Any = module
     if not (isinstance(module, type) and issubclass(module, GenStatem)):
@@ -360,10 +361,10 @@ def call(server: Dest, request: Any, timeout: Seconds | None = None, wait: bool 
     try:
         return gen_server.call(server, request, timeout, wait)
     except CallExit as ended:
-        raise with_request(ended, called("call", server, request, timeout)) from None
+        raise with_request(ended, _called("call", server, request, timeout)) from None
 
 
-def called(function: str, *args: Any) -> tuple[str, str, tuple[Any, ...]]:
+def _called(function: str, *args: Any) -> tuple[str, str, tuple[Any, ...]]:
     """Return the description of a call that its ``CallExit`` carries."""
     return ("gen_statem", function, args)
 
@@ -388,7 +389,7 @@ def stop(server: Dest, reason: Any = NORMAL, timeout: Seconds | None = None) -> 
     Raises as ``gen_server.stop``.
     """
     timeout = in_seconds(timeout)
-    gen_server.end(server, reason, timeout, called("stop", server, reason, timeout))
+    _calls.end(server, reason, timeout, _called("stop", server, reason, timeout))
 
 
 __all__ = [
@@ -454,3 +455,7 @@ __all__ = [
     "wait_response",
     "whereis",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

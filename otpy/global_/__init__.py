@@ -86,7 +86,7 @@ notify_all_name = NOTIFY_ALL
 Resolver = str | Callable[[Any, Pid, Pid], Pid | None]
 
 
-def end_holders(holders: list[Pid], seconds: float) -> None:
+def _end_holders(holders: list[Pid], seconds: float) -> None:
     """End these processes while the node is still connected, and wait until their code has stopped.
 
     For the first half of ``seconds`` they may shut down, as a supervisor's children do. Then they
@@ -95,7 +95,7 @@ def end_holders(holders: list[Pid], seconds: float) -> None:
     node = current().node
     waiting = {process.monitor(pid): pid for pid in holders}
     for pid in holders:
-        process.shut_down(pid, seconds / 2)
+        process._shut_down(pid, seconds / 2)
     _wait(waiting, seconds / 2)
     for pid in waiting.values():
         process.exit(pid, "kill")
@@ -123,7 +123,7 @@ def _wait(waiting: dict[Ref, Pid], seconds: float) -> None:
         del waiting[down.ref]
 
 
-class GlobalNames:
+class _GlobalNames:
     """The name service behind ``Global(...)`` on one node."""
 
     scope: Literal["node", "cluster"] = "cluster"
@@ -183,7 +183,7 @@ class GlobalNames:
         """End the processes of this node that still hold names, before the node disconnects."""
         leased = (pid for pids in list(self.leases.holders.table.values()) for pid in pids)
         holders = {*self.names.named, *leased}
-        end_holders([pid for pid in holders if self.node.is_here(pid)], seconds)
+        _end_holders([pid for pid in holders if self.node.is_here(pid)], seconds)
 
     def register_or_monitor(self, name: Any, pid: Pid, ref: Ref) -> bool:
         """Register the name or, if another process holds it, monitor it, atomically."""
@@ -287,18 +287,20 @@ def start(
     """
     lease_time = in_seconds(lease_time)
     check_node("global_.start", node)
-    rate_alarm = check_names_options(lease_time, names_per_minute)
+    rate_alarm = _check_names_options(lease_time, names_per_minute)
     if multi_name_action not in ("deny", "allow"):
         raise BadArgument(
             f"multi_name_action={shown(multi_name_action)}; expected 'deny' or 'allow'"
         )
     service = node.name_services.get("global")
-    if isinstance(service, GlobalNames):
+    if isinstance(service, _GlobalNames):
         _start_again(service)
         return
     check_may_wait("global_.start")
     folder = checked_folder(state_dir)
-    service = GlobalNames(node, multi_name_action == "allow", float(lease_time), folder, rate_alarm)
+    service = _GlobalNames(
+        node, multi_name_action == "allow", float(lease_time), folder, rate_alarm
+    )
     with _process_of(node):
         service.leases.start()
         gen_server.start(NameServer, service, name=SERVER)
@@ -316,7 +318,7 @@ def _process_of(node: Node) -> AbstractContextManager[object]:
     return nullcontext() if here is not None and here.node is node else node.attached()
 
 
-def _start_again(service: GlobalNames) -> None:
+def _start_again(service: _GlobalNames) -> None:
     """Start the name server again, without names, if it was killed."""
     if service.node.names.whereis(SERVER) is None:
         check_may_wait("global_.start")
@@ -326,7 +328,7 @@ def _start_again(service: GlobalNames) -> None:
             gen_server.start(NameServer, service, name=SERVER)
 
 
-def check_names_options(lease_time: Any, names_per_minute: Any) -> RateAlarm | None:
+def _check_names_options(lease_time: Any, names_per_minute: Any) -> RateAlarm | None:
     """Check options of ``start``; return the alarm for many names. Raises ``BadArgument``."""
     check_lease_time(lease_time)
     if names_per_minute is None:
@@ -338,10 +340,10 @@ def check_names_options(lease_time: Any, names_per_minute: Any) -> RateAlarm | N
     return RateAlarm(names_per_minute, 60.0)
 
 
-def _service() -> GlobalNames:
+def _service() -> _GlobalNames:
     node = current().node
     service = node.name_services.get("global")
-    if not isinstance(service, GlobalNames):
+    if not isinstance(service, _GlobalNames):
         raise NotDistributed(f"{node.name} has no global names; call global_.start(node) first")
     return service
 
@@ -500,3 +502,7 @@ __all__ = [
     "unregister_name",
     "whereis_name",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -7,10 +7,10 @@ from otpy.inspection.names import item
 from otpy.terms.names import Global
 
 if TYPE_CHECKING:
-    from otpy.global_ import GlobalNames
+    from otpy.global_ import _GlobalNames
 
 
-def global_names(service: "GlobalNames", own: bool) -> Iterator[dict[str, Any]]:
+def global_names(service: "_GlobalNames", own: bool) -> Iterator[dict[str, Any]]:
     """Yield the global names with their holders; with ``own`` those of this node's processes."""
     node, names = service.node, service.names
     if own:
@@ -28,7 +28,7 @@ def global_names(service: "GlobalNames", own: bool) -> Iterator[dict[str, Any]]:
             )
 
 
-def leases(service: "GlobalNames", own: bool) -> Iterator[dict[str, Any]]:
+def leases(service: "_GlobalNames", own: bool) -> Iterator[dict[str, Any]]:
     """Yield the leases with their holders; with ``own`` those of this node's processes.
 
     A name that processes of this node wait for is an election without a leader if nobody has it.

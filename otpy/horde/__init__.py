@@ -19,3 +19,7 @@ __all__ = [
     "registry",
     "stop",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -567,7 +567,7 @@ class HordeServer(InternalServer[State]):
         if tenure.starting:
             _moves.kill(tenure)  # it waits for the child's ``init``, which may never end
         elif tenure.runner is not None:
-            process.shut_down(tenure.runner)
+            process._shut_down(tenure.runner)
 
     # Placing.
 

@@ -29,10 +29,11 @@ from typing import Any, Literal, NamedTuple
 
 from otpy import gen_server
 from otpy.behaviours._children import ChildCount, ChildInfo
+from otpy.behaviours._flags import check_intensity
 from otpy.behaviours.child_spec import ChildSpec, keywords
 from otpy.crdt.values import stored_key
 from otpy.distribution.codec import DecodeError, decode
-from otpy.dynamic_supervisor import check_child, check_pid
+from otpy.dynamic_supervisor import _check_child, _check_pid
 from otpy.horde import registry
 from otpy.horde._choosing import Function as Choose
 from otpy.horde._key_locator import LOCATOR, Locator, start_on_demand
@@ -49,7 +50,6 @@ from otpy.horde._supervisor_server import (
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.node import Node
-from otpy.supervisor import check_intensity
 from otpy.terms.backoff import BackoffOption, backoff_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS, NET_TICKTIME
 from otpy.terms.errors import BadArgument, ChildError
@@ -201,7 +201,7 @@ def start_child(
     """
     me = current_for_blocking("horde.dynamic_supervisor.start_child")
     timeout = check_timeout(timeout)
-    return add_child(_running(me.node, horde), check_child(child), node, timeout)
+    return add_child(_running(me.node, horde), _check_child(child), node, timeout)
 
 
 def _running(node: Node, horde: Name) -> Horde:
@@ -252,7 +252,7 @@ def _key_of(found: Horde, child: Pid | Via | FailingChild, timeout: float | None
         return child.id
     children = found.children
     if not isinstance(child, Via):
-        check_pid(child)
+        _check_pid(child)
     for _ in range(2):
         if not isinstance(child, Via):
             key = children.by_pid.get(child)
@@ -406,3 +406,7 @@ __all__ = [
     "wait_for_quorum",
     "which_children",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

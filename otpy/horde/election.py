@@ -86,7 +86,7 @@ class HordeStore(Store[bool]):
     def release(self, session: bool, timeout: float) -> None:
         key = (self.election.registry, (ELECTION, self.election.name))
         try:
-            registry.release_name(key, self.pid)
+            registry._release_name(key, self.pid)
         except NotRegistered:
             pass  # the registry has ended, and its keys with it
 

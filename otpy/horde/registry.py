@@ -210,7 +210,7 @@ def _put(
 
 def unregister(registry: Name, key: Any) -> None:
     """Remove ``key`` if the current process has it: ``Horde.Registry.unregister/2``."""
-    release_name((registry, key), current().pid)
+    _release_name((registry, key), current().pid)
 
 
 def unregister_match(registry: Name, key: Any, pattern: Any, guards: Guards = ()) -> None:
@@ -410,10 +410,10 @@ def register_name(name: tuple[Any, ...], pid: Pid) -> bool:
 
 def unregister_name(name: tuple[Any, ...]) -> None:
     """Remove the key if the current process has it, as ``unregister`` does."""
-    release_name(name, current().pid)
+    _release_name(name, current().pid)
 
 
-def release_name(name: tuple[Any, ...], pid: Pid) -> None:
+def _release_name(name: tuple[Any, ...], pid: Pid) -> None:
     """Remove the key if ``pid`` has it, for code that registered another process."""
     registry, key, _ = _via(name)
     node = current().node
@@ -467,3 +467,7 @@ __all__ = [
     "update_value",
     "whereis_name",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -200,7 +200,7 @@ def collector(node: Node | None = None, *, workers: bool = True) -> Collector:
     return _Scrape(node, workers, program=False)
 
 
-def page(node: Node | None, accept: str = "", workers: bool = False) -> tuple[bytes, str]:
+def _page(node: Node | None, accept: str = "", workers: bool = False) -> tuple[bytes, str]:
     """Return the metrics of a node as text, and its content type; ``accept`` is the header.
 
     Before the node has started, these are only the metrics of the program.
@@ -229,7 +229,7 @@ def app(node: Node | None = None, *, workers: bool = True) -> Answer:
                 "the node to it"
             )
         headers = {name: value.decode("latin-1") for name, value in scope["headers"]}
-        body, kind = await asyncio.to_thread(page, source, headers.get(b"accept", ""), workers)
+        body, kind = await asyncio.to_thread(_page, source, headers.get(b"accept", ""), workers)
         response_headers = [
             (b"content-type", kind.encode()),
             (b"content-length", str(len(body)).encode()),
@@ -241,3 +241,7 @@ def app(node: Node | None = None, *, workers: bool = True) -> Answer:
 
 
 __all__ = ["ALERTS", "METRICS", "app", "collector", "registry"]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -23,3 +23,7 @@ from otpy.observer.application import Access as Access
 from otpy.observer.application import app as app
 
 __all__ = ["Access", "app"]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -180,3 +180,7 @@ __all__ = [
     "start_link",
     "stop",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -18,6 +18,7 @@ import otpy
 from otpy import process
 from otpy.peer._conversation import Conversation
 from otpy.peer._wire import NOTHING
+from otpy.runtime import waiting
 from otpy.runtime._current import running_task
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.offload import Pool
@@ -137,7 +138,7 @@ def replace_aio(child: "Child", module: ModuleType) -> None:
                 return process.receive(*types, where=where, timeout=0)
             except ReceiveTimeout:
                 if now() >= deadline:
-                    raise process.no_message(types, timeout) from None
+                    raise waiting.no_message(types, timeout) from None
 
     @asynccontextmanager
     async def attached() -> AsyncGenerator[Pid, None]:

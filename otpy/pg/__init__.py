@@ -39,10 +39,10 @@ from otpy.pg._server import (
     readable,
     starting,
 )
-from otpy.process import scan
 from otpy.runtime._current import check_may_wait, current, ends_caller
 from otpy.runtime.arguments import checked_ref
 from otpy.runtime.node import Node
+from otpy.runtime.waiting import scan
 from otpy.terms.errors import BadArgument, CallExit, NotRegistered
 from otpy.terms.messages import GroupJoin, GroupLeave
 from otpy.terms.names import class_wire_name, local_key
@@ -104,7 +104,7 @@ def join(
     """
     check_may_wait("pg.join")
     name = _name(scope)
-    request: Any = Join(checked_key(group), checked_members("join", pids))
+    request: Any = Join(checked_key(group), _checked_members("join", pids))
     gen_server.call(name, request, timeout=None)
 
 
@@ -118,7 +118,7 @@ def leave(
     """
     check_may_wait("pg.leave")
     name = _name(scope)
-    request: Any = Leave(checked_key(group), checked_members("leave", pids))
+    request: Any = Leave(checked_key(group), _checked_members("leave", pids))
     left: bool = gen_server.call(name, request, timeout=None)
     return left
 
@@ -222,7 +222,7 @@ def _name(scope: ScopeName) -> str:
     return class_wire_name(scope) if isinstance(scope, type) else local_key(scope)
 
 
-def checked_members(what: str, pids: Any) -> list[Pid]:
+def _checked_members(what: str, pids: Any) -> list[Pid]:
     """Return the processes of this node that join or leave. Raises ``BadArgument``."""
     node = current().node
     listed: list[Any] = [*pids] if isinstance(pids, (list, tuple)) else [pids]
@@ -269,3 +269,7 @@ __all__ = [
     "which_groups",
     "which_local_groups",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

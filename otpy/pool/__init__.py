@@ -84,7 +84,7 @@ def _start_child(module: type[GenServer[Any]], arg: Any, options: dict[str, Any]
 def _options(
     module: Any, arg: Any, size: Any, max_waiting: Any, max_requests: Any, timeout: Any
 ) -> Options:
-    gen_server.check_module(module)
+    gen_server._check_module(module)
     if size is None:
         size = SIZE if module._otpy_isolation is None else usable_cpus()
     numbers = [("size", size, 1), ("max_waiting", max_waiting, 0)]
@@ -118,3 +118,7 @@ def stop(pool: process.Dest) -> None:
 
 
 __all__ = ["child_spec", "start_link", "status", "stop"]
+
+
+def __dir__() -> list[str]:
+    return __all__

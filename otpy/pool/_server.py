@@ -349,7 +349,7 @@ class Pool(InternalServer[Dispatcher], green=False):
         deadline = now() + seconds
         self.dispatcher.max_requests = None
         for pid in self.by_pid if seconds else ():
-            process.shut_down(pid)
+            process._shut_down(pid)
         with suppress(ReceiveTimeout):
             while self.by_pid and seconds:
                 self._take_end(None if seconds == float("inf") else max(0.0, deadline - now()))

@@ -357,3 +357,7 @@ def _living(
 
 
 __all__ = ["Presence", "get_by_key", "list_", "track", "untrack", "update"]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -174,3 +174,7 @@ __all__ = [
     "subscribe",
     "unsubscribe",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

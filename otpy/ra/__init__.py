@@ -681,3 +681,7 @@ __all__ = [
     "trigger_election",
     "try_out",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

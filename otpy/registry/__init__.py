@@ -34,6 +34,7 @@ from otpy.registry._server import (
     options,
     spec_of,
 )
+from otpy.runtime import waiting
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag, check_function
 from otpy.runtime.process_state import Process
@@ -359,7 +360,7 @@ def _ended(pid: Pid, ref: Ref) -> Any:
     down: Down = process.receive(Down, where=lambda down: down.ref == ref)
     if not is_word(down.reason, NORMAL):
         try:
-            process.receive_nowait(Exit, where=lambda exit_: exit_.pid == pid)
+            waiting.receive_nowait(Exit, where=lambda exit_: exit_.pid == pid)
         except ReceiveTimeout:
             pass  # it had unlinked itself before it failed
     return down.reason
@@ -471,3 +472,7 @@ __all__ = [
     "values",
     "whereis_name",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

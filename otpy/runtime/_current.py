@@ -50,7 +50,7 @@ def _loop_in_notebook() -> "asyncio.AbstractEventLoop | None":
     prompt. Code below an ``await`` may not.
     """
     loop: asyncio.AbstractEventLoop | None = MODULES["asyncio"]._get_running_loop()
-    frame = sys._getframe(1) if loop is not None else None  # pyright: ignore[reportPrivateUsage]
+    frame = sys._getframe(1) if loop is not None else None
     while frame is not None:
         if frame.f_code.co_flags & IS_ASYNC:
             return None if frame.f_code.co_filename.endswith(CELL) else loop
@@ -273,7 +273,7 @@ def may_wait() -> bool:
 
 def _imports() -> bool:
     """Return whether the calling code belongs to the import of a module."""
-    frame: FrameType | None = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]
+    frame: FrameType | None = sys._getframe(1)
     while frame is not None and not frame.f_code.co_flags & IS_ASYNC:
         if frame.f_code.co_filename == IMPORT:
             return True

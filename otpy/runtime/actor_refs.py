@@ -260,7 +260,7 @@ class Inbox:
         message, future = envelope.message, envelope.reply_to
         if isinstance(future, Answer):
             future.of = self.pid
-        if isinstance(message, messages._ActorStop):  # pyright: ignore[reportPrivateUsage]  # Pykka's
+        if isinstance(message, messages._ActorStop):  # Pykka's
             self._stop(future)
         elif future is not None:
             asker = ReplyReceiver(

@@ -79,7 +79,7 @@ CALLED_ON_PURPOSE = frozenset(
     )
 )
 
-current_frames = sys._current_frames  # pyright: ignore[reportPrivateUsage]  # documented
+current_frames = sys._current_frames  # documented
 # No exception is raised where a function begins within one of these, because they release resources
 # or swallow the exception.
 SPARED = frozenset(("__exit__", "__aexit__", "__del__"))

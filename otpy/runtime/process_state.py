@@ -237,7 +237,6 @@ def _started(by: "Process", proc: "Process") -> bool:
     return proc.ancestors[:1] in ((by.pid,), (by.name,)) or proc.callers[:1] == (by.pid,)
 
 
-# pyright: reportPrivateUsage=false
 # The table at the end of the file refers to private methods of ``Process``.
 
 

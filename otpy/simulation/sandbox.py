@@ -121,7 +121,7 @@ def _install() -> None:
 def _hook(event: str, args: tuple[Any, ...]) -> None:
     if event not in REFUSED or here() is None:
         return
-    if event in FILES and _excused(sys._getframe(1)):  # pyright: ignore[reportPrivateUsage]
+    if event in FILES and _excused(sys._getframe(1)):
         return
     if event == "socket.__new__":
         what = "a socket"
@@ -160,7 +160,7 @@ def refuse(what: str) -> NoReturn:
 
 def _stack() -> str:
     lines: list[str] = []
-    frame: FrameType | None = sys._getframe(2)  # pyright: ignore[reportPrivateUsage]
+    frame: FrameType | None = sys._getframe(2)
     while frame is not None and len(lines) < SHOWN_FRAMES:
         code = frame.f_code
         if not str(frame.f_globals.get("__name__")).startswith("otpy.runtime."):

@@ -15,7 +15,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from otpy.process import sleep_until
+from otpy.runtime.waiting import sleep_until
 from otpy.simulation.sandbox import Sandbox, here, refuse
 from otpy.simulation.sandbox_threads import (
     SimulatedLock,
@@ -202,7 +202,7 @@ def _locks() -> Iterator[Replacement]:
     def made(real: Callable[[], Any], simulated: Callable[[], Any]) -> Callable[[], Any]:
         def make() -> Any:
             # otpy's own locks are never held by a process that waits.
-            caller = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]
+            caller = sys._getframe(1)
             return real() if is_own(caller) or here() is None else simulated()
 
         return make

@@ -263,7 +263,7 @@ def _asked(real: Ask, simulated: Callable[[Sandbox], Any], besides: str = "") ->
         sandbox = here()
         if sandbox is None:
             return real()
-        caller = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]
+        caller = sys._getframe(1)
         if is_own(caller) or caller.f_globals.get("__name__") == besides:
             return real()
         return simulated(sandbox)
@@ -285,11 +285,11 @@ class _Local:
         return self._real if here() is None or is_own(caller) else _threading_local.local
 
     def __call__(self, *args: Any, **options: Any) -> Any:
-        kind = self._kind(sys._getframe(1))  # pyright: ignore[reportPrivateUsage]
+        kind = self._kind(sys._getframe(1))
         return kind(*args, **options)
 
     def __mro_entries__(self, bases: tuple[Any, ...]) -> tuple[Any, ...]:
-        return (self._kind(sys._getframe(1)),)  # pyright: ignore[reportPrivateUsage]
+        return (self._kind(sys._getframe(1)),)
 
     def __instancecheck__(self, value: Any) -> bool:
         return isinstance(value, (self._real, _threading_local.local))

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, assert_never
 
-from otpy.global_ import GlobalNames
+from otpy.global_ import _GlobalNames
 from otpy.runtime.node import Node
 from otpy.simulation.faults import Break, Busy, ClockSkew, Crash, Fault, OneWay, Partition, Pause
 from otpy.simulation.scheduler import VirtualClock
@@ -83,7 +83,7 @@ class History:
         seen: dict[tuple[str, Any], Any] = {}
         for name, node in nodes.items():
             service = node.name_services.get("global")
-            if not isinstance(service, GlobalNames):
+            if not isinstance(service, _GlobalNames):
                 continue
             for key in {**service.names.table, **service.leases.holders.table}:
                 seen[name, key] = service.whereis_name(key)

@@ -26,11 +26,12 @@ from otpy import process
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.isolation import marked
 from otpy.behaviours.results import Done, Exited
-from otpy.process import active_monitor
+from otpy.runtime import waiting
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_function, check_timeout
 from otpy.runtime.limits import Overflow, limit_options
 from otpy.runtime.process_state import Process
+from otpy.runtime.waiting import active_monitor
 from otpy.task import _process as _task
 from otpy.task._process import Task, end, own
 from otpy.task._stream import OnTaskTimeout, Options, Stream
@@ -399,7 +400,7 @@ def _forget(ref: Ref) -> None:
 
 def _in_mailbox(ref: Ref) -> Any:
     try:
-        return process.receive_nowait(where=_of(ref))
+        return waiting.receive_nowait(where=_of(ref))
     except ReceiveTimeout:
         return NOTHING
 
@@ -421,7 +422,7 @@ def _is_active(monitor: Ref) -> bool:
 
 def _reason_of_down(ref: Ref) -> Any:
     try:
-        down = process.receive_nowait(Down, where=lambda down: down.ref == ref)
+        down = waiting.receive_nowait(Down, where=lambda down: down.ref == ref)
     except ReceiveTimeout:
         return NOPROC
     return down.reason
@@ -444,3 +445,7 @@ __all__ = [
     "yield_",
     "yield_many",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -400,7 +400,7 @@ class Stream(ClosingIterator, Generic[A, T]):
         # tasks. The garbage collector may run at any time, even during a call, so it must not wait.
         if getattr(self, "_monitor", None) is None:
             return
-        if may_wait() and is_own(sys._getframe(1), ""):  # pyright: ignore[reportPrivateUsage]
+        if may_wait() and is_own(sys._getframe(1), ""):
             self.close()
         else:
             self.abandon()

@@ -197,6 +197,7 @@ MOVED: tuple[tuple[str, str, str], ...] = (
         "otpy.gen_stage._results",
         "Consumer Emit Manual Producer ProducerConsumer",
     ),
+    ("otpy.behaviours.gen_server", "otpy.behaviours._calls", "resolve"),
     ("otpy.behaviours.gen_stage", "otpy.gen_stage._stream", "Stream"),
     ("otpy.cron.entry", "otpy.cron.callables", "Call"),
     ("otpy.cron.scheduler", "otpy.cron.options", "CronOptions"),
@@ -211,6 +212,7 @@ MOVED: tuple[tuple[str, str, str], ...] = (
     ("otpy.runtime.belongings", "otpy.runtime.resources", "controlling_process disown own"),
     ("otpy.runtime.dictionary", "otpy.process", "delete get get_keys put"),
     ("otpy.runtime.info", "otpy.process", "alive info list_"),
+    ("otpy.runtime.process", "otpy.runtime.waiting", "_name"),
     ("otpy.runtime.outside", "otpy.runtime.offload", "await_coroutine blocking"),
     (
         "otpy.runtime.times",

@@ -117,13 +117,13 @@ def answer(channel: Channel) -> None:
         message: Any = process.receive()
         if asked.is_answer(message):
             request, number = asked.of(message)
-            send_outcome(channel, number, *erpc.outcome(request, message))
+            send_outcome(channel, number, *erpc._outcome(request, message))
             continue
         number, module, file, text, green, args = message
         try:
             load(module, file)
             fn = function_of(text)
-            request = erpc.ask("call", me, me.node.name, fn, decode(args), green)
+            request = erpc._ask("call", me, me.node.name, fn, decode(args), green)
         except DecodeError as error:
             send_outcome(channel, number, "error", ("undef", str(error)))
         except Exception as error:  # noqa: BLE001 - an import may raise anything; the test gets it

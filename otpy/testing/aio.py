@@ -119,3 +119,7 @@ __all__ = [
     "refute_receive",
     "refute_received",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

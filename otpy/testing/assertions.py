@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any, Generic, Self, TypeVar
 
 from otpy import process
+from otpy.runtime import waiting
 from otpy.runtime._current import check_may_wait, current, current_or_none, may_wait
 from otpy.runtime.arguments import check_function, check_seconds
 from otpy.runtime.mailbox import queued
@@ -195,7 +196,7 @@ def assert_received(*what: Any, where: Where | None = None, message: str | None 
     """Take a message as ``assert_receive`` does, but only if it is in the mailbox already."""
     expected = Expected(what, where)
     try:
-        return process.receive_nowait(where=expected.matches)
+        return waiting.receive_nowait(where=expected.matches)
     except ReceiveTimeout:
         text = message or f"no matching message in the mailbox: {expected}\n{_mailbox()}"
         current().yield_now()  # a polling process must yield, or the sender never runs

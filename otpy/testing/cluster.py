@@ -22,7 +22,7 @@ from typing import Any, Literal, TypeVar, overload
 
 from otpy.cluster.options import NAMES
 from otpy.distribution.codec import encode
-from otpy.erpc import LOST, Outcome, value_of
+from otpy.erpc import LOST, Outcome, _value_of
 from otpy.runtime.arguments import check_timeout
 from otpy.terms.defaults import NET_TICKTIME
 from otpy.terms.errors import BadArgument
@@ -239,7 +239,7 @@ class Cluster:
         ``("erpc", "noconnection")`` if the node has ended; ``RemoteTimeout``; ``NotSendable``;
         ``BadArgument``.
         """
-        return value_of(
+        return _value_of(
             self.multicall([node], fn, *args, timeout=in_seconds(timeout), green=green)[0]
         )
 
@@ -296,7 +296,7 @@ class Cluster:
             options.setdefault("strategy", "one_for_one")
         chosen = self.nodes if nodes is None else nodes
         started = self.multicall(chosen, there.start_tree, children, options, timeout=timeout)
-        return [value_of(outcome) for outcome in started]
+        return [_value_of(outcome) for outcome in started]
 
     def wait_for(self, condition: Callable[[], T], timeout: Seconds = CALL_TIMEOUT) -> T:
         """Return the first true result of ``condition``, as ``eventually`` does.
@@ -382,7 +382,7 @@ class Cluster:
             ]
             for program, number in asked:
                 if number is not None:
-                    value_of(program.answer(number, CLUSTER_TIMEOUT))
+                    _value_of(program.answer(number, CLUSTER_TIMEOUT))
             self._see(present=False, timeout=CLUSTER_TIMEOUT)
             return
         for program in self._alive():

@@ -33,3 +33,7 @@ __all__ = [
     "draw_schedule",
     "lasts",
 ]
+
+
+def __dir__() -> list[str]:
+    return __all__

@@ -3,3 +3,7 @@
 from otpy.simulation.cluster import ClusterSimulation
 
 __all__ = ["ClusterSimulation"]
+
+
+def __dir__() -> list[str]:
+    return __all__

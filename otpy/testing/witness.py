@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from otpy.distribution.codec import DecodeError
-from otpy.erpc import value_of
+from otpy.erpc import _value_of
 from otpy.terms.reasons import Crash
 from otpy.testing._drill_node import LOGGED
 from otpy.testing._hosts import Host, Hosts, Named, Target
@@ -94,7 +94,7 @@ class Witness:
         asked = self.hosts.ask(hosts, self.hosts.named(fn), [*args], timeout)
         if asked is None:
             raise self.failure(f"no node is up on {', '.join(host.letter for host in hosts)}")
-        return value_of(asked[1])
+        return _value_of(asked[1])
 
 
 class Traffic(ABC):

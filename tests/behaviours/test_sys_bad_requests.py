@@ -20,6 +20,7 @@ from otpy import (
     supervisor,
     sys,
 )
+from otpy.behaviours import _calls
 from otpy.testing.plugin import Reports
 from tests.cluster.nodes import Cluster, cluster
 from tests.conformance.remote import Unsendable
@@ -87,11 +88,11 @@ def test_every_malformed_system_message_is_answered(node: Any, kind: str) -> Non
             sys.suspend(pid)
         for what, request in [*DEBUG, *OTHERS]:
             with pytest.raises(CallExit) as refused:
-                gen_server.system(pid, what, request, 5.0, CALLED)
+                _calls.system(pid, what, request, 5.0, CALLED)
             expected = "unknown_debug" if (what, request) in DEBUG else "unknown_system_msg"
             assert refused.value.reason[0] == expected, (what, request)
         with pytest.raises(CallExit) as refused:
-            gen_server.system(pid, "replace_state", "no function", 5.0, CALLED)
+            _calls.system(pid, "replace_state", "no function", 5.0, CALLED)
         assert refused.value.reason[0] == "callback_failed"
     sys.resume(pid)
     assert sys.get_state(pid) == state

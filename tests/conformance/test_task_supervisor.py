@@ -253,12 +253,12 @@ def test_tsup_01_a_task_whose_owner_is_gone_does_not_run(run: Runner) -> None:
     def body() -> None:
         boss = started(run)
         from otpy.task import _process as _task
-        from otpy.task_supervisor import spec
+        from otpy.task_supervisor import _spec
 
         me = self_pid()
         dead = process.spawn(lambda: None, green=run.green)
         gone(dead)
-        child = spec(
+        child = _spec(
             "test",
             boss,
             _task.Origin(me, (me,)),

@@ -83,7 +83,7 @@ def led(nodes: list[Node]) -> Pid:
 
 def leases(node: Node) -> Leases:
     service = node.name_services["global"]
-    assert isinstance(service, global_.GlobalNames)
+    assert isinstance(service, global_._GlobalNames)
     return service.leases
 
 

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from otpy import CallExit, GenServer, Ok, Pid, Stop, gen_server, global_, process
-from otpy.global_ import GlobalNames
+from otpy.global_ import _GlobalNames
 from otpy.global_._machines.names import Gone, Sync, SyncedClaim
 from otpy.runtime.dead_pids import MAX_UNHELD_PIDS, DeadPids
 from otpy.simulation.cluster import ClusterSimulation
@@ -127,7 +127,7 @@ def test_who_has_heard_of_the_holders_death_may_register_at_once() -> None:
 def test_a_mask_goes_when_newer_deaths_come_and_not_before_the_table_drops_the_pid() -> None:
     sim = ClusterSimulation(0, (A, B))
     service = sim.nodes[A].name_services["global"]
-    assert isinstance(service, GlobalNames)
+    assert isinstance(service, _GlobalNames)
     held = Pid(1, B, 1, 1)
     service.names.message(B, Sync((SyncedClaim("x", held, "default"),)))
     for number in range(1, MAX_UNHELD_PIDS + 500):
@@ -146,7 +146,7 @@ def test_a_restarted_node_does_not_bring_its_old_pids_back() -> None:
     """Its name is back before the name server has heard that its earlier incarnation is over."""
     sim = ClusterSimulation(3, (A, B))
     servers = [sim.nodes[name].name_services["global"] for name in (A, B)]
-    sim.wait(lambda: all(isinstance(one, GlobalNames) and one.names.peers for one in servers))
+    sim.wait(lambda: all(isinstance(one, _GlobalNames) and one.names.peers for one in servers))
     pid = sim.call(B, registered, "x", hears_by_monitor)
     service = sim.nodes[A].name_services["global"]
     incarnation = sim.nodes[A].peers[B]

@@ -352,7 +352,7 @@ def holders(node: Node) -> list[Pid]:
 
 def plain_holders(node: Node) -> list[Pid]:
     service = node.name_services["global"]
-    assert isinstance(service, global_.GlobalNames)
+    assert isinstance(service, global_._GlobalNames)
     return [*service.names.table.get("leader", {})]
 
 

@@ -29,7 +29,7 @@ from otpy import (
     task,
     tracing,
 )
-from otpy.behaviours import _server_loop
+from otpy.behaviours import _calls, _server_loop
 from otpy.behaviours._start import TIMED_OUT, await_reply
 from otpy.distribution.routing import Routing
 from otpy.runtime._current import current
@@ -79,7 +79,7 @@ def plain_call(pid, request, timeout):
     me = current()
     with Interrupted(me):
         tag = me.ask(pid, "call", request)
-        ok, value = await_reply(me, timeout, lambda: gen_server.give_up(me, pid, tag))
+        ok, value = await_reply(me, timeout, lambda: _calls.give_up(me, pid, tag))
     if not ok:
         raise CallExit("timeout" if value is TIMED_OUT else value)
     return value
@@ -305,5 +305,5 @@ def test_only_the_process_record_adds_to_a_mailbox():
         "runtime/process_state.py": {"append", "extend", "put_first", "_fail_calls"},
         # These put back what they have just taken.
         "runtime/mailbox.py": {"take_all"},
-        "process.py": {"scan"},
+        "runtime/waiting.py": {"scan"},
     }

@@ -371,7 +371,7 @@ def test_the_default_registry_can_have_the_metrics_of_a_node(node, make):
     try:
         with Node("b@127.0.0.1") as other:
             pages = [generate_latest(), generate_latest(metrics.registry(other))]
-        pages.append(metrics.page(node)[0])
+        pages.append(metrics._page(node)[0])
     finally:
         REGISTRY.unregister(made)
     for page in pages:

@@ -278,7 +278,7 @@ def test_trace_05_a_trace_goes_on_on_another_node(cluster):
 def test_trace_05_a_frame_has_a_traceparent_only_if_there_is_one(node, request_):
     signal = CastSignal(self_pid(), self_pid(), request_)
     with TRACER.start_as_current_span("order"):
-        carried = tracing.OpenTelemetry().sending(node.procs[self_pid()]).to_other_node()
+        carried = tracing._OpenTelemetry().sending(node.procs[self_pid()]).to_other_node()
     traced_ = encode_signal(msgspec.structs.replace(signal, trace=carried))
     assert carried.encode() in traced_
     plain = msgspec.msgpack.decode(encode_signal(signal))

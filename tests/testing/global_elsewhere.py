@@ -7,7 +7,7 @@ none keeps a request, a grant or a claim that is over.
 import random
 
 from otpy import Exit, OtpyError, Pid, ProcessExit, erpc, global_, process
-from otpy.global_ import GlobalNames
+from otpy.global_ import _GlobalNames
 from otpy.simulation.faults import Break, OneWay
 from otpy.testing import ClusterSimulation
 from tests.testing.searches import NAMES, Search
@@ -82,7 +82,7 @@ def holds(sim: ClusterSimulation) -> None:
     for node in sim.nodes.values():
         assert node.names.whereis("global_name_server") is not None, f"{node.name} has no server"
         service = node.name_services["global"]
-        assert isinstance(service, GlobalNames)
+        assert isinstance(service, _GlobalNames)
         names = service.names
         left = (names.requests, names.origins, names.granted, names.queued, names.pending)
         assert not any(left), f"{node.name} keeps {left}"

@@ -33,13 +33,13 @@ def test_a_standby_that_is_refused_again_and_again_pauses(
 ) -> None:
     """Nodes that do not all see each other: free here, taken there, for as long as that lasts."""
     tries: list[Any] = []
-    real = driver.GlobalNames.register_or_monitor
+    real = driver._GlobalNames.register_or_monitor
 
-    def counted(self: driver.GlobalNames, name: Any, pid: Pid, ref: Any) -> bool:
+    def counted(self: driver._GlobalNames, name: Any, pid: Pid, ref: Any) -> bool:
         tries.append(pid)
         return real(self, name, pid, ref)
 
-    monkeypatch.setattr(driver.GlobalNames, "register_or_monitor", counted)
+    monkeypatch.setattr(driver._GlobalNames, "register_or_monitor", counted)
     cut = [(1.0, OneWay(NAMES[0], NAMES[1], 60.0))]
     simulate(holds, seeds=3, faults=cut, start=start, prevent_overlapping_partitions=False)
     assert 100 < len(tries) < 1000, "once a second in the end, not once a millisecond"

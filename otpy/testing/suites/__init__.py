@@ -16,3 +16,7 @@ from otpy.testing.suites._elections import ElectionSuite, StoreServer  # noqa: E
 from otpy.testing.suites._ledgers import LedgerSuite  # noqa: E402
 
 __all__ = ["ElectionSuite", "LedgerSuite", "StoreServer"]
+
+
+def __dir__() -> list[str]:
+    return __all__

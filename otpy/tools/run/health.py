@@ -151,7 +151,7 @@ def serve(address: tuple[str, int], health: Health) -> ProbeServer:
 def _metrics(node: Node | None, accept: str = "") -> Answer:
     """Return the answer of ``/metrics``."""
     try:
-        from otpy.metrics import page
+        from otpy.metrics import _page
     except ImportError:
         return 501, b"install otpy-actors[prometheus] to serve metrics\n", TEXT
-    return 200, *page(node, accept)
+    return 200, *_page(node, accept)

@@ -1,0 +1,113 @@
+"""The steps of a call that ``gen_server``, ``aio`` and ``sys`` share."""
+
+from typing import Any
+
+from otpy.behaviours._causes import taken_cause
+from otpy.behaviours._handover import note_timeout
+from otpy.behaviours._start import TIMED_OUT, await_reply, forget_call
+from otpy.process import Dest
+from otpy.runtime._current import current_for_blocking
+from otpy.runtime.arguments import check_timeout
+from otpy.runtime.names import where
+from otpy.runtime.process_state import Interrupted, Process
+from otpy.terms.errors import CallExit, CallTimeout, NotHandled
+from otpy.terms.handover import Unhandled
+from otpy.terms.names import At
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import NOPROC, is_word, same_reason
+from otpy.terms.signals import CancelCallSignal
+
+
+def timed_out(
+    me: Process, dest: Pid | At, server: Any, request: Any, timeout: float | None
+) -> CallTimeout:
+    """Emit ``call_timed_out``; return the error for the caller."""
+    note_timeout(me, dest, server, request, timeout)
+    return CallTimeout("timeout", ("gen_server", "call", (server, request, timeout)))
+
+
+def interrupted(me: Process, dest: Pid | At, tag: int) -> None:
+    """Cancel a call after an exception has ended the wait for its answer.
+
+    This is not part of ``call``, because the closure would make every call slower.
+    """
+    forget_call(me, lambda: give_up(me, dest, tag))
+
+
+def give_up(me: Process, dest: Pid | At, tag: int) -> None:
+    """Stop waiting for the answer, and let the server forget the call."""
+    with me.owned:
+        me.call_tag = 0
+    me.node.delivery.send_signal(me, CancelCallSignal(me.pid, dest, me.pid.request(tag)))
+
+
+def call_exit(reason: Any, server: Any, request: Any, timeout: float | None) -> CallExit:
+    """Return the error for a call that failed with ``reason``."""
+    called = ("gen_server", "call", (server, request, timeout))
+    if type(reason) is not Unhandled:
+        failed = CallExit(reason, called)
+        failed.__cause__ = taken_cause(reason)
+        return failed
+    error = NotHandled(reason.reason, called)
+    error.final = reason.final
+    return error
+
+
+def unsent(reason: str, server: Any, request: Any, timeout: float | None, wait: int) -> CallExit:
+    """Return the error for a call whose request was not sent."""
+    why = Unhandled(reason, final=reason != NOPROC) if wait else reason
+    return call_exit(why, server, request, timeout)
+
+
+def resolve(
+    me: Process, server: Any, request: Any, timeout: float | None, wait: int = 0
+) -> Pid | At:
+    """Return the destination of a call. Raises ``CallExit("noproc", ...)`` if the name is free."""
+    if isinstance(server, At):
+        if not me.node.is_here(server):
+            return server
+        found = me.node.names.whereis(server.name)
+    else:
+        found = where(me, server)
+    if found is None:
+        raise unsent(NOPROC, server, request, timeout, wait)
+    return found
+
+
+def system(
+    server: Dest, kind: str, request: Any, timeout: float | None, called: tuple[str, str, Any]
+) -> Any:
+    """Send a request of the ``sys`` protocol, otherwise like ``call``. Errors show ``called``."""
+    ok, value = _ask_system(server, kind, request, timeout, called)
+    if ok:
+        return value
+    raise CallExit(value, called)
+
+
+def _ask_system(
+    server: Dest, kind: str, request: Any, timeout: float | None, called: tuple[str, str, Any]
+) -> tuple[bool, Any]:
+    """Do what ``system`` does; return True and the answer, or False and why there is none."""
+    me = current_for_blocking(f"{called[0]}.{called[1]}")
+    check_timeout(timeout)
+    try:
+        pid = resolve(me, server, request, timeout) if type(server) is not Pid else server
+    except CallExit as nobody:
+        raise CallExit(nobody.reason, called) from None
+    if pid == me.pid:
+        raise CallExit("calling_self", called)
+    if me.call_tag or me.reply is not None:
+        with Interrupted(me):
+            return _ask_system(server, kind, request, timeout, called)
+    tag = me.ask(pid, kind, request)
+    ok, value = await_reply(me, timeout, lambda: give_up(me, pid, tag))
+    if value is TIMED_OUT:
+        raise CallTimeout("timeout", called)
+    return ok, value
+
+
+def end(server: Dest, reason: Any, timeout: float | None, called: tuple[str, str, Any]) -> None:
+    """Stop a process of any behaviour. Errors show ``called``."""
+    ok, why = _ask_system(server, "terminate", reason, timeout, called)
+    if not ok and (not same_reason(why, reason) or is_word(reason, NOPROC)):
+        raise CallExit(why, called)

@@ -1,0 +1,127 @@
+"""The parts of ``process`` that other modules of otpy use to wait and to receive."""
+
+from collections.abc import Callable, Iterable
+from itertools import islice
+from typing import Any
+
+from otpy.runtime._current import current
+from otpy.runtime.limits import Limit
+from otpy.runtime.marks import expects_exit
+from otpy.runtime.process_state import REPLY, Monitor, Process, Timed
+from otpy.terms.errors import BadArgument, ReceiveTimeout
+from otpy.terms.pid import Ref
+from otpy.terms.texts import shown
+from otpy.terms.values import is_a, is_instant
+
+READ_SINGLY = 64  # the first messages of a mailbox, read one at a time; later ones in batches
+
+
+def check_instant(value: object) -> None:
+    """Raise ``BadArgument`` unless ``value`` can be a time of ``monotonic_time``."""
+    if not is_instant(value):
+        raise BadArgument(f"abs: {shown(value)}; expected an instant of process.monotonic_time()")
+
+
+def sleep_until(me: Process, now: Callable[[], float], deadline: float) -> None:
+    """Park ``me`` until ``now()`` reaches ``deadline``; yield once if it already has."""
+    waited = False
+    while now() < deadline:
+        me.park(REPLY, None if deadline == float("inf") else deadline)
+        waited = True
+    if not waited:
+        me.yield_now()
+
+
+@expects_exit
+def _matches(item: Any, types: tuple[type, ...], where: Callable[[Any], bool] | None) -> bool:
+    return (not types or is_a(item, types)) and (where is None or where(item))
+
+
+@expects_exit
+def scan(
+    proc: Process, seen: int, types: tuple[type, ...], where: Callable[[Any], bool] | None
+) -> tuple[bool, Any, int]:
+    """Take the first match from position ``seen`` on: return (found, message, where to go on)."""
+    if proc.limit is not None:
+        return _scan_limited(proc, proc.limit, seen, types, where)
+    mailbox = proc.mailbox
+    if mailbox and not seen and where is None and proc.sched is not None:
+        # The usual case of a green process, in less time. Only its own code takes its messages.
+        first = mailbox.popleft()
+        if (not types or type(first) is types[0]) and type(first) is not Timed:
+            proc.taken += 1
+            return True, first, 0
+        mailbox.appendleft(first)
+    taken = proc.taken
+    while seen < len(mailbox):
+        if seen < READ_SINGLY:
+            some: Iterable[Any] = (mailbox[seen],)
+        else:
+            # Access to the middle of a deque takes linear time. Batches that double in size keep
+            # the whole scan linear in the number of messages passed over.
+            with proc.owned:
+                some = list(islice(mailbox, seen, 2 * seen))
+        for item in some:
+            if type(item) is Timed:
+                item = item.message
+            matches = _matches(item, types, where)
+            if proc.taken != taken:  # ``where`` or a signal handler took a message
+                return scan(proc, 0, types, where)
+            if matches:
+                with proc.owned:
+                    del mailbox[seen]
+                    proc.taken += 1
+                return True, item, seen
+            seen += 1
+    return False, None, seen
+
+
+@expects_exit
+def _scan_limited(
+    proc: Process,
+    limit: Limit,
+    seen: int,
+    types: tuple[type, ...],
+    where: Callable[[Any], bool] | None,
+) -> tuple[bool, Any, int]:
+    """Do as ``scan`` in a mailbox from which other threads may drop messages meanwhile."""
+    while True:
+        with proc.owned:
+            taken, seen = proc.taken, max(seen, proc.dropped)
+            start = seen - proc.dropped
+            some = list(islice(proc.mailbox, start, 2 * start + 1))
+        if not some:
+            return False, None, seen
+        for item in some:
+            message = item.message if type(item) is Timed else item
+            matches = _matches(message, types, where)
+            if proc.taken != taken:  # ``where`` or a signal handler took a message
+                seen = 0
+                break
+            if matches and limit.take(item, seen):
+                return True, message, seen
+            seen += 1
+
+
+def receive_nowait(*types: type, where: Callable[[Any], bool]) -> Any:
+    """Receive with a time-out of 0 and without yielding to other processes; for otpy's own code."""
+    found, item, _ = scan(current(), 0, types, where)
+    if not found:
+        raise no_message(types, 0)
+    return item
+
+
+def no_message(types: tuple[type, ...], timeout: float | None) -> ReceiveTimeout:
+    """Return the exception for a receive that got no message of ``types`` in time."""
+    names = ", ".join(map(_name, types)) or "any message"
+    return ReceiveTimeout(f"no matching message ({names}) within {timeout} seconds")
+
+
+def _name(kind: Any) -> str:
+    return kind.__name__ if isinstance(kind, type) else str(kind)
+
+
+def active_monitor(me: Process, ref: Ref) -> Monitor | None:
+    """Return a monitor; None if it is over, or still a call or spawn request without a reply."""
+    held = me.monitors.get(ref) if me.monitors else None
+    return held if type(held) is Monitor else None

@@ -1,0 +1,72 @@
+"""What an editor shows: the names that it completes, and where it finds a function of ``aio``."""
+
+import inspect
+from pathlib import Path
+from typing import is_typeddict
+
+import jedi
+import pytest
+
+import otpy
+from otpy.terms.released_names import released_name
+from tests.released.surface import public_modules
+from tests.released.test_wire_names import RECORD
+
+ROOT = Path(otpy.__file__).parents[1]
+MODULES = {
+    path: module
+    for path, module in public_modules().items()
+    if path not in ("otpy", "otpy.tools.leader_worker")  # the latter is a program
+}
+
+
+def functions_in(path, holder):
+    for name in (name for name in dir(holder) if name[0] != "_"):
+        value = getattr(holder, name)
+        if inspect.isroutine(value):
+            yield f"{path}.{name}"
+        else:
+            yield from functions_in(f"{path}.{name}", value)
+
+
+def test_dir_of_a_public_module_gives_its_public_names():
+    assert [path for path, one in MODULES.items() if dir(one) != sorted(one.__all__)] == []
+
+
+def test_a_public_module_defines_no_helper_under_a_public_name():
+    """Editors read the file, so they would offer it. What released nodes call keeps its name."""
+    helpers = [
+        f"{path}.{name}"
+        for path, module in MODULES.items()
+        for name, value in vars(module).items()
+        if (inspect.isfunction(value) or inspect.isclass(value))
+        and value.__module__ == module.__name__
+        and name[0] != "_"
+        and name not in module.__all__
+        and not is_typeddict(value)  # signatures name these
+        and ":".join(released_name(value.__module__, value.__name__)) not in RECORD
+    ]
+    assert helpers == []
+
+
+@pytest.fixture
+def script(tmp_path, monkeypatch):
+    monkeypatch.setattr(jedi.settings, "cache_directory", str(tmp_path))
+    where = {"project": jedi.Project(ROOT), "environment": jedi.InterpreterEnvironment()}
+    return lambda *lines: jedi.Script("\n".join(["from otpy import aio", *lines]), **where)
+
+
+def test_each_function_of_aio_has_a_definition_with_a_text(script):
+    paths = [*functions_in("aio", otpy.aio)]
+    assert {"aio.call", "aio.supervisor.start_link", "aio.Cron.start_link"} <= {*paths}
+    source, missing = script(*paths), []
+    for line, path in enumerate(paths, 2):
+        found = source.goto(line, len(path), follow_imports=True)
+        if not any(one.module_path.suffix == ".py" and one.docstring(raw=True) for one in found):
+            missing.append(path)
+    assert missing == []
+
+
+def test_completion_on_a_module_of_aio_offers_its_public_names(script):
+    offered = {one.name for one in script("aio.supervisor.").complete() if one.name[0] != "_"}
+    assert offered == {*otpy.aio.supervisor.__all__}
