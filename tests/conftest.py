@@ -13,6 +13,7 @@ from otpy.distribution import cookie
 # No deadline for one example: on a busy machine any of them may take long.
 settings.register_profile("otpy", deadline=None)
 settings.load_profile("otpy")
+pytest.register_assert_rewrite("tests.cron.stored_suite", "tests.election.leader_suite")
 
 
 def pytest_configure():

@@ -20,7 +20,6 @@ from otpy import (
     Global,
     Ignored,
     Node,
-    NoReply,
     NotDistributed,
     Ok,
     Pid,
@@ -28,7 +27,6 @@ from otpy import (
     ReceiveTimeout,
     Reply,
     StartError,
-    Stop,
     aio,
     gen_server,
     global_,
@@ -36,9 +34,9 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.behaviours.results import IGNORE
 from otpy.runtime.offload import Pool
 from otpy.testing import eventually
+from tests.aio.servers import Counter
 from tests.cluster.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
@@ -56,33 +54,6 @@ def run(request: pytest.FixtureRequest) -> Callable[[Body], None]:
         assert reason == "normal", reason
 
     return as_process if request.param == "process" else lambda body: asyncio.run(body())
-
-
-class Counter(GenServer[int], green=True):
-    """``arg`` says what ``init`` does."""
-
-    def init(self, arg: Any) -> Any:
-        match arg:
-            case "ignore":
-                return IGNORE
-            case "stop":
-                return Stop("no")
-            case "hang":
-                process.sleep(float("inf"))
-            case _:
-                return Ok(arg)
-
-    def handle_call(self, request: Any, from_: Any, state: int) -> Any:
-        match request:
-            case "hang":
-                return NoReply()
-            case "end":
-                return Stop("ended", state)
-            case _:
-                return Reply((request, state))
-
-    def handle_cast(self, request: Any, state: int) -> Any:
-        return Stop("ended", state)
 
 
 def test_calls_stops_and_sys(node: Node, run: Callable[[Body], None]) -> None:

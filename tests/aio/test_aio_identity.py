@@ -11,6 +11,7 @@ from otpy import BadArgument, Down, Node, Pid, ProcessExit, aio, gen_server, pro
 from otpy.runtime._current import THREAD
 from otpy.runtime._default import default_or_none, set_default_node
 from otpy.testing import eventually
+from tests.aio.servers import Counter
 
 Main = Callable[[], Coroutine[Any, Any, Any]]
 WAIT = 5.0
@@ -190,8 +191,6 @@ def test_attached_to_another_node_is_a_process_of_that_one(run: Callable[[Main],
 
 
 def test_an_answer_comes_to_the_task_that_asked(run: Callable[[Main], Any]) -> None:
-    from tests.aio.test_aio import Counter
-
     async def main() -> None:
         pid = await aio.start(Counter, 1)
         request = gen_server.send_request(pid, "x")

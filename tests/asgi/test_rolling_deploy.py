@@ -13,7 +13,7 @@ from itertools import count
 import pytest
 
 from otpy.testing import eventually
-from tests.asgi.test_web_workers import alone
+from tests.asgi.web_servers import alone
 from tests.ports import free_port
 
 APP = """

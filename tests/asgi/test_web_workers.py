@@ -6,16 +6,15 @@ import signal
 import socket
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from otpy import BadArgument, NodeNameTaken, asgi, start_node
 from otpy.testing import eventually
+from tests.asgi.web_servers import GUNICORN, UVICORN, alone
 from tests.distribution.name_server import NameServer, reply
 from tests.ports import free_port
 
-ROOT = Path(__file__).parents[2]
 COOKIE = "the cookie of the web workers"
 HOSTS = ("127.0.0.81", "127.0.0.82")
 APP = """
@@ -165,17 +164,6 @@ def test_the_stop_of_the_whole_server_does_not_begin_the_job_again(tmp_path):
             for request in requests:
                 request.close()
     assert [line.split()[0] for line in notes.read_text().splitlines()] == ["begins", "ends"]
-
-
-def alone(directory, **more):
-    """The environment of a user who has no other nodes."""
-    own = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(directory))
-    path = f"{ROOT}{os.pathsep}{os.environ.get('PYTHONPATH', '')}"
-    return {**os.environ, **own, "PYTHONPATH": path, "NOTES": str(directory / "notes"), **more}
-
-
-UVICORN = ("uvicorn", "served:app", "--port", "0")
-GUNICORN = ("gunicorn", "served:app", "-k", "uvicorn_worker.UvicornWorker", "-b", "127.0.0.1:0")
 
 
 @pytest.mark.parametrize(

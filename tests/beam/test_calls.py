@@ -2,29 +2,12 @@
 
 import pytest
 
-from otpy import At, CallExit, GenServer, NoReply, Ok, Reply, Stop, gen_server, process
+from otpy import At, CallExit, gen_server, process
 from otpy.beam import Atom
+from tests.beam.counter import HERE, Counter
 from tests.beam.nodes import STEP_TIMEOUT, needs_elixir
 
 pytestmark = needs_elixir
-HERE = '{:counter, :"py@127.0.0.1"}'
-
-
-class Counter(GenServer, green=True):
-    def init(self, n):
-        return Ok(n)
-
-    def handle_call(self, request, from_, n):
-        match request:
-            case "next":
-                return Reply(n, n + 1)
-            case ("stop", reason):
-                return Stop(reason, n)
-            case _:
-                return Reply(request, n)
-
-    def handle_cast(self, request, n):
-        return NoReply(n + 1)
 
 
 @pytest.fixture

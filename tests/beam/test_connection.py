@@ -21,6 +21,8 @@ from otpy import (
 from otpy import node as nodes
 from otpy.beam import Atom
 from otpy.terms.errors import BadArgument, NodeError, NodeNameTaken
+from tests.beam.counter import HERE, Counter
+from tests.beam.dialing import both_dial_at_once
 from tests.beam.nodes import (
     STEP_TIMEOUT,
     Elixir,
@@ -31,8 +33,7 @@ from tests.beam.nodes import (
     until,
 )
 from tests.beam.peer import TICK, Peer, port_of
-from tests.beam.test_calls import HERE, Counter
-from tests.beam.test_signals import start_there
+from tests.beam.servers import start_there
 from tests.ports import free_port
 
 PY = "py@127.0.0.1"
@@ -88,32 +89,6 @@ def test_node_monitors_report_a_beam_node(elixir, node):
 
 def test_dist_05_no_call_fails_when_both_sides_dial_at_once(epmd, elixir):
     both_dial_at_once(epmd, elixir)
-
-
-def both_dial_at_once(epmd, elixir, **beam):
-    """The names are greater and smaller than that of the Elixir node, so each side wins once."""
-    for name in ("aa", "zz"):
-        with python(epmd, name=name, beam=beam) as node, node.attached():
-            nodes.monitor_nodes(True, node_type="hidden")
-            gen_server.start(Counter, 0, name="counter")
-            there, here = At("counter", elixir.name), f'{{:counter, :"{name}@127.0.0.1"}}'
-            for _ in range(30):
-                answers = []
-                call = threading.Thread(
-                    target=lambda answers=answers, here=here: answers.append(
-                        elixir.run(f"GenServer.call({here}, :same, 60000)")
-                    )
-                )
-                call.start()
-                assert gen_server.call(there, (Atom("echo"), 1), STEP_TIMEOUT) == 1
-                call.join()
-                assert answers == [":same"]
-                # A handshake of this round that the Elixir node read only in the next one would
-                # take the place of its own attempt there, and fail.
-                dialed = node.router.beams._dialed
-                until(lambda dialed=dialed: all(one.over for one in list(dialed.values())))
-                elixir.run(f'Node.disconnect(:"{name}@127.0.0.1")')
-                process.receive(NodeDown, timeout=STEP_TIMEOUT)
 
 
 def test_dist_06_a_node_that_is_back_early_replaces_its_old_connection(epmd, node):

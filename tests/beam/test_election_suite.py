@@ -7,7 +7,7 @@ from otpy.beam import Atom
 from otpy.election import BeamGlobal
 from tests.beam.nodes import needs_elixir, python
 from tests.election.fixtures import leader_class, log, start
-from tests.election.test_leader import (
+from tests.election.leader_suite import (
     test_elec_01_every_election_calls_the_same_callbacks,
     test_elec_05_an_exception_in_elected_restarts_a_candidate,
     test_elec_06_losing_an_election_ends_nothing,

@@ -21,9 +21,9 @@ from otpy.beam._machines.etf import (
 )
 from otpy.terms.atom import Atom, to_bytes
 from otpy.terms.errors import NotSendable
-from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid, Ref
 from tests.beam.programs import elixir, needs_elixir
+from tests.beam.samples import FUN, SAMPLES
 
 TERMS = """[1, -1, 255, 256, 300, -300, -2_147_483_648, 2_147_483_648, 1_000_000_000_000, 3.5, -0.0,
  :ok, :"héllo", :"", true, false, nil, :undefined, "text", "", <<255, 0>>, 'abc', [], [300],
@@ -35,20 +35,6 @@ TERMS = """[1, -1, 255, 256, 300, -300, -2_147_483_648, 2_147_483_648, 1_000_000
  %{{[1 | 2], "a"} => 2}, %{1 => 1, 1.0 => 2}, %{:a => 1, "a" => 2}, %{[1] => 1, {1} => 2},
  Enum.reduce(1..2000, 1, &*/2), -Enum.reduce(1..100, 1, &*/2),
  String.to_atom(String.duplicate("é", 255)), Enum.reduce(1..250, [], fn _, x -> [x] end)]"""
-
-SAMPLES = [
-    encode(value)
-    for value in (
-        [1, -1, 300, 2**70, -(2**3000), 1.5, Atom("ok"), None, True],
-        ("text", b"\xff\0", [1, 2], {"a": [1], Atom("b"): {1: 2}}, ()),
-        {MapPairs([(1, 2), (1.0, 3)]): Pid(0, "a@b", 3, 1 << 40)},
-        [Ref(3, "a@b", 3, 1 << 40), etf.Port(Atom("a@b"), 1 << 40, 2), At("name", "a@b")],
-        (etf.ImproperList((1, 2), 3), etf.BitString(b"\xa0", 3), Atom("é" * 200)),
-        etf.ExternalFun(Atom("m"), Atom("f"), 2),
-    )
-]
-_REST = pack(">B16sII", 1, b"digest", 0, 1) + b"w\1ma\0b\0\0\0\1" + encode(Pid(0, "a@b", 1, 1))[1:]
-FUN = b"\x83p" + pack(">I", len(_REST) + 6) + _REST + b"a\7"  # fn x -> x + y end, with y = 7
 
 
 def refused(data):

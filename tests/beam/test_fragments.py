@@ -21,9 +21,9 @@ from otpy.beam._machines.frames import Frames
 from otpy.beam._machines.handshake import FLAGS
 from otpy.terms.pid import Pid
 from otpy.terms.signals import Message
+from tests.beam.frames import THERE, codec, frame
 from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, python, until
 from tests.beam.peer import FRAGMENT, OTP_23, PLAIN, TICK, Peer
-from tests.beam.test_frames import THERE, codec, frame
 
 PY = "py@127.0.0.1"
 TO = (2, Atom(""), Pid(0, THERE.node, THERE.bits, 7))

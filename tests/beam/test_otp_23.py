@@ -16,7 +16,7 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import CallSignal, Message
 from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, until
 from tests.beam.peer import OTP_23, Peer
-from tests.beam.test_etf import FUN, SAMPLES
+from tests.beam.samples import FUN, SAMPLES
 
 PY = "py@127.0.0.1"
 OTP_23_2 = OTP_23 & ~UNLINK_ID

@@ -12,9 +12,9 @@ from otpy import At, GenServer, NodeError, NoReply, Ok, Reply, gen_server, proce
 from otpy import node as nodes
 from otpy.beam import Atom, Beam, pg
 from otpy.beam._epmd import Places, Unreachable, is_loopback
+from tests.beam.counter import HERE, Counter
 from tests.beam.nodes import COOKIE, STEP_TIMEOUT, Elixir, needs_elixir, python, until
 from tests.beam.peer import Peer, port_of
-from tests.beam.test_calls import HERE, Counter
 
 MANUAL = Path(__file__).parents[2] / "docs" / "beam.md"
 PY = "py@127.0.0.1"

@@ -2,31 +2,14 @@
 
 import pytest
 
-from otpy import At, CallExit, Down, Exit, GenServer, NodeDown, Ok, Reply, Stop, gen_server, process
+from otpy import At, CallExit, Down, Exit, NodeDown, Reply, gen_server, process
 from otpy import node as nodes
 from otpy.beam import Atom
 from otpy.terms.pid import Pid
 from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, until
+from tests.beam.servers import Server, start_there
 
 pytestmark = needs_elixir
-
-
-class Server(GenServer, green=True):
-    def init(self, arg):
-        return Ok(arg)
-
-    def handle_call(self, request, from_, state):
-        match request:
-            case ("stop", reason):
-                return Stop(reason, state)
-        return Reply(process.self_pid(), state)
-
-
-def start_there(elixir):
-    """Start a process on the Elixir node, and return its pid."""
-    return gen_server.call(At("counter", elixir.name), (Atom("start"), Atom("Elixir.Counter"), 0))[
-        1
-    ]
 
 
 def received(kind):

@@ -3,7 +3,7 @@
 from otpy import At, ChildSpec, Exit, GenServer, Ok, Reply, Stop, gen_server, process, supervisor
 from otpy.beam import Atom
 from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, until
-from tests.beam.test_signals import Server
+from tests.beam.servers import Server
 
 pytestmark = needs_elixir
 

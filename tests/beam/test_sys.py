@@ -4,8 +4,8 @@ import pytest
 
 from otpy import At, CallExit, gen_server, sys
 from otpy.beam import Atom
+from tests.beam.counter import HERE, Counter
 from tests.beam.nodes import needs_elixir
-from tests.beam.test_calls import HERE, Counter
 
 pytestmark = needs_elixir
 

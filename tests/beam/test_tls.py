@@ -13,6 +13,8 @@ from otpy import At, BadArgument, NodeError, gen_server, process, start_node
 from otpy import node as nodes
 from otpy.beam import Atom, Beam, Tls
 from tests.beam.certificates import Authority, erlang_options
+from tests.beam.counter import HERE, Counter
+from tests.beam.dialing import both_dial_at_once
 from tests.beam.nodes import (
     COOKIE,
     STEP_TIMEOUT,
@@ -23,8 +25,6 @@ from tests.beam.nodes import (
     until,
 )
 from tests.beam.peer import TICK, Peer, port_of
-from tests.beam.test_calls import HERE, Counter
-from tests.beam.test_connection import both_dial_at_once
 
 PY = "py@127.0.0.1"
 pytestmark = needs_elixir

@@ -10,7 +10,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from otpy.testing import eventually
-from tests.asgi.test_web_workers import GUNICORN, UVICORN, alone
+from tests.asgi.web_servers import GUNICORN, UVICORN, alone
 from tests.benchmarks.plan import Plan, alternate
 from tests.benchmarks.table import Figure, Reach, figures, judge
 

@@ -3,8 +3,8 @@
 import sys
 
 from otpy import start_node
+from tests.cluster.flooding import open_sink
 from tests.cluster.nodes import COOKIE
-from tests.cluster.test_busy_peer import open_sink
 
 if __name__ == "__main__":
     name, directory = sys.argv[1:]

@@ -1,34 +1,21 @@
 """``erpc`` between OS processes: what comes back, and what a killed one leaves."""
+# ruff: noqa: F811 - fixtures
 
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
 
 import pytest
 
 from otpy import Crash, Down, RemoteError, RemoteTimeout, erpc, process, rpc, self_pid, start_node
 from otpy import node as nodes
-from otpy.testing import Cluster, eventually
-from otpy.testing._fork_server import ForkServer
-from tests.conformance import remote
+from otpy.testing import Cluster
+from tests.cluster.far_node import (  # noqa: F401 - pytest finds them here
+    FAR,
+    HERE,
+    far,
+)
 from tests.conformance.remote import add, fails, for_ever, until_told, where
-from tests.conformance.waiting import nothing_more
-
-HERE, FAR = "here@127.0.0.1", "a@127.0.0.1"
-
-
-@pytest.fixture
-def far(otpy_fork_server: ForkServer) -> Iterator[Cluster]:
-    """Another program with a node; the test is a process of a node here."""
-    with (
-        Cluster(1, modules=[remote], forks=otpy_fork_server) as c,
-        start_node(HERE, cookie=c.cookie, directory=c.directory) as node,
-        node.attached(),
-    ):
-        eventually(lambda: nodes.list_() == [FAR])
-        yield c
-        nothing_more()
 
 
 def test_values_and_exceptions_come_from_another_program(far: Cluster) -> None:

@@ -7,13 +7,12 @@ from typing import Any
 
 import pytest
 
-from otpy import At, GenServer, NoReply, NotSendable, Ok, Reply, gen_server, process, self_pid
+from otpy import NotSendable, gen_server, process, self_pid
 from otpy.distribution.transport import MAX_MESSAGE
+from tests.cluster.large_messages import LARGE, TRANSFER_TIMEOUT, keeper
 from tests.cluster.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
-LARGE = 20_000_000
-TRANSFER_TIMEOUT = 20.0  # seconds that a machine with much else to do may take
 
 
 @dataclasses.dataclass(frozen=True)
@@ -21,28 +20,6 @@ class Picture:
     name: str
     pixels: bytes
     layers: list[bytes | bytearray]
-
-
-class Keeper(GenServer[list[Any]], green=True):
-    """Keeps what it is sent, and gives back what it is asked with."""
-
-    def init(self, arg: list[Any], /) -> Ok[list[Any]]:
-        return Ok(arg)
-
-    def handle_call(self, request: Any, from_: Any, state: list[Any]) -> Reply[list[Any]]:
-        return Reply(list(state) if request == "kept" else request)
-
-    def handle_cast(self, request: Any, state: list[Any]) -> NoReply[list[Any]]:
-        return NoReply([*state, request])
-
-    def handle_info(self, message: Any, state: list[Any]) -> NoReply[list[Any]]:
-        return NoReply([*state, message])
-
-
-def keeper(cluster: Cluster, name: str = "keeper") -> At:
-    with cluster.nodes["b"].attached():
-        gen_server.start(Keeper, [], name=name)
-    return At(name, "b@127.0.0.1")
 
 
 VALUES: list[Callable[[], Any]] = [

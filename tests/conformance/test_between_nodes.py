@@ -29,37 +29,10 @@ from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.directory import Directory
 from otpy.testing import eventually
 from tests.cluster.nodes import Cluster, cluster
+from tests.conformance.keepers import Keeper, keeper_on, kept
 
 __all__ = ["cluster"]
 A, B = "a@127.0.0.1", "b@127.0.0.1"
-
-
-class Keeper(GenServer[list[Any]], green=True):
-    """Traps exits and keeps every message."""
-
-    def init(self, arg: list[Any]) -> Any:
-        process.flag(trap_exit=True)
-        return Ok(arg)
-
-    def handle_call(self, request: Any, from_: Any, state: list[Any]) -> Any:
-        return Reply(state)
-
-    def handle_cast(self, request: Any, state: list[Any]) -> Any:
-        return NoReply([*state, request])
-
-    def handle_info(self, message: Any, state: list[Any]) -> Any:
-        return NoReply([*state, message])
-
-
-def keeper_on(cluster: Cluster, short: str) -> Pid:
-    with cluster.nodes[short].attached():
-        return gen_server.start(Keeper, [], name="keeper")
-
-
-def kept(cluster: Cluster, short: str) -> list[Any]:
-    with cluster.nodes[short].attached():
-        found: list[Any] = gen_server.call("keeper", "all")
-        return found
 
 
 def test_gs_29_a_call_to_another_node(cluster: Cluster) -> None:

@@ -6,15 +6,7 @@ from typing import Any
 import pytest
 
 from otpy import Exit, Pid, process, self_pid
-from otpy.simulation.cluster import ClusterSimulation
-
-A, B = "a@sim", "b@sim"
-
-
-def two_nodes(seed: int) -> ClusterSimulation:
-    sim = ClusterSimulation(seed, (A, B))
-    sim.wait(lambda: sim.meshes[A].nodes() == [B] and sim.meshes[B].nodes() == [A])
-    return sim
+from tests.conformance.simulated_nodes import A, B, two_nodes
 
 
 def joins_and_leaves(draw: random.Random) -> None:

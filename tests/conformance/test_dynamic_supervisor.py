@@ -28,18 +28,11 @@ from otpy import (
     supervisor,
 )
 from otpy.testing.plugin import Reports
-from tests.conformance.children import Child, Door, GreenChild, down, gated, short, specs, told
+from tests.conformance.children import Child, GreenChild, down, gated, short, specs, told
+from tests.conformance.dynamic_supervisors import restarting, running, start
 from tests.conformance.runner import Runner
 from tests.conformance.servers import Book, kind
 from tests.conformance.waiting import nothing_more, wait
-
-
-def start(**options: Any) -> Pid:
-    return dynamic_supervisor.start_link(**options)
-
-
-def running(boss: Any) -> list[Any]:
-    return [row.pid for row in dynamic_supervisor.which_children(boss)]
 
 
 def test_dsup_01_start_child_gives_what_the_start_function_gives(run: Runner) -> None:
@@ -176,19 +169,6 @@ def test_dsup_04_no_more_than_max_children(run: Runner) -> None:
         dynamic_supervisor.stop(boss)
 
     run(body)
-
-
-def restarting(run: Runner, **options: Any) -> tuple[Pid, Pid, Door]:
-    """A supervisor with a child that ended and cannot start again; its old pid; its door."""
-    door = Door()
-    boss = start(max_restarts=1_000_000, **options)
-    first = dynamic_supervisor.start_child(boss, gated(run, "a", door))
-    assert short(told(1)) == ["start a"]
-    door.open = False
-    ref = process.monitor(first)
-    process.exit(first, "kill")
-    assert down(ref) == "killed"
-    return boss, first, door
 
 
 def test_dsup_04_children_being_restarted_count(run: Runner, capture_reports: Reports) -> None:

@@ -19,9 +19,9 @@ from otpy import (
 )
 from otpy.testing.plugin import Reports
 from tests.conformance.children import Door, down, gated, short, specs, told
+from tests.conformance.dynamic_supervisors import restarting, running, start
 from tests.conformance.runner import Runner, until
-from tests.conformance.test_dynamic_supervisor import restarting, running, start
-from tests.conformance.test_supervisor_shutdown import mortal, slow, waits
+from tests.conformance.stopping_children import mortal, slow, waits
 from tests.conformance.waiting import nothing_more, wait
 
 

@@ -1,6 +1,6 @@
 """``erpc`` (ERPC), on this node and between nodes on real sockets."""
+# ruff: noqa: F811 - fixtures
 
-from dataclasses import dataclass
 from typing import Any
 
 import pytest
@@ -20,8 +20,15 @@ from otpy import (
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import Cluster as Far
 from otpy.testing import eventually
+from tests.cluster.far_node import FAR, far
 from tests.cluster.nodes import Cluster, cluster
-from tests.cluster.test_erpc_between_programs import FAR, far
+from tests.conformance.call_targets import (  # noqa: F401 - pytest finds them here
+    HOW,
+    Place,
+    clean,
+    place,
+    runs,
+)
 from tests.conformance.remote import (
     NOWHERE,
     add,
@@ -40,55 +47,8 @@ from tests.conformance.remote import (
     until_told,
     where,
 )
-from tests.conformance.waiting import nothing_more
 
 __all__ = ["cluster", "far"]
-HOW = [(place, green) for place in ("here", "there") for green in (True, False)]
-
-
-@dataclass
-class Place:
-    """The node that is asked, and how its functions run; the test is a process of node a."""
-
-    node: str
-    green: bool
-    cluster: Cluster
-
-    def call(self, fn: Any, *args: Any, timeout: Any = 5) -> Any:
-        return erpc.call(self.node, fn, *args, timeout=timeout, green=self.green)
-
-    def ask(self, fn: Any, *args: Any, **collection: Any) -> Any:
-        send: Any = erpc.send_request
-        return send(self.node, fn, *args, green=self.green, **collection)
-
-    def why(self, fn: Any, *args: Any, timeout: Any = 5) -> Any:
-        with pytest.raises(RemoteError) as failed:
-            self.call(fn, *args, timeout=timeout)
-        return failed.value.reason
-
-
-@pytest.fixture(
-    params=HOW, ids=[f"{place}-{'green' if green else 'thread'}" for place, green in HOW]
-)
-def place(request: pytest.FixtureRequest, cluster: Cluster) -> Any:
-    where_, green = request.param
-    cluster.start("ab")
-    with cluster.nodes["a"].attached():
-        yield Place("a@127.0.0.1" if where_ == "here" else "b@127.0.0.1", green, cluster)
-        clean()
-
-
-def clean() -> None:
-    """Nothing of a call is left in this process."""
-    nothing_more()
-    assert process.info(self_pid(), "monitors", "links") == {"monitors": [], "links": []}
-
-
-def runs() -> Any:
-    """The process that a function runs in."""
-    how, pid = process.receive(tuple, timeout=5)
-    assert how == "runs"
-    return pid
 
 
 def test_erpc_01_values_exceptions_and_exits_come_back(place: Place) -> None:

@@ -2,12 +2,13 @@
 
 from typing import Any
 
-from otpy import Down, Node, Pid, global_, process, sys
+from otpy import Down, global_, process, sys
 from otpy.global_._server import SERVER
 from otpy.terms.names import At
 from otpy.testing import eventually
 from tests.cluster.nodes import Cluster, cluster
 from tests.conformance.global_helpers import everywhere, spawn
+from tests.conformance.global_names import two_names
 
 __all__ = ["cluster"]
 
@@ -15,19 +16,6 @@ __all__ = ["cluster"]
 def server_state(cluster: Cluster, short: str) -> Any:
     with cluster.nodes[short].attached():
         return sys.get_state(SERVER)
-
-
-def two_names(cluster: Cluster) -> tuple[Node, Node, Pid, Pid]:
-    """Two nodes; "here" is of the first one, "there" of the second."""
-    cluster.start("ab")
-    a, b = (cluster.nodes[short] for short in "ab")
-    with a.attached():
-        here = spawn()
-        assert global_.register_name("here", here)
-    with b.attached():
-        there = spawn()
-        assert global_.register_name("there", there)
-    return a, b, here, there
 
 
 def test_glob_01_a_name_server_that_began_just_after_the_look_for_it_takes_part(

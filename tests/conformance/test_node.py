@@ -29,7 +29,7 @@ from otpy.distribution.directory import Directory
 from otpy.testing import eventually
 from otpy.testing.cluster import Cluster as Programs
 from tests.cluster.nodes import Cluster, cluster
-from tests.conformance.test_between_nodes import keeper_on, kept
+from tests.conformance.keepers import keeper_on, kept
 
 __all__ = ["cluster"]
 A, B, NOWHERE = "a@127.0.0.1", "b@127.0.0.1", "nowhere@127.0.0.1"

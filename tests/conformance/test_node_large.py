@@ -3,8 +3,8 @@
 import time
 
 from otpy import gen_server, process, self_pid
+from tests.cluster.large_messages import LARGE, TRANSFER_TIMEOUT, keeper
 from tests.cluster.nodes import Cluster, cluster
-from tests.cluster.test_large_messages import LARGE, TRANSFER_TIMEOUT, keeper
 
 __all__ = ["cluster"]
 

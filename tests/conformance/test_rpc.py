@@ -7,8 +7,9 @@ import pytest
 from otpy import BadArgument, Crash, Node, RemoteError, aio, erpc, process, rpc, self_pid
 from otpy.rpc import BadRpc
 from otpy.testing import Cluster as Far
+from tests.cluster.far_node import FAR, far
 from tests.cluster.nodes import Cluster, cluster
-from tests.cluster.test_erpc_between_programs import FAR, far
+from tests.conformance.call_targets import clean, place, runs
 from tests.conformance.remote import (
     NOWHERE,
     add,
@@ -24,7 +25,6 @@ from tests.conformance.remote import (
     until_told,
     where,
 )
-from tests.conformance.test_erpc import clean, place, runs
 
 __all__ = ["cluster", "far", "place"]
 

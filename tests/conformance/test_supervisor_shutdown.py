@@ -9,7 +9,6 @@ from otpy import (
     Down,
     Exit,
     Node,
-    Pid,
     ReceiveTimeout,
     StartError,
     Stop,
@@ -20,20 +19,8 @@ from otpy import (
 )
 from otpy.testing.plugin import Reports
 from tests.conformance.children import Child, Door, down, gated, pids, short, specs, start, told
-from tests.conformance.runner import Runner, until
-
-
-def slow(run: Runner, names: str, **options: Any) -> list[ChildSpec]:
-    """Children whose ``terminate`` says ("stopping", name, pid) and waits for "go"."""
-
-    class Slow(Child, green=run.green):
-        def terminate(self, reason: Any, state: Any) -> None:
-            process.send(state[0], ("stopping", state[1], self_pid()))
-            process.receive(where=lambda message: message == "go")
-            process.send(state[0], ("stopped", state[1], reason))
-
-    me = self_pid()
-    return [supervisor.child_spec((Slow, (me, name)), id=name, **options) for name in names]
+from tests.conformance.runner import Runner
+from tests.conformance.stopping_children import mortal, slow, waits
 
 
 def test_sup_42_a_worker_may_take_for_ever(run: Runner) -> None:
@@ -50,23 +37,6 @@ def test_sup_42_a_worker_may_take_for_ever(run: Runner) -> None:
         assert told(1) == [("stopped", "a", "shutdown")]
 
     run(body)
-
-
-def mortal(run: Runner, reason: Any) -> Any:
-    """A start function of a process that ends with ``reason`` when told to shut down."""
-
-    def child(boss: Pid) -> None:
-        process.flag(trap_exit=True)
-        process.send(boss, "up")
-        process.receive(Exit, where=lambda item: item.reason == "shutdown")
-        process.exit(reason)
-
-    def begin() -> Pid:
-        pid = process.spawn_link(child, self_pid(), green=run.green)
-        process.receive(str, where=lambda message: message == "up")
-        return pid
-
-    return begin
 
 
 @pytest.mark.parametrize(
@@ -187,17 +157,6 @@ def test_sup_44_a_child_that_dies_while_it_is_terminated_is_not_restarted(run: R
         assert short(told(1)) == ["stop b"]
 
     run(body)
-
-
-def waits(pid: Pid, count: int) -> None:
-    """Return when so many messages wait for a process."""
-
-    def look() -> bool:
-        info = process.info(pid, "message_queue_len")
-        assert info is not None
-        return bool(info["message_queue_len"] >= count)
-
-    until(look)
 
 
 def test_sup_46_children_are_stopped_one_after_the_other(run: Runner) -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from otpy import CallExit, Done, Pid, process, self_pid, task, task_supervisor
 from otpy.simulation.cluster import ClusterSimulation
-from tests.conformance.test_between_simulated_nodes import A, B, two_nodes
+from tests.conformance.simulated_nodes import A, B, two_nodes
 
 
 def doubled(n: int) -> int:

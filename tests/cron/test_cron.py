@@ -1,4 +1,5 @@
 """Cron on real ledgers: an SQLite file, and PostgreSQL."""
+# ruff: noqa: F811 - fixtures
 
 from contextlib import closing
 from datetime import UTC, datetime
@@ -10,46 +11,17 @@ from otpy.cron import Call, Cron
 from otpy.cron.ledger import Claim, instant
 from otpy.cron.urls import open_database
 from otpy.terms.errors import BadArgument
-from otpy.testing import assert_receive, eventually
+from otpy.testing import eventually
+from tests.cron.running import (  # noqa: F401 - pytest finds them here
+    RARELY,
+    database,
+    ended,
+    next_slot,
+    notify,
+    start,
+)
 
 pytestmark = pytest.mark.usefixtures("node")
-RARELY = "0 0 29 2 *"
-
-
-@pytest.fixture
-def start(start_supervised, ledger):
-    """Start ``Cron`` with a crontab and options."""
-
-    def begin(*crontab, **options):
-        return start_supervised((Cron, {"crontab": crontab, "ledger": ledger, **options}))
-
-    return begin
-
-
-@pytest.fixture
-def database(ledger):
-    with closing(open_database(ledger)) as database:
-        database.open()
-        yield database
-
-
-def notify(pid, seconds=0.0):
-    """A job that sends its slot to a process."""
-
-    def job(slot):
-        process.send(pid, ("ran", slot))
-        process.sleep(seconds)
-
-    return job
-
-
-def next_slot():
-    return assert_receive(tuple, timeout=30.0)[1]
-
-
-def ended(name, state="done"):
-    """Wait for the last row of an entry to end so."""
-    return eventually(lambda: (row := cron.last_run(name)) and row.state == state and row)
 
 
 def test_cron_20_the_clock_of_the_server_counts(ledger, postgres, monkeypatch):

@@ -4,7 +4,7 @@ from otpy import gen_server
 from otpy.cron import Cron, MemoryLedger
 from otpy.testing import eventually
 from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
-from tests.cron.test_cron import RARELY
+from tests.cron.running import RARELY
 
 
 def test_a_node_with_the_same_entry_and_another_ledger_is_a_problem(cluster, quiet_log):  # noqa: F811

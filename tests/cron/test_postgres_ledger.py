@@ -15,7 +15,7 @@ from otpy.cron.slot import SlotTransaction
 from otpy.cron.urls import open_database
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import Proxy, eventually
-from tests.cron.test_cron import RARELY, ended, next_slot, notify, start  # noqa: F401 - a fixture
+from tests.cron.running import RARELY, ended, next_slot, notify, start  # noqa: F401 - a fixture
 
 psycopg = pytest.importorskip("psycopg")
 from otpy.cron.postgres import LOCK_NUMBER  # noqa: E402

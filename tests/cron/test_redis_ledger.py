@@ -11,8 +11,8 @@ from otpy.cron.ledger import Due, Ledger, instant
 from otpy.cron.redis import KEPT_DELETIONS, KEYS, PAGE_ROWS
 from otpy.cron.urls import open_database
 from otpy.testing import eventually
-from tests.cron.test_cron import RARELY, database, ended, start  # noqa: F401 - fixtures
-from tests.cron.test_stored_ledger import (  # noqa: F401 - tests of every ledger
+from tests.cron.running import RARELY, database, ended, start  # noqa: F401 - fixtures
+from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger
     test_a_program_without_cron_adds_entries_and_reads_their_runs,
     test_a_stored_entry_is_paused_replaced_and_removed,
     test_a_stored_entry_outlives_a_restart,

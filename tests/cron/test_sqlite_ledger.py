@@ -13,7 +13,7 @@ from otpy import cron, process
 from otpy.cron.urls import open_database
 from otpy.terms.errors import StoreError
 from otpy.testing import eventually
-from tests.cron.test_cron import RARELY, ended, next_slot, notify, start  # noqa: F401 - a fixture
+from tests.cron.running import RARELY, ended, next_slot, notify, start  # noqa: F401 - a fixture
 
 pytestmark = pytest.mark.usefixtures("node")
 

@@ -15,7 +15,7 @@ from otpy.cron.ledger import MAX_STEP, STORED, Turn
 from otpy.cron.scheduler import Scheduler
 from otpy.sys import get_state
 from otpy.terms.errors import BadArgument, StoreError
-from tests.cron.test_large_work import distance, longest_pause  # noqa: F401 - a fixture
+from tests.cron.distance import distance, longest_pause  # noqa: F401 - a fixture
 from tests.cron.virtual import HOUR, MINUTE, Ran, World, at
 from tests.work import counted
 
@@ -358,7 +358,7 @@ def test_100_000_entries_that_are_not_due_cost_nothing(distance, monkeypatch):  
         return distance.steps, lines["python"]
 
     monkeypatch.setattr(Scheduler, "tick", counted_tick)
-    monkeypatch.setattr("tests.cron.test_large_work.ROUND_TRIP", 0.0)
+    monkeypatch.setattr("tests.cron.distance.ROUND_TRIP", 0.0)
     (few_sql, few_python), (many_sql, many_python) = cost(2), cost(100_000)
     assert many_sql <= 1.1 * few_sql
     assert many_python <= 1.1 * few_python

@@ -1,6 +1,5 @@
 """A value is written by one release of a class and read by another."""
 
-import importlib.util
 import os
 from contextlib import nullcontext
 from random import Random
@@ -21,29 +20,11 @@ from otpy.distribution.codec import (
     open_payload,
     read,
 )
+from tests.distribution.classes import KINDS, order
 from tests.distribution.releases import NAME, release
 
-HEADS = {
-    "dataclass": "@dataclass\nclass {}:",
-    "frozen": "@dataclass(frozen=True, slots=True)\nclass {}:",
-    "struct": "class {}(msgspec.Struct):",
-    "keywords": "class {}(msgspec.Struct, kw_only=True):",
-    "tuple": "class {}(NamedTuple):",
-    "attrs": "@__import__('attrs').define\nclass {}:",
-    "pydantic": "class {}(__import__('pydantic').BaseModel):",
-}
-KINDS = [
-    kind for kind in HEADS if kind not in ("attrs", "pydantic") or importlib.util.find_spec(kind)
-]
 kinds = pytest.mark.parametrize("kind", KINDS)
 forms = pytest.mark.parametrize("write", [encode, encode_stored])
-
-
-def order(fields, kind="dataclass", formerly="", name="Order", more=""):
-    """Load a release with one class, and return the class."""
-    head = (f"@formerly({formerly})\n" if formerly else "") + HEADS[kind].format(name)
-    body = "".join(f"\n    {field}" for field in fields.split("; "))
-    return getattr(release(f"{more}\n{head}{body}"), name)
 
 
 @kinds

@@ -27,27 +27,17 @@ from otpy.terms.names import At, Global
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import Crash
 from otpy.terms.signals import CallSignal, CastSignal, ExitSignal, Message, Signal
-
-
-class Colour(enum.Enum):
-    RED = 1
-
-
-@dataclasses.dataclass(frozen=True)
-class Order:
-    number: int
-    lines: list[str]
-
-
-class Point(NamedTuple):
-    x: int
-    y: int
-
-
-class Item(msgspec.Struct):
-    name: str
-    price: float
-
+from tests.distribution.values import (
+    PID,
+    Colour,
+    Item,
+    Late,
+    Order,
+    Point,
+    UrgentOrder,
+    same,
+    values,
+)
 
 MADE: list[str] = []  # whose ``__post_init__`` ran
 
@@ -90,12 +80,6 @@ class Doubled(NamedTuple("Doubled", [("x", int)])):
 
 
 @dataclasses.dataclass
-class Late:
-    now: int
-    later: int = dataclasses.field(init=False)
-
-
-@dataclasses.dataclass
 class Failure(Exception):
     code: int
 
@@ -103,28 +87,6 @@ class Failure(Exception):
 class Unshown:
     def __repr__(self) -> str:
         raise ValueError("no repr")
-
-
-PID = Pid(1, "a@h", 2, 3)
-scalars = (
-    st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False) | st.text() | st.binary()
-)
-hashables = scalars | st.tuples(scalars, scalars)
-values = st.recursive(
-    scalars,
-    lambda inner: (
-        st.lists(inner, max_size=4)
-        | st.lists(inner, max_size=4).map(tuple)
-        | st.dictionaries(hashables, inner, max_size=4)
-        | st.frozensets(hashables, max_size=4)
-        | st.sets(hashables, max_size=4)
-    ),
-    max_leaves=20,
-)
-
-
-def same(left: Any, right: Any) -> bool:
-    return type(left) is type(right) and left == right
 
 
 @given(values)
@@ -410,14 +372,6 @@ class AskOf(Request[int]):
 
     def __init__(self, what: str) -> None:
         self.what = what
-
-
-class UrgentOrder(Order):
-    """Its urgency is no field."""
-
-    def __init__(self, number: int, urgency: int) -> None:
-        super().__init__(number, [])
-        object.__setattr__(self, "urgency", urgency)
 
 
 def test_a_request_without_parts_needs_no_decoration() -> None:

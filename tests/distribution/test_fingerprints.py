@@ -5,9 +5,9 @@ from random import Random
 import pytest
 
 from otpy.distribution.codec import common_fingerprint, decode, encode_stored
+from tests.distribution.classes import KINDS, order
+from tests.distribution.graphs import again, random_graph
 from tests.distribution.releases import NAME
-from tests.distribution.test_changed_classes import KINDS, order
-from tests.distribution.test_sharing import again, random_graph
 
 STATE = "class State(enum.Enum):\n    NEW = 1"
 RENAMED = "@formerly('State')\nclass Status(enum.Enum):\n    NEW = 1"

@@ -21,7 +21,7 @@ from otpy.distribution.codec import (
 from otpy.distribution.frames import encode_signal, frame, unframe
 from otpy.terms.signals import ExitSignal
 from tests.distribution.releases import release
-from tests.distribution.test_codec import PID, Order
+from tests.distribution.values import PID, Order
 
 
 def moved_to_the_end():

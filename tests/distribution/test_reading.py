@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.distribution.codec import ITEMS_PER_STEP, Form, Unpacking, encode
+from otpy.distribution.codec import ITEMS_PER_STEP, Form, encode
 from otpy.distribution.frames import encode_run, encode_signal, encode_signal_apart, run_head
-from otpy.distribution.reading import reading, signal_around
+from otpy.distribution.reading import signal_around
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import (
@@ -25,7 +25,8 @@ from otpy.terms.signals import (
     SpawnedSignal,
     SpawnSignal,
 )
-from tests.distribution.test_codec import same, values
+from tests.distribution.reading import read
+from tests.distribution.values import same, values
 
 PID, OTHER, REF = Pid(1, "a@h", 2, 192), Pid(1, "b@h", 2, 3), Ref(1, "a@h", 2, 3, 4)
 
@@ -33,19 +34,6 @@ PID, OTHER, REF = Pid(1, "a@h", 2, 192), Pid(1, "b@h", 2, 3), Ref(1, "a@h", 2, 3
 class Access(enum.Flag):
     READ = 1
     WRITE = 2
-
-
-def read(data: bytes, at: int = 0, parts: Any = ()) -> tuple[Any, int]:
-    """The value, and in how many steps it was read."""
-    reader = Unpacking()
-    reader.parts = parts
-    steps, count = reading(data, at, None, reader), 1
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            return end.value, count
-        count += 1
 
 
 @given(values)

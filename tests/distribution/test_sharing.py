@@ -4,11 +4,9 @@ import dataclasses
 import os
 import subprocess
 import sys
-from collections import Counter, OrderedDict, defaultdict, deque
+from collections import deque
 from random import Random
-from typing import Any, NamedTuple
 
-import msgspec
 import pytest
 
 from otpy import NotSendable
@@ -19,40 +17,8 @@ from otpy.distribution.codec import (
     encode_stored,
     shares_objects,
 )
+from tests.distribution.graphs import Box, Checked, Frozen, Job, again, random_graph
 from tests.distribution.releases import release
-
-
-@dataclasses.dataclass
-class Job:
-    first: Any = None
-    second: Any = None
-
-
-@dataclasses.dataclass(eq=False, slots=True)
-class Cell:
-    first: Any = None
-    second: Any = None
-
-
-@dataclasses.dataclass(frozen=True)
-class Frozen:
-    first: Any = None
-    second: Any = None
-
-
-class Box(msgspec.Struct):
-    first: Any = None
-    second: Any = None
-
-
-class Checked(Box):
-    def __post_init__(self):
-        pass
-
-
-class Pair(NamedTuple):
-    first: Any
-    second: Any
 
 
 @dataclasses.dataclass
@@ -65,10 +31,6 @@ class Town:
 
     def __eq__(self, other):
         return self.name == other.name
-
-
-def again(value):
-    return decode_exact(encode_stored(value))
 
 
 def held_by(value):
@@ -93,30 +55,6 @@ def structure(root):
             row.append(numbers[id(held)])
         rows.append((type(one), getattr(one, "maxlen", None), row))
     return rows
-
-
-def random_graph(random):
-    mutable = [list, dict, Job, Cell, Box, OrderedDict, Counter, lambda: deque(maxlen=40)]
-    kinds = random.sample([*mutable, lambda: defaultdict(list)], random.randrange(1, 5))
-    objects = [random.choice(kinds)() for _ in range(random.choice([2, 5, 30, 300]))]
-    fillable, share = objects[:], random.choice([0.1, 0.5, 0.9])
-
-    def anything():
-        return random.choice(objects) if random.random() < share else random.randrange(5)
-
-    for _ in range(random.randrange(len(objects))):
-        rigid = random.choice([Frozen, Pair, Checked, lambda *items: items])
-        objects.append(rigid(anything(), anything()))
-    for one in fillable:
-        count = random.choice([1, 2, 12])
-        if isinstance(one, dict):
-            for number in range(count):
-                one[number] = anything()
-        elif isinstance(one, (list, deque)):
-            one.extend(anything() for _ in range(count))
-        else:
-            one.first, one.second = anything(), anything()
-    return random.choice([objects, random.choice(objects)])
 
 
 @pytest.mark.search

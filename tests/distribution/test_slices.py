@@ -11,8 +11,8 @@ import pytest
 
 from otpy import NotSendable, Pid
 from otpy.distribution.codec import decode, encode, encode_key, encode_stored
-from tests.distribution.test_codec import Colour, Item, Late, Order, Point, UrgentOrder
-from tests.distribution.test_reading import read
+from tests.distribution.reading import read
+from tests.distribution.values import Colour, Item, Late, Order, Point, UrgentOrder
 from tests.work import counted
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.test_tutorial import Terminal
+from tests.docs.terminal import Terminal
 
 PAGE = (Path(__file__).parents[2] / "docs" / "one-job.md").read_text()
 

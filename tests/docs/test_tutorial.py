@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from otpy.testing import eventually
+from tests.docs.terminal import Terminal
 
 ROOT = Path(__file__).parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs" / "tutorial").glob("*.md"))]
@@ -19,23 +19,6 @@ BLOCKS = [
     for block in re.findall(r"```python.*?\n(.*?)```", page.read_text(), re.DOTALL)
 ]
 PRINTED = re.compile(r"print\(.*\)  # (.*)")
-
-
-class Terminal:
-    """One ``otpy run``."""
-
-    def __init__(self, folder, target, name, env):
-        self.log = folder / f"{name}.log"
-        command = [sys.executable, "-m", "otpy.tools.cli", "run", target, "--name", name]
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen(command, cwd=folder, env=env, stdout=log, stderr=log)
-
-    def prints(self, text):
-        eventually(lambda: text in self.log.read_text())
-
-    def end(self):
-        self.process.kill()
-        self.process.wait()
 
 
 @pytest.fixture

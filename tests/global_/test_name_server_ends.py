@@ -7,7 +7,7 @@ from otpy.global_._server import SERVER
 from otpy.testing import eventually
 from tests.cluster.nodes import Cluster, cluster
 from tests.conformance.global_helpers import everywhere, spawn
-from tests.conformance.test_global_servers import two_names
+from tests.conformance.global_names import two_names
 
 __all__ = ["cluster"]
 

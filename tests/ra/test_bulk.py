@@ -13,7 +13,7 @@ from otpy.ra._member import MAX_COMMAND_BYTES
 from otpy.testing import eventually
 from tests.ra.clusters import RaNodes
 from tests.ra.machines import Counter
-from tests.ra.test_disks import SlowStore
+from tests.ra.slow_store import SlowStore
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 BYTES_PER_SECOND = 3_000_000

@@ -10,7 +10,7 @@ from otpy.ra._errors import DamagedData, RaftStoreError
 from otpy.ra._machines.state import Identity
 from otpy.ra._sqlite import ACCEPT_LOSS, FILE, SqliteStore
 from otpy.ra._store import MemberConfig
-from tests.ra.test_stores import ABC, CONFIG, entries, write
+from tests.ra.stored import ABC, CONFIG, entries, write
 
 WAL, WRITES, ROUND = f"{FILE}-wal", 20, 1 << 18
 

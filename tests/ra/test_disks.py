@@ -1,31 +1,17 @@
 """Members whose disk is full, fails or hangs, and leadership that is handed to a hung member."""
 
-import threading
 import time
 
 import pytest
 
 from otpy import At, RemoteError, node, ra
-from otpy.ra import MemoryStore
 from otpy.testing import Cluster, eventually
 from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
 from tests.ra.clusters import RaNodes
 from tests.ra.machines import Counter, add_soon, value
+from tests.ra.slow_store import SlowStore
 
 QUICK = ra.Timings(heartbeat=0.05, election=0.3, disk=0.5)
-
-
-class SlowStore(MemoryStore):
-    """A store whose writes hang while ``go`` is not set."""
-
-    def __init__(self):
-        super().__init__()
-        self.go = threading.Event()
-        self.go.set()
-
-    def write(self, batch):
-        self.go.wait(30)
-        super().write(batch)
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import pytest
 from otpy import At, GenServer, NodeDown, NodeUp, Ok, Reply, gen_server, node, process, ra
 from otpy.testing import eventually
 from tests.ra.machines import Persistent, Reasons, Wanting, note_node, value
-from tests.ra.test_ra import written
+from tests.ra.stored import written
 
 
 def want(nodes, *effects, short="a"):

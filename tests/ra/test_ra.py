@@ -30,6 +30,7 @@ from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.ra.clusters import with_timings
 from tests.ra.machines import Counter, Wanting, fail, value, wrong_oddly
+from tests.ra.stored import written
 
 
 def test_ra_01_11_a_cluster_starts_and_answers_with_the_reply_and_the_leader(nodes):
@@ -619,10 +620,6 @@ def test_ra_42_a_restart_does_not_carry_effects_out_again(nodes):
         nodes.run("a", ra.restart_server, "counter")
         ra.process_command(member, ("effects", [ra.SendMessage(me, 3)]))
         assert process.receive(int, timeout=10) == 3
-
-
-def written(nodes, short):
-    return nodes.raft(short).commit_written
 
 
 @with_timings(hold_timeouts=0)

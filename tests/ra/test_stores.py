@@ -13,22 +13,11 @@ from otpy.ra import _sqlite
 from otpy.ra._disk import Disk, WriteRequest
 from otpy.ra._errors import DamagedData, DiskFull, RaftStoreError
 from otpy.ra._machines.log import Snapshot
-from otpy.ra._machines.messages import COMMAND, Membership
-from otpy.ra._machines.state import Write
+from otpy.ra._machines.messages import COMMAND
 from otpy.ra._sqlite import CHECKPOINT_BYTES, FILE, SqliteStore
 from otpy.ra._store import TRIM_ENTRIES, MemberConfig, MemoryStore
 from otpy.ra._wal import read_wal
-
-ABC = Membership(("a", "b", "c"))
-CONFIG = MemberConfig("bank", "uid", b"machine", ABC)
-
-
-def entries(count, term=1, text=b"x"):
-    return [(term, COMMAND, text * 9) for _ in range(count)]
-
-
-def write(first=1, new=(), term=1, vote="a", commit=0, snapshot=None, received=False):
-    return Write(0, term, vote, commit, first, list(new), snapshot, received)
+from tests.ra.stored import ABC, CONFIG, entries, write
 
 
 @pytest.fixture(params=["sqlite", "memory"])

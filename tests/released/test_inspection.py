@@ -7,10 +7,9 @@ from typing import Any
 import pytest
 
 from otpy.inspection.cluster import Cluster, inspecting
-from tests.released.members import Member, Start
+from tests.released.inspected import NEW, OLD, folder_of
+from tests.released.members import Start
 from tests.released.released import FIRST, LATEST
-
-OLD, NEW = "a@127.0.0.1", "b@127.0.0.1"
 
 
 @pytest.fixture(scope="module")
@@ -23,10 +22,6 @@ def looked(start_members: Callable[[], Start]) -> Iterator[Cluster]:
     old.ask("lead", "warmer")
     with inspecting(cookie="the cookie of both versions", directory=folder_of(old)) as cluster:
         yield cluster
-
-
-def folder_of(member: Member) -> str:
-    return str(member.folder / "nodes")
 
 
 def answers(cluster: Cluster, question: str, **options: Any) -> dict[str, Any]:

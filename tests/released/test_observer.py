@@ -9,9 +9,9 @@ import pytest
 from otpy.inspection.cluster import inspecting
 from otpy.observer import pages
 from otpy.observer.poller import ClusterPoller
+from tests.released.inspected import NEW, OLD, folder_of
 from tests.released.members import Start
 from tests.released.released import RELEASES
-from tests.released.test_inspection import NEW, OLD, folder_of
 
 
 @pytest.fixture(scope="module", params=RELEASES)

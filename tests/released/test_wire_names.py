@@ -16,7 +16,7 @@ import pytest
 
 from tests.released.members import CURRENT, HERE, home_of
 from tests.released.released import LATEST
-from tests.released.test_surface import Parameters, read
+from tests.released.signatures import Parameters, read
 
 RECORD = read((HERE / "wire_names.txt").read_text())
 

@@ -8,7 +8,7 @@ from otpy import Node, gen_server, process, registry, self_pid
 from otpy.runtime.disposal import Disposal
 from otpy.testing import eventually
 from tests.free_threads import needs_prompt_destructors
-from tests.runtime.test_giving_way import Echo
+from tests.runtime.echo import Echo
 
 pytestmark = needs_prompt_destructors
 

@@ -8,9 +8,7 @@ import pytest
 
 from otpy import (
     Down,
-    GenServer,
     Node,
-    Ok,
     Pid,
     ReceiveTimeout,
     Reply,
@@ -22,18 +20,9 @@ from otpy import (
 from otpy.simulation.scheduler import Simulation
 from otpy.testing import assert_received, refute_received
 from tests.runtime.clocks import ManualClock
+from tests.runtime.echo import Echo
 
 FEW = 3  # polls, until what is ready has run
-
-
-class Echo(GenServer[int], green=True):
-    """Answers."""
-
-    def init(self, arg: int, /) -> Any:
-        return Ok(arg)
-
-    def handle_call(self, request: Any, from_: Any, state: int, /) -> Any:
-        return Reply(request, state)
 
 
 def looks_once() -> None:

@@ -11,7 +11,7 @@ from otpy import At, GenServer, Ok, Reply, actor_ref, gen_server, process
 from otpy import sys as sys_
 from otpy.runtime._current import current
 from otpy.runtime.process_state import Interrupted
-from tests.runtime.test_giving_way import Echo
+from tests.runtime.echo import Echo
 
 HANDLERS = 400
 

@@ -38,8 +38,8 @@ from otpy.runtime.problems import Problem
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.plain import pid_text
 from otpy.testing import eventually
+from tests.cluster.flooding import FAR, far, flood, freeze
 from tests.cluster.nodes import cluster
-from tests.cluster.test_busy_peer import FAR, far, flood, freeze
 from tests.cron.virtual import Ran, World
 from tests.horde import children
 from tests.ra.machines import Counter

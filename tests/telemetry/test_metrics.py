@@ -41,9 +41,9 @@ from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.testing import eventually
 from tests.cluster.nodes import COOKIE
+from tests.telemetry.scraping import needs_promtool
 
 ROOT = Path(__file__).parents[2]
-needs_promtool = pytest.mark.skipif(shutil.which("promtool") is None, reason="there is no promtool")
 
 
 class Orders(GenServer):

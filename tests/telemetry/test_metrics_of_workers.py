@@ -9,8 +9,8 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from otpy.testing import eventually
-from tests.asgi.test_web_workers import GUNICORN, UVICORN, alone
-from tests.telemetry.test_metrics_served import get
+from tests.asgi.web_servers import GUNICORN, UVICORN, alone
+from tests.telemetry.scraping import get
 
 APP = """
 from prometheus_client import REGISTRY, Gauge, make_asgi_app

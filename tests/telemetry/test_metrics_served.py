@@ -1,7 +1,6 @@
 """Where the metrics are served: by a web application, and by ``otpy run --ops``."""
 
 import threading
-import urllib.request
 from contextlib import contextmanager
 
 import pytest
@@ -11,6 +10,7 @@ from fastapi import FastAPI
 from otpy import asgi, metrics
 from otpy.testing import eventually
 from otpy.tools.run.health import Health, serve
+from tests.telemetry.scraping import get
 
 
 @contextmanager
@@ -25,12 +25,6 @@ def served(app):
     finally:
         server.should_exit = True
         thread.join()
-
-
-def get(address, **headers):
-    """Get a page: its text and content type."""
-    with urllib.request.urlopen(urllib.request.Request(address, headers=headers)) as answer:
-        return answer.read().decode(), answer.headers["Content-Type"]
 
 
 def test_a_web_application_serves_its_node_with_one_line():

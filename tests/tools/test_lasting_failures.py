@@ -15,8 +15,7 @@ from otpy.observer import pages
 from otpy.observer.poller import ClusterPoller
 from otpy.testing import eventually
 from tests.ports import free_port
-from tests.telemetry.test_metrics import needs_promtool
-from tests.telemetry.test_metrics_served import get
+from tests.telemetry.scraping import get, needs_promtool
 from tests.tools.looking import COOKIE
 from tests.tools.running import Running
 

@@ -14,7 +14,7 @@ from otpy.global_._machines import names as g
 from otpy.global_._machines.names import Ask, ClaimResult, Grant, Registration
 from otpy.terms.pid import Pid, Ref
 from tests.global_.pure.global_mistakes import KeepsWhatASyncLacks
-from tests.global_.pure.test_global import NODES, Network, received
+from tests.global_.pure.network import NODES, Network, received
 
 
 class BusyServers(Network):

@@ -1,0 +1,74 @@
+"""A node in another program that tests freeze and flood."""
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from otpy import At, GenServer, NoReply, Ok, Reply, gen_server, process
+from otpy import node as nodes
+from otpy.testing import eventually
+from tests.cluster.nodes import Cluster
+from tests.stopping import stop
+
+ROOT = Path(__file__).parents[2]
+FAR = "far@127.0.0.1"
+SINK = At("sink", FAR)
+BODY = b"x" * 10_000
+ENOUGH = 4000  # times BODY: more than the sockets and the busy limit hold together
+Program = subprocess.Popen[str]
+
+
+class Sink(GenServer[int]):
+    """Counts what it is sent."""
+
+    def init(self, arg: int, /) -> Ok[int]:
+        return Ok(arg)
+
+    def handle_call(self, request: Any, from_: Any, state: int) -> Reply[int]:
+        return Reply(state)
+
+    def handle_info(self, message: Any, state: int) -> NoReply[int]:
+        return NoReply(state + 1)
+
+
+def open_sink() -> None:
+    """Run there."""
+    gen_server.start(Sink, 0, name="sink")
+
+
+@pytest.fixture
+def far(cluster: Cluster) -> Iterator[Program]:
+    """Another program with a node and a sink; the test is a process of node a."""
+    cluster.start("a")
+    program = subprocess.Popen(
+        [sys.executable, "-m", "tests.cluster.busy_node", FAR, str(cluster.directory)],
+        cwd=ROOT,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    )
+    with program:
+        try:
+            assert program.stdout is not None
+            assert FAR in program.stdout.readline()
+            with cluster.nodes["a"].attached():
+                eventually(lambda: FAR in nodes.list_())
+                yield program
+        finally:
+            program.kill()
+
+
+def flood(count: int = ENOUGH) -> None:
+    for _ in range(count):
+        process.send(SINK, BODY)
+
+
+def freeze(cluster: Cluster, far: Program) -> None:
+    """Stop the other program, and fill the way to it."""
+    stop(far.pid)
+    process.spawn_monitor(flood)
+    eventually(lambda: FAR in cluster.nodes["a"].connections.busy)

@@ -1,0 +1,60 @@
+"""Tests share code through modules, and otpy does not ask which of its own modules are loaded."""
+
+import re
+import sys
+from pathlib import Path
+
+ROOT = Path(__file__).parents[1]
+TEST_FILE = r"(?:test_\w+|conftest)"
+IMPORT = re.compile(rf"^ *(?:from|import) (tests(?:\.\w+)*\.{TEST_FILE})\b", re.MULTILINE)
+LOADED = r"(?:sys\.modules|\bMODULES)"
+BY_NAME = re.compile(rf'{LOADED}(?:\.get\(|\[)f?"([\w.]+)|"([\w.]+)" (?:not )?in {LOADED}')
+# Optional packages: while one is not loaded, no value or event loop of it can exist.
+OPTIONAL = {"attr", "django", "ipykernel", "numpy", "psycopg_", "pydantic_core", "pytest"}
+
+
+def sources(folder):
+    for path in sorted((ROOT / folder).rglob("*.py")):
+        yield ".".join(path.relative_to(ROOT).with_suffix("").parts), path.read_text("utf-8")
+
+
+def test_no_test_imports_another_test_file_or_a_conftest():
+    found = [(name, other) for name, text in sources("tests") for other in IMPORT.findall(text)]
+    assert [(name, other) for name, other in found if other != name] == []
+
+
+def test_otpy_looks_up_only_foreign_modules_in_sys_modules():
+    found = {
+        (name, "".join(groups))
+        for name, text in sources("otpy")
+        for groups in BY_NAME.findall(text)
+    }
+    assert ("otpy.distribution.codec.arrays", "numpy") in found
+    foreign = {"__main__", *sys.stdlib_module_names, *OPTIONAL}
+    own = {(name, module) for name, module in found if module.partition(".")[0] not in foreign}
+    # The plugin loads in every run of pytest, and waits for no log records if otpy is not used.
+    assert own == {("otpy.testing.plugin", "otpy.runtime.logger")}
+
+
+def test_only_these_modules_read_the_path_of_a_file():
+    """None of them tells one of otpy's files from another, so otpy's files can move."""
+    found = {name for name, text in sources("otpy") if re.search(r"\b__file__\b", text)}
+    assert found == {
+        # The folder of the package, to tell otpy's frames from the user's.
+        "otpy.runtime.source_lines",
+        "otpy.simulation.search",
+        "otpy.tools.run.stacks",
+        # Data files beside the module.
+        "otpy.metrics.__init__",
+        "otpy.observer.application",
+        # The origin of a log record.
+        "otpy.tools.run.program",
+        # The files of the user's code and of libraries.
+        "otpy.cron.default_ledger",
+        "otpy.cron.entry",
+        "otpy.election._libpq",
+        "otpy.peer._loading",
+        "otpy.ra._code_digest",
+        "otpy.runtime.interrupt",
+        "otpy.testing._cluster_process",
+    }
