@@ -161,118 +161,142 @@ def ask(targets: list[At], request: Any, timeout: float) -> Any:
 
     Returns the answer. Raises ``CommandFailed``, ``NotDone`` and ``MaybeDone``.
     """
-    return _ask(current(), targets, request, timeout, None)
+    return _Attempts(current(), targets, request, timeout, None).run()
 
 
-def _ask(
-    me: Process, targets: list[At], request: Any, timeout: float, batchers: Batchers | None
-) -> Any:
-    """Do what ``ask`` does. ``batchers`` may take a command along with those of other processes."""
-    check_seconds("timeout", timeout)
-    clock = me.node.clock
-    deadline, member_timeout = clock.now() + timeout, first_member_timeout(request, timeout)
-    cluster, unsure = targets[0].name, False
-    errors: dict[str, Any] = {}
-    silent: dict[str, float] = {}  # members that did not answer, and until when to ask others
-    queue = connected_first(targets)
-    while True:
-        left = deadline - clock.now()
-        target = queue.pop(0)
-        if unsure:
-            request = repeated(request)
-        try:
-            if left <= 0:
+class _Attempts:
+    """The attempts to get one request answered, and what they have found out about the members.
+
+    ``batchers`` may take a command along with those of other processes.
+    """
+
+    def __init__(
+        self,
+        me: Process,
+        targets: list[At],
+        request: Any,
+        timeout: float,
+        batchers: Batchers | None,
+    ) -> None:
+        check_seconds("timeout", timeout)
+        self.me, self.targets, self.request, self.batchers = me, targets, request, batchers
+        self.cluster, self.clock = targets[0].name, me.node.clock
+        self.deadline = self.clock.now() + timeout
+        self.member_timeout = first_member_timeout(request, timeout)
+        self.queue = connected_first(targets)  # the members to ask next
+        self.unsure = False  # True once an attempt may have been carried out
+        self.errors: dict[str, Any] = {}
+        self.silent: dict[str, float] = {}  # members that did not answer: until when to ask others
+
+    def run(self) -> Any:
+        """Do what ``ask`` does."""
+        while (left := self.deadline - self.clock.now()) > 0:
+            target = self.queue.pop(0)
+            answer = self._attempt(target, min(left, self.member_timeout))
+            if answer[0] == "ok" or self._is_final(target, answer):
+                return answer
+            if answer[0] == "no_quorum" or not (self.queue or self._begin_round()):
                 break
-            left = min(left, member_timeout)
-            if target.node not in me.node.peers:
-                connect(target.node, left)
-            sent: Any = request
-            if type(request) is Propose and not is_current(me.node, target.node):
-                sent = msgspec.structs.replace(request, body=for_earlier_release(request.body))
-            if batchers is not None and batchers.takes(me, target, sent):
-                answer = batchers.call(me, target, sent, left)
-            elif type(sent) is not Propose:
-                answer = gen_server.call(target, sent, left)
-            elif len(sent.body) >= MIN_SEPARATE_BYTES:
-                answer = call_leader(target, pack(sent), deadline, targets)
-            else:
-                answer = gen_server.call(target, pack(sent), left)
+        raise self._failure()
+
+    def _attempt(self, target: At, timeout: float) -> Any:
+        """Return the answer of one member, or ("timeout", None) or ("gone", None)."""
+        if self.unsure:
+            self.request = repeated(self.request)
+        try:
+            if target.node not in self.me.node.peers:
+                connect(target.node, timeout)
+            answer = self._call(target, timeout)
             if type(answer) is bytes:
                 leader, data = read_reply(answer)
                 return "ok", decode(data), leader
-            if answer[0] == "ok":
-                return answer
+            return answer
         except (CallTimeout, ReceiveTimeout) as late:
-            member_timeout *= 2
-            silent[target.node] = clock.now() + SILENT_MEMBER_PAUSE
-            unsure |= isinstance(late, CallTimeout)
-            errors[target.node] = "timeout"
-            answer = ("timeout", None)
+            self.member_timeout *= 2
+            self.silent[target.node] = self.clock.now() + SILENT_MEMBER_PAUSE
+            self.unsure |= isinstance(late, CallTimeout)
+            self.errors[target.node] = "timeout"
+            return "timeout", None
         except DecodeError as error:
             raise MaybeDone(f"the reply cannot be read here: {error}") from None
         except CallExit as gone:
             # A member that ends, or whose node does, may have passed the command on before.
-            unsure |= gone.reason not in ("noproc", "nodedown")
-            errors[target.node] = gone.reason
-            answer = ("gone", None)
-        called = batchers is None
+            self.unsure |= gone.reason not in ("noproc", "nodedown")
+            self.errors[target.node] = gone.reason
+            return "gone", None
+
+    def _call(self, target: At, timeout: float) -> Any:
+        """Send the request in the form that suits its size and the member's release."""
+        me, sent = self.me, self.request
+        if type(sent) is Propose and not is_current(me.node, target.node):
+            sent = msgspec.structs.replace(sent, body=for_earlier_release(sent.body))
+        if self.batchers is not None and self.batchers.takes(me, target, sent):
+            return self.batchers.call(me, target, sent, timeout)
+        if type(sent) is not Propose:
+            return gen_server.call(target, sent, timeout)
+        if len(sent.body) >= MIN_SEPARATE_BYTES:
+            return call_leader(target, pack(sent), self.deadline, self.targets)
+        return gen_server.call(target, pack(sent), timeout)
+
+    def _is_final(self, target: At, answer: Any) -> bool:
+        """Return whether an answer is the caller's, or else note it. Raises a command's error."""
+        called = self.batchers is None
         if answer[-1] in (None, target.node):  # nobody leads, or there is no answer
-            batchers = None  # because a call waits for a leader
+            self.batchers = None  # because a call waits for a leader
         match answer:
             case ("failed", error, _):
-                if unsure and str(error).startswith(REFUSED):  # an earlier leader may have taken it
-                    raise MaybeDone(error)
+                if self.unsure and str(error).startswith(REFUSED):
+                    raise MaybeDone(error)  # an earlier leader may have taken it
                 raise CommandFailed(error)
-            case ("stopped", why):
-                errors[target.node] = why
-            case ("not_leader" | "lost" as why, leader):
-                unsure |= why == "lost"
-                if called and answer == ("not_leader", target.node):
-                    errors[target.node] = "disk_full"
-                # The others name a leader that hangs until they elect the next one.
-                if (
-                    leader is not None
-                    and leader != target.node
-                    and clock.now() >= silent.get(leader, 0.0)
-                ):
-                    queue.insert(0, At(cluster, leader))
             case ("unknown", error, _):
                 raise MaybeDone(error)
-            case ("no_quorum",):
-                errors[target.node] = "no_quorum"
-                break
-            case ("not_member",):
-                errors[target.node] = "not_member"
+            case ("stopped", why) | ("no_quorum" | "not_member" as why,):
+                self.errors[target.node] = why
+            case ("not_leader" | "lost" as why, leader):
+                self.unsure |= why == "lost"
+                if called and answer == ("not_leader", target.node):
+                    self.errors[target.node] = "disk_full"
+                # The others name a leader that hangs until they elect the next one.
+                if leader not in (None, target.node) and not self._is_silent(leader):
+                    self.queue.insert(0, At(self.cluster, leader))
             case ("timeout" | "gone", _):
                 pass
             case _:
-                return answer
-        if not queue:
-            if len(errors) >= len(targets) and all(one.node in errors for one in targets):
-                reasons = [errors[one.node] for one in targets]
-                if not (
-                    any(reason in ("timeout", "no_quorum", "disk_full") for reason in reasons)
-                    or cluster in me.node.own(Members).forming
-                ):
-                    break  # none of the members that were named is there
-            process.sleep(min(NO_LEADER_PAUSE, max(0.0, deadline - clock.now())))
-            now = clock.now()
-            queue = [one for one in targets if now >= silent.get(one.node, 0.0)] or targets
-            queue = connected_first(queue)
-    reason: Any = errors or "timeout"
-    if unsure and isinstance(request, (Propose, Change, Transfer)):
-        raise MaybeDone(reason)
-    if (progress := me.node.own(Members).forming.get(str(cluster))) is not None:
-        raise NotDone(reason, progress)
-    if errors == {me.node.name: "noproc"}:
-        raise NotDone(
-            reason,
-            f"no member of {cluster!r} runs on this node{_why_no_member(me.node, str(cluster))}. "
-            f"To ask other nodes, give [At({cluster!r}, node), ...] in place of the name",
-        )
-    if errors == {me.node.name: "not_member"}:
-        raise NotDone(reason, f"this node's member has been removed from {cluster!r}")
-    raise NotDone(reason)
+                return True
+        return False
+
+    def _is_silent(self, member: str) -> bool:
+        return self.clock.now() < self.silent.get(member, 0.0)
+
+    def _begin_round(self) -> bool:
+        """Pause, and queue the members again. Return False if none of them is there."""
+        if all(one.node in self.errors for one in self.targets):
+            reasons = [self.errors[one.node] for one in self.targets]
+            may_recover = any(why in ("timeout", "no_quorum", "disk_full") for why in reasons)
+            if not (may_recover or self.cluster in self.me.node.own(Members).forming):
+                return False
+        process.sleep(min(NO_LEADER_PAUSE, max(0.0, self.deadline - self.clock.now())))
+        answering = [one for one in self.targets if not self._is_silent(one.node)]
+        self.queue = connected_first(answering or self.targets)
+        return True
+
+    def _failure(self) -> RaftError:
+        """Return the error for a request that is given up."""
+        here, cluster = self.me.node, self.cluster
+        reason: Any = self.errors or "timeout"
+        if self.unsure and isinstance(self.request, (Propose, Change, Transfer)):
+            return MaybeDone(reason)
+        if (progress := here.own(Members).forming.get(str(cluster))) is not None:
+            return NotDone(reason, progress)
+        if self.errors == {here.name: "noproc"}:
+            return NotDone(
+                reason,
+                f"no member of {cluster!r} runs on this node{_why_no_member(here, str(cluster))}. "
+                f"To ask other nodes, give [At({cluster!r}, node), ...] in place of the name",
+            )
+        if self.errors == {here.name: "not_member"}:
+            return NotDone(reason, f"this node's member has been removed from {cluster!r}")
+        return NotDone(reason)
 
 
 def _why_no_member(here: Node, cluster: str) -> str:
@@ -314,7 +338,7 @@ def propose(
     batchers = me.node.own(Batchers)
     batchers.asking.add(me)
     try:
-        _, reply, leader = _ask(me, targets, request, timeout, batchers)
+        _, reply, leader = _Attempts(me, targets, request, timeout, batchers).run()
     finally:
         batchers.asking.discard(me)
     return reply, leader
