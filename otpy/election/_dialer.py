@@ -6,10 +6,9 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Generic, Protocol, TypeVar
 
-from otpy.election._route import Route, is_socket_path, route_to, share_of
+from otpy.election._route import Route, is_socket_path, route_to
 from otpy.election._server_url import Host
 from otpy.runtime import resources
-from otpy.terms.errors import StoreError, StoreRefused
 
 LEAST_TIMEOUT = 0.001  # seconds; a socket with a time-out of 0 would not block at all
 # A connection that only listens must notice that the server's host has vanished.
@@ -53,37 +52,15 @@ class Dialer(Generic[C]):
         """
         if self.connection is None or self._guard is None or _has_ended(self._guard):
             self.close()
-            self.connection = self._connect(until)
+            self.connection = self.route.connect(until, self._dial, self._give_up)
         return self.connection
 
-    def _connect(self, until: float) -> C:
-        route, tried, is_refused = self.route, 0, False
-        failures: list[str] = []
-        for host in route.hosts():
-            self._server = (host, None)
-            try:
-                addresses = route.addresses(host, share_of(until, route.servers - tried))
-            except OSError as error:
-                addresses = []
-                failures.append(self.failed(error))
-            for address in addresses:
-                self._server = (host, address)
-                try:
-                    connection = self._dial(host, address, share_of(until, route.servers - tried))
-                except (OSError, StoreError) as error:
-                    is_refused = is_refused or isinstance(error, StoreRefused)
-                    failures.append(self.failed(error))
-                else:
-                    route.works(host, address)
-                    return connection
-                tried += 1
-                if time.monotonic() >= until:
-                    break
-            if time.monotonic() >= until:
-                break
-        raise (StoreRefused if is_refused else StoreError)("; ".join(failures))
+    def _give_up(self, host: int, address: str | None, error: Exception) -> str:
+        self._server = (host, address)
+        return self.failed(error)
 
     def _dial(self, host: int, address: str, until: float) -> C:
+        self._server = (host, address)
         name, port = self.hosts[host]
         is_local = is_socket_path(address)
         family = socket.AF_INET6 if ":" in address else socket.AF_INET

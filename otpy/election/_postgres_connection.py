@@ -21,7 +21,7 @@ from psycopg.rows import tuple_row
 
 from otpy.election import _libpq
 from otpy.election._conninfo import Params, hosts_of
-from otpy.election._route import Route, is_socket_path, route_to, share_of
+from otpy.election._route import Route, is_socket_path, route_to
 from otpy.runtime import resources
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.secrets import without
@@ -165,37 +165,22 @@ class Database:
         """
         if self.connection is None or self.connection.closed:
             self.close()
-            self.connection = self._connect(until)
+            self.connection = self.route.connect(until, self._dial, self._give_up)
         return self.connection
 
-    def _connect(self, until: float) -> Connection:
-        route, tried, is_refused = self.route, 0, False
-        failures: list[str] = []
-        for host in route.hosts():
-            self._server = (host, None)
-            try:
-                addresses = route.addresses(host, share_of(until, route.servers - tried))
-            except OSError as error:
-                addresses = []
-                failures.append(self.failed(str(error)))
-            for address in addresses:
-                self._server, params = (host, address), self.hosts[host]
-                if address and not is_socket_path(address):
-                    params = {**params, "hostaddr": address}  # "host" stays, for TLS and passwords
-                try:
-                    connection = Connection.to(params, share_of(until, route.servers - tried))
-                except (TimeoutError, psycopg.Error) as error:
-                    is_refused = is_refused or isinstance(error, _libpq.ConnectionRefusal)
-                    failures.append(self.failed(str(error).strip()))
-                else:
-                    route.works(host, address)
-                    return connection
-                tried += 1
-                if time.monotonic() >= until:
-                    break
-            if time.monotonic() >= until:
-                break
-        raise (StoreRefused if is_refused else StoreError)("; ".join(failures))
+    def _dial(self, host: int, address: str, until: float) -> Connection:
+        self._server, params = (host, address), self.hosts[host]
+        if address and not is_socket_path(address):
+            params = {**params, "hostaddr": address}  # "host" stays, for TLS and passwords
+        try:
+            return Connection.to(params, until)
+        except psycopg.Error as error:
+            is_refused = isinstance(error, _libpq.ConnectionRefusal)
+            raise (StoreRefused if is_refused else StoreError)(str(error)) from None
+
+    def _give_up(self, host: int, address: str | None, error: Exception) -> str:
+        self._server = (host, address)
+        return self.failed(str(error).strip())
 
     def notices(self, until: float) -> list[str]:
         """Do what ``Connection.notices`` does. Raises ``StoreError`` if the connection is lost."""
