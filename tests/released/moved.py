@@ -1,4 +1,4 @@
-"""The internals that the first release's conformance tests import, where they were then.
+"""The internals that the conformance tests of the releases use, where they were then.
 
 ``test_conformance.py`` makes this file the ``__init__.py`` of the released tests, so that it also
 runs in the programs that they start.
@@ -44,3 +44,23 @@ for owner, old, new in ATTRIBUTES:
 DeadPids = resolve_name("otpy.cluster._dead_pids:DeadPids")
 DeadPids.mask = DeadPids.mark_dead
 DeadPids.mark_dead = lambda self, pid: self.mask(pid)
+
+# A test compares a peer's report with a dict, which did not have the peer itself.
+Overlaps = resolve_name("otpy.machines.overlapping_partitions:OverlappingPartitions")
+on_report = Overlaps.on_report
+Overlaps.on_report = lambda self, peer, names: on_report(
+    self, peer, names and dict.fromkeys(name for name in names if name != peer)
+)
+
+# A test replaces ``encode_signal_apart`` by a function of the signal alone, after the start.
+routing = import_module("otpy.distribution.routing")
+encode_signal_apart = routing.encode_signal_apart
+
+
+def encode(signal, form):
+    if routing.encode_signal_apart is encode:
+        return encode_signal_apart(signal, form)
+    return routing.encode_signal_apart(signal)
+
+
+routing.encode_signal_apart = encode

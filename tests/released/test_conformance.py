@@ -1,6 +1,7 @@
 """The conformance tests of each release run unchanged on the current one.
 
-They take minutes, so they run only in ``tox -e search``.
+They take minutes, so they run only in ``tox -e search``. To run some of their files again, name
+them: ``OTPY_LONG=1 OTPY_RELEASED_FILES="test_node.py test_rpc.py" pytest`` with this file.
 """
 
 import os
@@ -51,13 +52,14 @@ def test_released_conformance_tests_pass_on_the_current_version(release, tmp_pat
     released = unpack_for_tests(
         tmp_path, "tests", "docs/departures.md", "pyproject.toml", commit=release
     )
-    if release == FIRST:
-        shutil.copy(Path(__file__).with_name("moved.py"), released / "tests" / "__init__.py")
+    shutil.copy(Path(__file__).with_name("moved.py"), released / "tests" / "__init__.py")
     current = Path(otpy.__file__).parents[1]
     kept = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
     left_out = [f"--deselect=tests/conformance/{test}" for test in LEFT_OUT[release]]
+    names = os.environ.get("OTPY_RELEASED_FILES", "").split() or [""]
+    files = [f"tests/conformance/{name}" for name in names]
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-n", "2", "tests/conformance", *left_out],
+        [sys.executable, "-m", "pytest", "-q", "-n", "2", *files, *left_out],
         cwd=released,
         env={**kept, "PYTHONPATH": f"{released}{os.pathsep}{current}"},
         capture_output=True,
