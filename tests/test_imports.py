@@ -53,6 +53,7 @@ def test_only_these_modules_read_the_path_of_a_file():
         "otpy.cron.default_ledger",
         "otpy.cron.entry",
         "otpy.election._libpq",
+        "otpy.inspection.rows",
         "otpy.peer._loading",
         "otpy.ra._code_digest",
         "otpy.runtime.interrupt",

@@ -166,6 +166,7 @@ def test_only_mutable_objects_count_as_shared():
 def test_a_fingerprint_is_the_same_under_every_hash_seed():
     program = (
         "from tests.distribution.test_sharing import *\n"
+        "from tests.distribution.graphs import Pair\n"
         "towns = [Town(str(number), set()) for number in range(20)]\n"
         "for town in towns: town.roads.update(towns[:5])\n"
         "print(common_fingerprint([set(towns), {*'abcdefghij', Frozen('x'), Pair('y', 1)}]))"

@@ -64,3 +64,8 @@ def encode(signal, form):
 
 
 routing.encode_signal_apart = encode
+frames = import_module("otpy.distribution.frames")
+Form = resolve_name("otpy.distribution.codec:Form")
+frames.encode_signal_apart = lambda signal, form=Form.MESSAGE, *more: encode_signal_apart(
+    signal, form, *more
+)
