@@ -9,8 +9,8 @@ import pytest
 
 import otpy
 from otpy.terms.released_names import released_name
+from tests.released.signatures import RECORD
 from tests.released.surface import public_modules
-from tests.released.test_wire_names import RECORD
 
 ROOT = Path(otpy.__file__).parents[1]
 MODULES = {

@@ -52,6 +52,7 @@ def test_only_these_modules_read_the_path_of_a_file():
         # The files of the user's code and of libraries.
         "otpy.cron.default_ledger",
         "otpy.cron.entry",
+        "otpy.distribution.zeromq",
         "otpy.election._libpq",
         "otpy.inspection.rows",
         "otpy.peer._loading",

@@ -131,7 +131,7 @@ class Consul(StoreElection):
     @property
     def seconds(self) -> float:
         """The ttl, but no more than the lock delay can cover."""
-        return min(self.seconds, LONGEST_LOCK_DELAY)
+        return min(super().seconds, LONGEST_LOCK_DELAY)
 
     def connection(self) -> tuple[tuple[Endpoint, ...], TlsFiles]:
         """Return the agents and the TLS settings. Raises ``BadArgument``."""

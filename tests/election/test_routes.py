@@ -15,7 +15,7 @@ from otpy.election._route import Name
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.testing import eventually
-from tests.election.fixtures import STORES, Recording
+from tests.election.fixtures import Recording
 from tests.election.servers.programs import certificate
 
 now = SystemClock.boottime
@@ -34,7 +34,7 @@ def election_at(store, name, hosts):
     return Postgres(name, f"postgresql://postgres@{','.join(hosts)}/postgres", ttl=2.0)
 
 
-@pytest.fixture(params=STORES)
+@pytest.fixture(params=["etcd", "consul", "postgres", "kubernetes"])
 def store(request):
     return request.param
 

@@ -69,3 +69,8 @@ Form = resolve_name("otpy.distribution.codec:Form")
 frames.encode_signal_apart = lambda signal, form=Form.MESSAGE, *more: encode_signal_apart(
     signal, form, *more
 )
+
+# A test makes a task's child specification, for which the supervisor is now needed.
+tasks = import_module("otpy.task_supervisor")
+self_pid = resolve_name("otpy.process:self_pid")
+tasks.spec = lambda called, *args, **options: tasks._spec(called, self_pid(), *args, **options)

@@ -4,6 +4,7 @@ import ast
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import zip_longest
+from pathlib import Path
 
 
 @dataclass
@@ -67,3 +68,6 @@ class Parameters:
 def read(text: str) -> dict[str, str]:
     """What a surface says of each name."""
     return dict(line.split(": ", 1) for line in text.splitlines() if line)
+
+
+RECORD = read(Path(__file__).with_name("wire_names.txt").read_text())  # of the latest release

@@ -16,9 +16,7 @@ import pytest
 
 from tests.released.members import CURRENT, HERE, home_of
 from tests.released.released import LATEST
-from tests.released.signatures import Parameters, read
-
-RECORD = read((HERE / "wire_names.txt").read_text())
+from tests.released.signatures import RECORD, Parameters, read
 
 
 def run(home: Path, *args: str, given: str = "") -> dict[str, str]:
