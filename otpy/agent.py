@@ -205,7 +205,7 @@ def start(
 def get(agent: Dest, fn: Callable[..., T], *args: Any, timeout: Seconds | None = 5.0) -> T:
     """Return ``fn(state, *args)``.
 
-    ``timeout`` is in seconds, None for ever. Raises ``CallTimeout`` (the agent goes on), or
+    ``timeout`` is in seconds, None forever. Raises ``CallTimeout`` (the agent goes on), or
     ``CallExit`` with "noproc" or the agent's exit reason, such as an exception of ``fn``.
     ``Agent.get``.
     """

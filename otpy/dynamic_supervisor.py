@@ -395,7 +395,7 @@ def _check_pid(pid: Any) -> Pid:
 
 
 def terminate_child(supervisor: Dest, pid: Pid) -> None:
-    """Stop a child for good. A child that is being restarted still has its previous pid here.
+    """Stop a child permanently. A child that is being restarted still has its previous pid here.
 
     Raises ``ChildError("not_found")``, or ``BadArgument`` for a value that is not a pid.
     """

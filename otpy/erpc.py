@@ -6,8 +6,8 @@ value are encoded like messages. The caller's own node can be given, too, and ac
 A node that is not connected yet is connected first. If the function raises, the caller gets a
 ``RemoteError``.
 
-A time-out is a number of seconds, None for no limit, or ``("abs", instant)`` with an instant of
-``process.monotonic_time``. After a time-out the function goes on, but its outcome never arrives.
+A timeout is a number of seconds, None for no limit, or ``("abs", instant)`` with an instant of
+``process.monotonic_time``. After a timeout the function goes on, but its outcome never arrives.
 
 On a node of Erlang or Elixir (``otpy.beam``) a function is given by the name that it has in Elixir:
 ``erpc.call("ex@127.0.0.1", "Enum.sum", [1, 2])``, or ``":lists.sum"`` for one of Erlang.
@@ -283,7 +283,7 @@ def multicall(
     timeout: Within = None,
     green: bool = False,
 ) -> list[Outcome]:
-    """``call`` on each node at once, within one time-out: ``erpc:multicall/2-5``.
+    """``call`` on each node at once, within one timeout: ``erpc:multicall/2-5``.
 
     Returns an item for each node, in order: ``("ok", value)``, or ``("error", reason)`` or
     ``("exit", reason)`` with the reason of a ``RemoteError``. It is "exit" for the reasons
@@ -380,7 +380,7 @@ def wait_response(source: Any, timeout: Within = 0.0, delete: bool = True) -> An
     """Wait for the value of a request: ``erpc:wait_response/1,2,3``.
 
     Returns ``("response", value)`` with the value that ``receive_response`` returns. After the
-    time-out it returns "no_response", and the caller can wait again. Otherwise raises as
+    timeout it returns "no_response", and the caller can wait again. Otherwise raises as
     ``receive_response``.
     """
     timeout = in_seconds(timeout)

@@ -332,7 +332,7 @@ def call(
 def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool = False) -> Any:
     """Send a request, wait for the reply and return it.
 
-    ``timeout`` is seconds, a ``timedelta``, or None to wait for ever; else ``BadArgument``.
+    ``timeout`` is seconds, a ``timedelta``, or None to wait forever; else ``BadArgument``.
     Raises ``CallTimeout``, or ``CallExit`` with the reason: "noproc" if there is no such process,
     "calling_self", ("nodedown", node), ("standby", holder), or the server's exit reason. In a
     coroutine it raises ``WouldBlockLoop``.
@@ -386,7 +386,7 @@ def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool =
             raise unsent(NOPROC, server, request, timeout, wait)
     else:
         me.call_to = (tag, pid)
-        if node.delivery.is_limited(pid):  # the time-out includes the wait for room
+        if node.delivery.is_limited(pid):  # the timeout includes the wait for room
             deadline = deadline_of(me, timeout)
         signal = CallSignal(me.pid, pid, me.pid.request(tag), "call", request)
         try:

@@ -371,7 +371,7 @@ def receive(
 ) -> Any:
     """Take the first message that is of one of ``types`` and satisfies ``where``.
 
-    Waits ``timeout`` seconds, or for ever if None. With 0 it checks once and, if nothing matches,
+    Waits ``timeout`` seconds, or forever if None. With 0 it checks once and, if nothing matches,
     yields to other processes. Messages that do not match stay in the mailbox, in order. Raises
     ``ReceiveTimeout``. In a coroutine it raises ``WouldBlockLoop`` unless ``timeout`` is 0, and
     does not yield. A green process that has run for a millisecond yields before it takes a message.
@@ -404,7 +404,7 @@ def receive(
 
 
 def sleep(seconds: Seconds) -> None:
-    """Wait ``seconds`` (``float("inf")`` for ever); messages stay in the mailbox.
+    """Wait ``seconds`` (``float("inf")`` forever); messages stay in the mailbox.
 
     0 yields to other processes. Raises ``WouldBlockLoop`` in a coroutine.
     """
@@ -575,7 +575,7 @@ def limit_mailbox(max_queue: int, overflow: Overflow = "wait") -> None:
 
     ``overflow`` says what happens to one more:
 
-    - "wait": the sender waits for room, a caller at most for its time-out. In a coroutine ``send``
+    - "wait": the sender waits for room, a caller at most for its timeout. In a coroutine ``send``
       and ``cast`` raise ``Busy`` instead; ``await aio.sending(...)`` waits there.
     - "refuse": the message is dropped. A call raises ``CallExit(("mailbox_full", max_queue))``.
     - "drop_oldest": the oldest message is dropped instead. If that is a call, it fails as above.

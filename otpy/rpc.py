@@ -168,7 +168,7 @@ def nb_yield(
 ) -> tuple[Literal["value"], Any] | Literal["timeout"]:
     """Wait for the value of an ``async_call`` for a limited time: ``rpc:nb_yield/1,2``.
 
-    Returns ``("value", value)`` with the value that ``yield_`` returns. After the time-out it
+    Returns ``("value", value)`` with the value that ``yield_`` returns. After the timeout it
     returns "timeout", and the caller can ask again.
     """
     timeout = in_seconds(timeout)

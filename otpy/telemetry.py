@@ -87,7 +87,7 @@ EVENTS: dict[str, Event] = {
         metrics=("otpy_child_restarts_total{supervisor,child}",),
     ),
     "child_ended": Event(
-        meaning="A child has ended by itself. The orderly ends of a dynamic supervisor's "
+        meaning="A child has ended by itself. The graceful ends of a dynamic supervisor's "
         "children, and of more than 100 children of another one, are emitted only while a handler "
         "is attached",
         metadata={
@@ -130,7 +130,7 @@ EVENTS: dict[str, Event] = {
             "request": "the class of the request, or the beginning of a plain one",
         },
         measures={
-            "seconds": "the time-out",
+            "seconds": "the timeout",
             "queued": "messages that wait for the server, or None if it runs on another node",
         },
         metrics=("otpy_call_timeouts_total{class}",),

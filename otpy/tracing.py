@@ -6,7 +6,7 @@ not to sample. Within a node the whole context goes along, with its baggage; bet
 ``traceparent``, as the W3C defines it.
 
 A timer's message carries the context, too. But a timer that is armed while such a message is
-handled does not, so that a periodic job does not stay in one trace for ever.
+handled does not, so that a periodic job does not stay in one trace forever.
 """
 
 import contextvars
@@ -289,7 +289,7 @@ def _attributes(method: str) -> dict[str, Any]:
 
 
 def _failed(span: Span | None, error: BaseException) -> None:
-    """Note in a span what it ended with. The orderly end of a server is no error."""
+    """Note in a span what it ended with. The graceful end of a server is no error."""
     if span is None:
         return
     if isinstance(error, ProcessExit) and is_shutdown(error.reason):

@@ -18,7 +18,7 @@ stop = _wrap.awaited(_sync.stop)
 """Stop all children at once with "shutdown"; then the supervisor ends with ``reason``."""
 
 terminate_child = _wrap.awaited(_sync.terminate_child)
-"""Stop a child for good. A child that is being restarted still has its previous pid here."""
+"""Stop a child permanently. A child that is being restarted still has its previous pid here."""
 
 which_children = _wrap.awaited(_sync.which_children)
 """Return a row for each child, the newest first; every id is "undefined"."""

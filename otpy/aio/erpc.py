@@ -9,7 +9,7 @@ call = _wrap.calling_node(_sync.call)
 """Run ``fn(*args)`` on a node and return its value: ``erpc:call/2-5``."""
 
 multicall = _wrap.on_node(_sync.multicall)
-"""``call`` on each node at once, within one time-out: ``erpc:multicall/2-5``."""
+"""``call`` on each node at once, within one timeout: ``erpc:multicall/2-5``."""
 
 receive_response = _wrap.awaited(_sync.receive_response)
 """Wait for the value of a request."""

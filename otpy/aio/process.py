@@ -11,7 +11,7 @@ await_coroutine = _wrap.awaited(_sync.await_coroutine)
 """Run a coroutine on the node's asyncio loop while the current process waits."""
 
 sleep = _wrap.awaited(_sync.sleep)
-"""Wait ``seconds`` (``float("inf")`` for ever); messages stay in the mailbox."""
+"""Wait ``seconds`` (``float("inf")`` forever); messages stay in the mailbox."""
 
 __all__ = ["await_coroutine", "blocking", "receive", "sleep"]
 

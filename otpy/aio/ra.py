@@ -24,7 +24,7 @@ force_delete_server = _wrap.awaited(_sync.force_delete_server)
 """Stop a member and delete its data, without asking the others."""
 
 force_shrink_to = _wrap.awaited(_sync.force_shrink_to)
-"""Continue with one member, after a majority of a cluster was lost for good."""
+"""Continue with one member, after a majority of a cluster was lost permanently."""
 
 key_metrics = _wrap.awaited(_sync.key_metrics)
 """Return role, term, leader and indexes of a member, also while it is busy."""

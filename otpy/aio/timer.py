@@ -6,7 +6,7 @@ from otpy.aio import _wrappers
 _wrap = _wrappers.Wrappers("timer")
 
 sleep = _wrap.awaited(_sync.sleep)
-"""Wait ``seconds`` (``float("inf")`` for ever); messages stay in the mailbox."""
+"""Wait ``seconds`` (``float("inf")`` forever); messages stay in the mailbox."""
 
 __all__ = ["sleep"]
 

@@ -28,7 +28,7 @@ from otpy.terms.values import is_seconds, is_tuple
 
 # Log records of applications (logger ``otpy.application``), in the words of Elixir.
 #
-# A start and an orderly end have level info, any other end has level error. Each record carries
+# A start and a graceful end have level info, any other end has level error. Each record carries
 # its data in ``record.otpy_report``.
 
 LOG = logger("otpy.application")
@@ -54,8 +54,8 @@ def report_exited(name: str, reason: Any, kind: str) -> None:
         "exited": reason,
         "type": kind,
     }
-    orderly = is_word(reason, STOPPED) or is_shutdown(reason)
-    level = logging.INFO if orderly else logging.ERROR
+    graceful = is_word(reason, STOPPED) or is_shutdown(reason)
+    level = logging.INFO if graceful else logging.ERROR
     LOG.log(level, "Application %s exited: %s", name, shown_end(reason), extra=with_report(report))
 
 

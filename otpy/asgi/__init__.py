@@ -389,7 +389,7 @@ async def _keep(
         try:
             end: Exit = await receive(Exit, where=lambda one: one.pid == top_supervisor)
         finally:
-            # The tree is stopped in order, not by the end of this process.
+            # The tree is stopped gracefully, not by the end of this process.
             process.unlink(top_supervisor)
         _CAUSE.set(why_gave_up(node, top_supervisor))
         _EXIT.set(exit_)

@@ -136,7 +136,7 @@ def _log(
 # Telemetry events of a supervisor about its children.
 #
 # A dynamic supervisor, or one with many children, may start thousands a second. So their first
-# starts and orderly ends are only emitted while a handler is attached, and are not kept.
+# starts and graceful ends are only emitted while a handler is attached, and are not kept.
 
 KEPT_ENDS = 5  # ends of a child that it remembers
 MANY_CHILDREN = 100  # children of a supervisor above which they count as many
@@ -200,15 +200,15 @@ def note_end(child: Child, reason: Any) -> None:
     """Remember why a child has ended by itself, and emit ``child_ended``."""
     me = current()
     node = me.node
-    orderly = is_shutdown(reason)
-    if orderly:
+    graceful = is_shutdown(reason)
+    if graceful:
         child.crashes = 0
-    often = child.is_one_of_many and orderly
+    often = child.is_one_of_many and graceful
     if often and not node.events.handlers.get("child_ended"):
         return
     text = reason_text(reason)
     child.ends = (*child.ends[1 - KEPT_ENDS :], (node.clock.wall(), text))
-    if not orderly:
+    if not graceful:
         child.crashes += 1  # after ``ends``, which other threads read by this number
     parts = (*_parts(me, child, child.pid), text, node.clock.now() - child.since)
     if often:
@@ -382,9 +382,9 @@ def _start(me: Process, child: Child, extra: tuple[Any, ...]) -> tuple[bool, Any
 
 
 def ended_badly(child: Child, reason: Any) -> bool:
-    """Return whether a child's end is an error: neither orderly nor due to the loss of its name."""
-    orderly = is_shutdown(reason) and child.restart != "permanent"
-    return not orderly and not is_demotion(reason)
+    """Return whether a child's end is an error: neither graceful nor due to a lost name."""
+    graceful = is_shutdown(reason) and child.restart != "permanent"
+    return not graceful and not is_demotion(reason)
 
 
 def start_error(reason: Any) -> StartError:
@@ -563,11 +563,11 @@ class _Stopping:
         self.me.park(REPLY, self.me.node.clock.now())
 
 
-# A node that stops ends its supervision trees in order, before it kills any process.
+# A node that stops ends its supervision trees gracefully, before it kills any process.
 
 
 class Trees:
-    """The hook through which a node stops its supervisors in order; each node has its own."""
+    """The hook through which a node stops its supervisors gracefully; each node has its own."""
 
     def __init__(self) -> None:
         self._hooked = threading.Lock()
@@ -579,7 +579,7 @@ class Trees:
 
 
 def become_supervisor() -> None:
-    """Let this process trap exits, and its node stop it in order."""
+    """Let this process trap exits, and its node stop it gracefully."""
     process.flag(trap_exit=True)
     node = current().node
     node.own(Trees).hook(node)

@@ -5,7 +5,7 @@ Rules:
 - An exception or a bad result of a callback ends the process through ``terminate``.
 - The reply of a ``Stop`` is sent after ``terminate``, that of a ``Reply`` before
   ``handle_continue``.
-- A system message does not change the time-out of the last result.
+- A system message does not change the timeout of the last result.
 - ``handling`` holds the caller of a request until the request is answered or deferred. If the
   process dies before that, the call fails with the exit reason.
 """
@@ -62,7 +62,7 @@ LOGS = {
 NOW = object()
 
 
-# The error report of a behaviour that does not end in an orderly way.
+# The error report of a behaviour that does not end gracefully.
 
 
 class Continued(tuple[str, Any]):
@@ -453,7 +453,7 @@ class BehaviourLoop:
         then: Callable[[], None] | None,
         error: BaseException | None,
     ) -> NoReturn:
-        """Report the end if it is not orderly, call ``then``, and end with ``reason``."""
+        """Report the end if it is not graceful, call ``then``, and end with ``reason``."""
         # A stopping node kills all processes, and one may notice the end of its parent first.
         stopped = is_word(reason, KILLED) and self.proc.node.state == "stopping"
         if not (is_shutdown(reason) or is_demotion(reason) or stopped):

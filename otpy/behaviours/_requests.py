@@ -33,7 +33,7 @@ Untyped = (
     str | bytes | float | tuple[Any, ...] | list[Any] | dict[Any, Any] | set[Any] | frozenset[Any]
     | Enum | Pid | Ref | type | Callable[..., Any] | None
 )  # fmt: skip
-Within = Seconds | tuple[str, float] | None  # seconds, ("abs", instant), None for ever
+Within = Seconds | tuple[str, float] | None  # seconds, ("abs", instant), None forever
 Find = Callable[[Process], Any]  # an answer taken from the mailbox, or None
 F = TypeVar("F", bound=Callable[..., Any])
 Failed = tuple[Literal["error"], tuple[Any, Any]]

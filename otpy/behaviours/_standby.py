@@ -3,7 +3,7 @@
 If another process holds the cluster-wide name of a supervised child, the child does not fail. It
 becomes a standby: it has a pid and is linked, but runs ``init`` only after it gets the name.
 
-A standby takes over at once from a holder that crashed. After an orderly end it first waits for the
+A standby takes over at once from a holder that crashed. After a graceful end it first waits for the
 ``takeover_pause`` of its node, because the standby's own stop may be on its way as well.
 """
 

@@ -242,7 +242,7 @@ def _ask(loop: "BehaviourLoop", kind: str, request: Any) -> tuple[bool, Any]:
 
 
 def _resume(loop: "BehaviourLoop") -> None:
-    """Continue with the messages that were held back; the time-out of the last result restarts."""
+    """Continue with the messages that were held back; the timeout of the last result restarts."""
     loop.suspended = False
     loop.idle_timeout = loop.paused_timeout
     put_back(loop.proc)

@@ -82,7 +82,7 @@ class ChildSpec(DataClass, frozen=True):
 
     @property
     def shutdown_timeout(self) -> float | None:
-        """Seconds to wait for the child to stop; None for ever, 0 for brutal_kill."""
+        """Seconds to wait for the child to stop; None forever, 0 for brutal_kill."""
         if self.shutdown == "brutal_kill":
             return 0.0
         if self.shutdown == "infinity" or (self.shutdown is None and self.type == "supervisor"):

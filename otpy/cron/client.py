@@ -69,7 +69,7 @@ class LedgerClient(GenServer[Requests]):
     def handle_call(self, request: Any, from_: From, state: Requests) -> Reply[Requests]:
         self.asked, clock = True, current().node.clock
         sent, timeout, question = request
-        # Callers that have queued up behind a failure would each wait for a time-out of their own.
+        # Callers that have queued up behind a failure would each wait for a timeout of their own.
         if self.failure is not None and sent < self.failure[0]:
             return Reply(type(self.failure[1])(*self.failure[1].args))
         if clock.now() > sent + timeout:

@@ -108,7 +108,7 @@ class JobProblems:
                 self.recovered(name, "has no further runs")
 
     def single_run_failed(self, job: str, reason: str, now: datetime) -> None:
-        """Count a stored entry whose only run has failed for good."""
+        """Count a stored entry whose only run has failed permanently."""
         count = self.single_runs.get(job, _Failures()).count + 1
         self.single_runs[job] = _Failures(count, now, reason)
         if count > 1:

@@ -1,7 +1,7 @@
 """The shared secret of a cluster, and the key pair made from it.
 
 Rules. A key is derived from the exact text that a node was given, so that nodes of different
-releases agree on it. Texts can differ and still mean the same cookie: one may end with a newline,
+releases agree on it. Strings can differ and still mean the same cookie: one may end with a newline,
 begin with a byte-order mark, or use another Unicode normalization. A node that is refused with
 its own key therefore tries the keys of the other ``spellings``.
 """
@@ -48,7 +48,7 @@ def plain(cookie: str) -> str:
 
 
 def spellings(cookie: str) -> list[str]:
-    """The texts that other nodes may have been given for the same cookie, ``cookie`` first."""
+    """The strings that other nodes may have been given for the same cookie, ``cookie`` first."""
     text = plain(cookie)
     decomposed = unicodedata.normalize("NFD", text)
     others = [text, text + "\n", text + "\r\n", MARK + text, decomposed, decomposed + "\n"]

@@ -27,7 +27,7 @@ from otpy.terms.signals import DownSignal, ExitSignal, ReplySignal, Signal, Spaw
 
 _decode = msgspec.msgpack.Decoder().decode
 VALUES_PER_STEP = 2048  # values that are read in one step; a small call may wait for several steps
-_KNOWN = 4096  # short texts that are cached, because the same keys occur again and again
+_KNOWN = 4096  # short strings that are cached, because the same keys occur again and again
 _MANY_ITEMS = 32  # if more items than this are left in an array, runs of numbers are read at once
 
 # By first byte: the function that reads the number after it, and the length with that byte.

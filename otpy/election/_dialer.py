@@ -10,7 +10,7 @@ from otpy.election._route import Route, is_socket_path, route_to
 from otpy.election._server_url import Host
 from otpy.runtime import resources
 
-LEAST_TIMEOUT = 0.001  # seconds; a socket with a time-out of 0 would not block at all
+LEAST_TIMEOUT = 0.001  # seconds; a socket with a timeout of 0 would not block at all
 # A connection that only listens must notice that the server's host has vanished.
 KEEPALIVE = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
 
@@ -103,7 +103,7 @@ class Dialer(Generic[C]):
 
 
 def seconds_until(until: float) -> float:
-    """Return the time-out of a socket for a deadline by the monotonic clock."""
+    """Return the timeout of a socket for a deadline by the monotonic clock."""
     return max(LEAST_TIMEOUT, until - time.monotonic())
 
 

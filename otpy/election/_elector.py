@@ -108,7 +108,7 @@ class Follows(FromElector):
 
 @dataclass(frozen=True, slots=True)
 class Refused(FromElector):
-    """The store refuses this candidate for good."""
+    """The store refuses this candidate permanently."""
 
     why: str
 
@@ -136,7 +136,7 @@ class AreYouHere(FromElector):
 class LeaderChanged(Notice):
     """Another process leads now, or None if nobody does.
 
-    ``leader`` is a ``Pid``, or a text if the leader is no process of otpy.
+    ``leader`` is a ``Pid``, or a string if the leader is no process of otpy.
     """
 
     name: Any

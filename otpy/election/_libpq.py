@@ -28,7 +28,7 @@ CODE = re.compile(r":  ([0-9A-Z]{5}): ")  # behind the severity, in a verbose me
 SOURCE_LINE = re.compile(r"\n[^\n]*\.c:\d+(?=\n|$)")  # where the server has raised it
 # The beginnings of SQLSTATEs: authorization, no such database, no right, two kinds of bad option.
 REFUSALS = ("28", "3D000", "42501", "22023", "42704")
-# PgBouncer has this one code for everything, and never translates its texts.
+# PgBouncer has this one code for everything, and never translates its messages.
 PROTOCOL_VIOLATION = "08P01"
 POOLER_REFUSAL = re.compile(r"authentication failed|no such (user|database)")
 

@@ -19,7 +19,7 @@ MODES: dict[str, Verification] = {
     "verify_ca": "authority",
     "verify_identity": "identity",
 }
-# Options of other clients. otpy has its own time-outs, character set and session settings.
+# Options of other clients. otpy has its own timeouts, character set and session settings.
 IGNORED = (
     *("autocommit", "binary_prefix", "charset", "collation", "connect_timeout", "init_command"),
     *("local_infile", "read_timeout", "reconnect", "sql_mode", "use_unicode", "write_timeout"),
@@ -39,7 +39,7 @@ class MySQLUrl:
 
 
 def is_mysql_url(text: str) -> bool:
-    """Return whether a text has one of the schemes of MySQL."""
+    """Return whether a string has one of the schemes of MySQL."""
     return re.match(SCHEME, trimmed(text)) is not None
 
 

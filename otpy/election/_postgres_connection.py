@@ -217,6 +217,6 @@ def _name(host: Params) -> str:
 def _is_misread(conninfo: str, host: Params) -> bool:
     """Return whether libpq may have taken pieces of the password for other parameters.
 
-    Otherwise a text has no password, and one that equals the user's name must not give itself away.
+    Otherwise a message has no password, and hiding one that equals the user's name would reveal it.
     """
     return "password" not in host or conninfo.count("@") > 1

@@ -14,7 +14,7 @@ TLS_FILES = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile")
 KNOWN = ", ".join(
     ["db", "master_name", "sentinel_password", *TLS_FILES, "ssl_cert_reqs", "ssl_check_hostname"]
 )
-# Options of other clients. otpy has its own time-outs, and one connection for each process.
+# Options of other clients. otpy has its own timeouts, and one connection for each process.
 IGNORED = (
     *("client_class", "client_name", "decode_responses", "health_check_interval", "protocol"),
     *("max_connections", "retry_on_timeout", "socket_connect_timeout", "socket_keepalive"),
@@ -38,7 +38,7 @@ class RedisUrl:
 
 
 def is_redis_url(text: str) -> bool:
-    """Return whether a text has one of the schemes of Redis."""
+    """Return whether a string has one of the schemes of Redis."""
     return re.match(SCHEME, trimmed(text)) is not None
 
 

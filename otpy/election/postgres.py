@@ -72,7 +72,7 @@ GRANT SELECT, INSERT, UPDATE ON otpy_elections TO ...;
 GRANT USAGE ON SEQUENCE otpy_election_tokens TO ...;
 """
 # All statements of one message are one transaction, so the server never waits for the client while
-# it holds a lock. Without a time-out it would go on waiting for a lock for clients that have left.
+# it holds a lock. Without a timeout it would go on waiting for a lock for clients that have left.
 BEGIN: Final = """
 SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
 SET LOCAL synchronous_commit = on;
@@ -471,7 +471,7 @@ class PostgresWatch(Watch):
 
 
 def is_postgres_url(text: str) -> bool:
-    """Return whether a text is a URL of PostgreSQL, in any of the forms that otpy takes."""
+    """Return whether a string is a URL of PostgreSQL, in any of the forms that otpy takes."""
     return re.match(SCHEME, trimmed(text)) is not None
 
 

@@ -15,7 +15,7 @@ Rules for a ``Store``:
   ``acquire`` must succeed for the candidate that the store has as its holder already.
 - They raise ``StoreError`` if there is no usable answer, and ``StoreRefused`` if it makes no sense
   to ask again: a wrong password, a missing right, an option that the server does not accept.
-  Their texts contain no secret (``terms/secrets.py``).
+  Their messages contain no secret (``terms/secrets.py``).
 """
 
 from abc import ABC, abstractmethod

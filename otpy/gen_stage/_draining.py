@@ -77,7 +77,7 @@ class DrainingLoop(ProducingLoop):
         ]
 
     def _waits_for_its_source(self) -> bool:
-        """Return whether this is a producer without events that waits, maybe for ever."""
+        """Return whether this is a producer without events that waits, maybe forever."""
         if self.role != "producer" or self.emitted is not None or not self.proc.waiting:
             return False
         try:

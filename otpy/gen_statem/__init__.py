@@ -198,7 +198,7 @@ class GenStatem(CallbackModule, Generic[S, D]):
         """Convert state and data of the previous class for this one: ``Ok(state, data)``.
 
         ``sys.change_code`` calls it. From then on the callback mode and the state enter calls are
-        those of this class. This is no change of state: no state is entered, no time-out is
+        those of this class. This is no change of state: no state is entered, no timeout is
         cancelled and no postponed event is retried. Any other result, an ``Ok`` with actions or
         an exception refuses the change.
         """
@@ -353,7 +353,7 @@ def call(
 def call(server: Dest, request: Any, timeout: Seconds | None = None, wait: bool = False) -> Any:
     """Send ``request`` as an event ``Call(from_)`` and return the reply.
 
-    ``timeout`` is in seconds; None waits for ever and is the default, as in OTP. ``wait`` and the
+    ``timeout`` is in seconds; None waits forever and is the default, as in OTP. ``wait`` and the
     errors are those of ``gen_server.call``.
     """
     timeout = in_seconds(timeout)

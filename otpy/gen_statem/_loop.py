@@ -3,7 +3,7 @@
 Rules:
 
 - Every item of the mailbox except a system message is one event for the engine.
-- Time-outs are timers of the node; their messages enter the mailbox like any others.
+- Timeouts are timers of the node; their messages enter the mailbox like any others.
 - A system message is handled between two events, when the engine has nothing left to handle.
 """
 
@@ -43,7 +43,7 @@ CAST, INFO = types.Cast(), types.Info()
 
 
 class TimeIsUp(msgspec.Struct, frozen=True, gc=False):
-    """The message that the timer of a time-out puts into the mailbox."""
+    """The message that the timer of a timeout puts into the mailbox."""
 
     type: types.TimeoutType
     number: int

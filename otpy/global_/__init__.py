@@ -76,7 +76,7 @@ from otpy.terms.values import Seconds, in_seconds, is_whole
 # A node that stops first ends its processes that hold cluster-wide names, so that another process
 # gets such a name only after the holder's code has stopped.
 #
-# The supervision trees have been stopped in order by then. The remaining holders were started
+# The supervision trees have been stopped gracefully by then. The remaining holders were started
 # without a supervisor, or were killed and have not returned from their code.
 
 LOG = logger("otpy.global")

@@ -99,7 +99,7 @@ class Lease:
     def until(self) -> float:
         """The end of the lease in seconds of CLOCK_BOOTTIME, which also runs during a suspend.
 
-        Renewals move it. After the lease was lost or released it is ``-inf`` for good.
+        Renewals move it. After the lease was lost or released it is ``-inf`` permanently.
         """
         return self._candidacy.candidate.until
 

@@ -148,7 +148,7 @@ class _Request:
         self.deadline = None if timeout is None else began + timeout
 
     def left(self) -> float | None:
-        """Return the seconds until the time-out."""
+        """Return the seconds until the timeout."""
         return None if self.deadline is None else max(0.0, self.deadline - self.node.clock.now())
 
     def send(self, attempt: tuple[Target, CallExit] | None) -> Any:

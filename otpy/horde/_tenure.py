@@ -58,7 +58,7 @@ class Tenure:
         self._user = None
 
     def take(self, pid: Pid | None) -> bool:
-        """Take the child for good, if the runner is idle and ``pid`` is still the child's."""
+        """Take the child permanently, if the runner is idle and ``pid`` is still the child's."""
         with self._lock:
             if self._user is None and self.pid == pid:
                 self._user = "server"

@@ -215,7 +215,7 @@ def _running(node: Node, horde: Name) -> Horde:
 def terminate_child(
     horde: Name, pid: Pid | Via | FailingChild, *, timeout: Seconds | None = CALL_TIMEOUT
 ) -> None:
-    """Stop a child for good, on whatever node it runs, or remove one that does not run.
+    """Stop a child permanently, on whatever node it runs, or remove one that does not run.
 
     ``pid`` is the child's latest pid, the ``Via`` name with which it was started, or a row of
     ``failing_children``. Raises ``ChildError`` ("not_found", or "shutting_down" if this node's

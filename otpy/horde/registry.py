@@ -14,7 +14,7 @@ each other. Then all nodes choose the same one, unless ``resolve`` decides other
 
 The loser receives one exit signal with the reason ``("name_conflict", (key, value), registry,
 winner)``. If it was started with the key as its name, it ends even if it traps exits. A supervisor
-starts it again without counting that as a restart. A horde ends such a child for good, with a
+starts it again without counting that as a restart. A horde ends such a child permanently, with a
 warning.
 
 Keys and values must be values that can be sent to other nodes. Each read returns a new copy of a

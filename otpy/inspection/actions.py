@@ -18,11 +18,11 @@ from otpy.terms.reasons import KILL, SHUTDOWN
 
 LOG = logger("otpy.node")
 LEVELS = ("DEBUG", "INFO", "WARNING")  # above, the node would not log who changes it again
-ANSWER_TIMEOUT = 3.0  # seconds in which a behaviour must end in order
+ANSWER_TIMEOUT = 3.0  # seconds in which a behaviour must end gracefully
 
 
 def stop(node: Node, pid: str, kill: bool = False, asker: str = "unknown") -> dict[str, Any]:
-    """Stop the process with the text ``pid`` in order, or kill it."""
+    """Stop the process with the text ``pid`` gracefully, or kill it."""
     found = [proc for proc in find(node, pid) if pid_text(proc.pid) == pid]
     if not found:
         return {"failed": "it has ended"}

@@ -67,7 +67,7 @@ class Cluster:
     ) -> list[Answer]:
         """Ask all nodes, or these, at once; return one answer for each, in the order of names.
 
-        ``node`` is its name. ``error`` is None, or a text: "timeout" for a node that has not
+        ``node`` is its name. ``error`` is None, or a string: "timeout" for a node that has not
         answered in time, "noconnection" for one out of reach, "wrong_cookie" for one that is known
         to have another cookie, "unknown_question" for one of an earlier version that cannot tell.
         ``timeout`` is in seconds.

@@ -31,7 +31,7 @@ POLL_INTERVAL = 0.02  # seconds between two checks whether an earlier question w
 def details(
     node: Node, text: str, rates: bool = True, state: bool = True, state_timeout: float = 1.0
 ) -> dict[str, Any]:
-    """Return ``found``, the processes that a text stands for, and with one all about it.
+    """Return ``found``, the processes that a string stands for, and with one all about it.
 
     With ``state`` a behaviour is asked for its state, and has ``state_timeout`` seconds to answer.
     """

@@ -30,7 +30,7 @@ def number_of(node: Node, text: str) -> int | None:
 
 
 def find(node: Node, text: str) -> list[Process]:
-    """Return the living processes that a text stands for: ``MAX_MATCHES`` at most."""
+    """Return the living processes that a string stands for: ``MAX_MATCHES`` at most."""
     number = number_of(node, text)
     named = _named(node, text) if number is None else None
     if named is not None:

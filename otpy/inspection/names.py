@@ -39,7 +39,7 @@ def item(
     token: int | None = None,
     **more: Any,
 ) -> dict[str, Any]:
-    """Return the item of one name; ``holder`` is a text if it is no process of otpy."""
+    """Return the item of one name; ``holder`` is a string if it is no process of otpy."""
     proc = node.procs.get(holder) if isinstance(holder, Pid) else None
     return {
         "name": name_text(name),

@@ -92,7 +92,7 @@ def _processes(value: Any, match: str, most: int) -> dict[str, Any]:
 
 
 def _has(row: dict[str, Any], text: str) -> bool:
-    """Return whether a process has a text in its name or class, or as its pid."""
+    """Return whether a process has a string in its name or class, or as its pid."""
     node, _, number = row["pid"].rpartition(".")
     pids = (number, f"{node.partition('@')[0]}.{number}", row["pid"])
     texts = [str(row[key]).lower() for key in ("name", "class") if row[key] is not None]

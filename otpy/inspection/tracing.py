@@ -112,7 +112,7 @@ def trace(
     match: str = "",
     who: str = "",
 ) -> dict[str, Any]:
-    """Trace the process that a text stands for; return why the trace has ended.
+    """Trace the process that a string stands for; return why the trace has ended.
 
     ``asker`` receives ``("$trace", ref, item)`` for each event whose message has ``match`` in its
     text. The trace ends after ``most`` events ("count"), when more than ``rate`` come in a second

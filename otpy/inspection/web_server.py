@@ -10,7 +10,7 @@ from otpy.runtime.node import Node
 
 
 def server_id() -> str | None:
-    """Return a text that the workers of one server have in common; None outside a worker."""
+    """Return a string that the workers of one server have in common; None outside a worker."""
     parent = multiprocessing.parent_process()  # uvicorn, hypercorn and granian
     if parent is None and not os.environ.get("SERVER_SOFTWARE", "").startswith("gunicorn"):
         return None

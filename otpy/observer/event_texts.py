@@ -18,7 +18,7 @@ BAD = frozenset(
 )
 
 EVERYDAY = frozenset(("scheduler_released", "queue_short", "renewal_failed"))
-ORDERLY = frozenset(("normal", "shutdown"))  # exit reasons
+GRACEFUL = frozenset(("normal", "shutdown"))  # exit reasons
 
 
 def _seconds(data: Data, key: str, words: str) -> str | None:
@@ -161,7 +161,7 @@ def news(items: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
             at = int(one["at"])
             new = data.get("restart") and not {(*start, at), (*start, at - 1)} & again
         elif name == "child_ended":
-            new = data.get("reason") not in ORDERLY and data.get("pid") not in crashed
+            new = data.get("reason") not in GRACEFUL and data.get("pid") not in crashed
         elif name == "cron_ran":
             new = data.get("outcome") != "done"
         else:

@@ -67,7 +67,7 @@ class Tracker:
         self.replica = Replica(me, local_key(name))
         self.replica.lock = self.lock
         self.presences = Presences(self.replica.map)
-        self.running = False  # True from the first start to an orderly stop, also during a restart
+        self.running = False  # True from the first start to a graceful stop, also during a restart
         self.ended = Ended(me.pid, CHANGED)
         self.handler: Pid | None = None
         self.attached_at = float("-inf")

@@ -68,7 +68,7 @@ class PubSubTable:
         self.name = name
         self.scope = scope_of(name)
         self.server = server
-        self.running = False  # True from the first start to an orderly stop, also during a restart
+        self.running = False  # True from the first start to a graceful stop, also during a restart
         self.lock = threading.RLock()  # held while the subscriptions or ``missed`` are changed
         self.subscriptions = Subscriptions()
         self.ended = Ended(server, ENDED)

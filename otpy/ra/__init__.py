@@ -529,7 +529,7 @@ def transfer_leadership(server: Server, node: str, *, timeout: Seconds = 5.0) ->
 
 
 def force_shrink_to(server: Server) -> int:
-    """Continue with one member, after a majority of a cluster was lost for good.
+    """Continue with one member, after a majority of a cluster was lost permanently.
 
     Returns the index of the last entry that the member has. Commands after it are lost, also those
     that were answered. Add new members afterwards. Raises ``NotDone`` if a majority answers, or if

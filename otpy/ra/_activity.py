@@ -37,7 +37,7 @@ class Activity:
 
 
 def activity_text(what: Any) -> str:
-    """Return a text that names a command or a query."""
+    """Return a string that names a command or a query."""
     match what:
         case (int(index), bytes(data)):
             command = read_command(data)

@@ -115,7 +115,7 @@ def _is_constant(value: Any) -> bool:
 
 
 def _text(value: Any) -> str:
-    """Return a constant or a code object as a text that does not depend on the hash seed."""
+    """Return a constant or a code object as a string that does not depend on the hash seed."""
     if isinstance(value, CodeType):
         return _text((value.co_code, value.co_names, value.co_consts))
     kind = type_of(value)

@@ -117,7 +117,7 @@ def _new_config(cluster: str, setup: bytes, nodes: Sequence[str]) -> MemberConfi
 def found_cluster(cluster: str, setup: bytes, nodes: Sequence[str], timeout: float) -> list[str]:
     """Do the work of ``ra.start_cluster``; return the nodes that have a member.
 
-    Members are made in the order of their names, and a call gives way at the first one that exists.
+    Members are made in the order of their names, and a call stops at the first one that exists.
     So of several concurrent calls one succeeds. The others wait until its cluster has a leader.
     """
     clock = current().node.clock

@@ -16,7 +16,7 @@ from otpy.terms.values import is_mapping
 
 LOG = logger("otpy.ra")
 CHECK_INTERVAL = 1.0  # seconds between two checks of a member
-SILENT_TIMEOUTS = 3  # election time-outs after which a member that does not answer is silent
+SILENT_TIMEOUTS = 3  # election timeouts after which a member that does not answer is silent
 REPORT_AFTER = 10.0  # seconds for which a leader or a member may be away, as in a restart
 
 

@@ -25,7 +25,7 @@ Table = dict[str, dict[str, Handler]]  # handlers by event and id
 LOG = logger("otpy.telemetry")
 MAX_EVENTS = 1_000  # events that a node keeps
 LATE_SIZE = 300  # characters for which an event counts whose data is not built yet
-MAX_KEPT_CHARACTERS = 500_000  # of them all: about 1 MB with the objects around the texts
+MAX_KEPT_CHARACTERS = 500_000  # of them all: about 1 MB with the objects around the strings
 
 
 class KeptEvent(NamedTuple):

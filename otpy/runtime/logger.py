@@ -43,7 +43,7 @@ def _logged(arg: Any) -> Any:
 
 
 class Shown:
-    """The texts of a log argument, made when it is logged and not when handlers run."""
+    """The strings of a log argument, made when it is logged and not when handlers run."""
 
     __slots__ = ("_repr", "_str")
 
@@ -166,7 +166,7 @@ def logger(name: str) -> Logger:
 def _finish() -> None:
     """Wait for the handlers at program exit, and replace the lock of each that hangs.
 
-    ``logging`` then closes all handlers, and takes the lock of each without a time-out.
+    ``logging`` then closes all handlers, and takes the lock of each without a timeout.
     """
     LOG_THREAD.settle(EXIT_TIMEOUT)
     handlers: dict[int, logging.Handler] = {}

@@ -117,9 +117,9 @@ class Node:
         self.clock: Clock = clock or SystemClock()
         self.entropy: Entropy = entropy or SystemEntropy()
         self.orphan_grace = orphan_grace
-        self.takeover_pause = 0.0  # seconds a standby waits after an orderly end of the holder
+        self.takeover_pause = 0.0  # seconds a standby waits after a graceful end of the holder
         bits = self.entropy.getrandbits(32)
-        # Pids keep the node's first name for good; the mesh replaces it by the current one.
+        # Pids keep the node's first name permanently; the mesh replaces it by the current one.
         self.original_identity = self.creation = Creation(int(self.clock.wall() * 1000), name, bits)
         self.numbers = itertools.count(1)  # of references and requests
         self.pid_numbers = itertools.count(1)  # apart, because BEAM nodes know fewer bits of a pid
@@ -189,7 +189,7 @@ class Node:
             is_new = self._start()
         except BaseException:
             if self.state == "running":
-                self.stop()  # with a thread missing, processes could wait for ever
+                self.stop()  # with a thread missing, processes could wait forever
             raise
         if is_new:  # after the lock, because this may call telemetry handlers
             self.readiness.started()

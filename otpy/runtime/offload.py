@@ -150,7 +150,7 @@ def offload(me: Process, begin: Starter[T], code: bool = False) -> T:
 
 
 def wait_for_reply(me: Process) -> tuple[bool, Any]:
-    """Wait without a time-out for the reply to the current request; return it.
+    """Wait without a timeout for the reply to the current request; return it.
 
     If the wait is interrupted, the reply is dropped when it comes.
     """

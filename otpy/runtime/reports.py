@@ -30,7 +30,7 @@ LOG = logger("otpy.process")
 MAX_NEIGHBOURS = 15  # as in OTP
 MAX_TEXT = 2_000  # characters of a state, a message or a dictionary in a report
 MAX_PICKLED_BYTES = 65_536  # bytes of a value that is pickled with its report
-MAX_EVENT_TEXT = 500  # characters of a text in a telemetry event
+MAX_EVENT_TEXT = 500  # characters of a string in a telemetry event
 
 
 class Report(dict[str, Any]):

@@ -425,7 +425,7 @@ class Scheduler:
         self.over = False
         while not self.over:
             greenlet(self._loop, root).switch()
-        while self.free:  # what their frames refer to would be kept for ever when the thread ends
+        while self.free:  # what their frames refer to would be kept forever when the thread ends
             self.free.pop().throw()
 
     def arm(self, proc: GreenProcess, deadline: float) -> None:
@@ -635,7 +635,7 @@ class Scheduler:
             self.expired(proc)
 
     def expired(self, proc: GreenProcess) -> None:
-        """Notify an idle behaviour that its time-out has passed."""
+        """Notify an idle behaviour that its timeout has passed."""
         self.ready.append(proc)
         proc.put(TIMED_OUT)
 
@@ -671,7 +671,7 @@ class Scheduler:
 
 
 class TimedOut:
-    """The item that an idle behaviour receives when its time-out has passed."""
+    """The item that an idle behaviour receives when its timeout has passed."""
 
 
 TIMED_OUT = TimedOut()

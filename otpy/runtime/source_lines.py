@@ -1,4 +1,4 @@
-"""Places in source files as short texts: ``shop/orders.py:88 handle_call``."""
+"""Places in source files as short strings: ``shop/orders.py:88 handle_call``."""
 
 import os
 import traceback
@@ -19,7 +19,7 @@ def place(code: CodeType, line: int | None) -> str:
 
 
 def places(lines: Iterable[tuple[CodeType, int | None]]) -> list[str]:
-    """Return the texts for the lines of a stack, without those in otpy itself."""
+    """Return the strings for the lines of a stack, without those in otpy itself."""
     own = [place(code, line) for code, line in lines if not code.co_filename.startswith(OTPY)]
     return own[-MAX_PLACES:]
 

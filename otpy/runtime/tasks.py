@@ -86,7 +86,7 @@ class NewDeadlines:
     """The waits that have just begun on one event loop, with one timer for all of them.
 
     A web handler's call has a process of its own, and is mostly answered at once. A timer for its
-    time-out would take a quarter of the call. So it gets one only if it waits for longer.
+    timeout would take a quarter of the call. So it gets one only if it waits for longer.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -373,7 +373,7 @@ class TaskProcess(LockedProcess):
             # A loop's timers may fire early by the resolution of its clock.
             while not self.mailbox and (deadline is None or clock.now() < deadline):
                 await self.wait(ANY, deadline)
-            if idle is not None and self.turn_is_over():  # a time-out of 0 has not waited
+            if idle is not None and self.turn_is_over():  # a timeout of 0 has not waited
                 await self.yield_async()
             if deadline is not None and not self.mailbox and clock.now() >= deadline:
                 await await_step(server.handle, TIMED_OUT)
@@ -457,7 +457,7 @@ def become_process(node: "Node") -> TaskProcess:
 def reason_after(error: BaseException | None) -> Any:
     """Return the exit reason of a plain coroutine's process, given what the coroutine raised.
 
-    A cancellation asks for an orderly end, as ``process.exit(pid, "shutdown")`` does.
+    A cancellation asks for a graceful end, as ``process.exit(pid, "shutdown")`` does.
     """
     if error is None:
         return NORMAL

@@ -407,7 +407,7 @@ class ThreadProcess(Parking):
                 self.wait_idle(server)
 
     def wait_idle(self, server: BehaviourLoop) -> None:
-        """Wait for an item; if the behaviour's idle time-out expires first, let it handle that."""
+        """Wait for an item; if the behaviour's idle timeout expires first, let it handle that."""
         clock = self.node.clock
         idle = server.idle_timeout
         deadline = None if idle is None else clock.now() + idle

@@ -104,7 +104,7 @@ def _scan_limited(
 
 
 def receive_nowait(*types: type, where: Callable[[Any], bool]) -> Any:
-    """Receive with a time-out of 0 and without yielding to other processes; for otpy's own code."""
+    """Receive with a timeout of 0 and without yielding to other processes; for otpy's own code."""
     found, item, _ = scan(current(), 0, types, where)
     if not found:
         raise no_message(types, 0)

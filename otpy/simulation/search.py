@@ -32,7 +32,7 @@ from otpy.terms.values import Seconds, in_seconds, is_whole
 
 # Comparing failures. Two are the same if they have the same type and were raised at the same place.
 #
-# Their texts are not compared, because pids, tokens and instants in them change with the faults.
+# Their messages are not compared, because pids, tokens and instants in them change with the faults.
 
 ADDRESS = re.compile(r"\b0x[0-9a-f]+")
 OTPY = str(Path(otpy.__file__).parent)
@@ -143,7 +143,7 @@ class _Search:
         """Return the faults for a seed."""
         if not isinstance(self.faults, int):
             return [(in_seconds(instant), fault) for instant, fault in self.faults]
-        # Seeded with a text, so that the draws differ from those of the simulation itself.
+        # Seeded with a string, so that the draws differ from those of the simulation itself.
         draw = Random(f"faults {seed}")
         return draw_schedule(draw, self.nodes, self.faults, self.window, self.kinds)
 

@@ -119,7 +119,7 @@ def start_link(
 def await_(task: Task[T], timeout: Seconds | None = 5.0) -> T:
     """Wait for the result of a task and return it; only once for each task.
 
-    ``timeout`` is in seconds, None for ever. Raises ``CallTimeout`` if it passes (the task goes on,
+    ``timeout`` is in seconds, None forever. Raises ``CallTimeout`` if it passes (the task goes on,
     and its result is dropped), ``CallExit(reason)`` if the task ends without a result, and
     ``BadArgument`` if the caller does not own the task. ``Task.await``.
     """

@@ -2,7 +2,7 @@
 
 The consumer takes inputs and yields results, in the order that ``task/_machine.py``
 decides. A second process, the stream's monitor, starts the tasks, links to them if they are to be
-linked, and enforces their time-outs, even while the consumer does something else. Rules:
+linked, and enforces their timeouts, even while the consumer does something else. Rules:
 
 - The consumer fetches results with calls, so they never enter its mailbox.
 - The monitor traps exits if the consumer did at the start. Otherwise a linked task that fails ends
@@ -153,7 +153,7 @@ class StreamMonitor(GenServer[None]):
         process.flag(trap_exit=trap_exit)
         self.watch = process.monitor(self.consumer)
         self.running: dict[Ref, _Running] = {}
-        self.deadlines: deque[tuple[float, Ref]] = deque()  # in order, as all time-outs are equal
+        self.deadlines: deque[tuple[float, Ref]] = deque()  # in order, as all timeouts are equal
         self.results: list[tuple[int, Any]] = []
         self.asked: From | None = None
         self.closing = False

@@ -1,4 +1,4 @@
-"""Atoms of Erlang and Elixir, and the texts of their binaries.
+"""Atoms of Erlang and Elixir, and the strings of their binaries.
 
 On a BEAM, the atom ``:ok`` and the binary ``"ok"`` are two values; in Python both are a ``str``.
 An ``Atom`` is a ``str`` that remembers which of the two it is.
@@ -55,7 +55,7 @@ def function_name(text: str) -> tuple[Atom, Atom] | None:
 
 
 def charlist(text: str) -> list[int]:
-    """Return a text as Erlang's list of characters, which many functions of Erlang expect."""
+    """Return a string as Erlang's list of characters, which many functions of Erlang expect."""
     return [*map(ord, text)]
 
 

@@ -1,4 +1,4 @@
-"""The exceptions that otpy raises. Their texts show only the beginning of large values.
+"""The exceptions that otpy raises. Their messages show only the beginning of large values.
 
 BaseException
 └── ProcessExit               the current process ends (not an Exception, so that
@@ -197,13 +197,13 @@ class CallExit(OtpyError):
 
 
 class CallTimeout(CallExit, TimeoutError):
-    """No reply within the time-out. The server is not affected; a late reply is dropped."""
+    """No reply within the timeout. The server is not affected; a late reply is dropped."""
 
 
 class NotHandled(CallExit):
     """A call that waits through hand-overs has failed, and its request was surely not handled.
 
-    So it is safe to send it again. If the time-out has passed, this is also a ``CallTimeout``.
+    So it is safe to send it again. If the timeout has passed, this is also a ``CallTimeout``.
     """
 
     final = False  # True if it was refused on purpose, so that no successor is tried
@@ -215,7 +215,7 @@ class NotHandled(CallExit):
 class MaybeHandled(CallExit):
     """A call that waits through hand-overs has failed, and its request may have been handled.
 
-    otpy never sends such a request again. If the time-out has passed, this is also a
+    otpy never sends such a request again. If the timeout has passed, this is also a
     ``CallTimeout``.
     """
 
@@ -224,11 +224,11 @@ class MaybeHandled(CallExit):
 
 
 class NotHandledTimeout(NotHandled, CallTimeout):
-    """No process has taken the request within the time-out."""
+    """No process has taken the request within the timeout."""
 
 
 class MaybeHandledTimeout(MaybeHandled, CallTimeout):
-    """The request was sent, and no reply has come within the time-out."""
+    """The request was sent, and no reply has come within the timeout."""
 
 
 def maybe_handled(error: CallExit) -> MaybeHandled:
@@ -244,7 +244,7 @@ def with_request(error: CallExit, request: tuple[Any, ...]) -> CallExit:
 
 
 class ReceiveTimeout(OtpyError, TimeoutError):
-    """No matching message within the time-out."""
+    """No matching message within the timeout."""
 
 
 class ClusterNotReady(OtpyError, TimeoutError):
@@ -467,4 +467,4 @@ class RemoteError(OtpyError):
 
 
 class RemoteTimeout(RemoteError, TimeoutError):
-    """No value arrived within the time-out. The function keeps running; its value is dropped."""
+    """No value arrived within the timeout. The function keeps running; its value is dropped."""

@@ -202,7 +202,7 @@ class At(msgspec.Struct, frozen=True, array_like=True, tag=13):
             _sendable(name)
 
 
-# Processes as texts, for stores outside the cluster.
+# Processes as strings, for stores outside the cluster.
 
 
 def pid_to_stored(pid: Pid) -> str:

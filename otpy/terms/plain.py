@@ -13,16 +13,16 @@ from otpy.terms.reasons import Crash
 from otpy.terms.texts import shown, text_of, unwound
 from otpy.terms.values import is_list, is_mapping
 
-MAX_TEXT = 500  # characters of a text
+MAX_TEXT = 500  # characters of a string
 MAX_ITEMS = 50  # of a list or dict
-MAX_VALUE_LENGTH = 5_000  # characters of a list or dict in an event; a larger one becomes a text
+MAX_VALUE_LENGTH = 5_000  # characters of a list or dict in an event; a larger one becomes a string
 MAX_LEVELS = 2  # levels of nested lists and dicts
 NUMBER_SIZE = 20  # characters for which a number or a container counts
 LARGEST_INT = 1 << 53  # greater ints change in JSON, because most readers use floats
 
 
 def sendable(text: str) -> str:
-    """Return a text that can be encoded: halves of surrogate pairs become question marks."""
+    """Return a string that can be encoded: halves of surrogate pairs become question marks."""
     return text if text.isascii() else text.encode("utf-8", "replace").decode()
 
 
@@ -34,7 +34,7 @@ def pid_text(pid: Pid | Ref) -> str:
 def class_name(kind: Any) -> str:
     """Return the text of a class or function: ``shop.orders.Orders``, ``ValueError``, ``Cron``.
 
-    Those of Python and of otpy have no module in it. A text stays as it is.
+    Those of Python and of otpy have no module in it. A string stays as it is.
     """
     if type(kind) is str:
         return sendable(kind)
@@ -85,7 +85,7 @@ def error_name(error: BaseException) -> str:
 def plain(value: Any, most: int = MAX_TEXT, deep: int = MAX_LEVELS) -> Any:
     """Return the plain form of a value: None, a bool, number or text, or a list or dict of these.
 
-    A plain value stays as it is, up to ``most`` characters of a text.
+    A plain value stays as it is, up to ``most`` characters of a string.
     """
     instance: object = value  # for type checkers
     kind = type(instance)
@@ -120,7 +120,7 @@ def plain(value: Any, most: int = MAX_TEXT, deep: int = MAX_LEVELS) -> Any:
 def plain_data(data: Mapping[str, Any], most: int = MAX_TEXT) -> tuple[dict[str, Any], int]:
     """Return the plain form of an event's data, and about how many characters it has.
 
-    A ``reason`` is always a text, or None.
+    A ``reason`` is always a string, or None.
     """
     found: dict[str, Any] = {}
     size = 0

@@ -27,7 +27,7 @@ class Crash(DataClass, frozen=True):
 
     ``type`` is the exception class's qualified name (``ValueError``, ``shop.orders.OutOfStock``),
     ``message`` is its text, and ``traceback_text`` is the traceback as Python prints it. Very long
-    texts are cut. Two crashes are equal if their types and messages are equal, and the ``repr`` has
+    strings are cut. Two crashes are equal if their types and messages are, and the ``repr`` has
     only these.
     """
 
@@ -88,7 +88,7 @@ def is_word(reason: object, *words: str) -> bool:
 
 
 def is_shutdown(reason: object) -> bool:
-    """Return whether the reason is an orderly end in OTP: normal, shutdown, ("shutdown", x)."""
+    """Return whether the reason is a graceful end in OTP: normal, shutdown, ("shutdown", x)."""
     return is_word(reason, NORMAL, SHUTDOWN) or is_shutdown_tuple(reason)
 
 

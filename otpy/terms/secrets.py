@@ -1,4 +1,4 @@
-"""Keeps passwords and tokens out of the texts that otpy writes, and trims what users paste.
+"""Keeps passwords and tokens out of the messages that otpy writes, and trims what users paste.
 
 ``redacted`` recognizes a secret by its place: in the user part of a URL, or behind a name such as
 ``password``. Nobody needs to call it for an ordinary error or report, because these do:
@@ -22,7 +22,7 @@ BYTE_ORDER_MARK = "\ufeff"
 LONGEST_SECRET = 4096  # characters; the limit keeps the time of a search linear
 SHORTEST_PIECE = 3  # characters of a piece of a secret that ``without`` looks for
 
-# A text without any of these has no secret, which is found out ten times as fast.
+# A string without any of these has no secret, which is found out ten times as fast.
 _HINTS = (
     *(":/", "postgres", "pass", "pwd", "secret", "token", "cookie", "api", "access", "bearer"),
     *("authorization", "private key", "user", "ledger", "url", "uri", "dsn", "conninfo", "direct"),
@@ -49,7 +49,7 @@ _IN_PROSE = (
     rf"(?i)(?P<kept>(?<!\S)--[a-z-]{{0,20}}{_SECRET}[= ])[^\s;]+",
     r"(?P<kept>\bBearer )[\w.~+/=-]{8,}",
 )
-# In a text that is one value, a secret may contain blanks and quotes.
+# In a string that is one value, a secret may contain blanks and quotes.
 _KEYWORD = (
     rf"(?is)(?P<kept>(?:^|[\s;]){_PASSWORD}\s*=\s*)(?!\.\.\.)"
     rf"(?:'(?:\\.|[^\\'])*'(?!\S)|.+?(?=[\s;]{{1,8}}+{_NEXT_KEY}|$))"
@@ -64,7 +64,7 @@ _IN_ADDRESS = (
 
 
 def trimmed(text: str) -> str:
-    """Return a text without the blanks, line ends and byte-order mark around it."""
+    """Return a string without the blanks, line ends and byte-order mark around it."""
     return text.strip().removeprefix(BYTE_ORDER_MARK).strip()
 
 

@@ -81,7 +81,7 @@ def shown(value: Any, most: int = MAX_TEXT) -> str:
 
 
 def unredacted(value: Any) -> str:
-    """Return what ``shown`` does, but with the secrets: for a text that identifies the value."""
+    """Return what ``shown`` does, but with the secrets: for a string that identifies the value."""
     return _written(value, MAX_TEXT, redacting=False)
 
 
@@ -129,7 +129,7 @@ def text_of(value: Any, most: int = MAX_TEXT) -> str:
 
 
 def unwound(reason: Any) -> tuple[Any, str]:
-    """Return the cause of an exit reason, and a text with the calls that passed it on.
+    """Return the cause of an exit reason, and a string with the calls that passed it on.
 
     A process whose call has failed exits with ``(reason, (module, function, args))``, and so does
     its own caller. The text is empty for other reasons.

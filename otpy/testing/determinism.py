@@ -33,7 +33,7 @@ def assert_deterministic(
     """Apply commands to a Raft machine in several OS processes, each with another hash seed.
 
     Raises ``AssertionError`` with the first command after which states, replies or effects differ.
-    Every second process also restores its state from a snapshot after each command. The texts of
+    Every second process also restores its state from a snapshot after each command. The messages of
     errors may differ. The machine must be defined at the top level of a module.
     """
     from otpy.testing._cluster_process import named_module

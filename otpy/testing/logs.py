@@ -31,7 +31,7 @@ class Reports(logging.Handler):
 
     @property
     def texts(self) -> list[str]:
-        """The texts, without tracebacks."""
+        """The messages, without tracebacks."""
         return [record.getMessage() for record in self.records]
 
     @property

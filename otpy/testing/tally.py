@@ -132,7 +132,7 @@ class Tally:
             raise DrillFailed("\n".join([str(self), *(f"- {one}" for one in faults), *said]))
 
     def _unnamed(self, pattern: str) -> list[str]:
-        """Return a text for the losses, and for each stall, that no notice has named."""
+        """Return a string for the losses, and for each stall, that no notice has named."""
         instants = [one.at for one in self.notices if re.search(pattern, one.text)]
         how = f" with {pattern!r}" if pattern else ""
         found = [

@@ -24,7 +24,7 @@ stop = _wrap.awaited(_sync.stop)
 """Stop the supervisor of this node. Its children move to the others."""
 
 terminate_child = _wrap.awaited(_sync.terminate_child)
-"""Stop a child for good, on whatever node it runs, or remove one that does not run."""
+"""Stop a child permanently, on whatever node it runs, or remove one that does not run."""
 
 wait_for_quorum = _wrap.awaited(_sync.wait_for_quorum)
 """Return when children may run on this node. Raises ``CallTimeout``."""

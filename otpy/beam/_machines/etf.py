@@ -839,7 +839,7 @@ def _put_long(out: bytearray, text: str) -> None:
 
 
 def _escaped(text: str) -> bytes:
-    """Return the bytes of a text that is not valid Unicode because it was a binary."""
+    """Return the bytes of a string that is not valid Unicode because it was a binary."""
     try:
         return to_bytes(text)
     except UnicodeEncodeError:

@@ -80,7 +80,7 @@ class End(msgspec.Struct, frozen=True):
 class Answer(msgspec.Struct, frozen=True):
     """Answer the process that has asked for the name.
 
-    The result is the face, or False if another process has the name, or a text that says why it
+    The result is the face, or False if another process has the name, or a string that says why it
     cannot be registered.
     """
 
@@ -124,7 +124,7 @@ class BeamNames:
         return [Apply(claim)]
 
     def release(self, name: Name, holder: Pid | None = None) -> Effects:
-        """Give up a name for good, if this process has it; by default whoever has it."""
+        """Give up a name permanently, if this process has it; by default whoever has it."""
         claim = self.claims.get(name)
         if claim is None or holder not in (None, claim.holder):
             return []
@@ -146,7 +146,7 @@ class BeamNames:
         """Handle the end of an application.
 
         The result is True if all BEAM nodes know the name; False if another process has it;
-        otherwise a text that says why the name cannot be registered now.
+        otherwise a string that says why the name cannot be registered now.
         """
         claim = self.faces.get(face)
         if claim is None:

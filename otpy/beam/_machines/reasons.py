@@ -31,7 +31,7 @@ WORDS: Final = {
 }
 MAX_FRAMES = 20  # of a stacktrace
 MAX_TEXT = 1_000  # characters of a part that has no term
-MAX_LEVELS = 20  # levels of a reason; a deeper part becomes a text
+MAX_LEVELS = 20  # levels of a reason; a deeper part becomes a string
 MAX_NAME_LENGTH = 200  # characters of a function's name
 _AS_THEY_ARE: Final = frozenset((str, Atom, int, bool, type(None), bytes, Pid, Ref, At, *OPAQUE))
 _PYTHON: Final = Atom("python")  # the module of each frame
@@ -43,14 +43,14 @@ _ERROR = re.compile(r"\(([^\s()]+)\) (.*)", re.DOTALL)  # the message of a Pytho
 class Outcome(tuple[Any, ...]):
     """The exit reason of a process that ran a function for a BEAM: the result of the function.
 
-    No part of it becomes a text, because the caller would take that for the result.
+    No part of it becomes a string, because the caller would take that for the result.
     """
 
     __slots__ = ()
 
 
 def reason_out(reason: Any) -> Any:
-    """Return an exit reason for a BEAM. Parts that have no term become texts."""
+    """Return an exit reason for a BEAM. Parts that have no term become strings."""
     if type(reason) is str:
         return WORDS.get(reason, reason)
     if type_of(reason) is Outcome:

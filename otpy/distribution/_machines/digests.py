@@ -32,7 +32,7 @@ def _hash(text: str) -> int:
 
 
 def digest_of(texts: Iterable[str]) -> int:
-    """Return the digest of distinct texts, whatever their order."""
+    """Return the digest of distinct strings, whatever their order."""
     digest = 0
     for text in texts:
         digest ^= _hash(text)

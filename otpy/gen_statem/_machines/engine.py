@@ -2,7 +2,7 @@
 
 Rules. The machine has no side effects: each method returns effects, which the caller carries out
 in order. ``Invoke`` and ``Terminate`` come last; without either, the machine waits for the next
-message. The caller passes the time, and time-outs are data. ``state`` and ``data`` keep their old
+message. The caller passes the time, and timeouts are data. ``state`` and ``data`` keep their old
 values until all actions of a callback's result have been checked. An invalid action ends the
 process, whose ``terminate`` then gets the new values.
 
@@ -11,19 +11,19 @@ process, whose ``terminate`` then gets the new values.
 | events of ``NextEvent``, in their order      | front of ``queue``             |
 | postponed events, after a change of state    | ``queue``, behind those        |
 | events inserted earlier, not yet handled     | ``queue``, behind those        |
-| time-outs of 0 seconds, in the order of start| ``due``                        |
-| messages and expired time-outs               | the process's mailbox          |
+| timeouts of 0 seconds, in the order of start| ``due``                        |
+| messages and expired timeouts               | the process's mailbox          |
 
-| time-out        | is cancelled by                          |
+| timeout        | is cancelled by                          |
 |-----------------|------------------------------------------|
 | ``StateTimeout``| a change of state                        |
 | ``EventTimeout``| any event                                |
 | ``NamedTimeout``| only actions with its name               |
 
-Setting a running time-out restarts it. If a list has several actions on one time-out, only the last
-counts. A time-out that is cancelled or restarted never fires, even if its time has passed. The
+Setting a running timeout restarts it. If a list has several actions on one timeout, only the last
+counts. A timeout that is cancelled or restarted never fires, even if its time has passed. The
 timers of one list are started from its end, as in OTP: of two that expire at the same time, the one
-later in the list comes first. Time-outs of 0 seconds come in the order of the list.
+later in the list comes first. Timeouts of 0 seconds come in the order of the list.
 """
 
 from collections import deque
@@ -135,7 +135,7 @@ Effect = Invoke | Answer | StartTimer | CancelTimer | Terminate
 
 @dataclass(slots=True)
 class Timer:
-    """A time-out that is set; ``at`` is None if it is in ``due``."""
+    """A timeout that is set; ``at`` is None if it is in ``due``."""
 
     number: int
     content: Any
@@ -226,7 +226,7 @@ class Statem:
         return self._take(result, now, entering=False, starting=False)
 
     def timeouts(self) -> list[tuple[TimeoutType, Any]]:
-        """Return the time-outs that are set, with their contents."""
+        """Return the timeouts that are set, with their contents."""
         return [(type_, timer.content) for type_, timer in self.timers.items()]
 
     def replace(self, state: Any, data: Any) -> None:
@@ -336,7 +336,7 @@ class Statem:
         type_ = _type_of(action)
         if type_ is None or (isinstance(action, SETS) and not _is_time(action)):
             raise Bad("bad_action_from_state_function", action)
-        self._set.pop(type_, None)  # the last action on a time-out counts, in its own turn
+        self._set.pop(type_, None)  # the last action on a timeout counts, in its own turn
         self._set[type_] = action
 
     # The transition.
@@ -422,7 +422,7 @@ def _is_time(action: SetStateTimeout | SetEventTimeout | SetTimeout) -> bool:
 
 
 def _type_of(action: Any) -> TimeoutType | None:
-    """Return the type of an action's time-out, or None if its name is not hashable."""
+    """Return the type of an action's timeout, or None if its name is not hashable."""
     if isinstance(action, ABOUT_STATE):
         return STATE_TIMEOUT
     if isinstance(action, ABOUT_EVENTS):

@@ -28,7 +28,7 @@
 | ``{push_callback_module, M}``            | ``PushCallbackModule(m)``; change and pop too |
 
 ``actions`` is one action or a list of them. Data that is left out is unchanged. Times are in
-seconds; None means never, and cancels the time-out. With ``abs=True``, the time is an instant of
+seconds; None means never, and cancels the timeout. With ``abs=True``, the time is an instant of
 the node's clock, as returned by ``process.monotonic_time()``. An instant that has passed is due at
 once, but after the messages that are in the mailbox.
 """
@@ -75,17 +75,17 @@ class Internal:
 
 @dataclass(frozen=True, slots=True)
 class StateTimeout:
-    """The time of ``SetStateTimeout`` is over. A change of state cancels this time-out."""
+    """The time of ``SetStateTimeout`` is over. A change of state cancels this timeout."""
 
 
 @dataclass(frozen=True, slots=True)
 class EventTimeout:
-    """No event came within the time of ``SetEventTimeout``. Any event cancels this time-out."""
+    """No event came within the time of ``SetEventTimeout``. Any event cancels this timeout."""
 
 
 @dataclass(frozen=True, slots=True)
 class NamedTimeout:
-    """The time of ``SetTimeout(name, ...)`` is over: OTP's generic time-out. Only actions with
+    """The time of ``SetTimeout(name, ...)`` is over: OTP's generic timeout. Only actions with
     the same name cancel it."""
 
     name: Hashable
@@ -151,7 +151,7 @@ class Hibernate:
 class SetStateTimeout:
     """Deliver ``StateTimeout()`` with ``content`` after ``seconds``, unless the state changes.
 
-    A time-out of 0 comes before the messages in the mailbox. With ``abs``, ``seconds`` is an
+    A timeout of 0 comes before the messages in the mailbox. With ``abs``, ``seconds`` is an
     instant.
     """
 
@@ -196,38 +196,38 @@ class SetTimeout:
 
 @dataclass(slots=True)
 class CancelStateTimeout:
-    """Cancel the state time-out."""
+    """Cancel the state timeout."""
 
 
 @dataclass(slots=True)
 class CancelEventTimeout:
-    """Cancel the event time-out."""
+    """Cancel the event timeout."""
 
 
 @dataclass(slots=True)
 class CancelTimeout:
-    """Cancel the named time-out."""
+    """Cancel the named timeout."""
 
     name: Hashable
 
 
 @dataclass(slots=True)
 class UpdateStateTimeout:
-    """Change the content of the running state time-out; if none runs, set one of 0 seconds."""
+    """Change the content of the running state timeout; if none runs, set one of 0 seconds."""
 
     content: Any = None
 
 
 @dataclass(slots=True)
 class UpdateEventTimeout:
-    """Change the content of the running event time-out; if none runs, set one of 0 seconds."""
+    """Change the content of the running event timeout; if none runs, set one of 0 seconds."""
 
     content: Any = None
 
 
 @dataclass(slots=True)
 class UpdateTimeout:
-    """Change the content of the running named time-out; if none runs, set one of 0 seconds."""
+    """Change the content of the running named timeout; if none runs, set one of 0 seconds."""
 
     name: Hashable
     content: Any = None
@@ -283,7 +283,7 @@ class Ok(Generic[S_co, D_co]):
 @dataclass(slots=True)
 class NextState(Generic[S_co, D_co]):
     """Go to ``state``. If the state changes, postponed events are handled again, the state
-    time-out is cancelled, and with ``state_enter`` the enter callback runs."""
+    timeout is cancelled, and with ``state_enter`` the enter callback runs."""
 
     state: S_co
     data: D_co = UNSET

@@ -15,7 +15,7 @@ supervisor owns the child, and in which state it is. Rules:
 6. With a quorum, a supervisor starts a child that has run before only when a majority has seen that
    it owns the child. Two majorities have a node in common, so of two supervisors that both believe
    to own a child, the later one learns of the other in time. It then leaves the child to the other.
-7. Of two children that need the same name, one is ended for good.
+7. Of two children that need the same name, one is ended permanently.
 
 A supervisor of otpy 0.2 takes each child without an owner in whose order it is the first. So the
 others leave these children to it.
@@ -118,7 +118,7 @@ class Children(Table):
         self._put(key, Entry(spec, epoch, owner, "assigned", facts=Facts(time)))
 
     def terminate(self, key: Key) -> bool:
-        """End a child for good; return whether there is such a child."""
+        """End a child permanently; return whether there is such a child."""
         entry = self.entry(key)
         if entry is None or entry.state in FINAL:
             return False

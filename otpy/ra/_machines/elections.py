@@ -33,7 +33,7 @@ class Elections(State):
         return self.me in self.members.voters or self.me in self.committed_members().voters
 
     def hears_a_leader(self) -> bool:
-        """Return whether the member leads, or heard a leader within the shortest time-out."""
+        """Return whether the member leads, or heard a leader within the shortest timeout."""
         return self.role == "leader" or self.now - self.heard < self.timings.election
 
     def is_up_to_date(self, last: int, last_term: int) -> bool:
@@ -181,7 +181,7 @@ class Elections(State):
             self.ask_before()
 
     def check_quorum(self) -> None:
-        """Step down if no majority was heard within the shortest election time-out."""
+        """Step down if no majority was heard within the shortest election timeout."""
         if self.role != "leader":
             return
         since = self.now - self.timings.election

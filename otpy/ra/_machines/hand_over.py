@@ -1,7 +1,7 @@
 """Handing leadership over (thesis, section 3.10).
 
 The leader takes no new commands, brings its successor up to date, and asks it to stand at once. If
-nobody has taken over after one election time-out, it leads on. A leader whose own disk hangs does
+nobody has taken over after one election timeout, it leads on. A leader whose own disk hangs does
 the same by itself.
 
 The successor learns first what is committed. So it applies that as a follower, and does not carry

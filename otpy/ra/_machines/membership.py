@@ -161,7 +161,7 @@ class Members(Replication):
         return index
 
     def continue_alone(self) -> None:
-        """Make the member the only one, because a majority of the others is lost for good.
+        """Make the member the only one, because a majority of the others is lost permanently.
 
         The entry has a term of its own, so no other log can have another entry in its place.
         """

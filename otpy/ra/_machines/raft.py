@@ -13,7 +13,7 @@
 | `raft_messages.py`    | what travels between members                                             |
 
 Every event has the time in seconds, by a clock that only goes forward, and a random number from 0
-to 1, which is used if the event starts an election time-out. ``tick`` must be called about every
+to 1, which is used if the event starts an election timeout. ``tick`` must be called about every
 20 ms, or at ``wake_at``.
 """
 
@@ -166,7 +166,7 @@ class Raft(Elections, Reads, Members, Snapshots, HandOver):
         return self.settle()
 
     def stand_now(self, now: float, draw: float) -> list[Effect]:
-        """Stand for election without waiting for the time-out."""
+        """Stand for election without waiting for the timeout."""
         self.event(now, draw)
         if self.role != "leader":
             self.ask_before()
@@ -180,7 +180,7 @@ class Raft(Elections, Reads, Members, Snapshots, HandOver):
         return self.settle()
 
     def peer_down(self, name: str, now: float, draw: float) -> list[Effect]:
-        """Note that a member is gone. A dead leader is replaced without a time-out."""
+        """Note that a member is gone. A dead leader is replaced without a timeout."""
         self.event(now, draw)
         if name == self.leader and self.role == "follower":
             self.leader, self.heard = None, float("-inf")

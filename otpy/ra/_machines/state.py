@@ -36,10 +36,10 @@ class Timings(msgspec.Struct, frozen=True):
     """
 
     heartbeat: float = 0.1
-    election: float = 0.6  # the shortest election time-out; the longest is half as long again
+    election: float = 0.6  # the shortest election timeout; the longest is half as long again
     disk: float = 5.0  # for a write; then a leader hands leadership over
     snapshot: float = 5.0  # until a snapshot is sent again; each pause is twice as long
-    hold_timeouts: int = 4  # election time-outs without a leader until requests are refused
+    hold_timeouts: int = 4  # election timeouts without a leader until requests are refused
     snapshot_entries: int = 20_000  # entries between two snapshots
     snapshot_bytes: int = 32 << 20  # bytes of commands between two snapshots
     kept_entries: int = 1000  # entries before a snapshot that stay in memory for members that lag
@@ -368,7 +368,7 @@ class State:
         return (place + self.draw / 2) / max(1, len(voters))
 
     def wait_for_leader(self) -> None:
-        """Start the election time-out again. It is drawn anew each time."""
+        """Start the election timeout again. It is drawn anew each time."""
         self.elect_at = self.now + self.timings.election * (1 + self.turn() / 2)
 
     def follow(self, term: int, leader: str | None = None) -> None:

@@ -62,7 +62,7 @@ class Member:
 
     def __init__(self, number: int) -> None:
         self.number = number
-        self.due: float | None = 0.0  # when to start it; None if it runs or has ended for good
+        self.due: float | None = 0.0  # when to start it; None if it runs or has ended permanently
         self.restarts = 0  # since it last recovered
         self.code = 0
         self.status = ""  # for systemd

@@ -365,7 +365,7 @@ class Program:
         """Stop the tree in order; return whether it has ended in time."""
         top_supervisor, starter = self.top_supervisor, self.starter
         if self.app is not None:
-            # Without a time-out of its own, because that would end in a kill that nobody names.
+            # Without a timeout of its own, because that would end in a kill that nobody names.
             work = threading.Thread(target=self._stop_app, args=(node, self.app), daemon=True)
             work.start()
             work.join(max(0.0, until - time.monotonic()))
