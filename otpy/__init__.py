@@ -169,11 +169,13 @@ if TYPE_CHECKING:
     from otpy.behaviours.results import Reply as Reply
     from otpy.behaviours.results import Stop as Stop
     from otpy.cluster.ready import ClusterReady as ClusterReady
+    from otpy.cluster.ready import ClusterReadyOptions
     from otpy.cluster.ready import cluster_ready as cluster_ready
     from otpy.cluster.start import start_mesh as start_mesh
     from otpy.cluster.start import start_node as start_node
     from otpy.consumer_supervisor import ConsumerSupervisor as ConsumerSupervisor
     from otpy.cron import Cron as Cron
+    from otpy.cron.options import CronOptions
     from otpy.discovery import Dns as Dns
     from otpy.discovery import Gossip as Gossip
     from otpy.discovery import LocalDirectory as LocalDirectory
@@ -189,16 +191,23 @@ if TYPE_CHECKING:
     from otpy.election import Pg as Pg
     from otpy.election import Postgres as Postgres
     from otpy.election import Redis as Redis
+    from otpy.ets._server import TableOptions
     from otpy.gen_server import GenServer as GenServer
     from otpy.gen_server import Request as Request
     from otpy.gen_stage import GenStage as GenStage
     from otpy.gen_statem import GenStatem as GenStatem
+    from otpy.horde.dynamic_supervisor import HordeOptions
+    from otpy.horde.registry import HordeRegistryOptions
+    from otpy.partition_supervisor import PartitionOptions
     from otpy.partition_supervisor import PartitionSupervisor as PartitionSupervisor
     from otpy.presence import Presence as Presence
+    from otpy.presence import PresenceOptions
     from otpy.process import actor_ref as actor_ref
     from otpy.process import make_ref as make_ref
     from otpy.process import self_pid as self_pid
     from otpy.pubsub import PubSub as PubSub
+    from otpy.pubsub import PubSubOptions
+    from otpy.registry._server import RegistryOptions
     from otpy.runtime.arguments import hours as hours
     from otpy.runtime.arguments import minutes as minutes
     from otpy.runtime.arguments import seconds as seconds
@@ -207,6 +216,7 @@ if TYPE_CHECKING:
     from otpy.supervisor import Supervisor as Supervisor
     from otpy.task._process import Task as Task
     from otpy.task_supervisor import TaskSupervisor as TaskSupervisor
+    from otpy.task_supervisor import TaskSupervisorOptions
     from otpy.terms.backoff import Backoff as Backoff
     from otpy.terms.errors import AddressInUse as AddressInUse
     from otpy.terms.errors import AlreadyRegistered as AlreadyRegistered
@@ -273,6 +283,20 @@ if TYPE_CHECKING:
     from otpy.terms.reasons import NORMAL as NORMAL
     from otpy.terms.reasons import SHUTDOWN as SHUTDOWN
     from otpy.terms.reasons import Crash as Crash
+
+    # The dicts that ``supervisor.child_spec((Class, {...}))`` knows.
+    _OptionsOfChild = (
+        CronOptions
+        | ClusterReadyOptions
+        | TableOptions
+        | HordeOptions
+        | HordeRegistryOptions
+        | PartitionOptions
+        | PresenceOptions
+        | PubSubOptions
+        | RegistryOptions
+        | TaskSupervisorOptions
+    )
 
 
 # Written out: type checkers read it. Without ``sys``: ``from otpy import *`` must leave the

@@ -10,10 +10,9 @@ A child that is being restarted counts towards ``max_children``. Children stop i
 proportion to the number of children, and other green processes run meanwhile.
 """
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
 
 from msgspec.structs import replace
 
@@ -48,7 +47,7 @@ from otpy.behaviours._machines.supervision import (
     StartChild,
 )
 from otpy.behaviours._pauses import begin_pause, draw_for, forget_failures
-from otpy.behaviours.child_spec import ChildSpec, keywords, of_class
+from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords, of_class
 from otpy.behaviours.child_spec import child_spec as checked
 from otpy.behaviours.results import Ignore, Ok, Reply, Stop
 from otpy.process import Dest
@@ -105,6 +104,18 @@ def init(
             "invalid_extra_arguments", extra_arguments, "extra_arguments, a tuple or a list"
         )
     return Flags(strategy, max_restarts, max_seconds, max_children, tuple(extra_arguments))
+
+
+class DynamicOptions(TypedDict, total=False):
+    """The options in ``(DynamicSupervisor, {...})``."""
+
+    name: str | type | Global | Via | None
+    strategy: Literal["one_for_one"]
+    max_restarts: int
+    max_seconds: Seconds
+    max_children: int | None
+    extra_arguments: tuple[Any, ...] | list[Any]
+    green: bool
 
 
 class DynamicSupervisor(SupervisorClass, kernel=True):
@@ -344,7 +355,9 @@ def _check_class(module: type[DynamicSupervisor], flags: Flags) -> None:
         )
 
 
-def child_spec(arg: Mapping[str, Any] | None = None, /, **options: Any) -> ChildSpec:
+def child_spec(
+    arg: DynamicOptions | AnyOptions | None = None, /, **options: Unpack[DynamicOptions]
+) -> ChildSpec:
     """Return the specification of a dynamic supervisor as a child; options as for ``start_link``.
 
     Its id is the name. If several have no name, each needs an id of its own.

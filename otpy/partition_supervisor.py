@@ -9,9 +9,9 @@ own node, and never leads to a dead process: while a partition restarts, a call 
 "noproc".
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
-from typing import Any, cast
+from typing import Any, Required, TypedDict, cast
 
 from msgspec.structs import replace
 
@@ -20,7 +20,7 @@ from otpy.behaviours._callback_module import SupervisorClass
 from otpy.behaviours._children import ChildCount, ChildInfo, accepted, ask
 from otpy.behaviours._internal_server import as_request
 from otpy.behaviours._machines.supervision import Restarts, Strategy
-from otpy.behaviours.child_spec import ChildSpec, keywords
+from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords
 from otpy.behaviours.child_spec import child_spec as checked
 from otpy.behaviours.results import Reply
 from otpy.runtime._current import current, current_for_blocking
@@ -41,6 +41,18 @@ _ask = partial(ask, "partition_supervisor")
 scope = "node"  # the scope of the names that ``Via`` finds through this module
 
 
+class PartitionOptions(TypedDict, total=False):
+    """The options in ``(PartitionSupervisor, {...})``."""
+
+    child_spec: Required[Any]
+    name: Required[Name]
+    partitions: int | None
+    with_arguments: WithArguments | None
+    strategy: Strategy
+    max_restarts: int
+    max_seconds: Seconds
+
+
 class PartitionSupervisor(SupervisorClass, kernel=True):
     """A partition supervisor as a child.
 
@@ -51,12 +63,12 @@ class PartitionSupervisor(SupervisorClass, kernel=True):
     _otpy_takes_name = False  # its name is in its argument
 
     @classmethod
-    def start_link(cls, arg: Mapping[str, Any], /) -> Pid:
+    def start_link(cls, arg: PartitionOptions | AnyOptions, /) -> Pid:
         """Call ``partition_supervisor.start_link`` with the keywords in ``arg``."""
         return start_link(**_options(arg))
 
     @classmethod
-    def child_spec(cls, arg: Any, /) -> ChildSpec:
+    def child_spec(cls, arg: PartitionOptions | AnyOptions, /) -> ChildSpec:
         """Return the child specification; the id is the name."""
         options = _options(arg)
         return ChildSpec(options["name"], (cls.start_link, (options,)), type="supervisor")

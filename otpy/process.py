@@ -556,7 +556,7 @@ def exit(target: Any = "normal", *reason: Any) -> None:
         me.raise_dead()
 
 
-def _shut_down(pid: Pid, seconds: float | None = None) -> None:
+def _shut_down(pid: Pid, seconds: float | None = None) -> None:  # pyright: ignore[reportUnusedFunction]
     """Ask a child to end with "shutdown" after its current callback; for supervisors.
 
     The caller must kill the child when its shutdown time of ``seconds`` is over. A child on another

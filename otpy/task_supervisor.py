@@ -6,14 +6,14 @@ that wait raise ``WouldBlockLoop`` in a coroutine; use ``await aio.task_supervis
 there.
 """
 
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable
 from contextvars import copy_context
-from typing import Any, Literal, TypeVar, Unpack, overload
+from typing import Any, Literal, TypedDict, TypeVar, Unpack, overload
 
 from otpy import dynamic_supervisor, gen_server, task
 from otpy.behaviours import isolation
 from otpy.behaviours._children import ChildInfo
-from otpy.behaviours.child_spec import ChildSpec, keywords, of_class
+from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords, of_class
 from otpy.behaviours.isolation import marked
 from otpy.dynamic_supervisor import DynamicSupervisor, Flags
 from otpy.process import Dest
@@ -48,6 +48,16 @@ FULL_STREAM = (
 )
 
 
+class TaskSupervisorOptions(TypedDict, total=False):
+    """The options in ``(TaskSupervisor, {...})``."""
+
+    name: Name
+    max_children: int | None
+    max_restarts: int
+    max_seconds: Seconds
+    green: bool
+
+
 class TaskSupervisor(DynamicSupervisor):
     """A task supervisor as a child: ``(TaskSupervisor, {"name": "jobs", "max_children": 10})``."""
 
@@ -57,12 +67,12 @@ class TaskSupervisor(DynamicSupervisor):
         return arg
 
     @classmethod
-    def start_link(cls, arg: Any = None, /) -> Pid:
+    def start_link(cls, arg: TaskSupervisorOptions | AnyOptions | None = None, /) -> Pid:
         """Start a task supervisor; ``arg`` has the keywords of ``task_supervisor.start_link``."""
         return start_link(**_options(arg))
 
     @classmethod
-    def child_spec(cls, arg: Any, /) -> ChildSpec:
+    def child_spec(cls, arg: TaskSupervisorOptions | AnyOptions | None, /) -> ChildSpec:
         """Return the child specification; the id is the name if there is one, else the class."""
         options = _options(arg)
         name = options.get("name")
@@ -370,9 +380,14 @@ def stop(supervisor: Dest, reason: Any = "normal", timeout: Seconds | None = Non
     dynamic_supervisor.stop(supervisor, reason, timeout)
 
 
-def child_spec(arg: Mapping[str, Any] | None = None, /, **options: Any) -> ChildSpec:
+def child_spec(
+    arg: TaskSupervisorOptions | AnyOptions | None = None,
+    /,
+    **options: Unpack[TaskSupervisorOptions],
+) -> ChildSpec:
     """Return the specification of a task supervisor as a child; options as for ``start_link``."""
-    return TaskSupervisor.child_spec({**_options(arg), **options})
+    merged: dict[str, Any] = {**_options(arg), **options}
+    return TaskSupervisor.child_spec(merged)
 
 
 __all__ = [

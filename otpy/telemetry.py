@@ -465,7 +465,7 @@ def plain(data: Mapping[str, Any]) -> dict[str, Any]:
     return plain_data(data)[0]
 
 
-def _table() -> str:
+def _table() -> str:  # pyright: ignore[reportUnusedFunction]
     """Return the table of all events, as the documentation shows it."""
     rows = ["| event | data | metrics |", "|---|---|---|"]
     for name, event in EVENTS.items():

@@ -8,6 +8,7 @@ import jedi
 import pytest
 
 import otpy
+from otpy.registry._server import RegistryOptions
 from otpy.terms.released_names import released_name
 from tests.released.signatures import RECORD
 from tests.released.surface import public_modules
@@ -62,7 +63,9 @@ def test_each_function_of_aio_has_a_definition_with_a_text(script):
     source, missing = script(*paths), []
     for line, path in enumerate(paths, 2):
         found = source.goto(line, len(path), follow_imports=True)
-        if not any(one.module_path.suffix == ".py" and one.docstring(raw=True) for one in found):
+        if not any(
+            str(one.module_path).endswith(".py") and one.docstring(raw=True) for one in found
+        ):
             missing.append(path)
     assert missing == []
 
@@ -70,3 +73,22 @@ def test_each_function_of_aio_has_a_definition_with_a_text(script):
 def test_completion_on_a_module_of_aio_offers_its_public_names(script):
     offered = {one.name for one in script("aio.supervisor.").complete() if one.name[0] != "_"}
     assert offered == {*otpy.aio.supervisor.__all__}
+
+
+@pytest.mark.parametrize(
+    ("options", "function"),
+    [
+        (otpy.dynamic_supervisor.DynamicOptions, otpy.dynamic_supervisor.start_link),
+        (otpy.horde.dynamic_supervisor.HordeOptions, otpy.horde.dynamic_supervisor.start_link),
+        (otpy.horde.registry.HordeRegistryOptions, otpy.horde.registry.start_link),
+        (otpy.partition_supervisor.PartitionOptions, otpy.partition_supervisor.start_link),
+        (otpy.task_supervisor.TaskSupervisorOptions, otpy.task_supervisor.start_link),
+        (RegistryOptions, otpy.registry.start_link),
+    ],
+)
+def test_the_dict_of_a_child_has_the_keywords_of_its_start_function(options, function):
+    assert options.__annotations__.keys() == function.__annotations__.keys() - {
+        "module",
+        "arg",
+        "return",
+    }

@@ -44,7 +44,10 @@ async def call(
     *,
     node: Node | None = None,
 ) -> Any:
-    """Do as ``horde.call``. Raises ``MaybeHandled`` if the request may have been handled."""
+    """Call the process of a key and return its reply, as ``horde.call`` does.
+
+    Raises ``MaybeHandled`` if the request may have been handled.
+    """
     me = own_process()
     if me is None or node is not None:
         async with process(node):  # the task is a process now

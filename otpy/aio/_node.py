@@ -13,3 +13,4 @@ class Node:
     stop = _wrap.on_thread(node.Node.stop)
     """Stop the node; return the pids of the processes whose bodies still run."""
     wait = _functions.wait_for_node
+    """Wait until the node has stopped; return the reason, or None after ``timeout`` seconds."""

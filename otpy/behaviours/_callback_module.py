@@ -24,14 +24,19 @@ OPTIONS = ("name", "hide_state", "max_queue", "overflow", "green", *CHILD_OPTION
 Interrupt = Literal["once", "never"]
 
 
-class ClassOptions(ChildOptions, total=False):
-    """The class options that all behaviours have."""
+class ProcessOptions(ChildOptions, total=False):
+    """The class options that agents and tasks have, too."""
 
     name: str | type | Global | Via | Callable[[Any], Any] | None
     hide_state: bool
-    max_queue: int
-    overflow: Overflow
+    max_queue: int | None
+    overflow: Overflow | None
     green: bool
+
+
+class ClassOptions(ProcessOptions, total=False):
+    """The class options that all behaviours have."""
+
     interrupt: Interrupt
     kernel: bool  # for otpy's own servers
 

@@ -1,8 +1,18 @@
 """Child specifications: how a supervisor starts, restarts and stops a child."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from types import FunctionType
-from typing import Any, ClassVar, Literal, TypedDict, Unpack
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    ClassVar,
+    Literal,
+    Protocol,
+    TypedDict,
+    TypeVar,
+    Unpack,
+    overload,
+)
 
 from msgspec.structs import force_setattr, replace
 
@@ -22,12 +32,32 @@ from otpy.terms.values import (
     is_tuple,
 )
 
+if TYPE_CHECKING:
+    from otpy import _OptionsOfChild
+
 RESTARTS = ("permanent", "transient", "temporary")
 TYPES = ("worker", "supervisor")
 OLD_FORM = ("id", "start", "restart", "shutdown", "type", "modules")  # OTP's old form: a tuple
 SHUTDOWNS = ("brutal_kill", "infinity")
 Modules = tuple[Any, ...] | Literal["dynamic"]
 FORMS = "a class, (class, arg), a ChildSpec, or a dict with its keys"
+
+
+class UnknownKeyOrWrongValue:
+    """A type that only ``Any`` passes for. Its name is meant for the errors of type checkers."""
+
+
+# Stands beside the ``TypedDict`` of some options. It accepts a ``dict[str, Any]``, whose keys
+# cannot be checked, but no dict display, which would hide a misspelt key.
+AnyOptions = Mapping[str, UnknownKeyOrWrongValue]
+A = TypeVar("A")
+A_contra = TypeVar("A_contra", contravariant=True)
+
+
+class Takes(Protocol[A_contra]):
+    """A class that can be a child with an argument of some type."""
+
+    def child_spec(self, arg: A_contra, /) -> Any: ...
 
 
 class ChildOptions(TypedDict, total=False):
@@ -77,7 +107,11 @@ class ChildSpec(DataClass, frozen=True):
         if self.shutdown is not None:
             force_setattr(self, "shutdown", in_seconds(self.shutdown))
         if (backoff := self.backoff) is not None:
-            pauses = tuple(map(in_seconds, backoff)) if is_tuple(backoff) else in_seconds(backoff)
+            pauses = (
+                tuple(in_seconds(one) for one in backoff)
+                if is_tuple(backoff)
+                else in_seconds(backoff)
+            )
             force_setattr(self, "backoff", pauses)
 
     @property
@@ -186,9 +220,21 @@ def keywords(what: str, of: str, arg: object) -> dict[str, Any]:
     return all_in_seconds(arg)
 
 
+@overload
+def child_spec(
+    child: "tuple[type[Any], _OptionsOfChild]", **overrides: Unpack[ChildFields]
+) -> ChildSpec: ...
+@overload
+def child_spec(child: tuple[Takes[A], A], **overrides: Unpack[ChildFields]) -> ChildSpec: ...
+@overload
+def child_spec(
+    child: type[Any] | ChildSpec | Mapping[str, Any] | tuple[Any, Any, Any, Any, Any, Any],
+    **overrides: Unpack[ChildFields],
+) -> ChildSpec: ...
 def child_spec(child: Any, **overrides: Unpack[ChildFields]) -> ChildSpec:
     """Return the specification that a child stands for, with some fields replaced.
 
+    Type checkers find a misspelt key in ``(Class, {...})`` here, but not in a list of children.
     Raises ``BadChildSpec``. ``Supervisor.child_spec/2``.
     """
     spec = child if type(child) is ChildSpec else _made(child)

@@ -8,10 +8,10 @@ Only the first start needs this. A node that meets a member of a cluster that ha
 joins it. So ``ClusterReady`` asks each node that it meets how large its cluster has been.
 """
 
-from typing import Any
+from typing import Any, Required, TypedDict
 
 from otpy import erpc, gen_server, process
-from otpy.behaviours.child_spec import ChildSpec, keywords
+from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords
 from otpy.behaviours.results import IGNORE, Ignore
 from otpy.global_._server import SERVER, server_of
 from otpy.runtime import nodes
@@ -84,6 +84,13 @@ def _wait(min_nodes: int, timeout: float, joins: bool) -> list[str]:
             raise NodeStopped(f"cluster_ready: {me.node.name} stops ({text_of(reason)})")
 
 
+class ClusterReadyOptions(TypedDict, total=False):
+    """The options in ``(ClusterReady, {...})``."""
+
+    min_nodes: Required[int]
+    timeout: Required[Seconds]
+
+
 class ClusterReady:
     """A first child that lets a supervisor start the others only when the cluster is ready.
 
@@ -100,7 +107,7 @@ class ClusterReady:
     """
 
     @classmethod
-    def child_spec(cls, arg: Any, /) -> ChildSpec:
+    def child_spec(cls, arg: ClusterReadyOptions | AnyOptions, /) -> ChildSpec:
         """Return the child specification; ``arg`` is a dict of ``cluster_ready``'s arguments.
 
         Raises ``BadArgument``, and ``TypeError`` for other keywords.

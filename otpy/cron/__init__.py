@@ -55,14 +55,14 @@ for a queue, its other stored entries stay due, and ``catch_up`` applies to thos
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
-from typing import Any
+from typing import Any, Unpack
 
 from otpy import gen_server
 from otpy.cron import client
 from otpy.cron._machines.expressions import BadExpression
 from otpy.cron._machines.raft_ledger import RaftLedger
 from otpy.cron.definition import batches, define
-from otpy.cron.entry import Call, Entry, schedule_text
+from otpy.cron.entry import Call, Entry, RunOptions, schedule_text
 from otpy.cron.ledger import SlotRow
 from otpy.cron.overview import EntryInfo
 from otpy.cron.scheduler import NAME, Cron
@@ -111,7 +111,7 @@ def add(
     kwargs: Mapping[str, Any] | None = None,
     cron: Any = NAME,
     ledger: Any = None,
-    **options: Any,
+    **options: Unpack[RunOptions],
 ) -> None:
     """Store an entry in the ledger. Nodes that have declared its job run it from then on.
 

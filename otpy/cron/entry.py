@@ -50,10 +50,9 @@ SEPARATOR = " | "  # between the parts of a schedule in the ledger
 Backoff = Seconds | Callable[[int], Seconds]
 
 
-class EntryOptions(TypedDict, total=False):
-    """The options of an entry, which are the fields of ``Entry``."""
+class RunOptions(TypedDict, total=False):
+    """The options that say when and how the job of an entry runs."""
 
-    name: str
     zone: str
     days: Days
     promise: Promise
@@ -69,6 +68,12 @@ class EntryOptions(TypedDict, total=False):
     queue: str
     isolated: bool
     max_memory: int | None
+
+
+class EntryOptions(RunOptions, total=False):
+    """The options of an entry, which are the fields of ``Entry``."""
+
+    name: str
 
 
 @dataclass(frozen=True)

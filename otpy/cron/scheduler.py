@@ -12,7 +12,7 @@ from logging import ERROR, WARNING
 from typing import Any
 
 from otpy import gen_server, process
-from otpy.behaviours.child_spec import ChildSpec, check_may_start
+from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_may_start
 from otpy.behaviours.results import Ok, Reply
 from otpy.cron import _listing
 from otpy.cron._machines.slots import DIED
@@ -93,7 +93,7 @@ class Cron(GenServer["Scheduler"]):
     _otpy_takes_name = False  # its name is in its argument
 
     @classmethod
-    def child_spec(cls, arg: Any, /) -> ChildSpec:
+    def child_spec(cls, arg: CronOptions | AnyOptions, /) -> ChildSpec:
         """Return the child specification for a supervisor."""
         options = check_options(arg)
         return ChildSpec(
@@ -103,7 +103,7 @@ class Cron(GenServer["Scheduler"]):
         )
 
     @classmethod
-    def start_link(cls, arg: Any, /) -> Pid:
+    def start_link(cls, arg: CronOptions | AnyOptions, /) -> Pid:
         """Start the process under its local name. Raises ``BadArgument`` for a bad crontab.
 
         Raises ``StoreRefused`` if there is no place for the default ledger.

@@ -2,11 +2,11 @@
 
 import threading
 from functools import partial
-from typing import Any
+from typing import Any, Required, TypedDict
 
 from otpy import gen_server
 from otpy.behaviours._internal_server import InternalServer
-from otpy.behaviours.child_spec import ChildSpec, check_may_start, keywords
+from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_may_start, keywords
 from otpy.behaviours.results import Ok
 from otpy.ets import _listing
 from otpy.ets._machine import TYPES, NoRows, Rows
@@ -35,6 +35,14 @@ class Nobody:
 NOBODY = Nobody()
 
 
+class TableOptions(TypedDict, total=False):
+    """The options in ``(Table, {...})``."""
+
+    name: Required[Name]
+    type: str
+    keypos: int
+
+
 class Table:
     """A table, as ``ets.new`` returns it; all functions of ``ets`` take it or its name.
 
@@ -60,13 +68,13 @@ class Table:
         return f"Table({shown(self.name)})"
 
     @classmethod
-    def start_link(cls, arg: Any, /) -> Pid:
+    def start_link(cls, arg: TableOptions | AnyOptions, /) -> Pid:
         """Start a process that owns a public table, linked to the caller; return its pid."""
         check_may_start(cls, Table, "ets.Table")
         return gen_server.start_link(TableServer, _child_options(arg))
 
     @classmethod
-    def child_spec(cls, arg: Any, /) -> ChildSpec:
+    def child_spec(cls, arg: TableOptions | AnyOptions, /) -> ChildSpec:
         """Return the child specification of a table; its id is the table's name."""
         return ChildSpec(_child_options(arg)["name"], (cls.start_link, (arg,)))
 

@@ -85,7 +85,7 @@ def _checked_pair(name: str, pair: Any) -> tuple[int, float] | None:
     if pair is None:
         return None
     if is_tuple(pair):
-        pair = tuple(map(in_seconds, pair))
+        pair = tuple(in_seconds(one) for one in pair)
     if not (
         is_tuple(pair)
         and len(pair) == 2

@@ -25,12 +25,12 @@ two nodes know of the child, and a child is lost only if all nodes that know of 
   the problem ``horde_children_wait``, until the module is imported or a newer node joins.
 """
 
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, Required, TypedDict, Unpack
 
 from otpy import gen_server
 from otpy.behaviours._children import ChildCount, ChildInfo
 from otpy.behaviours._flags import check_intensity
-from otpy.behaviours.child_spec import ChildSpec, keywords
+from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords
 from otpy.crdt.values import stored_key
 from otpy.distribution.codec import DecodeError, decode
 from otpy.dynamic_supervisor import _check_child, _check_pid
@@ -71,11 +71,28 @@ class FailingChild(NamedTuple):
     given_up: bool
 
 
+class HordeOptions(TypedDict, total=False):
+    """The options in ``(DynamicSupervisor, {...})``."""
+
+    name: Required[Name]
+    max_restarts: int
+    max_seconds: Seconds
+    max_children: int | None
+    takeover_after: Seconds
+    process_redistribution: Literal["passive", "active"]
+    distribution: Literal["hash", "least_loaded"] | Choose
+    quorum: list[str] | tuple[str, ...] | None
+    net_ticktime: Seconds
+    backoff: BackoffOption
+    idle_timeout: Seconds | None
+    save_interval: Seconds | None
+
+
 class DynamicSupervisor:
     """As a child: ``(DynamicSupervisor, {"name": "sessions"})``, with ``start_link``'s keywords."""
 
     @classmethod
-    def child_spec(cls, arg: Any, /) -> ChildSpec:
+    def child_spec(cls, arg: HordeOptions | AnyOptions, /) -> ChildSpec:
         """Return the child specification; the id is the supervisor's name."""
         return child_spec(**keywords("DynamicSupervisor", "horde.dynamic_supervisor", arg))
 
@@ -166,7 +183,7 @@ def start_link(
     return gen_server.start_link(HordeServer, options, name=name)
 
 
-def child_spec(**options: Any) -> ChildSpec:
+def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
     """Return the specification of a dynamic supervisor as a child; options as ``start_link``."""
     if "name" not in options:
         raise BadArgument("horde.dynamic_supervisor.child_spec: a name is required")

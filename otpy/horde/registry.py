@@ -28,10 +28,10 @@ asked, and the first process keeps the key.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, Literal
+from typing import Any, Literal, Required, TypedDict
 
 from otpy import gen_server, process
-from otpy.behaviours.child_spec import ChildSpec, keywords
+from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords
 from otpy.crdt.values import loaded, stored, stored_key
 from otpy.distribution.codec import DecodeError
 from otpy.horde._machines.entries import claim
@@ -66,11 +66,21 @@ scope = "node"
 waits = False
 
 
+class HordeRegistryOptions(TypedDict, total=False):
+    """The options in ``(Registry, {...})``."""
+
+    name: Required[Name]
+    keys: Literal["unique"]
+    listeners: Sequence[Name]
+    meta: Mapping[Any, Any] | Sequence[tuple[Any, Any]]
+    resolve: Resolve | None
+
+
 class Registry:
     """As a child: ``(Registry, {"name": "users"})``, with the keywords of ``start_link``."""
 
     @classmethod
-    def child_spec(cls, arg: Any, /) -> ChildSpec:
+    def child_spec(cls, arg: HordeRegistryOptions | AnyOptions, /) -> ChildSpec:
         """Return the child specification; the id is the registry's name."""
         return child_spec(**keywords("Registry", "horde.registry.start_link", arg))
 

@@ -157,7 +157,8 @@ def replace_aio(child: "Child", module: ModuleType) -> None:
     }
 
     def replace(holder: Any, prefix: str) -> None:
-        for name, value in [*vars(holder).items()]:
+        members: dict[str, Any] = {**vars(holder)}
+        for name, value in members.items():
             path = prefix + name
             if name[0] == "_" or not getattr(value, "__module__", "").startswith("otpy.aio"):
                 continue  # also a function that does not wait, which is the module's own

@@ -18,12 +18,12 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 from operator import itemgetter
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, Generic, TypedDict, TypeVar, overload
 
 from otpy import gen_server, process, supervisor
 from otpy.behaviours._loop import NOW
 from otpy.behaviours._server_loop import Loop
-from otpy.behaviours.child_spec import ChildSpec, check_may_start, keywords, of_class
+from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_may_start, keywords, of_class
 from otpy.behaviours.results import Next
 from otpy.crdt.values import cause_of, checked_scalar, loaded, loaded_or_cause, stored
 from otpy.distribution.codec import DecodeError
@@ -142,6 +142,13 @@ class PresenceLoop(Loop):
         return self._readable(diff)
 
 
+class PresenceOptions(TypedDict, total=False):
+    """The options in ``(Presence, {...})``."""
+
+    name: Name
+    arg: Any
+
+
 class Presence(GenServer[S], Generic[S]):
     """A tracker. As a child: ``(Presence, {"name": "users"})``, the same on every node.
 
@@ -186,7 +193,7 @@ class Presence(GenServer[S], Generic[S]):
         return presences
 
     @classmethod
-    def start_link(cls, arg: Any = None, /) -> Pid:
+    def start_link(cls, arg: PresenceOptions | AnyOptions | None = None, /) -> Pid:
         """Start this node's part of the tracker, linked to the caller; return a supervisor's pid.
 
         Raises ``StartError``, ``BadArgument`` and ``NotAName``; in a coroutine ``WouldBlockLoop``.
@@ -201,7 +208,7 @@ class Presence(GenServer[S], Generic[S]):
         return supervisor.start_link(children, strategy="one_for_one")
 
     @classmethod
-    def child_spec(cls, arg: Any, /) -> ChildSpec:
+    def child_spec(cls, arg: PresenceOptions | AnyOptions | None, /) -> ChildSpec:
         """Return the child specification; the id is the tracker's name."""
         return of_class(cls, arg, id=_options(cls, arg)[0], type="supervisor")
 

@@ -11,11 +11,11 @@ Topics are strings. None of the functions waits, so they can be called in any ki
 message crosses the network once for each node that runs the pubsub.
 """
 
-from typing import Any
+from typing import Any, Required, TypedDict
 
 from otpy import gen_server, pg, supervisor
 from otpy.behaviours._callback_module import ChildClass
-from otpy.behaviours.child_spec import ChildSpec, check_may_start, of_class
+from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_may_start, of_class
 from otpy.pubsub._machine import Broadcast
 from otpy.pubsub._server import GROUP, Name, PubSubServer, PubSubTable, find, scope_of
 from otpy.runtime._current import current
@@ -27,11 +27,17 @@ from otpy.terms.texts import shown
 from otpy.terms.values import is_mapping
 
 
+class PubSubOptions(TypedDict, total=False):
+    """The options in ``(PubSub, {...})``."""
+
+    name: Required[Name]
+
+
 class PubSub(ChildClass):
     """A pubsub. As a child: ``(PubSub, {"name": "news"})``, the same on every node."""
 
     @classmethod
-    def start_link(cls, arg: Any, /) -> Pid:
+    def start_link(cls, arg: PubSubOptions | AnyOptions, /) -> Pid:
         """Start this node's part of a pubsub, linked to the caller; return a supervisor's pid.
 
         Raises ``StartError``, ``BadArgument`` and ``NotAName``; in a coroutine ``WouldBlockLoop``.
@@ -44,7 +50,7 @@ class PubSub(ChildClass):
         return supervisor.start_link(children, strategy="one_for_one")
 
     @classmethod
-    def child_spec(cls, arg: Any, /) -> ChildSpec:
+    def child_spec(cls, arg: PubSubOptions | AnyOptions, /) -> ChildSpec:
         """Return the child specification; the id is the pubsub's name."""
         return of_class(cls, arg, id=_name(arg), type="supervisor")
 

@@ -1,14 +1,14 @@
 """The internals of a registry: its table, the servers of its partitions, its supervisor."""
 
 import threading
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import Any, Literal, cast
+from typing import Any, Literal, Required, TypedDict, cast
 
 from otpy import gen_server, process, supervisor
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Strategy
-from otpy.behaviours.child_spec import ChildSpec, of_class
+from otpy.behaviours.child_spec import AnyOptions, ChildSpec, of_class
 from otpy.behaviours.results import Ok
 from otpy.registry._machine import DuplicateEntries, Entries, UniqueEntries, share
 from otpy.runtime._current import THREAD, check_may_wait, current
@@ -111,6 +111,16 @@ class PartitionServer(InternalServer[Partition], kernel=True):
             process.send(process.self_pid(), ("$forget", pid))
 
 
+class RegistryOptions(TypedDict, total=False):
+    """The options in ``(Registry, {...})``."""
+
+    keys: Required[Keys]
+    name: Required[Name]
+    partitions: int
+    listeners: Sequence[Name]
+    meta: Mapping[Any, Any] | Sequence[tuple[Any, Any]]
+
+
 class Registry(Supervisor):
     """The supervisor of a registry. As a child: ``(Registry, {"keys": ..., "name": ...})``."""
 
@@ -128,13 +138,13 @@ class Registry(Supervisor):
         return supervisor.init(children, strategy=strategy)
 
     @classmethod
-    def start_link(cls, arg: Any = None, /) -> Pid:
+    def start_link(cls, arg: RegistryOptions | AnyOptions | None = None, /) -> Pid:
         check_may_wait("registry.start_link")
         checked = cls._checked(arg)
         return supervisor.start_link(cls, checked, name=checked["name"])
 
     @classmethod
-    def child_spec(cls, arg: Any, /) -> ChildSpec:
+    def child_spec(cls, arg: RegistryOptions | AnyOptions | None, /) -> ChildSpec:
         if arg is None:  # as in ``supervisor.child_spec(Registry, id=..., start=...)``
             return of_class(cls, arg, type="supervisor")
         return spec_of(cls._checked(arg))

@@ -55,7 +55,8 @@ class NumberedTask(asyncio.Task[T]):
 
     def __init__(self, number: int, coro: CoroutineLike[T], **options: Any) -> None:
         self.number = number  # first, because asyncio puts a new task into a set
-        super().__init__(coro, **options)
+        given: Any = coro  # Python 3.11 takes a generator, too
+        super().__init__(given, **options)
         self._log_destroy_pending = False  # a simulation may end with pending tasks
 
     def __hash__(self) -> int:

@@ -5,11 +5,11 @@ import logging
 from collections.abc import Callable
 from contextvars import Context, copy_context
 from dataclasses import dataclass
-from typing import Any, ClassVar, Generic, NoReturn, TypeVar
+from typing import Any, ClassVar, Generic, NoReturn, TypeVar, Unpack
 
 from otpy import process
 from otpy.behaviours import isolation
-from otpy.behaviours._callback_module import FunctionClass
+from otpy.behaviours._callback_module import FunctionClass, ProcessOptions
 from otpy.behaviours.child_spec import ChildSpec, of_class
 from otpy.runtime._current import TASK_PROCESS, current
 from otpy.runtime.arguments import check_function
@@ -70,7 +70,11 @@ class Task(FunctionClass, Generic[T_co]):
     _otpy_isolation: ClassVar[isolation.Isolation | None] = None
 
     def __init_subclass__(
-        cls, *, isolated: bool | None = None, max_memory: int | None = None, **options: Any
+        cls,
+        *,
+        isolated: bool | None = None,
+        max_memory: int | None = None,
+        **options: Unpack[ProcessOptions],
     ) -> None:
         super().__init_subclass__(**options)
         what, inherited = f"class {cls.__name__}: ", cls._otpy_isolation

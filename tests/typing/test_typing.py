@@ -11,7 +11,13 @@ import pytest
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
-GOOD, BAD = HERE / "must_check.py", HERE / "must_not_check.py"
+# Each file, with the number of its mistakes.
+FILES = {
+    "must_check.py": 0,
+    "must_not_check.py": 59,
+    "options_that_check.py": 0,
+    "options_that_do_not.py": 34,
+}
 Lines = dict[str, set[int]]
 
 
@@ -19,9 +25,9 @@ def mypy() -> Lines:
     """The lines of each file in which mypy finds an error."""
     command = [sys.executable, "-m", "mypy", "--strict", "--no-error-summary"]
     found = subprocess.run(
-        [*command, str(GOOD), str(BAD)], cwd=ROOT, capture_output=True, text=True
+        [*command, *(str(HERE / name) for name in FILES)], cwd=ROOT, capture_output=True, text=True
     )
-    lines: Lines = {GOOD.name: set(), BAD.name: set()}
+    lines: Lines = {name: set() for name in FILES}
     for name, line in re.findall(r"(\w+\.py):(\d+): error", found.stdout):
         lines[name].add(int(line))
     return lines
@@ -32,7 +38,7 @@ def pyright() -> Lines:
     where = ["--project", str(HERE / "strict.json"), "--pythonpath", sys.executable]
     command = [sys.executable, "-m", "pyright", "--outputjson", *where]
     found = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
-    lines: Lines = {GOOD.name: set(), BAD.name: set()}
+    lines: Lines = {name: set() for name in FILES}
     for error in json.loads(found.stdout)["generalDiagnostics"]:
         if error["severity"] == "error":
             lines[Path(error["file"]).name].add(error["range"]["start"]["line"] + 1)
@@ -42,8 +48,8 @@ def pyright() -> Lines:
 @pytest.mark.parametrize("checker", [mypy, pyright], ids=["mypy", "pyright"])
 def test_what_must_check_does_and_every_mistake_is_found(checker: Callable[[], Lines]) -> None:
     found = checker()
-    assert found[GOOD.name] == set()
-    marked = enumerate(BAD.read_text().splitlines(), 1)
-    wrong = {number for number, line in marked if line.endswith("# wrong")}
-    assert len(wrong) == 59
-    assert found[BAD.name] == wrong
+    for name, count in FILES.items():
+        marked = enumerate((HERE / name).read_text().splitlines(), 1)
+        wrong = {number for number, line in marked if line.endswith("# wrong")}
+        assert len(wrong) == count
+        assert found[name] == wrong, name
