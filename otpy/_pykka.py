@@ -90,7 +90,7 @@ def start_link(
 
     Raises ``StartError`` with what the actor's ``__init__`` raised.
     """
-    return gen_server.start_link(Attendant, (actor_class, args, kwargs), name=name)
+    return gen_server.start_link(ActorServer, (actor_class, args, kwargs), name=name)
 
 
 class Handled(BaseException):
@@ -175,7 +175,7 @@ def _fail(envelope: Envelope[Any]) -> None:
     future.set_exception((type(error), error, None))
 
 
-class Attended:
+class ActorRecord:
     """A Pykka actor with its process, its inbox and its exit reason."""
 
     def __init__(self, proc: Process, actor: pykka.ThreadingActor) -> None:
@@ -266,7 +266,7 @@ class Attended:
 class Answer(pykka.Future[Any]):
     """The future for the answer to one message; it drops the value if the actor is exiting."""
 
-    def __init__(self, attended: Attended) -> None:
+    def __init__(self, attended: ActorRecord) -> None:
         super().__init__()
         self.attended = attended
 
@@ -285,7 +285,7 @@ class Answer(pykka.Future[Any]):
 class ToCaller(Answer):
     """The answer to a ``gen_server.call``."""
 
-    def __init__(self, attended: Attended, from_: From) -> None:
+    def __init__(self, attended: ActorRecord, from_: From) -> None:
         super().__init__(attended)
         self.from_ = from_
 
@@ -298,7 +298,7 @@ class ToCaller(Answer):
 class ToFuture(Answer):
     """The answer to Pykka's ``ask``."""
 
-    def __init__(self, attended: Attended, envelope: Envelope[Any]) -> None:
+    def __init__(self, attended: ActorRecord, envelope: Envelope[Any]) -> None:
         super().__init__(attended)
         self.envelope = envelope
 
@@ -312,15 +312,15 @@ class ToFuture(Answer):
             future.set_exception(value)
 
 
-class Attendant(GenServer[pykka.ThreadingActor]):
+class ActorServer(GenServer[pykka.ThreadingActor]):
     """The process that runs a Pykka actor; ``sys`` shows the actor as its state."""
 
     _otpy_ends_in_order = True  # so that its supervisor's "shutdown" leads to ``on_stop``
-    attended: Attended
+    attended: ActorRecord
 
     def init(self, arg: Any) -> Any:
         actor_class, args, kwargs = arg
-        self.attended = Attended(current(), actor_class(*args, **kwargs))
+        self.attended = ActorRecord(current(), actor_class(*args, **kwargs))
         self.attended.begin()
         return Ok(self.attended.actor, continue_="start")
 

@@ -19,8 +19,8 @@ from otpy.beam._machines.names import (
     Claim,
     Effects,
     End,
+    ExitLoser,
     Name,
-    Punish,
     TermOver,
 )
 from otpy.beam._pg_server import beams_of
@@ -324,7 +324,7 @@ class State:
                     gen_server.reply(self.callers.pop(claim.name), result)
                 case TermOver(elector, name):
                     process.send(elector, ("lease_lost", name.value))
-                case Punish(claim, reason):
+                case ExitLoser(claim, reason):
                     LOG.warning(
                         "%s: %r has lost the name %s in global, and gets the exit signal %s",
                         self.node.name,

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from otpy.beam._connection import BeamConnection
 from otpy.beam._machines.frames import Frames
-from otpy.beam._machines.handshake import Accepted, Answering, Dialing, GaveWay, Peer, Refused, Step
+from otpy.beam._machines.handshake import Accepted, Answering, Dialing, Peer, Refused, Step, Yielded
 from otpy.beam._machines.release import NEWEST_RELEASE, Question
 from otpy.beam._tls import TlsSocket, failure, has_ended
 
@@ -162,7 +162,7 @@ class Greeting:
                 self._accept(peer)
             case Refused(why):
                 self._fail(why)
-            case GaveWay():  # the other connection with the node counts
+            case Yielded():  # the other connection with the node counts
                 if self.connection is not None:
                     self.beams.gave_way(self.connection)
                 self.close()

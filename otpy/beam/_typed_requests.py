@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from otpy.beam._machines.classes import Misfit, fit, names_form
+from otpy.beam._machines.classes import TypeMismatch, fit, names_form
 from otpy.behaviours._server_loop import ADAPTERS, Loop
 from otpy.behaviours.results import NoReply
 from otpy.runtime._current import current
@@ -82,7 +82,7 @@ def typed_call(
     def handle_call(request: Any, from_: Any, state: Any) -> Any:
         try:
             request = fit(request, wanted)
-        except Misfit as misfit:
+        except TypeMismatch as misfit:
             refuse(from_, (BADARG, str(misfit)))
             return NoReply()
         return callback(request, from_, state)
@@ -99,7 +99,7 @@ def typed_cast(callback: Callable[..., Any]) -> Callable[..., Any]:
     def handle_cast(request: Any, state: Any) -> Any:
         try:
             request = fit(request, wanted)
-        except Misfit as misfit:
+        except TypeMismatch as misfit:
             name = type(getattr(callback, "__self__", None)).__qualname__
             LOG.error("%s %r dropped a cast: %s", name, current().pid, misfit)
             return NoReply()
@@ -115,5 +115,5 @@ def fitted(message: Any, wanted: Any) -> Any:
     """
     try:
         return fit(message, wanted)
-    except Misfit:
+    except TypeMismatch:
         return message

@@ -132,7 +132,7 @@ def _await(caller: Pid, min_nodes: int, timeout: float, joins: bool) -> None:
     nodes.monitor_nodes(True)
     watched = process.monitor(caller)
     deadline = process.monotonic_time() + timeout
-    meeting = Meeting(min_nodes, joins)
+    meeting = NameSync(min_nodes, joins)
     for peer in nodes.list_():
         meeting.begin(peer)
     while meeting.asked or not meeting.enough:
@@ -149,7 +149,7 @@ def _await(caller: Pid, min_nodes: int, timeout: float, joins: bool) -> None:
     process.exit(("late", found, tuple(nodes.list_())))
 
 
-class Meeting:
+class NameSync:
     """The nodes whose global names this node knows, and those that it still waits for."""
 
     def __init__(self, min_nodes: int, joins: bool) -> None:

@@ -1,19 +1,19 @@
 """The code that runs for a job, which may outlast the job's process.
 
 A kill ends a process at once, but not its thread. The same holds for the processes that end with
-it, and for its calls on the pool. The runtime tracks all of these in an ``AtWork``.
+it, and for its calls on the pool. The runtime tracks all of these in a ``LingeringWork``.
 """
 
 from typing import Any
 
 from otpy.cron.ledger import Claim
-from otpy.runtime.process_state import AtWork, Process
+from otpy.runtime.process_state import LingeringWork, Process
 from otpy.terms.signals import Message
 
 CODE_ENDED = "job_code_ended"
 
 
-class JobCode(AtWork):
+class JobCode(LingeringWork):
     """The code of one attempt. It is true while any of it runs."""
 
     __slots__ = ("_listener", "claim")

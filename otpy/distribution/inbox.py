@@ -183,7 +183,7 @@ def _hand_in_unreadable(node: Node, peer: str, signal: Any) -> None:
     LOG.error("%s: %s of %s: %s", node.name, type(signal).__name__, peer, why)
 
 
-class Homeward(Protocol):
+class NameRestorer(Protocol):
     """Restores the original node name in a renamed node's own pids and references."""
 
     def inward(self, held: Signal | Stream) -> None:
@@ -193,7 +193,7 @@ class Homeward(Protocol):
         """The pid or reference with the node name that it has on this node."""
 
 
-class Apart:
+class DeferredSignal:
     """A signal that another thread reads."""
 
     def __init__(self, held: Signal | Stream) -> None:
@@ -216,7 +216,7 @@ class Apart:
 class Large:
     """A large message that is being read."""
 
-    def __init__(self, whole: Whole, names: Homeward | None, shared: bool) -> None:
+    def __init__(self, whole: Whole, names: NameRestorer | None, shared: bool) -> None:
         first = whole.buffers[0]
         self.signal, at = signal_around(first, whole.last or first)
         if names is not None:
@@ -286,14 +286,14 @@ class Inbox:
     longest_backlog = 16 << 20  # bytes that may wait; above it, reading keeps up with the input
     last_steps = 200  # reading steps after the session's end, each of less than a millisecond
 
-    def __init__(self, node: Node, peer: str, wire: Transport, names: Homeward | None) -> None:
+    def __init__(self, node: Node, peer: str, wire: Transport, names: NameRestorer | None) -> None:
         self.node = node
         self.peer = peer
         self.wire = wire
         self.names = names
         self.shared = not node.simulated  # whether other work waits for the I/O thread
         self.assembly = Assembly()
-        self.lanes: SendQueue[Large | Apart | Signal | Stream] = SendQueue()
+        self.lanes: SendQueue[Large | DeferredSignal | Signal | Stream] = SendQueue()
         self.backlog = 0  # bytes of the messages being read and of the signals waiting for them
         self.reading = False  # true while jobs of the I/O thread read large messages
         self.was_read = threading.Event()  # set when another thread has read a message
@@ -319,15 +319,17 @@ class Inbox:
         if self.backlog > self.longest_backlog:
             self._keep_up(len(frame))
 
-    def _take_signal(self, held: Signal | Stream, item: Apart | Signal | Stream, size: int) -> None:
+    def _take_signal(
+        self, held: Signal | Stream, item: DeferredSignal | Signal | Stream, size: int
+    ) -> None:
         """Queue a signal that may have to wait for a message that is being read."""
         if self.lanes.add(self._entry(held, item)):
             self._hand_in_small()
         else:
             self.backlog += size // 8  # about: a frame has several
 
-    def _apart(self, held: Signal | Stream) -> Apart:
-        item = Apart(held)
+    def _apart(self, held: Signal | Stream) -> DeferredSignal:
+        item = DeferredSignal(held)
         self._read_apart(item)
         return item
 
@@ -358,7 +360,7 @@ class Inbox:
             dest = self.node.delivery.leads_to(dest) or dest
         sender = getattr(held, "sender", None)
         pair = None if sender is None else (sender, dest)
-        return Entry(item, pair, dest, pid=True, large=type(item) in (Large, Apart))
+        return Entry(item, pair, dest, pid=True, large=type(item) in (Large, DeferredSignal))
 
     def _to_nobody(self, large: Large) -> bool:
         """Return whether no process can receive the message.
@@ -379,7 +381,7 @@ class Inbox:
         else:
             self.wire.later(0.0, self._go_on)
 
-    def _read_apart(self, item: Large | Apart) -> None:
+    def _read_apart(self, item: Large | DeferredSignal) -> None:
         """Have another thread read an item, and go on with it then."""
         item.away = True
 
@@ -417,7 +419,7 @@ class Inbox:
         """
         lane = self._turn()
         if lane is not None:
-            item: Large | Apart = lane.item
+            item: Large | DeferredSignal = lane.item
             if type(item) is Large and self._to_nobody(item):
                 item.end(None)
             try:

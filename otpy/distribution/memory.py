@@ -32,13 +32,13 @@ LOG = logger("otpy.mesh")
 Job = Callable[[], None]
 POLL_INTERVAL = 0.25  # seconds between polls of the directory
 STOP_TIMEOUT = 2.0  # seconds that a stop waits for the network's thread, as over ZeroMQ
-Way = tuple[str, str]  # the path from one node to another
+Direction = tuple[str, str]  # the path from one node to another
 
 
 class Cut(msgspec.Struct, frozen=True, eq=False):
     """Paths that are cut until ``Network.mend``. A silent cut breaks no connection."""
 
-    ways: dict[Way, None]
+    ways: dict[Direction, None]
     silent: bool
 
 
@@ -51,8 +51,8 @@ class Network:
         self.simulated = clock is not None
         self.clock: Clock = clock or SystemClock()
         self.delay = delay
-        self.heap: list[tuple[float, int, Job, Way | None, MemoryTransport | None]] = []
-        self.held: list[tuple[float, int, Job, Way | None, MemoryTransport | None]] = []
+        self.heap: list[tuple[float, int, Job, Direction | None, MemoryTransport | None]] = []
+        self.held: list[tuple[float, int, Job, Direction | None, MemoryTransport | None]] = []
         self.numbers = itertools.count(1)  # of jobs and links, in their order
         self.lock = threading.RLock()
         self.changed = threading.Condition(self.lock)
@@ -154,7 +154,7 @@ class Network:
             self.held.clear()
             self.changed.notify()
 
-    def _waits(self, way: Way | None, owner: "MemoryTransport | None") -> bool:
+    def _waits(self, way: Direction | None, owner: "MemoryTransport | None") -> bool:
         if owner is not None and owner.paused:
             return True
         return way is not None and any(cut.silent and way in cut.ways for cut in self.cuts)
@@ -165,7 +165,7 @@ class Network:
         self,
         seconds: float,
         job: Job,
-        way: Way | None = None,
+        way: Direction | None = None,
         owner: "MemoryTransport | None" = None,
     ) -> float:
         """Run a job after a delay and return the time at which it is due.
@@ -310,7 +310,7 @@ class MemoryLink:
         if self.open:
             self.transport.handler.on_reply(self, data)
 
-    def _after(self, last: float, job: Job, way: Way, owner: "MemoryTransport") -> float:
+    def _after(self, last: float, job: Job, way: Direction, owner: "MemoryTransport") -> float:
         """Run a job after a delay, and not before the ``last`` one in the same direction."""
         now = self.network.clock.now()
         return self.network.at(max(self.network.delay(), last - now), job, way, owner)

@@ -47,10 +47,10 @@ class Serving:
     def __init__(self, sockets: Sockets, host: Scheduler, guest: Scheduler | None) -> None:
         self.sockets = sockets
         self.lock = threading.Lock()  # held by the thread that waits at the sockets or reads them
-        self.host = Seat(self, host)
-        self.guest = None if guest is None or guest is host else Seat(self, guest)
+        self.host = SchedulerPoller(self, host)
+        self.guest = None if guest is None or guest is host else SchedulerPoller(self, guest)
         self.wanted = self.host  # the scheduler that serves next
-        self.server: Seat | None = None  # the scheduler that holds the lock
+        self.server: SchedulerPoller | None = None  # the scheduler that holds the lock
         self.reading = False  # true while it delivers what has arrived
         self.turns = 0
         self.over = False
@@ -61,12 +61,12 @@ class Serving:
         if self.guest is not None:
             self._set_poller(self.guest, self.guest)
 
-    def _set_poller(self, seat: "Seat", poller: Poller) -> None:
+    def _set_poller(self, seat: "SchedulerPoller", poller: Poller) -> None:
         seat.sched.post(None, lambda: seat.sched.set_poller(poller))
 
     def wakeup(self) -> None:
         """Wake the thread that serves the sockets, from any thread, because a job is queued."""
-        server = self.server  # read after the job was queued: see ``Seat.serve``
+        server = self.server  # read after the job was queued: see ``SchedulerPoller.serve``
         if server is not None:
             server.sched.wakeup()
         elif self.wanted is self.host or THREAD.sched is not self.wanted.sched:
@@ -95,7 +95,7 @@ class Serving:
             self._set_poller(self.guest, WakeupPoller())
 
 
-class Seat:
+class SchedulerPoller:
     """A scheduler's poller. It waits at the sockets, or for a wakeup while another serves."""
 
     def __init__(self, serving: Serving, sched: Scheduler) -> None:

@@ -144,7 +144,7 @@ class Waker:
                 os.close(end)
 
 
-class Way(msgspec.Struct):
+class DialSettings(msgspec.Struct):
     """The key and the IP version to try first at an address, learned from earlier attempts."""
 
     key: int = 0
@@ -207,7 +207,7 @@ class ZeroLink:
         self.controls_due = self.accepted = False
         self.open = True
         self.lock: Any = threading.RLock()  # held while the socket is used
-        self.way = wire.ways.setdefault(address, Way())
+        self.way = wire.ways.setdefault(address, DialSettings())
         self.named = _is_name(address)
         self.found = False  # the host name has an address of the requested IP version
         self.left = len(wire.keys) - 1  # keys to try if that of ``way`` is refused
@@ -413,7 +413,7 @@ class ZeroLink:
             was_open, self.open = self.open, False
             if was_open:
                 self.wire.drop(self)
-            if self.way == Way():
+            if self.way == DialSettings():
                 self.wire.ways.pop(self.address, None)  # it holds only the defaults
 
 
@@ -450,7 +450,7 @@ class Wire:
         self.links: dict[ZeroLink, None] = {}
         self.unread: list[Callable[[], Any]] = []  # readers that go on in the next turn
         self.poll_planned = False  # whether a poll of the links in use is planned
-        self.ways: dict[str, Way] = {}
+        self.ways: dict[str, DialSettings] = {}
         self.jobs: deque[Callable[[], None]] = deque()
         self.alarms: list[tuple[float, int, Callable[[], None]]] = []
         self.sequence = 0

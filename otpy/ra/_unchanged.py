@@ -74,7 +74,7 @@ OPAQUE = (ast.With, ast.ClassDef, ast.Import, ast.ImportFrom, ast.Await, ast.Asy
 Span = tuple[tuple[int, int], tuple[int, int]]
 
 
-class Doubt(Exception):
+class MaybeChanged(Exception):
     """Something may have changed the state. The argument names it."""
 
 
@@ -103,7 +103,7 @@ class Analysis:
             while step is not None and not self.is_whole(step, error):
                 step = step.tb_next
         except Exception as doubt:  # noqa: BLE001 - whatever goes wrong, nothing is proven
-            self.doubt = str(doubt) if isinstance(doubt, Doubt) else "apply"
+            self.doubt = str(doubt) if isinstance(doubt, MaybeChanged) else "apply"
             return False
         return True
 
@@ -118,7 +118,7 @@ class Analysis:
         for kind in values:
             for name in self.readers_of(kind) if issubclass(type_of(kind), type) else ():
                 if name.startswith("__"):
-                    raise Doubt(f"{kind.__qualname__}.{name}")
+                    raise MaybeChanged(f"{kind.__qualname__}.{name}")
                 self.changing.add(name)
 
     def is_whole(self, step: TracebackType, error: BaseException) -> bool:
@@ -129,7 +129,7 @@ class Analysis:
             islice(frame.f_code.co_positions(), step.tb_lasti // 2, None)
         )
         if line is None or last is None or column is None or end is None:
-            raise Doubt(f"{frame.f_code.co_qualname}, whose code has no positions,")
+            raise MaybeChanged(f"{frame.f_code.co_qualname}, whose code has no positions,")
         span = ((line, column), (last, end))
         ran = list(_before(definition.body, span))
         scope = Scope(self, frame.f_code, frame.f_globals, dict(frame.f_locals), ran, 0)
@@ -153,7 +153,7 @@ class Analysis:
                             self.definitions[code] = node
         found = self.definitions[code]
         if found is None:
-            raise Doubt(f"{code.co_qualname}, whose source is not at hand,")
+            raise MaybeChanged(f"{code.co_qualname}, whose source is not at hand,")
         return found
 
 
@@ -327,11 +327,13 @@ class Scope:
             return all(isinstance(one, ast.Constant) for one in values)
         return type_of(self.value(target)) in IMMUTABLE
 
-    # Checks, which raise ``Doubt``.
+    # Checks, which raise ``MaybeChanged``.
 
-    def doubt(self, node: Any) -> Doubt:
+    def doubt(self, node: Any) -> MaybeChanged:
         """Return the doubt about a part of the function."""
-        return Doubt(f"{ast.unparse(node)[:60]!r} in {self.code.co_qualname}, line {node.lineno},")
+        return MaybeChanged(
+            f"{ast.unparse(node)[:60]!r} in {self.code.co_qualname}, line {node.lineno},"
+        )
 
     def check(self, parts: Iterable[ast.AST], unfinished: Sequence[ast.AST] = ()) -> None:
         """Check parts of the function. The ``unfinished`` nodes have done nothing themselves."""

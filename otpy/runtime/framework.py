@@ -75,7 +75,7 @@ async def in_scope(framework: Framework, work: Callable[[], Awaitable[T]]) -> T:
         return await work()
 
 
-class Surrounded:
+class WrappedLoop:
     """The loop of a behaviour as its executor sees it, with ``handle`` replaced."""
 
     def __init__(self, loop: "BehaviourLoop", handle: Callable[[Any], Any]) -> None:
@@ -94,4 +94,4 @@ def on_thread(framework: Framework, loop: "BehaviourLoop") -> Any:
         framework.release()
 
     framework.release()
-    return Surrounded(loop, handle)
+    return WrappedLoop(loop, handle)

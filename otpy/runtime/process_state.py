@@ -12,8 +12,8 @@ starting meanwhile:
 
 - A process that its supervisor shuts down may first return from its callback (``Leave``).
 - A process with a name in the cluster *lingers* if it dies while code still runs for it: its own
-  code or that of processes that end with it (``AtWork``). Its names are released, and its links
-  and monitors notified, when that code has stopped or ``orphan_grace`` has expired. If a
+  code or that of processes that end with it (``LingeringWork``). Its names are released, and
+  its links and monitors notified, when that code has stopped or ``orphan_grace`` has expired. If a
   supervisor shuts the process down, ``orphan_grace`` begins only when the supervisor kills it.
 """
 
@@ -173,7 +173,7 @@ class WorkOver(msgspec.Struct, frozen=True, gc=False):
     dest: Pid
 
 
-class AtWork:
+class LingeringWork:
     """The processes and pool calls whose code still runs for one dead process, the holder."""
 
     __slots__ = ("_holder", "_lock", "_who")
@@ -416,8 +416,10 @@ class Process:
         self.reason: Any = None
         self.leaving: Any = None  # the exit reason to apply when the current callback returns
         self.held_names: list[Any] | None = None  # while it lingers: its names in the cluster
-        self.at_work: AtWork | None = None  # while it lingers: the code that keeps its names taken
-        self.part_of: AtWork | None = None  # of a dead process that waits for this one's code, too
+        # While it lingers: the code that keeps its names taken.
+        self.at_work: LingeringWork | None = None
+        # Of a dead process that waits for this one's code, too.
+        self.part_of: LingeringWork | None = None
         self.offload_tag = 0  # the tag of the latest offloaded call that runs user code
         self.spared = False  # True if a supervisor shuts it down, and will kill it if it is late
         self.trap_exit = False
@@ -891,14 +893,14 @@ class Process:
 
         The processes that end with it count as its code. Their exit signals are added to
         ``effects`` now. If this process itself ends with one that lingers (``part_of``), they are
-        added to the ``AtWork`` of that one.
+        added to the ``LingeringWork`` of that one.
         """
         midst = self.runs_elsewhere()
         offload_tag = self.offload_tag if self.offload_tag == self.call_tag else 0
         held: list[Any] = []
         if midst or offload_tag or self.links or self.node.orphans:
             held = self.node.cluster_names(self.pid)
-        at_work = AtWork(self) if held else self.part_of
+        at_work = LingeringWork(self) if held else self.part_of
         if at_work is None:
             return False
         if not self.node.simulated:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 import greenlet
 
 from otpy.runtime._current import TASK_PROCESS, THREAD, SyncCode, sync_code
-from otpy.runtime.framework import JOINED, Surrounded, scoped
+from otpy.runtime.framework import JOINED, WrappedLoop, scoped
 from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.process_state import ANY, RUNNING, BehaviourLoop, LastWork
 from otpy.runtime.reports import outcome, reason_of
@@ -487,7 +487,7 @@ async def await_step(step: Callable[..., Any], *args: Any) -> None:
 
 def _in_scopes(node: "Node", loop: BehaviourLoop) -> Any:
     """Return a loop that handles each item in a scope of the program's framework."""
-    return Surrounded(loop, lambda item: scoped(node, partial(await_step, loop.handle, item)))
+    return WrappedLoop(loop, lambda item: scoped(node, partial(await_step, loop.handle, item)))
 
 
 def _finish(future: "asyncio.Future[None]") -> None:

@@ -16,10 +16,10 @@ from otpy.runtime.marks import begins_process
 from otpy.runtime.process_state import (
     ANY,
     RUNNING,
-    AtWork,
     BehaviourLoop,
     Call,
     Internal,
+    LingeringWork,
     Process,
     System,
     TracedCall,
@@ -352,7 +352,7 @@ class ThreadProcess(Parking):
         lingers, child = super()._names_wait(effects), self.os_process
         if child is None:
             return lingers
-        at_work = self.at_work or AtWork(self)
+        at_work = self.at_work or LingeringWork(self)
         at_work.add(child)
         if not child.kill(lambda: at_work.over(child)):
             at_work.discard(child)

@@ -10,9 +10,9 @@ from otpy.beam._machines.handshake import (
     Accepted,
     Answering,
     Dialing,
-    GaveWay,
     Here,
     Refused,
+    Yielded,
     status,
 )
 
@@ -67,7 +67,7 @@ def test_dist_05_one_of_two_connections_remains(here, standing, answer):
 
 
 def test_dist_05_the_lesser_name_gives_way():
-    assert meet(*sides(standing=("dialing", "dialing"))) == [GaveWay(), GaveWay()]
+    assert meet(*sides(standing=("dialing", "dialing"))) == [Yielded(), Yielded()]
     ours, theirs = meet(*sides("b@h", "a@h", standing=("dialing", "dialing")))
     assert isinstance(ours, Accepted)
     assert isinstance(theirs, Accepted)
@@ -77,7 +77,7 @@ def test_dist_06_a_node_that_is_back_early_is_let_in():
     ours, theirs = meet(*sides(standing=("none", "connected")))
     assert isinstance(ours, Accepted)
     assert isinstance(theirs, Accepted)
-    assert meet(*sides(standing=("connected", "connected"))) == [GaveWay(), GaveWay()]
+    assert meet(*sides(standing=("connected", "connected"))) == [Yielded(), Yielded()]
 
 
 def test_an_old_node_is_refused_with_the_flags_that_it_lacks():

@@ -10,8 +10,8 @@ from otpy.beam._machines.names import (
     Apply,
     BeamNames,
     End,
+    ExitLoser,
     Name,
-    Punish,
     TermOver,
 )
 from otpy.terms.atom import Atom
@@ -46,7 +46,7 @@ class Cluster:
                     self.answers.append(result)
                 case TermOver(elector, _):
                     self.notified.append(elector)
-                case Punish(claim, reason):
+                case ExitLoser(claim, reason):
                     self.punished.append(reason)
                     self.do(self.names.holder_ended(claim.holder, reason))
 

@@ -27,7 +27,7 @@ from otpy import (
 )
 from otpy.beam import Atom, charlist, struct, tagged, to_bytes
 from otpy.beam import elixir as module
-from otpy.beam._machines.classes import Misfit, fit
+from otpy.beam._machines.classes import TypeMismatch, fit
 from otpy.beam._machines.etf import decode, encode
 from otpy.beam._machines.reasons import reason_in, reason_out
 from otpy.distribution import codec
@@ -350,7 +350,7 @@ def test_bmap_05_annotations_convert_values(value, annotation, result):
     ],
 )
 def test_bmap_05_a_misfit_names_the_path_to_the_value(value, annotation, why):
-    with pytest.raises(Misfit, match=why):
+    with pytest.raises(TypeMismatch, match=why):
         fit(value, annotation)
 
 

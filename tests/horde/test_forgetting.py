@@ -21,7 +21,7 @@ def test_children_that_begin_and_end_after_the_death_of_a_node_are_forgotten_in_
     for node in (A, B):
         children = sim.children_of(node)
         assert not children.entries
-        assert not children.buried
+        assert not children.tombstones
 
 
 def test_children_that_end_in_the_last_minute_of_their_node_are_forgotten(shop):

@@ -27,7 +27,7 @@ _UNIONS: Final = (Union, types.UnionType)
 _STRUCTS: WeakValueDictionary[str, type[Any]] = WeakValueDictionary()
 
 
-class Misfit(Exception):
+class TypeMismatch(Exception):
     """A value does not fit an annotation. ``path`` leads to that value, last step first.
 
     ``is_near`` is true if the value has the right tag, and only its fields are wrong.
@@ -58,18 +58,20 @@ class Form:
         self._hints: dict[str, Any] | None = None
 
     def made(self, given: Iterable[tuple[str, Any]]) -> Any:
-        """Return the object with these fields. Raises ``Misfit``."""
+        """Return the object with these fields. Raises ``TypeMismatch``."""
         hints = self._hints
         if hints is None:  # not before the first use: an annotation may name a later class
             try:
                 hints = self._hints = typing.get_type_hints(self.kind)
             except Exception as error:  # noqa: BLE001 - an annotation may be any expression
-                raise Misfit(f"the annotations of {self.kind.__qualname__}: {error}") from None
+                raise TypeMismatch(
+                    f"the annotations of {self.kind.__qualname__}: {error}"
+                ) from None
         values: dict[str, Any] = {}
         for name, value in given:
             try:
                 values[name] = fit(value, hints.get(name, Any))
-            except Misfit as misfit:
+            except TypeMismatch as misfit:
                 misfit.path.append(f".{name}")
                 raise
         return self.kind(**values)
@@ -190,7 +192,7 @@ def names_form(annotation: Any) -> bool:
 
 
 def fit(value: Any, annotation: Any) -> Any:
-    """Return a value as its annotation wants it. Raises ``Misfit``.
+    """Return a value as its annotation wants it. Raises ``TypeMismatch``.
 
     A binary becomes ``bytes``, an integer a ``float``, an atom or number a member of an enum, and a
     tuple with a tag the object that it stands for.
@@ -207,7 +209,7 @@ def fit(value: Any, annotation: Any) -> Any:
     if not isinstance(annotation, type):
         inner = getattr(annotation, "__supertype__", None) or getattr(annotation, "__value__", None)
         if inner is None:
-            raise Misfit(f"the annotation {annotation!r} cannot be checked")
+            raise TypeMismatch(f"the annotation {annotation!r} cannot be checked")
         return fit(value, inner)  # of a NewType, or of an alias by the statement ``type``
     kind = type_of(value)
     if annotation is bytes and kind is str:
@@ -221,20 +223,20 @@ def fit(value: Any, annotation: Any) -> Any:
         if issubclass(annotation, enum.Enum) and not isinstance(value, annotation):
             return _fit_enum(value, annotation)
         if not isinstance(value, annotation) or (kind is bool and annotation is int):
-            raise Misfit(f"expected {_shown(annotation)}, got {shown(value, 80)}")
+            raise TypeMismatch(f"expected {_shown(annotation)}, got {shown(value, 80)}")
     return value
 
 
 def _fit_tagged(value: tuple[Any, ...], form: Form) -> Any:
     if len(value) != len(form.fields) + 1 or value[0] != form.word:
-        raise Misfit(f"expected {_shown_form(form)}, got {shown(value, 80)}")
+        raise TypeMismatch(f"expected {_shown_form(form)}, got {shown(value, 80)}")
     try:
         return form.made(zip(form.fields, value[1:], strict=True))
-    except Misfit as misfit:
+    except TypeMismatch as misfit:
         misfit.is_near = True
         raise
     except (ValueError, TypeError) as error:  # of its ``__post_init__``
-        refused = Misfit(str(error))
+        refused = TypeMismatch(str(error))
         refused.is_near = True
         raise refused from None
 
@@ -244,7 +246,7 @@ def _fit_enum(value: Any, annotation: type[enum.Enum]) -> Any:
         if type(member.value) is not bool and member.value == value and type(value) is not bool:
             return member
     values = ", ".join(repr(member.value) for member in annotation)
-    raise Misfit(f"expected one of {values:.200}, got {shown(value, 80)}")
+    raise TypeMismatch(f"expected one of {values:.200}, got {shown(value, 80)}")
 
 
 def _fit_generic(value: Any, annotation: Any, origin: Any) -> Any:
@@ -256,16 +258,16 @@ def _fit_generic(value: Any, annotation: Any, origin: Any) -> Any:
     if origin is Literal:
         if any(value == one and (type(value) is bool) is (type(one) is bool) for one in args):
             return value
-        raise Misfit(f"expected one of {', '.join(map(repr, args))}, got {shown(value, 80)}")
+        raise TypeMismatch(f"expected one of {', '.join(map(repr, args))}, got {shown(value, 80)}")
     if not isinstance(value, origin):
-        raise Misfit(f"expected {_shown(annotation)}, got {shown(value, 80)}")
+        raise TypeMismatch(f"expected {_shown(annotation)}, got {shown(value, 80)}")
     if origin is list:
         return [_fit_item(item, args[0], number) for number, item in enumerate(value)]
     if origin is tuple:
         if len(args) == 2 and args[1] is Ellipsis:
             args = args[:1] * len(value)
         if len(args) != len(value):
-            raise Misfit(f"expected {_shown(annotation)}, got {len(value)} items")
+            raise TypeMismatch(f"expected {_shown(annotation)}, got {len(value)} items")
         return tuple(_fit_item(item, args[number], number) for number, item in enumerate(value))
     if origin is dict:
         pairs = [(fit(key, args[0]), _fit_item(item, args[1], key)) for key, item in value.items()]
@@ -273,14 +275,14 @@ def _fit_generic(value: Any, annotation: Any, origin: Any) -> Any:
             return dict(pairs)
         except TypeError:
             kind = getattr(args[0], "__qualname__", args[0])
-            raise Misfit(f"{kind} has no hash, and cannot be a key") from None
+            raise TypeMismatch(f"{kind} has no hash, and cannot be a key") from None
     return value
 
 
 def _fit_item(item: Any, annotation: Any, place: Any) -> Any:
     try:
         return fit(item, annotation)
-    except Misfit as misfit:
+    except TypeMismatch as misfit:
         misfit.path.append(f"[{shown(place, 40)}]")
         raise
 
@@ -288,16 +290,16 @@ def _fit_item(item: Any, annotation: Any, place: Any) -> Any:
 def _fit_union(value: Any, annotation: Any, members: tuple[Any, ...]) -> Any:
     if type_of(value) in members or (value is None and None in members):
         return value  # a str stays one in ``bytes | str``
-    misfits: list[Misfit] = []
+    misfits: list[TypeMismatch] = []
     for member in members:
         try:
             return fit(value, member)
-        except Misfit as misfit:
+        except TypeMismatch as misfit:
             misfits.append(misfit)
     for found in misfits:
         if found.is_near:
             raise found
-    raise Misfit(f"expected {_shown(annotation)}, got {shown(value, 80)}")
+    raise TypeMismatch(f"expected {_shown(annotation)}, got {shown(value, 80)}")
 
 
 def _shown_form(form: Form) -> str:

@@ -126,7 +126,7 @@ class Accepted:
 
 
 @dataclass(frozen=True, slots=True)
-class GaveWay:
+class Yielded:
     """The other node has an attempt of its own under way, or a connection: that one counts."""
 
 
@@ -137,7 +137,7 @@ class Refused:
     why: str
 
 
-Verdict = Accepted | GaveWay | Refused
+Verdict = Accepted | Yielded | Refused
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,11 +242,11 @@ class Dialing:
             case b"ok" | b"ok_simultaneous":
                 return Step()
             case b"alive" if self._standing(self._name) == "connected":
-                return Step((b"sfalse",), GaveWay())
+                return Step((b"sfalse",), Yielded())
             case b"alive":  # the end of an earlier connection has not reached the other node yet
                 return Step((b"strue",))
             case b"nok":
-                return Step((), GaveWay())
+                return Step((), Yielded())
             case b"not_allowed":
                 return Step((), Refused("does not allow connections of this node"))
             case _:
@@ -315,7 +315,7 @@ class Answering:
                 (status_frame,), Refused("has the name of another node, here or in otpy's mesh")
             )
         if answer == "nok":
-            return Step((status_frame,), GaveWay())
+            return Step((status_frame,), Yielded())
         if answer == "alive":
             self._next = b"s"
             return Step((status_frame,))
@@ -328,14 +328,14 @@ class Answering:
         if isinstance(peer, Refused):
             return Step((b"snot_allowed",), peer)
         if self._standing(peer.name) != "none":
-            return Step((b"snok",), GaveWay())
+            return Step((b"snok",), Yielded())
         self.peer = peer
         named = b"snamed:" + len(name).to_bytes(2) + name + creation.to_bytes(4)
         return Step((named, self._asked(NAME_ME)))  # it keeps only the flags that both sides have
 
     def _on_claim(self, message: bytes) -> Step:
         if message != b"strue":
-            return Step((), GaveWay())
+            return Step((), Yielded())
         return Step((self._asked(),))
 
     def _asked(self, more: int = 0) -> bytes:

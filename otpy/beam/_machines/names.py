@@ -88,7 +88,7 @@ class Answer(msgspec.Struct, frozen=True):
     result: Pid | bool | str
 
 
-class Punish(msgspec.Struct, frozen=True):
+class ExitLoser(msgspec.Struct, frozen=True):
     """Send an exit signal to a process that has lost its name to another one."""
 
     claim: Claim
@@ -102,7 +102,7 @@ class TermOver(msgspec.Struct, frozen=True):
     name: Name
 
 
-Effect = Apply | End | Answer | Punish | TermOver
+Effect = Apply | End | Answer | ExitLoser | TermOver
 Effects = list[Effect]
 
 
@@ -159,7 +159,7 @@ class BeamNames:
         if claim.new:
             return self._remove(claim, NORMAL, result)
         if result is False:
-            return [*self._remove(claim, NORMAL, False), Punish(claim, KILL)]
+            return [*self._remove(claim, NORMAL, False), ExitLoser(claim, KILL)]
         return self._give_up(claim)  # ``tick`` applies again
 
     def tick(self) -> Effects:
@@ -203,7 +203,7 @@ class BeamNames:
         if claim.new or claim.elector is not None or is_word(reason, NOCONNECTION):
             return self._lose(claim)
         self._give_up(claim)  # if the holder lives on, ``tick`` applies again
-        return [Punish(claim, KILL if is_word(reason, KILLED) else reason)]
+        return [ExitLoser(claim, KILL if is_word(reason, KILLED) else reason)]
 
     def restarted(self) -> Effects:
         """Give up all names, because the server has ended and begins again.

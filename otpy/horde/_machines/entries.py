@@ -26,8 +26,8 @@ State = Literal["free", "assigned", "running", "given_up", "ending", "ended"]
 STATES: tuple[State, ...] = ("free", "assigned", "running", "given_up", "ending", "ended")
 FINAL = ("ending", "ended")
 ENTRY_FIELDS = 7
-BIRTH_TICKS = 20  # per second: children that are added within one tick are of the same age
-BIRTH_BITS, EPOCH_BITS, SCORE_BITS = 38, 16, 8  # of ``name_epoch``; a row has room for 63
+AGE_TICKS = 20  # per second: children that are added within one tick are of the same age
+AGE_BITS, EPOCH_BITS, SCORE_BITS = 38, 16, 8  # of ``name_epoch``; a row has room for 63
 
 
 class Facts(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -142,7 +142,7 @@ def name_epoch(entry: Entry, node: str) -> int:
     In a conflict a registry then prefers the older of two children. Of two copies of one child it
     prefers the copy that the supervisors prefer, or else each would end another one.
     """
-    latest = (1 << BIRTH_BITS) - 1
-    age = latest - min(latest, max(0, int(entry.facts.born * BIRTH_TICKS)))
+    latest = (1 << AGE_BITS) - 1
+    age = latest - min(latest, max(0, int(entry.facts.born * AGE_TICKS)))
     epoch = min(max(0, entry.epoch), (1 << EPOCH_BITS) - 1)
     return (age << EPOCH_BITS | epoch) << SCORE_BITS | score(entry.spec, node)[0]

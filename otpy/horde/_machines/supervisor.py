@@ -110,7 +110,7 @@ class Children(Table):
         """Add a child, to be started by ``owner``. ``time`` is that of the wall clock."""
         old = self.entry(key)
         self.named.pop(key, None)
-        self.buried.pop(key, None)
+        self.tombstones.pop(key, None)
         self._forget_pid(key)
         if named is not None:
             self.named[key] = named

@@ -32,8 +32,8 @@ from otpy.terms.pid import Pid
 from otpy.terms.values import is_tuple
 
 REMEMBERED_TIME = 60.0  # seconds
-BURIED_TIME = 24 * 3600.0  # seconds for which the key of an ended child is kept for a lost member
-MAX_BURIED = 100_000  # keys
+TOMBSTONE_TIME = 24 * 3600.0  # seconds for which an ended child's key is kept for a lost member
+MAX_TOMBSTONES = 100_000  # keys
 LEAVING = "leaving"  # begins the key of a supervisor: True if it stops, else its ``max_children``
 LOST = "lost"  # begins the key of the supervisors that one has lost: see ``liveness.py``
 MEMBERS = ("members", None)  # the key of the list of nodes that may have children
@@ -62,7 +62,7 @@ class Table:
         self.last_loss = float("-inf")  # when the member was lost that has been away the shortest
         self.known_since: dict[Key, float] = {}
         self.ended_at: dict[Key, float] = {}
-        self.buried: dict[Key, tuple[float, float]] = {}  # the child's birth, and until when
+        self.tombstones: dict[Key, tuple[float, float]] = {}  # when added, and until when
 
     # Reading.
 
@@ -170,7 +170,7 @@ class Table:
             if type(named) is bytes:
                 self.named[key] = named
         self._set(key, new)
-        born, _ = self.buried.pop(key, (None, None))
+        born, _ = self.tombstones.pop(key, (None, None))
         if born is not None and new[1].facts.born <= born and new[1].state not in FINAL:
             self._put(key, replace(new[1], epoch=new[1].epoch + 1, state="ending", pid=None))
 
@@ -232,8 +232,8 @@ class Table:
         self.named.pop(key, None)
         self.ended_at.pop(key, None)
         known_to_lost = self.known_since.pop(key) <= self.last_loss
-        if old.state == "ended" and known_to_lost and len(self.buried) < MAX_BURIED:
-            self.buried[key] = (old.facts.born, self.last_loss + BURIED_TIME)
+        if old.state == "ended" and known_to_lost and len(self.tombstones) < MAX_TOMBSTONES:
+            self.tombstones[key] = (old.facts.born, self.last_loss + TOMBSTONE_TIME)
 
     # Forgetting.
 
@@ -248,12 +248,12 @@ class Table:
         if lost_at is not None:
             self.last_loss = max(self.last_loss, lost_at)
         expired: list[Key] = []
-        for key, (_, until) in self.buried.items():
+        for key, (_, until) in self.tombstones.items():
             if until > now:
                 break
             expired.append(key)
         for key in expired:
-            del self.buried[key]
+            del self.tombstones[key]
         if any(one < self.me and not self.is_released(one) for one in members):
             return
         due: list[Key] = []
