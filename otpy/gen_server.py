@@ -105,6 +105,8 @@ class GenServer(CallbackModule, Generic[S]):
     - ``max_queue`` and ``overflow``: a limit of the mailbox, as in ``process.limit_mailbox``.
     - ``isolated``: run in an OS process of its own, which a crash in C ends alone and a kill really
       ends. It is killed if it has more than ``max_memory`` bytes resident. Values are copied.
+    - ``start_timeout``: the seconds that an isolated server has for its imports and ``init``; 60 by
+      default, None for no limit. A longer ``timeout`` of a start function extends it.
     - ``hide_state``: keep the state and the start argument out of crash reports, ``sys.get_status``
       and ``otpy inspect``.
     - ``interrupt="never"``: do not interrupt the thread, even if it is still busy after the process
@@ -119,6 +121,7 @@ class GenServer(CallbackModule, Generic[S]):
         "every",
         "isolated",
         "max_memory",
+        "start_timeout",
         *CallbackModule._otpy_own_options,
     )
     _otpy_every: ClassVar[float | None] = None
@@ -129,6 +132,7 @@ class GenServer(CallbackModule, Generic[S]):
         every: Seconds | None = UNSET,
         isolated: bool | None = None,
         max_memory: int | None = None,
+        start_timeout: Seconds | None = UNSET,
         **options: Unpack[ClassOptions],
     ) -> None:
         if every is not UNSET:
@@ -140,7 +144,7 @@ class GenServer(CallbackModule, Generic[S]):
         what, green = f"class {cls.__name__}: ", options.get("green")
         inherited = cls._otpy_isolation
         cls._otpy_isolation = isolation_of(
-            isolated, max_memory, green, inherited=inherited, what=what
+            isolated, max_memory, green, start_timeout=start_timeout, inherited=inherited, what=what
         )
         if cls._otpy_isolation is not None and cls._otpy_loop is not Loop:
             raise BadArgument(

@@ -96,7 +96,7 @@ def start_and_wait(
     if me.call_tag or me.reply is not None:
         with Interrupted(me):
             return start_and_wait(me, how, loop, module, arg, name, timeout, limit)
-    proc, ref = begin_start(me, how, loop, module, arg, name, limit)
+    proc, ref = begin_start(me, how, loop, module, arg, name, limit, timeout)
     try:
         ok, value = await_reply(me, timeout, lambda: None)
     except BaseException:  # such as KeyboardInterrupt
@@ -115,10 +115,12 @@ def begin_start(
     arg: Any,
     name: Any,
     limit: LimitOptions | None,
+    timeout: float | None = None,
 ) -> tuple[Process, Ref | None]:
     """Start a process, which then answers ``me`` with the result of ``init``.
 
     ``how``: "start", "start_link" or "start_monitor". ``name=UNSET`` overrides the class's name.
+    ``timeout`` is the time for which ``me`` will wait.
     """
     name = None if name is UNSET else name_of(module, arg, name)
     if isinstance(name, At) or not (name is None or isinstance(name, (str, type, Global, Via))):
@@ -147,7 +149,7 @@ def begin_start(
             made = (maker and maker(*arguments)) or loop(*arguments)
         else:
             kind, isolated = "thread", isolation.servers().IsolatedLoop
-            made = isolated(module, arg, parent, starter, None if local else name)
+            made = isolated(module, arg, parent, starter, None if local else name, timeout)
     except BaseException:
         me.call_tag = 0  # no answer will come
         raise

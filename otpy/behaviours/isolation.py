@@ -10,16 +10,30 @@ from typing import Any, NamedTuple
 from otpy.runtime.arguments import check_flag, check_function
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument
+from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import is_whole
+from otpy.terms.values import UNSET, in_seconds, is_seconds, is_whole
 
 MIN_MEMORY = 10_000_000  # bytes; less than Python itself needs, so the unit must be wrong
+START_TIMEOUT = 60.0  # seconds for the imports of a new OS process, and for a server's ``init``
 
 
 class Isolation(NamedTuple):
     """The checked options of code that runs in an OS process of its own."""
 
     max_memory: int | None = None
+    start_timeout: float | None = START_TIMEOUT  # of a server
+
+
+class TimeLimit(DataClass, frozen=True):
+    """A timeout that the process ``keeper`` enforces once it has received ``message``.
+
+    That is sent when the function begins, so the imports of a new OS process do not count.
+    """
+
+    seconds: float
+    keeper: Pid
+    message: Any
 
 
 class IsolatedFunction(DataClass, frozen=True):
@@ -28,6 +42,7 @@ class IsolatedFunction(DataClass, frozen=True):
     fn: Callable[..., Any]
     max_memory: int | None
     workers: Any = None
+    limit: TimeLimit | None = None
 
     def __call__(self, *args: Any) -> Any:
         return self.fn(*args)
@@ -63,6 +78,7 @@ def isolation_of(
     max_memory: Any,
     green: Any = False,
     *,
+    start_timeout: Any = UNSET,
     inherited: Isolation | None = None,
     what: str = "",
 ) -> Isolation | None:
@@ -75,12 +91,23 @@ def isolation_of(
     check_flag(f"{what}isolated", isolated)
     check_max_memory(max_memory, what)
     if not isolated:
-        if max_memory is not None:
-            raise BadArgument(f"{what}max_memory= limits an OS process; add isolated=True")
+        if max_memory is not None or start_timeout is not UNSET:
+            option = "start_timeout" if max_memory is None else "max_memory"
+            raise BadArgument(f"{what}{option}= limits an OS process; add isolated=True")
         return None
     if green is True:
         raise BadArgument(f"{what}isolated code has an OS process of its own; remove green=True")
-    return inherited or Isolation() if max_memory is None else Isolation(max_memory)
+    chosen = inherited or Isolation()
+    if max_memory is not None:
+        chosen = chosen._replace(max_memory=max_memory)
+    if start_timeout is not UNSET:
+        seconds = in_seconds(start_timeout)
+        if not (seconds is None or (is_seconds(seconds) and seconds > 0)):
+            raise BadArgument(
+                f"{what}start_timeout={shown(start_timeout)}; expected seconds above 0, or None"
+            )
+        chosen = chosen._replace(start_timeout=seconds)
+    return chosen
 
 
 def servers() -> Any:

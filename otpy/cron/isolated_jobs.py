@@ -39,20 +39,22 @@ def check_isolated(job: Any, isolated: Any, max_memory: Any) -> None:
 def check_sendable(what: str, function: Any) -> None:
     """Raise ``BadArgument`` unless a job or a hook can reach another OS process."""
     try:
-        isolation.functions().check(_sendable(function))
+        isolation.functions().check(_run, (_sendable(function),))
     except NotSendable as error:
         raise BadArgument(
             f"{what} must be a function at the top level of a module, or a partial of one: {error}"
         ) from None
 
 
-def isolated_runner(job: Any, around: Any, max_memory: int | None) -> Runner:
+def isolated_runner(
+    job: Any, around: Any, max_memory: int | None, limit: isolation.TimeLimit | None
+) -> Runner:
     """Return the runner that has a child run a job inside its hook."""
 
     def run(slot: Slot) -> None:
         args = (_sendable(job), _sendable(around), without_transaction(slot))
-        call = isolation.functions().Call(_run, args, max_memory, wanted=False, named=runner.named)
-        call()
+        call = isolation.functions().Call
+        call(_run, args, max_memory, wanted=False, named=runner.named, limit=limit)()
 
     runner = Runner(run, nullcontext)
     runner.named = function_behind(job)

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any
 
 from otpy import process
+from otpy.behaviours.isolation import TimeLimit
 from otpy.cron._machines.intervals import is_once
 from otpy.cron._machines.slots import MAX_NODE_DEATHS, YEAR
 from otpy.cron.arguments import with_arguments
@@ -43,6 +44,7 @@ from otpy.terms.values import is_seconds, is_tuple
 LOG = logger("otpy.cron")
 STOPPED = "its node stopped"
 TIME_LIMIT, CHECK = "time_limit", "check_job"  # the messages of a job's timers
+BEGAN = "job_began"  # an isolated job has its imports, so its timeout runs from now on
 WAITING_OVERLAPS = ("skip", "queue")  # with which a job keeps later slots from running
 
 # Seconds.
@@ -142,7 +144,7 @@ class Jobs:
     def concerns(message: object) -> bool:
         """Return whether a message to the ``Cron`` process is for ``handle``."""
         if is_tuple(message) and len(message) == 2 and isinstance(message[1], Claim):
-            return is_word(message[0], TIME_LIMIT, CHECK, CODE_ENDED)
+            return is_word(message[0], TIME_LIMIT, CHECK, CODE_ENDED, BEGAN)
         return isinstance(message, Down)
 
     def handle(self, message: Any) -> None:
@@ -159,6 +161,8 @@ class Jobs:
             self.start_held(claim.name)  # the code may be that of an earlier ``Cron``
         elif what == TIME_LIMIT:
             self.too_long(job)
+        elif what == BEGAN:
+            self.limit_time(job)
         elif what == CHECK:
             self.check(job)
         elif job.outcome is not None:
@@ -213,7 +217,7 @@ class Jobs:
         claim, entry = job.claim, job.planned.entry
         transaction = partial(SlotTransaction, self.ledger, claim, job.effect)
         slot = Slot(claim.name, claim.at, claim.attempt, claim.id, transaction)
-        runner = self.runner(job.planned, slot)
+        runner = self.runner(job, slot)
         body = Attempt(runner, slot)
         try:
             proc, ref = launch(
@@ -230,21 +234,34 @@ class Jobs:
         job.body, job.pid, job.began = body, proc.pid, self.node.clock.now()
         if claim.at is not None and claim.attempt == 1:
             job.late = (self.database.now() - claim.at).total_seconds()
-        if entry.timeout is not None:
-            job.limit_timer = self.timer(TIME_LIMIT, job, entry.timeout)
+        if not self.is_isolated(job):
+            self.limit_time(job)
         if entry.overlap in WAITING_OVERLAPS:
             self.check_in(job, HANG_TIME)
 
-    def runner(self, planned: Planned, slot: Slot) -> Runner:
+    def is_isolated(self, job: Running) -> bool:
+        """Return whether a job runs in an OS process of its own."""
+        return job.planned.entry.isolated and not self.node.simulated
+
+    def limit_time(self, job: Running) -> None:
+        """Start the timer for the ``timeout`` of a job's entry, if it has one."""
+        timeout = job.planned.entry.timeout
+        if timeout is not None and job.outcome is None:
+            job.limit_timer = self.timer(TIME_LIMIT, job, timeout)
+
+    def runner(self, job: Running, slot: Slot) -> Runner:
         """Return the job of an entry, prepared for a call."""
-        entry = planned.entry
-        make: Callable[[Any, Any], Runner] = Runner
-        if entry.isolated and not self.node.simulated:
-            make = partial(isolated_runner, max_memory=entry.max_memory)
-        if planned.arguments is not None:
-            return make(with_arguments(entry.job, *planned.arguments, slot), self.around)
+        entry, arguments = job.planned.entry, job.planned.arguments
+        function = entry.job if arguments is None else with_arguments(entry.job, *arguments, slot)
+        if self.is_isolated(job):
+            limit = None
+            if entry.timeout is not None:
+                limit = TimeLimit(entry.timeout, self.me.pid, (BEGAN, job.claim))
+            return isolated_runner(function, self.around, entry.max_memory, limit)
+        if arguments is not None:
+            return Runner(function, self.around)
         if entry.name not in self.runners:
-            self.runners[entry.name] = make(entry.job, self.around)
+            self.runners[entry.name] = Runner(function, self.around)
         return self.runners[entry.name]
 
     # The end.

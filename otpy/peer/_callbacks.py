@@ -21,7 +21,7 @@ from otpy.terms.values import in_seconds, is_seconds
 if TYPE_CHECKING:
     from otpy.peer._child import Child
 
-MAX_REPORTED_BYTES = 1 << 20  # of a state in a crash report; a larger one is shown as a string
+MAX_REPORTED_BYTES = 1 << 20  # of a state in a report or status; a larger one becomes a string
 MAX_SHOWN_BYTES = 4_096  # the same for the argument of ``continue_``
 OK, REPLY, NO_REPLY, STOP, STOP_AND_REPLY, OTHER, UNREADABLE = range(7)  # the kinds of results
 
@@ -136,9 +136,8 @@ class Callbacks:
         if not self.module._otpy_hides_state:
             status["state"] = self.state
         shown = {**status, **self.module.format_status(why, dict(status))}
-        most = MAX_REPORTED_BYTES if why == "terminate" else float("inf")
         changed = [key for key in status if key == "state" or shown[key] is not status[key]]
-        return (), pack({key: or_text(shown[key], most) for key in changed})
+        return (), pack({key: or_text(shown[key], MAX_REPORTED_BYTES) for key in changed})
 
     def hand_off(self, _talk: Conversation, _value: Packed) -> Result:
         """Return what a child of a horde hands over to its successor."""

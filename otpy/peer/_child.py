@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from otpy.peer import _callbacks, _forwarding, _loading, _output, _system
 from otpy.peer._conversation import NOTE, Conversation, Gone, Result, Side
-from otpy.peer._fork_server import MEMORY_SIGNAL
+from otpy.peer._fork_server import DUMP_SIGNAL
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
 from otpy.runtime import _current
 from otpy.runtime.framework import JOINED, in_scope
@@ -34,7 +34,7 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
     """Serve the parent until it has ended the main conversation."""
     first, control, faults, *streams = fds
     faulthandler.enable(faults)
-    faulthandler.register(MEMORY_SIGNAL, faults, chain=True)
+    faulthandler.register(DUMP_SIGNAL, faults, chain=True)
     _system.prefer_for_oom_kill()
     _loading.adopt(plan)
     child = Child(Wire(socket.socket(fileno=control)), plan)
@@ -125,13 +125,19 @@ class Child(Side):
             if framework is not None:
                 framework.release()
         if self._max_memory is not None and _system.own_peak_memory() > self._max_memory:
-            signal.raise_signal(MEMORY_SIGNAL)  # at once, so that the request fails that caused it
+            signal.raise_signal(DUMP_SIGNAL)  # at once, so that the request fails that caused it
         return result
 
-    def _function(self, talk: Conversation, value: Packed, pid: list[Any], wanted: bool) -> Result:
+    def _function(
+        self, talk: Conversation, value: Packed, pid: list[Any], wanted: bool, timed: bool
+    ) -> Result:
         talk.pid = Pid(*pid[1:])
-        function, args = self.open(talk, value)
-        result = self.run(function, *args)
+        function, args, keywords = self.open(talk, value)
+        if not callable(function):
+            function = self._modules.find(talk, *function)
+        if timed:
+            self.notify(("began",))
+        result = self.run(partial(function, **keywords) if keywords else function, *args)
         _output.flush()
         return (), pack(result, "result") if wanted else NOTHING
 

@@ -27,11 +27,11 @@ from otpy.peer._wire import Wire
 
 PARENT_INTERVAL = 0.25  # seconds between two checks that the program lives
 MEMORY_INTERVAL = 0.05 if _system.LINUX else 0.5  # seconds between two checks of ``max_memory``
-DUMP_TIMEOUT = 1.0  # seconds for a child with too much memory to write its traceback and end
+DUMP_TIMEOUT = 1.0  # seconds for a child that has exceeded a limit to write its traceback and end
 OOM_WINDOW = 5.0  # seconds for which a kill by the kernel may explain the end of a child
 STRAY_TIMEOUT = 2.0  # seconds for the descendants of a child to end
 STRAY_INTERVAL = 0.001  # seconds between two checks whether they have
-MEMORY_SIGNAL = signal.SIGVTALRM  # a child writes its traceback and ends; programs rarely use it
+DUMP_SIGNAL = signal.SIGVTALRM  # a child writes its traceback and ends; programs rarely use it
 IGNORED = (signal.SIGINT, signal.SIGTERM)  # the program decides when the server ends
 
 
@@ -219,7 +219,7 @@ class Server:
                 used = _system.usage(child.pid)
                 if used is not None and used.memory > child.max_memory:
                     child.cause, child.deadline = "max_memory", time.monotonic() + DUMP_TIMEOUT
-                    os.kill(child.pid, MEMORY_SIGNAL)
+                    os.kill(child.pid, DUMP_SIGNAL)
         self.oom_kills.age(time.monotonic())
 
     def _reap(self, options: int = os.WNOHANG) -> None:
@@ -239,7 +239,7 @@ class Server:
             with suppress(ProcessLookupError, PermissionError):  # the group is empty
                 os.killpg(child.pid, signal.SIGKILL)
             self._kill_strays()
-        if code == -MEMORY_SIGNAL and child.max_memory is not None:
+        if code == -DUMP_SIGNAL and child.max_memory is not None:
             child.cause = "max_memory"  # the child has noticed it first
         elif code == -signal.SIGKILL and not child.killed and self.oom_kills.explain():
             child.cause = "out_of_memory"

@@ -2,15 +2,21 @@
 
 import threading
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
+from otpy import process
+from otpy.behaviours.isolation import START_TIMEOUT, TimeLimit
 from otpy.distribution.codec import Form, encode, encode_apart
-from otpy.peer._program import Program
+from otpy.distribution.codec.naming import is_named
+from otpy.peer._loading import loaded
+from otpy.peer._program import Program, StartLimit
 from otpy.peer._wire import Packed, pack
 from otpy.runtime._current import current
 from otpy.runtime.reports import function_name
 from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import NotSendable, ProcessExit, StartError
+from otpy.terms.values import type_of
 
 
 class Workers:
@@ -47,8 +53,26 @@ class Workers:
 
 def check(fn: Callable[..., Any], args: tuple[Any, ...] = ()) -> None:
     """Raise ``NotSendable`` unless a child could get the function and its arguments."""
-    encode(fn, "function")
+    function, args, keywords = _parts(fn, args)
+    encode(function, "function")
     encode_apart(args, Form.MESSAGE)
+    encode_apart(keywords, Form.MESSAGE)
+
+
+def _parts(fn: Any, args: tuple[Any, ...]) -> tuple[Any, tuple[Any, ...], dict[str, Any]]:
+    """Return the function, the arguments and the keywords of a call, as the child gets them.
+
+    A callable that is no Python function, as those of NumPy, Cython and ``functools.cache`` are,
+    is replaced by its module and name if it is found there.
+    """
+    keywords: dict[str, Any] = {}
+    while type_of(fn) is partial:
+        fn, args, keywords = fn.func, (*fn.args, *args), fn.keywords | keywords
+    if not is_named(fn):
+        module, name = getattr(fn, "__module__", None), getattr(fn, "__qualname__", None)
+        if isinstance(module, str) and isinstance(name, str) and loaded(module, name) is fn:
+            fn = module, name
+    return fn, args, keywords
 
 
 class Call:
@@ -66,9 +90,10 @@ class Call:
         wanted: bool = True,
         workers: Workers | None = None,
         named: Any = None,
+        limit: TimeLimit | None = None,
     ) -> None:
         try:
-            self._packed: Packed | None = pack((fn, args))
+            self._packed: Packed | None = pack(_parts(fn, args))
         except NotSendable:
             check(fn, args)  # raises with the path from the function or the arguments
             raise
@@ -76,6 +101,7 @@ class Call:
         self._max_memory = max_memory
         self._wanted = wanted
         self._workers = workers
+        self._limit = limit
 
     def __call__(self) -> Any:
         """Run the function and return its result, or raise an exception like its own."""
@@ -84,19 +110,42 @@ class Call:
         assert isinstance(me, ThreadProcess)
         assert packed is not None
         program = None if workers is None else workers.take()
-        if program is not None:
-            program.belong_to(me)
+        timed = program is None and self._limit is not None
+        if program is None:
+            program = self._start(me)
         else:
-            try:
-                program = Program(me, self._max_memory)
-            except StartError as error:
-                raise ProcessExit(error.reason) from None
+            program.belong_to(me)
+            self._began(program)
         program.doing = lambda: f"Function: {self._name}"
         reused = False
         try:
-            result = program.request("function", (me.pid, self._wanted), packed)[1]
+            result = program.request("function", (me.pid, self._wanted, timed), packed)[1]
             reused = workers is not None and not program.guests and workers.keep(program)
         finally:
             if not reused:
                 program.close(graceful=me.alive)
         return result
+
+    def _start(self, me: ThreadProcess) -> Program:
+        """Start an OS process. If the function has a time limit, its imports have their own."""
+        limit = None
+        if self._limit is not None:
+            seconds = max(START_TIMEOUT, self._limit.seconds)
+            text = (
+                f"the imports of {self._name} took longer than {seconds:g} s; if they need more "
+                "time, raise timeout="
+            )
+            limit = StartLimit(seconds, text)
+        try:
+            program = Program(me, self._max_memory, limit=limit)
+        except StartError as error:
+            raise ProcessExit(error.reason) from None
+        if limit is not None:
+            program.began = partial(self._began, program)
+        return program
+
+    def _began(self, program: Program) -> None:
+        program.began = lambda: None  # a reference cycle would keep its memory
+        if self._limit is not None:
+            program.started()
+            process.send(self._limit.keeper, self._limit.message)

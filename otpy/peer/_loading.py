@@ -43,6 +43,14 @@ class _Importing(threading.local):
 IMPORTING = _Importing()
 
 
+def loaded(module: str, name: str) -> Any:
+    """Return what a loaded module has under a qualified name, or None."""
+    found: Any = sys.modules.get(module)
+    for part in name.split("."):
+        found = getattr(found, part, None)
+    return found
+
+
 # In the parent.
 
 
@@ -118,11 +126,17 @@ class Modules:
                 module = current_name(missing[1], missing[2] or "")[0]
                 with self._lock:
                     if len(self._loaded) == before and not self._load_next(talk, module):
-                        raise DecodeError(
-                            f"{str(error).split()[0]} does not exist in the new OS process; "
-                            "define it at the top level of a module, and not under "
-                            '`if __name__ == "__main__":`'
-                        ) from None
+                        raise _missing(str(error).split()[0]) from None
+
+    def find(self, talk: Conversation, module: str, name: str) -> Any:
+        """Return what a module of the parent has under a name. Raises ``DecodeError``."""
+        with self._lock:
+            if module not in self._loaded:
+                self._load_next(talk, module)
+        found = loaded(module, name)
+        if found is None:
+            raise _missing(f"{module}:{name}")
+        return found
 
     def _load_next(self, talk: Conversation, wanted: str) -> bool:
         for name, file, spec in talk.ask("module", (wanted,)).value.open():
@@ -153,6 +167,13 @@ class Modules:
             raise DecodeError(f"{what} cannot be imported in the new OS process: {why}") from None
         finally:
             IMPORTING.active = False
+
+
+def _missing(name: str) -> DecodeError:
+    return DecodeError(
+        f"{name} does not exist in the new OS process; define it at the top level of a module, and "
+        'not under `if __name__ == "__main__":`'
+    )
 
 
 def _load_script(file: str | None, spec: str | None, source: bytes | None) -> None:

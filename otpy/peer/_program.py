@@ -19,14 +19,16 @@ import signal
 import socket
 import sys
 import threading
+import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from otpy.peer import _forwarding, _loading, _output, _system
 from otpy.peer._conversation import MAIN_IN_CHILD, Conversation, Gone, Side
 from otpy.peer._fork_client import Ending, Forked, ForkServer
+from otpy.peer._fork_server import DUMP_SIGNAL, DUMP_TIMEOUT
 from otpy.peer._wire import NOTHING, Frame, Packed, Wire, unnamed_file
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -43,6 +45,7 @@ LOG = logger("otpy.peer")
 CHILD = "otpy.peer._child"
 PRELOAD = (CHILD, "otpy.peer._callbacks", "otpy.supervisor", "otpy.task", "ctypes")
 EXIT_TIMEOUT = 5.0  # seconds for a child's ``atexit`` functions, and then for its end
+MAX_POLL_TIME = 86_400.0  # seconds of one wait; ``poll`` refuses more than 24 days
 MAX_FAULT_BYTES = 1 << 20  # bytes that are read of what ``faulthandler`` has written
 MAX_TRACEBACK = 20_000  # characters of that in an exit reason
 LIMITS = {
@@ -87,13 +90,26 @@ class Programs:
         node.orphans.join(node.orphan_grace)  # the threads that have waited for them
 
 
+class StartLimit(NamedTuple):
+    """The seconds until ``Program.started`` must be called, and the message of the crash if not."""
+
+    seconds: float
+    text: str
+
+
 class Program(Side):
     """A child OS process. Raises ``StartError``.
 
     With ``forwards`` its code calls otpy on this node; without, it may have a node of its own.
     """
 
-    def __init__(self, owner: ThreadProcess, max_memory: int | None, forwards: bool = True) -> None:
+    def __init__(
+        self,
+        owner: ThreadProcess,
+        max_memory: int | None,
+        forwards: bool = True,
+        limit: StartLimit | None = None,
+    ) -> None:
         super().__init__()
         if owner.node.simulated:
             raise NotSimulated("a simulation has no OS processes")
@@ -107,11 +123,14 @@ class Program(Side):
         self.max_memory = max_memory
         self.doing: Callable[[], str | None] = lambda: None  # for the report of a crash
         self.take_back: Callable[[], None] = lambda: None  # the request that was not sent
+        self.began: Callable[[], None] = lambda: None  # a function has all its imports
         self.guests: dict[Pid, tuple[ThreadProcess, Conversation]] = {}
         self.crash: Crash | None = None  # why it has ended, unless the parent wanted that
         self._lock = threading.RLock()  # a leaf; a death may take it under a process's lock
         self._sending = threading.Lock()
         self._wanted = True
+        self._limit = limit  # None once it has started
+        self._late: tuple[str, str] | None = None  # the crash, if it has not started in time
         self._requests = 0  # of the owner that are under way; they nest
         self._waiters: list[Callable[[], None]] | None = []  # None once it has ended
         self._watcher = threading.Thread(target=self._watch, name="otpy-peer", daemon=True)
@@ -164,6 +183,13 @@ class Program(Side):
         if not alive:
             self.close(graceful=False)
             owner.raise_dead()
+
+    def started(self) -> None:
+        """Lift the limit of the start. Raises ``ProcessExit`` if that has just been exceeded."""
+        with self._lock:
+            self._limit = None
+        if self._late is not None:
+            raise self._lost(Gone())
 
     def release(self) -> None:
         """Leave the OS process without an owner, until ``belong_to`` is called."""
@@ -264,6 +290,8 @@ class Program(Side):
                 _output.log(frame.value)
             case [_, "write", str(stream)]:
                 _output.write(stream, frame.value.open())
+            case [_, "began"]:
+                self.began()
             case [_, "thread"]:
                 sock = socket.socket(fileno=frame.fds[0])
                 try:
@@ -345,8 +373,16 @@ class Program(Side):
         poll, control = select.poll(), self._control
         for wire in (control, self._forked.status):
             poll.register(wire.sock, select.POLLIN)
+        begin = time.monotonic()
         try:
-            while control.has_data or control.sock.fileno() in dict(poll.poll()):
+            while True:
+                wait = self._enforce_limit(time.monotonic() - begin)
+                if not control.has_data:
+                    ready = poll.poll(None if wait is None else 1000 * min(wait, MAX_POLL_TIME))
+                    if not ready:
+                        continue
+                    if control.sock.fileno() not in dict(ready):
+                        break
                 try:
                     self.note(control.receive())
                 except OSError as error:
@@ -360,12 +396,31 @@ class Program(Side):
                 os.killpg(self.os_pid, signal.SIGKILL)
             return None
 
+    def _enforce_limit(self, age: float) -> float | None:
+        """End a start that takes too long; return the seconds until the next check, if any."""
+        with self._lock:
+            limit = self._limit
+            if limit is None:
+                return None
+            if age < limit.seconds:
+                return limit.seconds - age
+            self._late, self._limit = ("StartTimeout", limit.text), None
+        status = select.poll()
+        status.register(self._forked.status.sock, select.POLLIN)
+        if not status.poll(0):  # else it has ended, and its pid may be another process's
+            with suppress(ProcessLookupError):
+                os.kill(self.os_pid, DUMP_SIGNAL)  # the traceback shows where it hangs
+            status.poll(1000 * DUMP_TIMEOUT)
+            self._forked.kill()
+        return None
+
     def _ended(self, ending: Ending | None) -> None:
         """Report an end that nobody has asked for, and end the owner."""
         if not self._wanted or self.node.state != "running":
             return
         faults = _traceback(os.pread(self._faults, MAX_FAULT_BYTES, 0))
-        crash = self.crash = Crash(*explained(ending, self.max_memory), redacted(faults))
+        cause = self._late or explained(ending, self.max_memory)
+        crash = self.crash = Crash(*cause, redacted(faults))
         self._wanted = False
         owner = self.owner
         if owner is None or not owner.alive:

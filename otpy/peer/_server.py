@@ -19,7 +19,7 @@ from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
 from otpy.distribution.codec import DecodeError
 from otpy.gen_server import GenServer
 from otpy.peer import _callbacks as results
-from otpy.peer._program import Program
+from otpy.peer._program import Program, StartLimit
 from otpy.peer._wire import Packed, Text, or_text, pack
 from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
@@ -57,11 +57,19 @@ def seal(item: Any) -> Any:
 class IsolatedLoop(Loop):
     """The loop of an isolated server. Raises ``StartError`` for what cannot reach the child."""
 
-    __slots__ = ("changing", "item", "program", "sealed")
+    __slots__ = ("changing", "item", "program", "sealed", "start_timeout")
 
     def __init__(
-        self, kind: Any, arg: Any, parent: Pid | None, starter: From | None, name: Any
+        self,
+        kind: Any,
+        arg: Any,
+        parent: Pid | None,
+        starter: From | None,
+        name: Any,
+        timeout: float | None,
     ) -> None:
+        own: float | None = kind._otpy_isolation.start_timeout
+        self.start_timeout = None if own is None else max(own, timeout or 0)
         self.program: Program | None = None
         self.item: Any = None  # that is being handled
         self.sealed: Sealed | None = None
@@ -112,12 +120,21 @@ class IsolatedLoop(Loop):
     def _init(self, packed: Packed) -> Any:
         proc, kind = self.proc, self.module.__class__
         assert isinstance(proc, ThreadProcess)
+        limit = None
+        if (seconds := self.start_timeout) is not None:
+            text = (
+                f"the imports and init of {kind.__qualname__} took longer than {seconds:g} s; if "
+                "they need more time, raise the class option start_timeout="
+            )
+            limit = StartLimit(seconds, text)
         try:
-            program = self.program = Program(proc, kind._otpy_isolation.max_memory)
+            program = self.program = Program(proc, kind._otpy_isolation.max_memory, limit=limit)
         except StartError as error:
             raise ProcessExit(error.reason) from None
         program.doing, program.take_back = self._doing, self._take_back
-        return self._result("init", (proc.pid, kind._otpy_is_async), packed)
+        result = self._result("init", (proc.pid, kind._otpy_is_async), packed)
+        program.started()
+        return result
 
     def _handle_call(self, request: Any, from_: From, _state: Any) -> Any:
         return self._result("call", (from_.pid, from_.tag), self._packed(request))

@@ -23,13 +23,14 @@ from otpy.distribution.codec import (
     Unpacking,
     decoding,
     encode,
+    encode_apart,
     refusal,
     write,
 )
 from otpy.distribution.codec.format import read
 from otpy.runtime._current import ends_caller
 from otpy.terms.errors import NotSendable
-from otpy.terms.texts import shown
+from otpy.terms.texts import is_heavy, shown
 from otpy.terms.values import type_of
 
 HEAD_BYTES = 4  # bytes that give the length of a frame
@@ -158,11 +159,16 @@ class Text(msgspec.Struct, frozen=True):
         return self.text
 
 
-def or_text(value: Any, max_bytes: float = float("inf")) -> Any:
-    """Return the value if it can be sent in ``max_bytes``, else its ``Text``."""
+def or_text(value: Any, max_bytes: int | None = None) -> Any:
+    """Return the value if it can be sent in ``max_bytes``, else its ``Text``.
+
+    A large value is not copied to measure it, because that could exceed ``max_memory``.
+    """
     try:
-        if len(encode(value)) <= max_bytes:
-            return value
+        if max_bytes is None or not is_heavy(value):
+            parts = encode_apart(value, Form.MESSAGE)
+            if max_bytes is None or sum(map(len, parts)) <= max_bytes:
+                return value
     except NotSendable:
         pass
     return Text(shown(value, MAX_SHOWN).encode(errors="replace").decode())

@@ -294,7 +294,7 @@ class Limit:
             text = (
                 "Process %s ends, because its mailbox is full (max_queue=%d); the commonest is %s"
             )
-            LOG.error(text, called(proc), self.size, commonest(proc) or "not known")
+            LOG.error(text, _described(proc), self.size, commonest(proc, item))
             note_crash(proc, reason, None, None)
             proc.submit(Overflowed(proc.pid, reason))
         self._fail([item], reason)
@@ -344,12 +344,14 @@ class Limit:
         subject = name_text(name_of(proc)) or initial_call(proc) or "a process"
         problem = Problem(proc.node, LOG, MAILBOX_FULL, subject, outlives=True)
         verb = "dropped" if self.overflow == "drop_oldest" else "refused"
+        mailbox = f"The mailbox of {_described(proc)}"
+        loss = f"has {verb} {lost} message{'' if lost == 1 else 's'}"
         if lost == before:
-            problem.clear(f"The mailbox of {called(proc)} has {verb} {lost} messages in all")
+            problem.clear(f"{mailbox} {loss} in all")
             return
         problem.report(
-            f"The mailbox of {called(proc)} is full (max_queue={self.size}) and has {verb} {lost} "
-            "messages so far. Send less, handle messages faster, or use overflow='wait'"
+            f"{mailbox} is full (max_queue={self.size}) and {loss} so far. Send less, handle "
+            "messages faster, or use overflow='wait'"
         )
         self._report_in(REPORT_INTERVAL, lost)
 
@@ -445,3 +447,8 @@ def _remove(items: deque[Any], item: Any) -> bool:
             del items[index]
             return True
     return False
+
+
+def _described(proc: Process) -> str:
+    """Return a process with its code, because a pid alone does not say what is overloaded."""
+    return f"{called(proc)} ({initial_call(proc) or proc.kind})"

@@ -59,9 +59,9 @@ def _read(items: deque[Any], most: int | None, order: Callable[[Any], Any] = ite
             continue
 
 
-def commonest(proc: Process) -> str | None:
+def commonest(proc: Process, *arriving: Any) -> str | None:
     """Describe the commonest kind of message in a sample of a mailbox; None if that is empty."""
-    sample = queued(proc, SAMPLED_MESSAGES)
+    sample = [*queued(proc, SAMPLED_MESSAGES), *arriving]
     with proc.owned:
         sample += _read(proc.mailbox or proc.held or deque(), SAMPLED_MESSAGES, reversed)
     if not sample:

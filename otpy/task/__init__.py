@@ -317,7 +317,8 @@ def async_stream(
     caller traps exits; with ``zip_input_on_exit`` this is ``Exited((item, reason))``.
 
     With ``isolated=True`` the tasks run in ``max_concurrency`` OS processes, which serve one item
-    after the other; see ``async_``. The ``timeout`` of the first items includes their start.
+    after the other; see ``async_``. The imports of a new OS process do not count for ``timeout``;
+    they may take a minute, or ``timeout`` if that is longer.
 
     When the caller stops early, with ``break``, ``close()``, or an exception under ``with``, the
     tasks that still run are killed. The process that takes the first result must take them all.

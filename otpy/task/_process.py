@@ -149,7 +149,9 @@ class Body:
         self.call: Callable[[], Any] | None = None  # runs the function in a child OS process
         if isinstance(fn, isolation.IsolatedFunction) and not current().node.simulated:
             wanted = ref is not None or owner is not None
-            self.call = isolation.functions().Call(fn.fn, args, fn.max_memory, wanted, fn.workers)
+            self.call = isolation.functions().Call(
+                fn.fn, args, fn.max_memory, wanted, fn.workers, limit=fn.limit
+            )
         self.is_async = self.call is None and inspect.iscoroutinefunction(self.__wrapped__)
         self.args = args
         self.starter = starter

@@ -57,6 +57,7 @@ T = TypeVar("T")
 OnTaskTimeout = Literal["exit", "kill_task"]
 Start = Callable[[Process, Callable[..., Any], tuple[Any, ...], bool, Origin], Task[Any]]
 CLOSE: Final = "close"
+BEGAN: Final = "began"  # with the position of an isolated task, whose time-out runs from then on
 TIMED_OUT: Final = Exited("timeout")
 
 
@@ -157,10 +158,8 @@ class StreamMonitor(GenServer[None]):
         self.results: list[tuple[int, Any]] = []
         self.asked: From | None = None
         self.closing = False
-        self.fn = self.options.fn
-        if self.options.isolated:
-            reused = process.own(isolation.functions().Workers()) if self.options.is_local else None
-            self.fn = isolation.IsolatedFunction(self.fn, self.options.max_memory, reused)
+        reuses = self.options.isolated and self.options.is_local
+        self.workers = process.own(isolation.functions().Workers()) if reuses else None
         return Ok(None)
 
     def handle_call(self, request: Any, from_: From, state: None) -> Any:
@@ -184,6 +183,10 @@ class StreamMonitor(GenServer[None]):
         match message:
             case (Ref() as ref, value) if ref in self.running:
                 self.running[ref].result = Done(value)
+            case (str() as word, int() as position) if word == BEGAN:
+                for ref, task in self.running.items():
+                    if task.position == position:
+                        self._time(ref)
             case Down(ref, _, reason) if ref == self.watch:
                 return Stop((SHUTDOWN, reason))
             case Down(ref, _, reason):
@@ -206,16 +209,25 @@ class StreamMonitor(GenServer[None]):
         me = current()
         options = self.options
         for position, value in inputs:
+            fn, limit = options.fn, None
+            if options.isolated:
+                if options.timeout is not None and not me.node.simulated:
+                    limit = isolation.TimeLimit(options.timeout, me.pid, (BEGAN, position))
+                fn = isolation.IsolatedFunction(fn, options.max_memory, self.workers, limit)
             try:
                 given = (value, *options.args)
-                task = options.start(me, self.fn, given, options.green, self.origin)
+                task = options.start(me, fn, given, options.green, self.origin)
             except OtpyError as error:
                 self.results.append((position, Failed(error)))
                 continue
             assert task.pid is not None
             self.running[task.ref] = _Running(position, task.pid)
-            if options.timeout is not None:
-                self.deadlines.append((me.node.clock.now() + options.timeout, task.ref))
+            if limit is None:
+                self._time(task.ref)
+
+    def _time(self, ref: Ref) -> None:
+        if self.options.timeout is not None:
+            self.deadlines.append((current().node.clock.now() + self.options.timeout, ref))
 
     def _ended(self, ref: Ref, reason: Any) -> None:
         task = self.running.pop(ref, None)

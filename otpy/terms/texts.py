@@ -87,7 +87,7 @@ def unredacted(value: Any) -> str:
 
 def _written(value: Any, most: int, redacting: bool) -> str:
     try:
-        if not _is_heavy(value):
+        if not is_heavy(value):
             try:
                 text = _exact(repr(value))
                 if len(text) <= most:
@@ -118,7 +118,7 @@ def text_of(value: Any, most: int = MAX_TEXT) -> str:
             text = str(value)  # no longer than the text that exists already
         elif kind.__str__ is object.__str__:
             return shown(value, most)
-        elif _is_heavy(value):
+        elif is_heavy(value):
             args = value.args if isinstance(value, BaseException) else ()
             return shown(args[0] if len(args) == 1 else value, most)
         else:
@@ -244,7 +244,7 @@ def is_printable(error: BaseException, most: int = MAX_TRACEBACK) -> bool:
     """Return whether an exception and its causes print in about ``most`` characters at most."""
     try:
         for one in _chain(error):
-            if not _is_plain(one) and _is_heavy(one):
+            if not _is_plain(one) and is_heavy(one):
                 return False
             most -= len(_exact(str(one)))
             if most < 0:
@@ -322,7 +322,7 @@ def _middle_out(text: str, most: int) -> str:
     return f"{text[:half]}\n... {len(text) - 2 * half} characters more ...\n{text[-half:]}"
 
 
-def _is_heavy(value: Any) -> bool:
+def is_heavy(value: Any) -> bool:
     """Return whether a repr may print more than ``HEAVY_REPR`` objects, or long texts instead.
 
     This runs no user code, because the garbage collector reports what an object refers to.
@@ -429,7 +429,7 @@ class _Writer:
             return self._object(kind.__qualname__, fields, value)
         if own is BaseException.__repr__:
             return self._items(value.args, f"{_name_of(kind)}(", ")")
-        if not _is_heavy(value):
+        if not is_heavy(value):
             text = _exact(repr(value))
             return self._spent(_cut(text, max(self.left, 40)))
         names: Any = getattr(value, "__dict__", None)

@@ -1,6 +1,7 @@
 """The code that the tests run in child OS processes. It imports little, so they start fast."""
 
 import ctypes
+import functools
 import logging
 import os
 import re
@@ -43,6 +44,19 @@ class Named(Server, name=lambda arg: arg, shutdown=0.2):
 
 class Small(Server, max_memory=MAX_MEMORY):
     pass
+
+
+class Hasty(Server, start_timeout=0.3):
+    pass
+
+
+class Limited(Server, start_timeout=5):
+    pass
+
+
+class Laden(Small):
+    def init(self, kind):
+        return Ok(filling(kind))
 
 
 class Stubborn(Named):
@@ -130,6 +144,11 @@ def leak(megabytes):
     KEPT.append(b"x" * (megabytes << 20))
 
 
+def filling(kind):
+    """Return a value that fits into ``MAX_MEMORY`` once, but not twice."""
+    return b"x" * (90 << 20) if kind == "one piece" else [b"%9999d" % n for n in range(9_000)]
+
+
 def leak_and_wait(megabytes):
     leak(megabytes)
     time.sleep(60)
@@ -159,6 +178,11 @@ def talk():
         fail()
     except ValueError:
         log.exception("it failed")
+
+
+@functools.cache
+def power(base, exponent):
+    return base**exponent
 
 
 def unsendable():

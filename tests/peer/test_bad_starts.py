@@ -4,15 +4,16 @@ import os
 import resource
 import sys
 import threading
+import time
 from types import ModuleType
 
 import pytest
 
-from otpy import GenServer, StartError, gen_server, process, self_pid, supervisor
+from otpy import GenServer, StartError, gen_server, pool, process, self_pid, supervisor
 from otpy.peer._program import Programs
 from otpy.testing import eventually
 from tests.peer.forks import children_of, lasting, use
-from tests.peer.servers import Server, Stops, fail, hang, segfault
+from tests.peer.servers import Hasty, Server, Stops, fail, hang, segfault
 
 MODULE = """
 import os
@@ -87,6 +88,20 @@ def test_an_init_that_fails(forks, order, timeout, text):
     with pytest.raises(StartError, match=text):
         gen_server.start_link(Server, order, name="ocr", timeout=timeout)
     assert (children_of(forks.pid), process.whereis("ocr")) == ([], None)
+
+
+@pytest.mark.parametrize("child", [(Hasty, (hang,)), pool.child_spec(Hasty, (hang,), size=1)])
+def test_an_init_that_hangs_under_a_supervisor(child):
+    with pytest.raises(StartError, match=r"init of Hasty took longer than 0.3 s.*start_timeout="):
+        supervisor.start_link([child])
+
+
+def test_a_start_has_a_limit_by_default():
+    assert Server._otpy_isolation.start_timeout == 60
+
+
+def test_the_timeout_of_a_start_extends_the_limit_of_the_class():
+    gen_server.stop(gen_server.start_link(Hasty, (time.sleep, 0.5), timeout=60))
 
 
 def test_an_init_that_refuses():

@@ -6,7 +6,18 @@ import signal
 
 import pytest
 
-from otpy import CallExit, Crash, Down, NotHandled, gen_server, process, self_pid, supervisor, sys
+from otpy import (
+    CallExit,
+    Crash,
+    Down,
+    NotHandled,
+    StartError,
+    gen_server,
+    process,
+    self_pid,
+    supervisor,
+    sys,
+)
 from otpy.peer import _system
 from otpy.peer._fork_client import Ending
 from otpy.peer._fork_server import OOM_WINDOW, OomKills
@@ -15,6 +26,8 @@ from otpy.testing import eventually
 from tests.peer.forks import exists, runs
 from tests.peer.servers import (
     MAX_MEMORY,
+    Laden,
+    Limited,
     Named,
     Server,
     Small,
@@ -167,3 +180,23 @@ def test_ps_gives_what_proc_gives():
     assert by_ps.memory == pytest.approx(by_proc.memory, rel=0.2)
     assert by_ps.cpu_seconds <= by_proc.cpu_seconds
     assert _system.usage_by_ps(2**22 + 1) is None
+
+
+@pytest.mark.parametrize("kind", ["one piece", "many pieces"])
+def test_a_status_or_a_crash_report_does_not_copy_a_large_state(forks, kind):
+    pid = gen_server.start(Laden, kind)
+    sys.get_status(pid, 60)
+    assert ask(pid, os_pid)
+    with pytest.raises(CallExit) as failed:
+        ask(pid, fail)
+    assert failed.value.reason == Crash("ValueError", "broken")
+
+
+def test_the_limit_of_a_start_shows_where_it_hangs_and_spares_a_server_that_runs(forks):
+    running = gen_server.start(Limited, None)
+    with pytest.raises(StartError) as failed:
+        gen_server.start(Limited, (hang,))
+    assert failed.value.reason.type == "StartTimeout"
+    assert "in hang" in failed.value.reason.traceback_text
+    assert ask(running, os_pid)
+    gen_server.stop(running)

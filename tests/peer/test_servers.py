@@ -225,6 +225,8 @@ def test_a_simulation_runs_the_server_as_any_other():
         (GenServer, {"isolated": "yes"}, "expected True or False"),
         (GenServer, {"isolated": True, "green": True}, "remove green=True"),
         (GenServer, {"max_memory": 2**30}, "add isolated=True"),
+        (GenServer, {"start_timeout": 5}, "add isolated=True"),
+        (GenServer, {"isolated": True, "start_timeout": 0}, "seconds above 0, or None"),
         (GenServer, {"isolated": True, "max_memory": 500}, "whole number of bytes"),
         (GenStage, {"isolated": True}, "only a plain GenServer"),
     ],

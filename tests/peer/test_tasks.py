@@ -1,6 +1,8 @@
 """Isolated tasks, streams and cron jobs."""
 
+import importlib
 import os
+import sys
 import threading
 from contextlib import contextmanager
 from functools import partial
@@ -30,12 +32,36 @@ from tests.peer.servers import (
     hang,
     leak,
     os_pid,
+    power,
     segfault,
     square_or_crash,
     unsendable,
 )
 
 pytestmark = pytest.mark.usefixtures("forks")
+SLOW_MODULE = """
+import os, time
+
+if os.getpid() != {parent}:
+    time.sleep({seconds})
+
+def work(*_):
+    return "done"
+"""
+
+
+@pytest.fixture
+def slow_to_import(tmp_path, monkeypatch):
+    """Return a function whose import takes a child so many seconds."""
+
+    def make(seconds):
+        text = SLOW_MODULE.format(parent=os.getpid(), seconds=seconds)
+        (tmp_path / "slow_module.py").write_text(text)
+        monkeypatch.syspath_prepend(tmp_path)
+        return importlib.import_module("slow_module").work
+
+    yield make
+    del sys.modules["slow_module"]
 
 
 @pytest.mark.parametrize("function", [os_pid, async_os_pid])
@@ -107,6 +133,30 @@ def test_the_timeout_of_a_stream_ends_an_item_that_hangs(forks):
     eventually(lambda: not children_of(forks.pid))
 
 
+def test_the_timeout_of_a_stream_does_not_count_the_imports(slow_to_import):
+    options = {"isolated": True, "timeout": 1.5, "max_concurrency": 1}
+    assert list(task.async_stream([1, 2], slow_to_import(1.6), **options)) == [Done("done")] * 2
+
+
+def test_the_timeout_of_a_stream_also_holds_in_an_os_process_that_is_reused():
+    options = {"isolated": True, "timeout": 1, "on_timeout": "kill_task", "max_concurrency": 1}
+    first, late = task.async_stream([3, 4], square_or_crash, **options)
+    assert (first, late.reason) == (Done(9), "timeout")
+
+
+def test_imports_that_hang_do_not_escape_the_timeout(slow_to_import, monkeypatch):
+    monkeypatch.setattr("otpy.peer._functions.START_TIMEOUT", 0.3)
+    boss = task_supervisor.start_link()
+    options = {"isolated": True, "timeout": 0.1}
+    (late,) = task_supervisor.async_stream_nolink(boss, [1], slow_to_import(600), **options)
+    assert "the imports of slow_module.work took longer than 0.3 s" in late.reason.message
+
+
+@pytest.mark.parametrize("function", [partial(pow, exp=3), partial(power, exponent=3)])
+def test_a_partial_and_a_callable_that_its_module_names_can_be_isolated(function):
+    assert task.await_(task.async_(function, 2, isolated=True), 60) == 8
+
+
 # Cron.
 
 
@@ -131,6 +181,12 @@ def test_the_timeout_of_a_job_really_ends_it(tmp_path, forks):
     with crontab(tmp_path, [("@reboot", partial(hang), options)]):
         assert outcome("stuck").reason == "it ran for more than 0.5 s"
         eventually(lambda: not children_of(forks.pid))
+
+
+def test_the_timeout_of_a_job_does_not_count_its_imports(tmp_path, slow_to_import):
+    options = {"name": "slow", "isolated": True, "timeout": 1.5}
+    with crontab(tmp_path, [("@reboot", slow_to_import(1.6), options)]):
+        assert outcome("slow").state == "done"
 
 
 @pytest.mark.parametrize("hook", [jobs.hook, jobs.async_hook])

@@ -244,7 +244,7 @@ def test_a_process_can_end_when_its_mailbox_overflows_even_if_it_traps_exits(run
 
     with capture_log() as log:
         run(body)
-    assert "its mailbox is full (max_queue=3)" in log.text
+    assert f"{cls.__name__}.init) ends, because its mailbox is full (max_queue=3)" in log.text
 
 
 @pytest.mark.parametrize("overflow", ["wait", "refuse", "drop_oldest", "exit"])

@@ -567,8 +567,8 @@ def _put_other(out: Packing, value: Any, depth: int) -> None:
 
 def _unsendable(kind: type) -> Unfit:
     return Unfit(
-        f"a {kind.__module__}.{kind.__qualname__} cannot be sent to another node; send plain "
-        "values, or data classes such as dataclasses and pydantic models"
+        f"a {kind.__module__}.{kind.__qualname__} cannot be sent to another node or OS process; "
+        "send plain values, or data classes such as dataclasses and pydantic models"
     )
 
 
