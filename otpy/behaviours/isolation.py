@@ -34,6 +34,7 @@ class TimeLimit(DataClass, frozen=True):
     seconds: float
     keeper: Pid
     message: Any
+    import_seconds: float = START_TIMEOUT  # or ``seconds``, if that is more
 
 
 class IsolatedFunction(DataClass, frozen=True):
@@ -90,6 +91,11 @@ def isolation_of(
         isolated = inherited is not None
     check_flag(f"{what}isolated", isolated)
     check_max_memory(max_memory, what)
+    seconds = in_seconds(start_timeout)
+    if not (seconds is UNSET or seconds is None or (is_seconds(seconds) and seconds > 0)):
+        raise BadArgument(
+            f"{what}start_timeout={shown(seconds)}; expected seconds above 0, or None"
+        )
     if not isolated:
         if max_memory is not None or start_timeout is not UNSET:
             option = "start_timeout" if max_memory is None else "max_memory"
@@ -100,12 +106,7 @@ def isolation_of(
     chosen = inherited or Isolation()
     if max_memory is not None:
         chosen = chosen._replace(max_memory=max_memory)
-    if start_timeout is not UNSET:
-        seconds = in_seconds(start_timeout)
-        if not (seconds is None or (is_seconds(seconds) and seconds > 0)):
-            raise BadArgument(
-                f"{what}start_timeout={shown(start_timeout)}; expected seconds above 0, or None"
-            )
+    if seconds is not UNSET:
         chosen = chosen._replace(start_timeout=seconds)
     return chosen
 

@@ -34,7 +34,7 @@ class Controller(InternalServer[None], green=False):
         me = current()
         assert isinstance(me, ThreadProcess)
         try:
-            boot = pack((_boot, (name, modules, options)), "options")
+            boot = pack((_boot, (name, modules, options), {}), "options")
             self.program = Program(me, max_memory, forwards=False)
         except NotSendable as error:
             return Stop(("not_sendable", str(error)))
@@ -76,7 +76,7 @@ class Controller(InternalServer[None], green=False):
 
         node.timers.arm(when, node.new_ref(), me.pid, action=kill)
         try:
-            _run(program, pack((_stop, (self.shutdown,))))
+            _run(program, pack((_stop, (self.shutdown,), {})))
         except ProcessExit:
             if not me.alive:
                 raise
@@ -86,7 +86,7 @@ class Controller(InternalServer[None], green=False):
 def request(fn: Callable[..., Any], args: tuple[Any, ...]) -> Packed:
     """Pack a function and its arguments for the peer. Raises ``NotSendable``."""
     try:
-        return pack((_as_process, (fn, args)))
+        return pack((_as_process, (fn, args), {}))
     except NotSendable:
         pack(fn, "function")
         pack(args, "args")
@@ -94,7 +94,7 @@ def request(fn: Callable[..., Any], args: tuple[Any, ...]) -> Packed:
 
 
 def _run(program: Program, packed: Packed) -> Any:
-    return program.ask("function", (current().pid, True), packed)
+    return program.ask("function", (current().pid, True, False), packed)
 
 
 def _outcome(program: Program, packed: Packed) -> tuple[bool, Any]:

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 from otpy import process
-from otpy.behaviours.isolation import START_TIMEOUT, TimeLimit
+from otpy.behaviours.isolation import TimeLimit
 from otpy.distribution.codec import Form, encode, encode_apart
 from otpy.distribution.codec.naming import is_named
 from otpy.peer._loading import loaded
@@ -130,7 +130,7 @@ class Call:
         """Start an OS process. If the function has a time limit, its imports have their own."""
         limit = None
         if self._limit is not None:
-            seconds = max(START_TIMEOUT, self._limit.seconds)
+            seconds = max(self._limit.import_seconds, self._limit.seconds)
             text = (
                 f"the imports of {self._name} took longer than {seconds:g} s; if they need more "
                 "time, raise timeout="

@@ -21,6 +21,7 @@ from otpy import (
     task,
     task_supervisor,
 )
+from otpy.behaviours.isolation import IsolatedFunction, TimeLimit
 from otpy.testing import eventually
 from tests.peer import jobs
 from tests.peer.forks import children_of, exists
@@ -144,11 +145,10 @@ def test_the_timeout_of_a_stream_also_holds_in_an_os_process_that_is_reused():
     assert (first, late.reason) == (Done(9), "timeout")
 
 
-def test_imports_that_hang_do_not_escape_the_timeout(slow_to_import, monkeypatch):
-    monkeypatch.setattr("otpy.peer._functions.START_TIMEOUT", 0.3)
-    boss = task_supervisor.start_link()
-    options = {"isolated": True, "timeout": 0.1}
-    (late,) = task_supervisor.async_stream_nolink(boss, [1], slow_to_import(600), **options)
+def test_imports_that_hang_do_not_escape_the_timeout(slow_to_import):
+    limit = TimeLimit(0.1, self_pid(), "began", import_seconds=0.3)
+    function = IsolatedFunction(slow_to_import(600), None, limit=limit)
+    late = task.yield_(task_supervisor.async_nolink(task_supervisor.start_link(), function), 60)
     assert "the imports of slow_module.work took longer than 0.3 s" in late.reason.message
 
 
