@@ -32,20 +32,22 @@ def merged_processes(
     return rows[:most]
 
 
-def busy_rank(busy: float, queued: int) -> tuple[float, int, float]:
+def busy_rank(busy: float | None, queued: int, messages: float | None) -> tuple[float, ...]:
     """Return the rank of a process by its work.
 
-    Among processes that show 0%, one that is stuck with a queue comes before those that idle.
+    Among processes that show 0%, or nothing as coroutines do, those with a queue come first, and
+    then those that handle messages.
     """
-    return (busy if busy >= LEAST_SHOWN_BUSY else 0.0, queued, busy)
+    busy = busy or 0.0
+    return (busy if busy >= LEAST_SHOWN_BUSY else 0.0, queued, messages or 0.0, busy)
 
 
 def _rank(row: dict[str, Any], sort: str) -> tuple[Any, ...]:
     value = row[sort]
     if sort == "pid":
         return (row["node"], int(value.rpartition(".")[2]))
-    if sort == "busy_ratio" and value is not None:
-        return (False, *(-part for part in busy_rank(value, row["queued"])))
+    if sort == "busy_ratio":
+        return tuple(-part for part in busy_rank(value, row["queued"], row["messages_per_second"]))
     known = value if value is None or sort in ASCENDING else -value
     return (value is None, known, -row["queued"])
 

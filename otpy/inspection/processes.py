@@ -39,8 +39,9 @@ def _keys(node: Node, interval: Interval | None) -> dict[str, Key]:
             names[id(kind)] = "" if kind is None else class_name(kind)
         return names[id(kind)]
 
-    def by_busy(proc: Process) -> tuple[float, int, float]:
-        return busy_rank(active.get(proc.pid, IDLE).busy or 0.0, queue_length(proc))
+    def by_busy(proc: Process) -> tuple[float, ...]:
+        activity = active.get(proc.pid, IDLE)
+        return busy_rank(activity.busy, queue_length(proc), activity.handled)
 
     return {
         "busy_ratio": by_busy,

@@ -16,9 +16,9 @@ import msgspec
 
 from otpy import process
 from otpy.runtime.mailbox import queue_length
-from otpy.runtime.orphans import cpu_seconds
+from otpy.runtime.orphans import clock_seconds
 from otpy.runtime.process_state import Process
-from otpy.runtime.threads import ThreadProcess
+from otpy.runtime.threads import PooledProcess, ThreadProcess
 from otpy.terms.pid import Pid
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ class Sampling:
         self._until = 0.0
         self._read_at = 0.0
         self._queued: dict[Pid, int] = {}
-        self._cpu: dict[Pid, float] = {}
+        self._cpu: dict[tuple[Pid, int | None], float] = {}  # by process and CPU clock
         self._interval: Interval | None = None
 
     def expire(self, now: float) -> None:
@@ -109,18 +109,21 @@ class Sampling:
         proc: Process,
         busy: Mapping[Pid, float],
         queued: Mapping[Pid, int],
-        cpu: Mapping[Pid, float],
+        cpu: Mapping[tuple[Pid, int | None], float],
     ) -> None:
         """Add a process to what was found."""
         pid, waiting = proc.pid, queue_length(proc)
         handled, proc.counted = proc.handled - proc.counted, proc.handled
         ran: float | None = busy.get(pid, 0.0)
-        if isinstance(proc, ThreadProcess):
+        if isinstance(proc, PooledProcess) and not proc.has_body:
+            ran = 0.0  # its last thread works for others now
+        elif isinstance(proc, ThreadProcess):
             used = None if proc.os_process is None else proc.os_process.usage()
-            ran = cpu_seconds(proc) if used is None else used[1]
+            clock = proc.cpu_clock  # a pooled process changes its thread, and so its clock
+            ran = clock_seconds(clock) if used is None else used[1]
             if ran is not None:
-                self._cpu[pid] = ran
-                ran = min(ran - cpu.get(pid, ran), found.seconds)
+                self._cpu[pid, clock] = ran
+                ran = min(max(0.0, ran - cpu.get((pid, clock), ran)), found.seconds)
         elif proc.sched is None:
             ran = None
         if waiting:

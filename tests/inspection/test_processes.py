@@ -54,12 +54,11 @@ def test_cli_12_the_busiest_process_comes_first(start):
 
 
 def test_cli_12_a_stuck_process_comes_before_those_that_hardly_work():
-    rows = [(0.0, 0), (0.001, 0), (0.0, 375), (None, 9), (0.2, 0)]
-    items = [{"busy_ratio": busy, "queued": queued} for busy, queued in rows]
-    merged = merged_processes([{"node": B, "items": items}], "busy_ratio")
-    assert [(row["busy_ratio"], row["queued"]) for row in merged] == [
-        *((0.2, 0), (0.0, 375), (0.001, 0), (0.0, 0), (None, 9))
-    ]
+    columns = ("busy_ratio", "queued", "messages_per_second")
+    rows = [(0.2, 0, 0), (0.0, 375, 0), (None, 9, 0), (None, 0, 80), (0.001, 0, 0), (0.0, 0, 0)]
+    items = [dict(zip(columns, row, strict=True)) for row in rows]
+    merged = merged_processes([{"node": B, "items": items[::-1]}], "busy_ratio")
+    assert [tuple(row[column] for column in columns) for row in merged] == rows
 
 
 FIRST = {  # of each column that begins with the greatest value

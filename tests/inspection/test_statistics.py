@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from otpy import GenServer, Node, Ok, Reply, gen_server, process, start_mesh
+from otpy import GenServer, Node, Ok, Reply, gen_server, process, start_mesh, supervisor
 from otpy.distribution.memory import Network
 from otpy.inspection.overview import overview
 from otpy.inspection.processes import processes
@@ -14,6 +14,7 @@ from otpy.inspection.statistics import history, totals
 from otpy.inspection.tree import tree
 from otpy.runtime import vitals
 from otpy.runtime.sampling import SAMPLING_TIME, Sampling
+from otpy.runtime.scheduler import own_cpu_clock
 from otpy.testing import eventually
 from tests.runtime.clocks import ClockAhead
 
@@ -98,6 +99,16 @@ def test_cli_12_a_process_that_computes_is_busy(kind):
         assert ratio(found, idle) < ratio(found, pid)
         done.set()
         worker.join()
+
+
+def test_cli_12_an_idle_supervisor_is_not_busy_when_its_last_thread_is():
+    with Node("a@127.0.0.1") as node, node.attached():
+        pid = supervisor.start_link([])
+        proc, sampling = node.procs[pid], node.own(Sampling)
+        eventually(lambda: not proc.has_body)
+        proc.cpu_clock = own_cpu_clock()  # this thread computes while it samples
+        sampling._read(node)
+        assert sampling._read(node).active[pid].busy == 0.0
 
 
 def ratio(interval, pid):
