@@ -303,7 +303,9 @@ class Locator(InternalServer[State]):
 
 def _add(found: Horde, key: Key, child: KeyedChild) -> None:
     """Add the child of a key. The exit reason has the answer to routers, or None if it started."""
-    restart = getattr(child[0], "_otpy_child_options", {}).get("restart", "temporary")
+    options = getattr(child[0], "_otpy_child_options", {})
+    # ``backoff=``, which ``every=`` implies, asks for restarts.
+    restart = options.get("restart", "transient" if options.get("backoff") else "temporary")
     spec = child_spec(
         child,
         id=child[1],

@@ -41,6 +41,9 @@ from otpy.terms.values import type_of
 LOG = logger("otpy.horde")
 TAKEN = "$horde_taken"  # begins the acknowledgement of a ``Posted``
 HAND_OFF = "otpy key 1"  # begins a hand-off
+SAVED_HAND_OFF = (
+    "otpy saved key 1"  # begins one whose state is encoded again, and also in the store
+)
 LOAD_FAILED = "load_failed"  # begins the reason of a start that is worth repeating
 IDLE, OUTDATED, SUPERSEDED = (SHUTDOWN, "idle"), (SHUTDOWN, "outdated"), (SHUTDOWN, "superseded")
 FIRST_PAUSE = 0.1  # seconds between a failed save and the next attempt
@@ -63,7 +66,7 @@ def start_key(horde: str, child: KeyedChild) -> Any:
     tenure = tenure_of(current())
     assert tenure is not None
     hand_off, tenure.handed_over = tenure.handed_over, None  # only the loop knows its form
-    setup = find(current().node, horde), horde, child, tenure.key, hand_off
+    setup = find(current().node, horde), horde, child, tenure.key, _opened(hand_off, horde, child)
     used: list[bool] = []
 
     def make(module: CallbackModule, *arguments: Any) -> BehaviourLoop | None:
@@ -72,6 +75,7 @@ def start_key(horde: str, child: KeyedChild) -> Any:
         used.append(True)
         return KeyLoop(module, *arguments).of_key(*setup)
 
+    current().standby_allowed = None  # the horde takes over a key; a standby would hold its casts
     process.put(LOOP_MAKER, make)
     try:
         started = cls.start_link(key)
@@ -83,6 +87,22 @@ def start_key(horde: str, child: KeyedChild) -> Any:
             "return gen_server.start_link(cls, ...)"
         )
     return started
+
+
+def _opened(hand_off: Any, horde: str, child: KeyedChild) -> Any:
+    """Return a hand-off with its state decoded, or None if the state must be loaded instead.
+
+    After a rollback the class may be unable to read the state, but ``load_state`` still can.
+    """
+    if hand_off is None or hand_off[0] != SAVED_HAND_OFF:
+        return hand_off
+    try:
+        return HAND_OFF, decode_exact(hand_off[1]), hand_off[2]
+    except DecodeError as error:
+        if not hasattr(child[0], "load_state"):
+            raise
+        LOG.debug("%s loads its state from the store: %s", described(horde, child), error)
+        return None
 
 
 class KeyLoop(Loop):
@@ -400,7 +420,11 @@ class KeyLoop(Loop):
         saving = self.saving
         saved = None if saving is None else (saving.version, saving.attempts, is_unsaved)
         try:
-            self.handed_off = encode_stored((HAND_OFF, self._kept(), saved))
+            if saving is None or is_unsaved:
+                self.handed_off = encode_stored((HAND_OFF, self._kept(), saved))
+            else:
+                state = encode_stored(self._kept())
+                self.handed_off = encode_stored((SAVED_HAND_OFF, state, saved))
         except NotSendable as error:
             if saving is None:
                 LOG.error(

@@ -12,7 +12,7 @@ from otpy import process
 from otpy.distribution.codec import encode_stored
 from otpy.terms.awaitables import is_coroutine, is_coroutine_function
 from otpy.terms.errors import NotSendable, OtpyError
-from otpy.terms.texts import shown, text_of
+from otpy.terms.texts import text_of
 from otpy.terms.values import is_tuple, is_whole
 
 MAX_ATTEMPTS = 100  # failed saves that are remembered, because one of them may have succeeded
@@ -80,9 +80,10 @@ class Saving:
                 self.attempts.append(digest)
             raise
         if not isinstance(saved, bool):
+            what = "None" if saved is None else f"a value of type {type(saved).__name__}"
             raise TypeError(
-                f"{type(module).__qualname__}.save_state returned {shown(saved):.80}; expected "
-                "True, or False if the store does not have the version before this one"
+                f"{type(module).__qualname__}.save_state returned {what}; expected True, or False "
+                "if the store does not have the version before this one"
             )
         return saved
 

@@ -15,11 +15,13 @@ from otpy.runtime._current import THREAD, current, current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.process_state import Process
 from otpy.terms.errors import (
+    AlreadyStarted,
     CallExit,
     CallTimeout,
     ChildError,
     NotHandled,
     NotHandledTimeout,
+    StartError,
     maybe_handled,
     with_request,
 )
@@ -88,7 +90,9 @@ def cast(horde: Name, child: KeyedChild, request: Any) -> None:
     """Send a request without a reply to the process of a key, which starts if there is none.
 
     This never waits. The node keeps the request until a process has taken it, so a move neither
-    loses it nor changes the order of a sender's casts and calls. A cast that is given up is logged.
+    loses it nor changes the order of a sender's casts and calls, and ``max_queue`` does not apply.
+    A cast that is given up is logged.
+
     Raises ``BadArgument``, ``NotSendable``, and ``NotRegistered`` on a node without a cluster.
     """
     me = current()
@@ -176,7 +180,17 @@ class _Request:
             raise error from None
         if answer is None or isinstance(answer, Target):
             return answer
-        raise start_error(answer[1]) if is_tuple(answer) else ChildError(answer)
+        raise self._start_error(answer[1]) if is_tuple(answer) else ChildError(answer)
+
+    def _start_error(self, reason: Any) -> StartError:
+        error = start_error(reason)
+        if not isinstance(error, AlreadyStarted):
+            return error
+        return StartError(
+            reason,
+            f"{described(self.key[0], self.child)} did not start, because {error.pid!r} has its "
+            "name; the process of a key needs no name, or one of its own: name=lambda key: ...",
+        )
 
     def has_ended(self, target: Target, error: CallExit) -> bool:
         """Return whether a request failed because its node was lost after the process had ended.

@@ -85,6 +85,7 @@ class Rules:
     max_seconds: float
     backoff: Any
     longest_stop: float | None  # seconds for a child to stop when the server has been killed
+    horde: str  # its name
 
 
 @dataclass(slots=True)
@@ -125,7 +126,7 @@ class Runner(InternalServer[Running]):
     def init(self, arg: tuple[Pid, Tenure, bool, Rules]) -> Any:
         process.flag(trap_exit=True)
         parent, tenure, again, rules = arg
-        spec = tenure.spec
+        self._otpy_reports_as, spec = rules.horde, tenure.spec
         process.put(TENURE, tenure)
         option = rules.backoff if spec.backoff is None else spec.backoff
         child = Child(spec.id if is_hashable(spec.id) else ID, spec.restart, spec=spec)

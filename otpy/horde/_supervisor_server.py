@@ -188,8 +188,9 @@ class HordeServer(InternalServer[State]):
         horde.liveness.announce((), me.node.clock.now())
         horde.replica.start(expects=True)
         longest_stop = None if arg.quorum is None else CHILDREN_TIMEOUT
-        rules = Rules(arg.max_restarts, arg.max_seconds, arg.backoff, longest_stop)
-        reports = Reports(local_key(arg.name), children)
+        name = local_key(arg.name)
+        rules = Rules(arg.max_restarts, arg.max_seconds, arg.backoff, longest_stop, name)
+        reports = Reports(name, children)
         moves = Moves(children, reports)
         return Ok(State(horde, rules, reports, moves, ChildNames(me.node, children)))
 
@@ -394,7 +395,7 @@ class HordeServer(InternalServer[State]):
     def _contest(self, state: State, key: Key, holder: Key) -> None:
         loser = state.horde.children.contest(key, holder)
         if loser is not None:
-            text = "has ended %s with any state, such as %s: another child has the same name"
+            text = "has ended %s, such as %s, losing unsaved state: another child has the same name"
             state.reports.count(loser, text)
             state.changed[loser] = None
 
@@ -547,7 +548,7 @@ class HordeServer(InternalServer[State]):
         if entry.facts.moved is not None:
             _events.taken_over(horde, spec, *entry.facts.moved)
             if type(key) is bytes and entry.data is None and entry.facts.moved[1] == "node_lost":
-                text = "has restarted %s of a lost node without any unsaved state, such as %s"
+                text = "has restarted %s of a lost node, such as %s; unsaved state is lost"
                 state.reports.count(key, text)
 
     def _decline(self, state: State, key: Key, error: Exception) -> None:
@@ -562,7 +563,7 @@ class HordeServer(InternalServer[State]):
             return
         if why == "owned_elsewhere" and entry is not None and entry.owner is not None:
             _events.given_up_for(state.horde, tenure.spec, entry.owner.node)
-            text = "has stopped its copy of %s with any state, such as %s: another node runs it"
+            text = "has stopped its copy of %s, such as %s, because another node runs it, too"
             state.reports.count(key, text)
         if tenure.starting:
             _moves.kill(tenure)  # it waits for the child's ``init``, which may never end

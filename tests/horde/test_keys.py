@@ -12,6 +12,7 @@ from otpy import (
     CallTimeout,
     ChildError,
     GenStatem,
+    Global,
     MaybeHandled,
     NotHandled,
     NotRegistered,
@@ -29,6 +30,7 @@ from otpy.horde import dynamic_supervisor, registry
 from otpy.horde._key_router import Targets
 from otpy.horde._key_values import identity
 from otpy.testing import ClusterSimulation
+from tests.distribution.releases import release
 from tests.horde.carts import (
     AsyncCart,
     AwaitingCart,
@@ -202,6 +204,53 @@ def test_the_start_link_of_the_class_may_give_the_process_a_name(shop):
         )
     pid = s.call(A, "pid")
     assert s.sim.call(pid.node, registry.whereis_name, ("names", "ann")) == pid
+
+
+class Namesake(Cart, name=Global("cart")):
+    pass
+
+
+class RestartedNamesake(Namesake, restart="transient"):
+    pass
+
+
+@pytest.mark.parametrize("cls", [Namesake, RestartedNamesake])
+def test_keys_that_share_a_name_are_refused_with_the_remedy(shop, cls):
+    s = shop(cls)
+    s.call(A, 1)
+    with pytest.raises(StartError, match=r"'bob' of the horde carts did not start.*name=lambda"):
+        s.call(A, 1, "bob")
+
+
+class GlobalCart(SavedCart, name=lambda key: Global(key)):
+    pass
+
+
+class RestartedGlobalCart(GlobalCart, restart="transient"):
+    pass
+
+
+@pytest.mark.parametrize("cls", [GlobalCart, RestartedGlobalCart])
+@pytest.mark.parametrize("event", ["idle", "stop", "kill", "split"])
+@pytest.mark.parametrize("seed", [1, 2])
+def test_a_key_with_a_global_name_goes_on_in_its_next_process(shop, cls, event, seed):
+    s = shop(cls, seed, idle_timeout=0.2 if event == "idle" else None)
+    home, *others = s.places()
+    if event == "stop":
+        s.stop_node(home)
+    elif event == "kill":
+        s.sim.kill(home)
+        s.sim.let_pass(1.0)
+    elif event == "split":
+        s.sim.partition([home], others)
+        s.sim.let_pass(20.0)
+        s.call(others[0], "items")
+        s.sim.heal()
+        s.sim.let_pass(10.0)
+    for number in range(10):
+        s.cast(others[0], -number)
+        assert len(s.call(others[0], number)) == 2 * number + 2
+        s.sim.let_pass(0.195 + number / 1000)
 
 
 @pytest.mark.parametrize(("key", "text"), [("broken", "broken"), ("ignored", "ignore")])
@@ -438,6 +487,22 @@ def test_ticks_are_saved_and_do_not_keep_a_process_from_being_idle(shop):
     assert (Store.rows, processes(s.sim)) == ({"ann": (["tick"] * 3, 3)}, [])
 
 
+class Unsteady(SavedCart, every=1.0):
+    def handle_tick(self, items):
+        items.append("tick")
+        if Store.rows.pop("fail", None):
+            raise RuntimeError("crash")
+
+
+def test_ticks_go_on_after_a_crash_without_a_request(shop, caplog):
+    s = shop(Unsteady)
+    s.call(A, "items")
+    Store.rows["fail"] = True
+    s.sim.let_pass(10.0)
+    assert len(Store.rows["ann"][0]) > 5
+    assert any("Child 'ann' of Supervisor 'carts' terminated" in text for text in errors(caplog))
+
+
 def test_a_request_to_a_killed_node_is_not_sent_again(shop, caplog):
     s = shop(SavedCart)
     home, other, _ = s.places()
@@ -449,7 +514,7 @@ def test_a_request_to_a_killed_node_is_not_sent_again(shop, caplog):
     s.sim.kill(home)
     assert isinstance(s.outcome(begun), MaybeHandled)
     assert s.call(other, 4) == [1, 4]
-    assert any("1 casts" in text and "may have handled" in text for text in errors(caplog))
+    assert any("1 cast to" in text and "may have handled" in text for text in errors(caplog))
 
 
 def test_a_late_reply_means_that_the_request_may_have_been_handled(shop):
@@ -552,6 +617,32 @@ def test_unsaved_changes_move_while_the_store_is_away(shop):
     assert (Store.rows, processes(s.sim)) == ({"ann": ([1], 1)}, [])
 
 
+class RolledBack(SavedCart):
+    """Its end is a rollback to a release whose items have no color."""
+
+    def terminate(self, reason, items):
+        older = release("@dataclass\nclass Item:\n    price: int")
+        if not Store.is_away:
+            Store.rows["ann"] = ([older.Item(3)], Store.rows["ann"][1])
+
+
+@pytest.mark.parametrize("is_saved", [True, False])
+def test_after_a_rollback_an_unreadable_state_is_loaded_if_it_was_saved(shop, is_saved):
+    s = shop(RolledBack, save_interval=60.0)
+    home, other, _ = s.places()
+    newer = release("@dataclass\nclass Item:\n    price: int\n    color: str = ''")
+    s.call(home, newer.Item(3, "red"))
+    Store.is_away = not is_saved
+    s.stop_node(home)
+    s.sim.let_pass(10.0)
+    if is_saved:
+        assert [vars(item) for item in s.call(other, "items")] == [{"price": 3}]
+        assert s.problems() == []
+    else:
+        assert processes(s.sim) == []
+        assert "horde_children_wait" in s.problems()
+
+
 @pytest.mark.parametrize("stop", [(horde.stop,), (horde.call, ("last", 2))])
 def test_a_stop_that_cannot_save_says_so(shop, stop, caplog):
     s = shop(SavedCart, save_interval=60.0)
@@ -589,12 +680,14 @@ class Unversioned(SavedCart):
         return [1] if key == "bob" else None
 
     def save_state(self, key, items, version):
-        pass
+        return items if key == "eve" else None
 
 
 def test_callbacks_that_ignore_the_version_are_reported(shop):
     s = shop(Unversioned)
     with pytest.raises(MaybeHandled, match="save_state returned None; expected True"):
         s.call(A, 1)
+    with pytest.raises(MaybeHandled, match="returned a value of type list;"):  # it may be hidden
+        s.call(A, 1, "eve")
     with pytest.raises(StartError, match=r"load_state returned a bad list; expected \(state"):
         s.call(A, 1, "bob")
