@@ -9,7 +9,7 @@ from otpy.observer.texts import node_of
 ERRORS = {
     "timeout": "the node does not answer",
     "noconnection": "the node cannot be reached",
-    "unknown_question": "the node is of an older version, which cannot do that",
+    "unknown_question": "the node runs an older version, which does not support this",
 }
 Result = dict[str, Any]
 
@@ -27,7 +27,7 @@ def act(poller: ClusterPoller, action: str, order: dict[str, str], who: str) -> 
     if action == "cron":
         which = {key: order.get(key, "") for key in ("cron", "entry", "how")}
         return _ask(poller, order.get("node", ""), "cron_action", who, **which)
-    return _failed("this is no action")
+    return _failed("there is no such action")
 
 
 def _failed(why: str | None) -> Result:

@@ -147,14 +147,14 @@ async def _poll_page(
             try:
                 data = await unless_stopped(asyncio.wrap_future(begin(show)))
             except OtpyError as error:  # such as a wrong cookie, or a node that was stopped
-                LOG.warning("the observer cannot look at the cluster: %s", error)
+                LOG.warning("the observer cannot reach the cluster: %s", error)
                 yield message({"error": str(error)})
                 return
             except Stopping:
                 raise
             except Exception:
-                LOG.exception("the page %r has a fault", name)
-                yield message({"error": "This page has a fault; see the log of the observer."})
+                LOG.exception("the page %r failed", name)
+                yield message({"error": "This page failed; see the observer's log."})
                 return
             yield message({**data, "allowed": may})
             if not first:

@@ -56,7 +56,7 @@ def _silent(rows: list[Item], stopped: set[str], now: float) -> Iterator[Item]:
         about, ago = short_node(row["node"]), duration(now - row["silent_since"])
         link = _link("events", "Events", match=about)
         if row["node"] in stopped:
-            yield _item(about, f"stopped in order {ago} ago.", True, link)
+            yield _item(about, f"stopped gracefully {ago} ago.", True, link)
         else:
             yield _item(about, f"has not answered for {ago}.", link=link)
 
@@ -90,7 +90,7 @@ def _disputed(names: Iterable[Item], one_hangs: bool) -> Iterator[Item]:
         elif holders:
             yield _item(name, f"is led by {holders[0]}, which not all nodes know.", link=link)
         elif not one_hangs:
-            yield _item(name, "is led by nobody.", link=link)
+            yield _item(name, "has no leader.", link=link)
 
 
 def _problems(rows: list[Item]) -> Iterator[Item]:
@@ -130,7 +130,7 @@ def _warnings(rows: list[Item]) -> Iterator[Item]:
 def _changing(rows: list[Item]) -> Iterator[Item]:
     texts = {
         "starting": "is starting.",
-        "draining": "drains: it takes no new leaderships, and will stop.",
+        "draining": "is draining: it will not become a leader, and is about to stop.",
         "stopping": "is stopping gracefully.",
     }
     for row in rows:
@@ -147,5 +147,5 @@ def heading(rows: list[Item], items: list[Item]) -> str:
         return "No node answers"
     if not items:
         return "All is well"
-    things = "thing needs" if len(items) == 1 else "things need"
-    return f"{number(len(items))} {things} a look"
+    things = "problem needs" if len(items) == 1 else "problems need"
+    return f"{number(len(items))} {things} attention"

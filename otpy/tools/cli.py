@@ -31,9 +31,7 @@ def main(argv: list[str] | None = None) -> int:
     parser = BaseParser(prog="otpy", description="Erlang/OTP's way of building systems, in Python.")
     parser.add_argument("--version", action="version", version=f"otpy {version('otpy-actors')}")
     commands = parser.add_subparsers(dest="command", required=True)
-    demo = commands.add_parser(
-        "demo", help="three nodes, one leader: kill it, split the network, heal it"
-    )
+    demo = commands.add_parser("demo", help="watch a leader survive a kill and a network split")
     demo.add_argument("--keep", action="store_true", help="leave the cluster up until Ctrl-C")
     demo.add_argument("--plain", action="store_true", help="print plain lines, for logs and CI")
     if words[:1] == ["cron"]:
@@ -46,9 +44,9 @@ def main(argv: list[str] | None = None) -> int:
 
         observer.add_command(commands)
         return observer.run_command(parser.parse_args(words))
-    commands.add_parser("observer", help="the cluster in a browser, live")
-    commands.add_parser("run", help="a supervision tree as a program, until a signal stops it")
-    commands.add_parser("cron", help="the jobs of a crontab: list, explain or run them")
+    commands.add_parser("observer", help="show the cluster in a browser")
+    commands.add_parser("run", help="run a supervision tree as a service")
+    commands.add_parser("cron", help="list, explain, run or pause cron jobs")
     for name, about in LOOKS.items():
         commands.add_parser(name, help=about)
     options = parser.parse_args(words)

@@ -40,10 +40,10 @@ SHOWN_STORED = 100  # stored entries that "list" shows
 BARS = "▁▂▃▄▅▆▇█"
 TARGET = "the tree that `otpy run` takes, or the URL of a ledger"
 ENTRY_ACTIONS = {
-    "show": "an entry with its last runs, their durations and errors",
+    "show": "show an entry's last runs, with durations and errors",
     "run": "run an entry now, on a node that has it",
-    "pause": "plan no further runs of an entry",
-    "resume": "plan the runs of a paused entry again",
+    "pause": "pause an entry on all nodes",
+    "resume": "resume a paused entry",
     "remove": "remove a stored entry",
 }
 
@@ -54,10 +54,10 @@ def add_command(commands: Any) -> None:
         "cron", help="the jobs of a crontab", description="The jobs of a crontab."
     )
     actions = parser.add_subparsers(dest="action", required=True)
-    listing = actions.add_parser("list", help="the entries with their health and their runs")
+    listing = actions.add_parser("list", help="list the entries with their health and runs")
     listing.add_argument("target", metavar="MODULE:NAME", help=TARGET)
-    listing.add_argument("--match", default="", help="only entries with this in their name")
-    explain = actions.add_parser("explain", help="when an expression runs")
+    listing.add_argument("--match", default="", help="only entries whose name contains this")
+    explain = actions.add_parser("explain", help="explain when an expression runs")
     explain.add_argument("expression", help='such as "0 9 * * 1-5"')
     explain.add_argument("--zone", default="UTC", help="such as Europe/Berlin (UTC)")
     explain.add_argument(
@@ -72,9 +72,7 @@ def add_command(commands: Any) -> None:
         one.add_argument("target", metavar="MODULE:NAME", help=TARGET)
         one.add_argument("entry", metavar="ENTRY", help="its name, as `otpy cron list` shows it")
     run = actions.choices["run"]
-    run.add_argument(
-        "--slot", metavar="TIME", help="the planned slot that was left out at this time, in UTC"
-    )
+    run.add_argument("--slot", metavar="TIME", help="run the skipped slot of this time, in UTC")
 
 
 def run_command(options: argparse.Namespace) -> int:

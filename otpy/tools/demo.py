@@ -234,7 +234,7 @@ class Demo:
 
     def stay(self) -> None:
         """Leave the cluster running and show its changes until no node is left."""
-        self.timeline.show(self.members, "the cluster stays up; Ctrl-C ends it")
+        self.timeline.show(self.members, "the cluster stays up; Ctrl-C stops it")
         for name, member in self.members.items():
             self.timeline.write(f"  kill -9 {member.child.pid} ends {name}")
         self.timeline.write(

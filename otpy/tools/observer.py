@@ -28,7 +28,7 @@ def add_command(commands: Any) -> None:
     """Add ``observer`` to the commands of ``otpy``."""
     parser: argparse.ArgumentParser = commands.add_parser(
         "observer",
-        help="the cluster in a browser, live",
+        help="show the cluster in a browser",
         description="Show a cluster in a browser. Open the link that is printed.",
         epilog=EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
@@ -37,10 +37,10 @@ def add_command(commands: Any) -> None:
     add(
         "--node",
         metavar="NAME",
-        help="a node of the cluster, app@HOST:PORT; several with commas [OTPY_NODE]",
+        help="a node of the cluster, app@HOST:PORT; separate several with commas [OTPY_NODE]",
     )
     add("--host", type=_name, default="127.0.0.1", help="the address to serve on (127.0.0.1)")
-    add("--port", type=int, default=4040, help="the port to serve on; 0 takes a free one (4040)")
+    add("--port", type=int, default=4040, help="the port to serve on; 0 picks a free one (4040)")
     add("--certificate", type=_file, metavar="FILE", help="serve https with this certificate")
     add("--key", type=_file, metavar="FILE", help="the private key of the certificate")
     add(
@@ -54,13 +54,13 @@ def add_command(commands: Any) -> None:
         type=_name,
         default=[],
         metavar="NAME",
-        help="a further host name by which browsers reach the observer; may be repeated",
+        help="another host name by which browsers reach the observer; may be repeated",
     )
     add(
         "--allow",
         default="",
         metavar="ACTIONS",
-        help="what the page may change: some of stop,trace,log-level,cron (nothing)",
+        help="actions to allow, from stop,trace,log-level,cron (none)",
     )
 
 
@@ -124,4 +124,4 @@ def _complain(text: str, code: int) -> int:
 
 
 def _print_link(link: str) -> None:
-    print(f"Open {link}\nCtrl-C ends the observer.", flush=True)
+    print(f"Open {link}\nPress Ctrl-C to stop the observer.", flush=True)

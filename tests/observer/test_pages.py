@@ -135,7 +135,7 @@ def test_obs_02_an_action_is_asked_for_twice(page, observe, two):
     eventually(lambda: two.call("b", shop.is_traced, "orders"))
     two.call("b", shop.ask, "orders", "gold")
     page.wait_text("reply")
-    page.click("End the trace")
+    page.click("Stop the trace")
     eventually(lambda: not two.call("b", shop.is_traced, "orders"))
     page.click("Stop…")
     page.click("Stop it", "dialog")

@@ -75,7 +75,7 @@ def test_cli_14_names_shows_who_has_each_name(shop):
     assert (row["NAME"], row["KIND"]) == ("CacheWarmer", "global")
     assert re.match(r"[abc]\.\d+", row["HOLDER"])
     assert shop.look("names", "Cache*").splitlines()[1].endswith("a b c")
-    assert shop.look("names", "nobody") == "no name fits nobody\n"
+    assert shop.look("names", "nobody") == "no name matches nobody\n"
 
 
 def test_cli_14_names_that_nobody_leads_say_what_they_have(alone):

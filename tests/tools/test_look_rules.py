@@ -49,7 +49,7 @@ def test_cli_02_and_obet_02_a_node_of_the_released_version_answers(start_members
     assert alone.look("inspect", pid, **given).startswith(pid)
     assert "older version" in alone.look("trace", pid, code=1, **given)
     tree = alone.look("tree", pid, code=1, **given)
-    assert tree == "old\n! is of an older version, which cannot tell\n"
+    assert tree == "old\n! runs an older version, which cannot report this\n"
 
 
 def test_cli_03_nodes_and_processes_have_short_names(shop):
@@ -78,7 +78,10 @@ def test_cli_03_nodes_and_processes_have_short_names(shop):
         (["tree", "--depth", "0"], "--depth: expected a whole number of at least 1, got '0'"),
         (["trace", "orders", "-n", "-1"], "-n: expected "),
         (["inspect", ""], "there is no process"),
-        (["ls", "--node", "b"], "'b' is no node; expected a name such as app@10.0.0.2:9100"),
+        (
+            ["ls", "--node", "b"],
+            "'b' is not a node name; expected one like app@10.0.0.2:9100",
+        ),
         (["ls", "--jsn"], "unrecognized arguments: --jsn"),
     ],
 )
@@ -162,8 +165,8 @@ def test_cli_04_a_node_with_another_cookie_is_a_row_that_says_so(alone):
     )
     other.until(" runs store:Main")
     told = eventually(lambda: alone.look("ls", code=1))
-    assert "! b: has another cookie" in told
-    assert "! b has another cookie" in alone.look("top", "--once", code=1)
+    assert "! b: has a different cookie" in told
+    assert "! b has a different cookie" in alone.look("top", "--once", code=1)
     told = alone.look("ls", "--node", "b@127.0.0.1", code=3)
     assert "otpy ls: b@127.0.0.1: the cookie is refused" in told
 

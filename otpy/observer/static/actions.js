@@ -21,7 +21,7 @@ export function cronButtons({ name, node, cron, paused }) {
   return h("p", { class: "acts" },
     action("Run now", `Run ${name} now?`, "It runs once on a node that has its job. Its planned runs stay as they are.", "run"),
     paused ? action("Resume", `Resume ${name}?`, "Its runs are planned again, from now on.", "resume")
-      : action("Pause", `Pause ${name}?`, "No node plans further runs until it is resumed. A run that has begun goes on.", "pause"));
+      : action("Pause", `Pause ${name}?`, "No node plans further runs until it is resumed. A run that has begun continues.", "pause"));
 }
 
 export function levels(nodes) {
@@ -29,7 +29,7 @@ export function levels(nodes) {
   const sent = (event) => {
     event.preventDefault();
     const { node, level } = Object.fromEntries(new FormData(event.target));
-    ask(`Log from ${level} on at ${shortNode(node)}?`, "This holds until the node ends, or somebody changes it again.", "Set it", "log-level", { node, level });
+    ask(`Log from ${level} on at ${shortNode(node)}?`, "This lasts until the node stops, or somebody changes it again.", "Set it", "log-level", { node, level });
   };
   return h("form", { class: "acts", onsubmit: sent }, soft("Log level of"), choose("node", "Node", nodes.map((one) => [one.node, shortNode(one.node)])),
     choose("level", "Level", LEVELS.map((one) => [one, one.toLowerCase()])), h("button", { class: "act" }, "Set…"));
@@ -78,7 +78,7 @@ export function tracePanel(pid) {
   };
   const items = trace?.items ?? [];
   return h("div", {}, title("Trace", trace?.ended ?? (trace ? "runs" : "its messages, live")),
-    trace && !trace.ended ? h("p", { class: "acts" }, button("End the trace", () => { trace.source.close(); trace.ended = "ended by you"; draw(); }))
+    trace && !trace.ended ? h("p", { class: "acts" }, button("Stop the trace", () => { trace.source.close(); trace.ended = "ended by you"; draw(); }))
       : h("form", { class: "acts", onsubmit: begin }, h("input", { name: "match", "aria-label": "Only messages with", placeholder: "Only messages with…" }), h("button", { class: "act" }, "Trace…")),
     items.length > 0 && h("pre", { class: "sheet", tabindex: 0 }, items.map(line).join("\n")));
 }

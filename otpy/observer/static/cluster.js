@@ -34,7 +34,7 @@ function top({ heading, amiss: problems, rows, busiest }, nodes) {
   return h("section", { class: "top" },
     h("h1", {}, problems.length === 0 && nodes.length > 0 && icon("good"), heading),
     nodes.length > 0 ? soft(`${plural(rows.length, "node")}${seen}. ${plural(busiest.processes, "process")}${handled}.`)
-      : soft("The page goes on by itself as soon as one starts."),
+      : soft("The page updates as soon as one starts."),
     h("ul", { class: "look" }, problems.map((one) => h("li", { class: one.calm ? "calm" : "", key: one.about + one.text.split(/\d/)[0] },
       icon(one.calm ? "calm" : "warn"),
       h("span", {}, h("b", {}, one.about), one.text.startsWith(":") ? one.text : ` ${one.text}`),

@@ -11,15 +11,15 @@ const BARS = 20; // runs in a chart
 const HEALTH = {
   ok: ["●", "good", "Its last run succeeded"],
   new: ["○", "soft", "It has not run yet"],
-  running: ["▶", "good", "It runs now"],
+  running: ["▶", "good", "It is running"],
   paused: ["‖", "up", "No runs are planned until it is resumed"],
   failing: ["✕", "bad", "Its last attempt failed"],
-  hanging: ["!", "bad", "A run takes so long that later ones are left out"],
+  hanging: ["!", "bad", "A run takes so long that later ones are skipped"],
   late: ["!", "bad", "No node has started a run that was due a minute ago"],
-  missed: ["!", "bad", "Its only run was left out"],
+  missed: ["!", "bad", "Its only run was skipped"],
   "no job": ["!", "bad", 'No running node has its job in the option "jobs"'],
   unreadable: ["!", "bad", "Its row is damaged or from a later version; add the entry again"],
-  unknown: ["○", "soft", "Its nodes cannot tell"],
+  unknown: ["○", "soft", "Its nodes cannot report this"],
 };
 const STATES = { done: "good", claimed: "good", failed: "bad", interrupted: "bad" };
 
@@ -43,7 +43,7 @@ function listPage(page, may) {
     h("h1", {}, "Cron"),
     h("div", { class: "tools" }, filter(match, "Part of a name"), soft(count), unhealthy > 0 && h("b", { class: "bad" }, `${unhealthy} with a problem`)),
     failed(page.failed),
-    rows.length ? table(columns, rows) : h("p", { class: "empty" }, match ? "No entry fits." : "No node has a crontab or stored entries."),
+    rows.length ? table(columns, rows) : h("p", { class: "empty" }, match ? "No entry matches." : "No node has a crontab or stored entries."),
     title("What ran last"), eventList(page.runs),
   ];
 }

@@ -45,8 +45,8 @@ function state() {
 }
 
 function footer() {
-  const may = data.allowed.length ? `This page may change things: ${data.allowed.join(", ")}.` : "This page only looks.";
-  return h("footer", {}, soft(`${may} It asks the nodes every 2 s while it is open.`));
+  const may = data.allowed.length ? `Allowed actions: ${data.allowed.join(", ")}.` : "This page is read-only.";
+  return h("footer", {}, soft(`${may} It polls the nodes every 2 s while it is open.`));
 }
 
 function find(event) {

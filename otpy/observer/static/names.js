@@ -16,7 +16,7 @@ export function names({ page }) {
     h("div", { class: "tools" }, filter(query.match, "Name, or a pattern with *"),
       pick("Kind", "kind", [["", "all kinds"], ...kinds.map((one) => [one, one])], query.kind ?? ""), soft(rest)),
     failed(page.failed),
-    page.items.length === 0 ? h("p", { class: "empty" }, "No name fits.") : table(columns, page.items.map((one) => {
+    page.items.length === 0 ? h("p", { class: "empty" }, "No name matches.") : table(columns, page.items.map((one) => {
       const missing = page.answered.filter((node) => !one.seen_by.includes(node));
       const apart = ["global", "lease"].includes(one.kind) && missing.length > 0;
       return [

@@ -54,7 +54,7 @@ export function filter(value, label = "Filter") {
   return h("input", { type: "search", class: "filter", key: "filter", placeholder: label, "aria-label": label, value: value ?? "", oninput: typed });
 }
 
-export const ERRORS = { timeout: "did not answer in time", noconnection: "cannot be reached", unknown_question: "has a version that cannot tell this" };
+export const ERRORS = { timeout: "did not answer in time", noconnection: "cannot be reached", unknown_question: "runs a version that cannot report this" };
 
 // Nodes that have not answered the question.
 export const failed = (list) => list?.length > 0 && h("p", { class: "note warn" }, list.map((one) => `${shortNode(one.node)} ${ERRORS[one.error] ?? `answered: ${one.error}`}. `));

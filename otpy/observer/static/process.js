@@ -40,7 +40,7 @@ function alive(one, allowed) {
     title("State", one.status),
     one.state_error ? h("p", { class: "note warn" }, `The state is not known: it ${one.state_error}.`) : text(one.state ?? "A plain function has no state to show."),
     one.stack.length > 0 && [title("Stack", "the innermost call first"), text(one.stack.join("\n"))],
-    waiting.length > 0 && [title("Messages that wait"), text(waiting.map(([kind, count]) => `${number(count)} × ${kind}`).join("\n"))],
+    waiting.length > 0 && [title("Queued messages"), text(waiting.map(([kind, count]) => `${number(count)} × ${kind}`).join("\n"))],
     one.ends.length > 0 && [title("Why it was restarted"), text(one.ends.toReversed().map(([at, why]) => `${clock(at)}  ${why}`).join("\n"))],
     h("div", { class: "relations" }, relation("Links", one.links), relation("Monitors", one.monitors), relation("Monitored by", one.monitored_by), relation("Ancestors", one.ancestors)),
     allowed.includes("trace") && tracePanel(one.pid),

@@ -10,7 +10,7 @@ export function tree({ page, nodes }) {
     trees(page));
 }
 
-export const trees = (page) => h("div", { class: "sheet" }, page.items.length === 0 && h("p", { class: "empty" }, "This node has no supervisors, or cannot tell."), page.items.length > 0 && h("ul", { class: "tree" }, page.items.map((one) => branch(one, page))));
+export const trees = (page) => h("div", { class: "sheet" }, page.items.length === 0 && h("p", { class: "empty" }, "This node has no supervisors, or cannot report them."), page.items.length > 0 && h("ul", { class: "tree" }, page.items.map((one) => branch(one, page))));
 
 function branch(one, page) {
   const children = page.branches[one.pid] ?? one.children;

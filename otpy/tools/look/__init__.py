@@ -7,10 +7,10 @@ after the command line has been read.
 LOOKS = {
     "ls": "the nodes of a cluster, who leads what, and their problems",
     "tree": "the supervision trees, with their restarts",
-    "top": "the processes that work most, live",
-    "inspect": "all about one process, alive or dead",
-    "names": "who has each name, lease or election",
-    "events": "what has happened, and why",
+    "top": "the busiest processes, live",
+    "inspect": "the details of one process, alive or dead",
+    "names": "the holder of each name, lease or election",
+    "events": "recent events, such as crashes and elections",
     "trace": "the messages of one process, live",
     "eval": "the value of an expression on a node",
 }

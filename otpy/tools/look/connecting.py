@@ -111,7 +111,9 @@ def places_of(text: str | None) -> dict[str, Any]:
     names = [one for one in given if one not in with_port]
     for one in names:
         if not is_node_name(one):
-            raise BadArgument(f"{one!r} is no node; expected a name such as app@10.0.0.2:9100")
+            raise BadArgument(
+                f"{one!r} is not a node name; expected a name such as app@10.0.0.2:9100"
+            )
     found = Static(with_port).found()
     return {
         "names": [*(entry.name for entry in found), *names],

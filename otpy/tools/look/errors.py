@@ -11,8 +11,8 @@ WRONG_COOKIE = (
 ERRORS = {  # of nodes that have not answered, as the end of a sentence
     "timeout": "does not answer",
     "noconnection": "cannot be reached",
-    "wrong_cookie": "has another cookie",
-    "unknown_question": "is of an older version, which cannot tell",
+    "wrong_cookie": "has a different cookie",
+    "unknown_question": "runs an older version, which cannot report this",
 }
 
 

@@ -23,7 +23,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "expression",
         metavar="EXPRESSION",
-        help="modules that are loaded there go by their names, and node is its Node",
+        help="it can use the modules loaded there by name, and the Node as node",
     )
 
 

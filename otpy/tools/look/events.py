@@ -30,8 +30,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "event", nargs="?", metavar="NAME", type=_event_name, help="only events of this name"
     )
-    parser.add_argument("-f", "--follow", action="store_true", help="go on with those that come")
-    parser.add_argument("--all", action="store_true", help="also those that a screen cuts off")
+    parser.add_argument(
+        "-f", "--follow", action="store_true", help="follow new events as they happen"
+    )
+    parser.add_argument(
+        "--all", action="store_true", help="show all events, even if they do not fit the screen"
+    )
 
 
 def _event_name(text: str) -> str:

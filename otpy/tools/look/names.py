@@ -20,7 +20,9 @@ MAX_NAMES = 1_000_000  # names that a node returns
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the pattern."""
     parser.add_argument("pattern", nargs="?", default="", help="a part of the name, or shop-*")
-    parser.add_argument("--all", action="store_true", help="also the names that a screen cuts off")
+    parser.add_argument(
+        "--all", action="store_true", help="show all names, even if they do not fit the screen"
+    )
 
 
 def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
@@ -37,7 +39,9 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
         output.table(table(HEAD, [_cells(one, short) for one in shown], "   >>", output.width))
         output.rest(len(shown), len(items))
     else:
-        output.line(f"no name fits {options.pattern}" if options.pattern else "there are no names")
+        output.line(
+            f"no name matches {options.pattern}" if options.pattern else "there are no names"
+        )
     if not output.json:
         for text in problems:
             output.line(text, RED, whole=True)

@@ -36,7 +36,7 @@ NODE_TIMEOUT = 2.0  # seconds for a node to answer, so that one that hangs does 
 MAX_ROWS = 1_000  # rows that a pipe gets without --all
 ALL_TIMEOUT = 60.0  # seconds for --all, because a node may have 100,000 processes
 SELECTED = "7"  # reversed
-KEYS = "/ filter   < > sort   space hold   enter inspect   q quit"
+KEYS = "/ filter   < > sort   space pause   enter inspect   q quit"
 Row = dict[str, Any]
 
 
@@ -306,7 +306,7 @@ class Top:
             return [(head[1], BOLD), *lines, ("", ""), ("q back", DIM)]
         snapshot = self.snapshot
         if snapshot is None:
-            return [("measures for a second ...", "")]
+            return [("measuring for a second ...", "")]
         width, _ = self.screen.size
         short = Short(self.cluster.known)
         titles, *rows = table(HEAD, [cells(row, short) for row in self._rows()], SIDES, width)

@@ -23,7 +23,9 @@ MESSAGE_WIDTH = 40  # columns
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the process, and when to end."""
     parser.add_argument("process", metavar="PROCESS", help="b.40, or a name or class")
-    parser.add_argument("--match", metavar="TEXT", default="", help="only messages with this text")
+    parser.add_argument(
+        "--match", metavar="TEXT", default="", help="only messages that contain this string"
+    )
     parser.add_argument(
         "-n", metavar="N", type=whole, default=MAX_EVENTS, help=f"events to show ({MAX_EVENTS})"
     )
@@ -32,7 +34,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="N",
         type=whole,
         default=MAX_EVENTS_PER_SECOND,
-        help=f"end if more come in a second ({MAX_EVENTS_PER_SECOND})",
+        help=f"stop if more events arrive in one second ({MAX_EVENTS_PER_SECOND})",
     )
 
 
@@ -94,5 +96,5 @@ def _why(end: dict[str, Any], options: argparse.Namespace) -> str:
         "count": "-n shows more",
         "rate": f"more than {options.rate} came in a second, --rate allows more",
         "ended": f"the process has ended: {clean(str(end.get('reason')))}",
-        "Ctrl-C": "the process is traced no more",
+        "Ctrl-C": "the process is no longer traced",
     }.get(str(end["ended"]), "the process has ended")

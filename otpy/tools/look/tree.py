@@ -33,12 +33,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "root", nargs="?", metavar="NODE|SUPERVISOR", help="b, or b.40, or a name or class"
     )
     parser.add_argument(
-        "--depth", metavar="N", type=whole, help="levels of the tree: 1 is its root"
+        "--depth", metavar="N", type=whole, help="how many levels to show; 1 is the root"
     )
     parser.add_argument(
         "--all",
         action="store_true",
-        help="a line for each child, also of more than 10 of one class",
+        help="list each child, even if more than 10 have the same class",
     )
 
 

@@ -184,10 +184,10 @@ def folder_of(text: str) -> Path:
     path = typed_path(text)
     above = next((one for one in (path, *path.absolute().parents) if os.path.lexists(one)), path)
     if not above.is_dir():
-        raise ValueError(f"expected a folder, but {above} is none")
+        raise ValueError(f"expected a folder, but {above} is not one")
     if not os.access(above, os.W_OK | os.X_OK):
         read_only = os.statvfs(above).f_flag & os.ST_RDONLY
-        why = "on a read-only file system" if read_only else "not yours to write"
+        why = "on a read-only file system" if read_only else "not writable"
         raise ValueError(f"expected a folder to write to, but {above} is {why}")
     return path
 
@@ -276,8 +276,8 @@ TEXT_FORMS: dict[Any, tuple[str, Callable[[str], Any]]] = {
 }
 OWN_OPTIONS = (
     Option("--name", "NAME", "this node's name, app@HOST; by default made from MODULE", node_name),
-    Option("--host", "ADDRESS", "the address on which it listens", host_of),
-    Option("--port", "PORT", "the port on which it listens; by default any free one", port_of),
+    Option("--host", "ADDRESS", "the address to listen on", host_of),
+    Option("--port", "PORT", "the port to listen on; by default any free one", port_of),
     Option(
         "--discovery",
         "HOW",
@@ -296,27 +296,34 @@ OWN_OPTIONS = (
     Option(
         "--strategy",
         "S",
-        "of a list of children: one_for_one (the default), ...",
+        "the restart strategy for a list of children (one_for_one)",
         one_of(STRATEGIES),
     ),
     Option("--max-restarts", "N", "restarts allowed within --max-seconds (3)", whole(0)),
     Option("--max-seconds", "S", "the period for --max-restarts (5)", period_of),
-    Option("--min-nodes", "N", "start the tree when so many nodes see each other (1)", whole(0), 1),
+    Option(
+        "--min-nodes", "N", "start the tree once this many nodes are connected (1)", whole(0), 1
+    ),
     Option("--ready-timeout", "S", "how long to wait for them (60)", seconds_of, 60.0),
     Option("--shutdown", "S", "how long the whole stop may take (8)", seconds_of, 8.0),
     Option(
         "--drain",
         "S",
-        "how long to answer on after a signal, no longer ready (0)",
+        "how long to keep serving after a signal, while /readyz fails (0)",
         seconds_of,
         0.0,
     ),
-    Option("--ops", "HOST:PORT", "serve /livez, /readyz, /startupz and /metrics there", address_of),
+    Option(
+        "--ops",
+        "HOST:PORT",
+        "serve /livez, /readyz, /startupz, /problemz and /metrics at this address",
+        address_of,
+    ),
     Option(
         "--log-level", "LEVEL", "debug, info (the default), warning, error", one_of(LEVELS), "info"
     ),
     Option("--log-format", "FORMAT", "text (the default) or json", one_of(FORMATS), "text"),
-    Option("--nodes", "N", "run so many OS processes as nodes of one cluster (1)", whole(1), 1),
+    Option("--nodes", "N", "run this many OS processes as nodes of one cluster (1)", whole(1), 1),
 )
 # An abbreviation that was unique among these keeps its meaning when flags are added.
 FIRST_FLAGS = ("--help", *(option.flag for option in OWN_OPTIONS))
@@ -342,7 +349,7 @@ OPTIONS = (
     Option(
         "--switch-interval",
         "S",
-        f"how long a computing thread keeps the interpreter's lock ({SWITCH_INTERVAL:g})",
+        f"how long a computing thread keeps the GIL ({SWITCH_INTERVAL:g})",
         period_of,
     ),
     *node_options(),
