@@ -173,7 +173,7 @@ def test_a_port_that_cannot_be_is_refused(capsys, port):
 
 def test_a_node_without_a_host_is_refused(capsys):
     assert main(["observer", "--port", "0", "--node", "b"]) == 2
-    assert "'b' is not a node name; expected one like" in capsys.readouterr().err
+    assert "'b' is not a node name; expected a name such as" in capsys.readouterr().err
 
 
 def test_obs_03_without_access_there_is_no_application():

@@ -80,7 +80,7 @@ def test_cli_03_nodes_and_processes_have_short_names(shop):
         (["inspect", ""], "there is no process"),
         (
             ["ls", "--node", "b"],
-            "'b' is not a node name; expected one like app@10.0.0.2:9100",
+            "'b' is not a node name; expected a name such as app@10.0.0.2:9100",
         ),
         (["ls", "--jsn"], "unrecognized arguments: --jsn"),
     ],
