@@ -147,5 +147,5 @@ def heading(rows: list[Item], items: list[Item]) -> str:
         return "No node answers"
     if not items:
         return "All is well"
-    things = "problem needs" if len(items) == 1 else "problems need"
+    things = "item needs" if len(items) == 1 else "items need"
     return f"{number(len(items))} {things} attention"

@@ -71,7 +71,7 @@ def test_obs_05_problems_stand_on_top_with_a_link(observe, own):
     assert next(one.stream("cluster"))["page"]["heading"] == "All is well"
     own.kill("b")
     page = one.until("cluster", lambda page: page["amiss"])["page"]
-    assert page["heading"] == "One problem needs attention"
+    assert page["heading"] == "One item needs attention"
     (item,) = page["amiss"]
     assert item["about"] == "b"
     assert item["text"].startswith("has not answered for ")
@@ -85,7 +85,7 @@ def test_obs_05_an_orderly_stop_is_no_alarm(observe, own):
     own.stop("b")
 
     def stopped(page):
-        texts = [(item["calm"], item["text"][:16]) for item in page["amiss"]]
+        texts = [(item["calm"], item["text"][:18]) for item in page["amiss"]]
         return texts == [(True, "stopped gracefully")]  # at first it may still be stopping
 
     one.until("cluster", stopped)

@@ -101,7 +101,7 @@ def test_each_failure_shows_everywhere_until_it_is_over(alone, postgres, tmp_pat
     (directory,) = tmp_path.glob("otpy-nodes-*")
     with inspecting(cookie=COOKIE, directory=directory) as cluster:
         page = pages.show(ClusterPoller(lambda: nullcontext(cluster)), "cluster", {}, True)["page"]
-    assert page["heading"].endswith("problems need attention")
+    assert page["heading"].endswith("items need attention")
     for kind in kinds:
         assert any(warnings[kind][:40] in one["text"] for one in page["amiss"]), kind
 

@@ -75,7 +75,7 @@ def test_the_observer_does_not_say_that_all_is_well():
         problem = Problem(node, LOG, "store", "orders")
         problem.report("the store is down")
         page = first_page()
-        assert page["heading"] == "One problem needs attention"
+        assert page["heading"] == "One item needs attention"
         assert page["amiss"][0]["text"].startswith(": the store is down (for ")
         assert (page["events"][0]["about"], page["events"][0]["bad"]) == ("orders", True)
         problem.clear()
