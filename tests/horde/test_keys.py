@@ -17,6 +17,7 @@ from otpy import (
     NotHandled,
     NotRegistered,
     NotSendable,
+    Ok,
     StartError,
     Via,
     aio,
@@ -485,6 +486,31 @@ def test_ticks_are_saved_and_do_not_keep_a_process_from_being_idle(shop):
     s.call(A, "items")
     s.sim.let_pass(10.0)
     assert (Store.rows, processes(s.sim)) == ({"ann": (["tick"] * 3, 3)}, [])
+
+
+class Expiring(Cart):
+    """After a move it is emptied in as many seconds as its first item says."""
+
+    def init(self, key):
+        return Ok([], continue_=None)
+
+    def handle_continue(self, arg, items):
+        if items:
+            process.send_after(process.self_pid(), "expired", items[0])
+
+    def handle_info(self, message, items):
+        items.clear()
+
+
+def test_handle_continue_gets_the_state_that_has_moved_and_may_set_its_timer(shop):
+    s = shop(Expiring)
+    home, other, _ = s.places()
+    s.call(other, 3.0)
+    s.stop_node(home)
+    s.sim.let_pass(2.0)
+    assert s.call(other, "items") == [3.0]
+    s.sim.let_pass(2.0)
+    assert s.call(other, "items") == []
 
 
 class Unsteady(SavedCart, every=1.0):
