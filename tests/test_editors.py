@@ -54,20 +54,17 @@ def test_a_public_module_defines_no_helper_under_a_public_name():
 def script(tmp_path, monkeypatch):
     monkeypatch.setattr(jedi.settings, "cache_directory", str(tmp_path))
     where = {"project": jedi.Project(ROOT), "environment": jedi.InterpreterEnvironment()}
-    return lambda *lines: jedi.Script("\n".join(["from otpy import aio", *lines]), **where)
+    return lambda line: jedi.Script(f"from otpy import aio\n{line}", **where)
 
 
 def test_each_function_of_aio_has_a_definition_with_a_text(script):
     paths = [*functions_in("aio", otpy.aio)]
     assert {"aio.call", "aio.supervisor.start_link", "aio.Cron.start_link"} <= {*paths}
-    source, missing = script(*paths), []
-    for line, path in enumerate(paths, 2):
-        found = source.goto(line, len(path), follow_imports=True)
-        if not any(
-            str(one.module_path).endswith(".py") and one.docstring(raw=True) for one in found
-        ):
-            missing.append(path)
-    assert missing == []
+    for path in paths:
+        (found,) = script(path).goto(follow_imports=True)
+        assert found.docstring(raw=True), path
+        # jedi takes any module named ``sys`` for a built-in one, which has no file.
+        assert path.startswith("aio.sys.") or found.module_path.suffix == ".py", path
 
 
 def test_completion_on_a_module_of_aio_offers_its_public_names(script):

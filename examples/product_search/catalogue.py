@@ -3,13 +3,16 @@
 A small language model turns each text into a vector. Similar meanings have similar vectors.
 """
 
+# The types of the newest NumPy need Python 3.12.
+# pyright: reportUnknownMemberType=false, reportUnknownVariableType=false
+
 import csv
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 import numpy as np
-from huggingface_hub import snapshot_download  # pyright: ignore[reportUnknownVariableType]
+from huggingface_hub import snapshot_download
 from onnxruntime import InferenceSession  # type: ignore[import-untyped]
 from tokenizers import Padding, Tokenizer
 

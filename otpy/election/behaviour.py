@@ -67,7 +67,7 @@ class LeaderLoop(Loop):
 
     def __init__(self, module: Any, *rest: Any) -> None:
         super().__init__(module, *rest)
-        self.options = type(module)._otpy_options()  # raises in the caller of the start function
+        self.options: Options = module._otpy_options()  # raises in the caller of the start function
         self.elector: Pid | None = None
         self.lease: Any = None  # of the term that ``elected`` was called for
 
