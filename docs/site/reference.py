@@ -12,7 +12,10 @@ from typing import Any
 
 import otpy
 from otpy import telemetry
+from otpy.cron.database import Database
+from otpy.election import StoreElection
 from otpy.metrics._collector import METRICS
+from otpy.ra import Machine
 from otpy.testing import plugin
 from otpy.tools import cli
 from otpy.tools.run import options
@@ -22,6 +25,7 @@ EXTRAS = ("django", "metrics", "observer", "testing", "testing.aio", "testing.fa
 EXTRAS += ("testing.simulation", "testing.suites")
 QUALIFIER = re.compile(r"\b(?:otpy|collections|typing|pathlib|datetime|contextlib)(?:\.\w+)*\.")
 LONGEST_ANNOTATION = 70  # characters; a longer one is an alias written out, and helps nobody
+PORTS = (Database, StoreElection, Machine)  # only otpy calls these methods of their subclasses
 PLAIN = (str, int, float, bool, type(None))
 
 
@@ -112,7 +116,8 @@ def described(name: str, value: Any, fence: str, role: str = "function") -> Iter
 
 def members(cls: type, fence: str) -> Iterator[str]:
     """Yield the documented methods and properties that no public base class has already."""
-    seen: set[str] = set()
+    ports = [port for port in PORTS if cls is not port and issubclass(cls, port)]
+    seen = {name for port in ports for name in dir(port)}
     for base in cls.__mro__:
         if base is not cls and (is_public(base) or not base.__module__.startswith("otpy")):
             break

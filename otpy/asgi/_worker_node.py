@@ -10,7 +10,7 @@ from typing import Any
 from otpy.cluster.start import start_node
 from otpy.discovery import Dns, LocalDirectory
 from otpy.distribution.cookie import cookie_of
-from otpy.distribution.directory import Directory, user_directories
+from otpy.distribution.directory import Directory, directory_of, user_directories
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.terms.errors import AddressInUse, BadArgument, NodeError, NodeNameTaken
@@ -46,6 +46,8 @@ def worker_node(
     file ``OTPY_COOKIE_FILE``, or the user's file. The other options are those of ``start_node``,
     which also says what is raised.
 
+    Without ``directory`` the workers also find the nodes in ``OTPY_DIRECTORY``.
+
     A cookie of its own keeps an application out of the cluster of the user's other applications.
     Where the hosts share a DNS name, ``[Dns("web.default.svc.cluster.local", 9100)]`` replaces the
     list of hosts.
@@ -57,6 +59,8 @@ def worker_node(
 
     first = f"{short}@{host}"
     strategies = [LocalDirectory(directory), *(_seeking(short, one) for one in discovery)]
+    if directory is None and (named := directory_of(os.environ)):
+        strategies.append(LocalDirectory(named))  # workers of otpy 0.2 are only in the usual one
 
     def start(name: str, port: int = 0) -> Node:
         secret = cookie_of(os.environ) if cookie is None else cookie

@@ -8,6 +8,7 @@ import base64
 from collections.abc import Callable, Mapping, Sequence
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from enum import Enum
 from functools import partial
 from typing import Any
 from uuid import UUID
@@ -70,6 +71,11 @@ def encode(value: Any, path: str, depth: int = 0) -> Any:
         raise BadArgument(f"{path} cannot be stored with its kind of time zone; convert it to UTC")
     if kind in SCALARS:
         return {kind.__name__: SCALARS[kind][0](value)}
+    if isinstance(value, Enum):
+        raise BadArgument(
+            f"{path} cannot be stored, because it is a member of {kind.__qualname__}. Pass its "
+            f".value, and let the job call {kind.__qualname__}(value)"
+        )
     if kind not in (list, tuple, set, frozenset, dict):
         raise BadArgument(
             f"{path} cannot be stored, because it is of the type {kind.__qualname__}. Pass an id "

@@ -231,6 +231,6 @@ def no_such_job(name: str, job: str, declared: Collection[str]) -> str:
     near = get_close_matches(job, declared, 1)
     return (
         f"the stored entry {name!r} waits, because no running node has its job {job!r}"
-        + (f" (one has {near[0]!r})" if near else "")
+        + (f" (did you mean {near[0]!r}?)" if near else "")
         + f'. Declare the job in the option "jobs" of Cron, or call cron.remove({name!r})'
     )

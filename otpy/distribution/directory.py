@@ -21,6 +21,7 @@ import stat
 import sys
 import threading
 import time
+from collections.abc import Mapping
 from pathlib import Path
 from urllib.parse import quote
 
@@ -29,9 +30,11 @@ from msgspec.structs import asdict
 
 from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.file_lock import FileLock, is_locked
-from otpy.runtime.arguments import checked_path
+from otpy.runtime.arguments import checked_path, typed_path
 from otpy.terms.errors import NodeError, NodeNameTaken
+from otpy.terms.secrets import trimmed
 
+DIRECTORY_VARIABLE = "OTPY_DIRECTORY"
 LONGEST_FILE_NAME = 200  # characters of a file's name; a longer node name is hashed
 # Seconds after which another change gives the directory another modification time.
 MTIME_RESOLUTION = 1.0
@@ -272,3 +275,9 @@ def _is_there(pid: int) -> bool:
     except PermissionError:
         pass  # it exists and belongs to another user
     return True
+
+
+def directory_of(environment: Mapping[str, str]) -> Path | None:
+    """Return the folder that ``OTPY_DIRECTORY`` names, as for ``otpy run``; None without one."""
+    text = environment.get(DIRECTORY_VARIABLE, "")
+    return typed_path(text) if trimmed(text) else None

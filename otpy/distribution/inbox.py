@@ -45,6 +45,7 @@ from otpy.runtime.node import Node
 from otpy.runtime.process_state import Cast, TaskAlias
 from otpy.runtime.spawning import undefined
 from otpy.runtime.unreadable import Acceptors, UnreadMessage
+from otpy.terms.errors import NodeStopped
 from otpy.terms.names import At
 from otpy.terms.pid import Ref
 from otpy.terms.signals import (
@@ -147,6 +148,8 @@ def _hand_in_signal(node: Node, peer: str, signal: Signal) -> None:
             _hand_in_unreadable(node, peer, signal)
         else:
             node.delivery.inbound(signal)
+    except NodeStopped:
+        pass  # a request to spawn came too late; its sender learns that the connection has ended
     except BaseException as error:  # a bad signal must not end the I/O thread and with it the node
         if ends_caller(error):
             raise

@@ -10,7 +10,7 @@
 - ``IN_WORKERS``: whether each worker of a web server runs the tree, as it does by default. If not,
   ``manage.py otpy run`` runs it, and a worker only has a node from which views can call.
 - ``NODE``: the name of the workers' nodes, or a dict of the arguments of ``asgi.worker_node``.
-  It is "web" by default.
+  It is "web" by default. Its ``cookie`` and ``directory`` also apply to ``manage.py otpy``.
 - ``SHUTDOWN``: the seconds in which the tree must stop. It is 25 by default, a little less than
   gunicorn and Kubernetes wait.
 
@@ -23,6 +23,7 @@ history.
 
 from typing import Any
 
+from otpy.django._connected import connected
 from otpy.django._election import DatabaseElection
 from otpy.django._ledger import DatabaseLedger
 from otpy.django._settings import read_settings
@@ -36,7 +37,7 @@ def children() -> Any:
     return read_settings().tree()
 
 
-__all__ = ["DatabaseElection", "DatabaseLedger", "children"]
+__all__ = ["DatabaseElection", "DatabaseLedger", "children", "connected"]
 
 
 def __dir__() -> list[str]:

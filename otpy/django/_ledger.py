@@ -7,6 +7,7 @@ from datetime import datetime
 from typing import Any
 
 from django import db
+from django.apps import apps
 from django.db import transaction
 
 from otpy.cron import mysql, postgres
@@ -45,12 +46,19 @@ class DatabaseLedger(Database):
         self._own: Database | None = None  # otpy's connection
         self._address: tuple[str, str] | None = None  # of that
         self._origin: DatabaseLedger | None = None  # whose clock serves until this one connects
+        self._in_memory: MemoryDatabase | None = None  # what stands in for the database in a test
 
     def __repr__(self) -> str:
         return f"DatabaseLedger({self.using!r})"
 
     def _resolved(self) -> Database:
         """Return otpy's connection, a new one if the settings have another password or database."""
+        memory = self._of_test()
+        if memory is not self._in_memory:
+            self.close()
+            self._own, self._address, self._in_memory = memory and memory.again(), None, memory
+        if memory is not None and self._own is not None:
+            return self._own
         address = address_of(self.using)
         if self._own is None or address != self._address:
             self.close()
@@ -59,8 +67,16 @@ class DatabaseLedger(Database):
             self._address = address
         return self._own
 
+    def _of_test(self) -> MemoryDatabase | None:
+        """Return the ledger of a test whose transaction will be rolled back."""
+        config: Any = apps.app_configs.get("otpy")
+        ledgers = getattr(config, "rollback_ledgers", None)  # the app may not be installed
+        return None if ledgers is None else ledgers.current(self.using, self._schema)
+
     @property
     def _inner(self) -> Database:
+        if self._of_test() is not self._in_memory:  # another test has begun
+            self.open()
         inner = self._own or self._resolved()
         inner.request_timeout = self.request_timeout
         return inner
@@ -96,6 +112,11 @@ class DatabaseLedger(Database):
     def _of_job(self) -> Generator["JobTransaction", None, None]:
         """Return a transaction on Django's connection of this thread, and raise Django's errors."""
         connection: Any = db.connections[self.using]
+        if self._of_test() is not None:
+            raise BadArgument(
+                "slot.transaction() must commit, but this test is rolled back; use the mark "
+                "django_db(transaction=True), or a TransactionTestCase"
+            )
         if connection.in_atomic_block:
             raise BadArgument(
                 "slot.transaction() must commit, so it cannot be inside transaction.atomic(); "

@@ -1,5 +1,6 @@
 """The setting ``OTPY``."""
 
+import os
 from dataclasses import dataclass
 from difflib import get_close_matches
 from importlib import import_module
@@ -9,6 +10,7 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
+from otpy.distribution.directory import directory_of
 from otpy.supervisor import Supervisor
 from otpy.terms.texts import shown
 from otpy.terms.values import in_seconds, is_list, is_mapping, is_seconds, is_tuple
@@ -27,19 +29,24 @@ class Settings:
     node: dict[str, Any]
     shutdown: float
 
-    def tree(self) -> Any:
-        """Import the children. Raises ``ImproperlyConfigured``."""
-        found = given = self.children
+    def imported(self) -> Any:
+        """Return what ``CHILDREN`` names. Raises ``ImproperlyConfigured``."""
+        given = self.children
         if given is None:
             raise ImproperlyConfigured(f"the settings name no children; add {EXAMPLE}")
         if isinstance(given, str):
             try:
-                found = import_string(given.replace(":", "."))
+                return import_string(given.replace(":", "."))
             except ImportError as error:
                 raise ImproperlyConfigured(
                     f'OTPY["CHILDREN"] = {given!r} cannot be imported ({error}); expected the '
                     f"dotted path of {TREES}"
                 ) from error
+        return given
+
+    def tree(self) -> Any:
+        """Import the children. Raises ``ImproperlyConfigured``."""
+        found = self.imported()
         if callable(found) and not isinstance(found, type):
             found = found()
         is_supervisor = isinstance(found, type) and issubclass(found, Supervisor)
@@ -70,7 +77,8 @@ def read_settings() -> Settings:
             f'OTPY["NODE"] is {shown(node)}; expected a name such as "web@10.0.0.5", or a dict of '
             "the arguments of asgi.worker_node"
         )
-    return Settings(children, in_workers, {"name": DEFAULTS["NODE"], **node}, shutdown)
+    defaults = {"name": DEFAULTS["NODE"], "directory": directory_of(os.environ)}
+    return Settings(children, in_workers, {**defaults, **node}, shutdown)
 
 
 def is_testing() -> bool:

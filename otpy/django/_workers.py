@@ -53,6 +53,11 @@ class Worker:
         self._tree: Tree | None = None
         self._is_waiting = False
 
+    @property
+    def has_node(self) -> bool:
+        """True if this process is a worker whose tree has been started."""
+        return self._tree is not None
+
     def application_loaded(self) -> None:
         """Start the tree if this is a worker of a known server, or else prepare for it."""
         if is_testing():

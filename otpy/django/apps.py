@@ -6,13 +6,16 @@ from typing import Any, NoReturn
 
 from django.apps import AppConfig, apps
 from django.conf import settings
+from django.core import checks
 from django.core.exceptions import MiddlewareNotUsed
 from django.db import connections
 from django.db.models.signals import post_migrate
 from django.utils.decorators import sync_and_async_middleware
 
+from otpy.django._checks import check_children
 from otpy.django._framework import Django
 from otpy.django._ledger import empty_stores
+from otpy.django._rollback import RollbackLedgers
 from otpy.django._settings import is_testing, read_settings
 from otpy.django._workers import Worker
 from otpy.runtime.framework import JOINED
@@ -35,7 +38,9 @@ class OtpyConfig(AppConfig):
             if alias in connections:
                 connections[alias].settings_dict["NAME"] = name
         self.worker = Worker()
+        self.rollback_ledgers = RollbackLedgers()
         JOINED.framework = Django()
+        checks.register(check_children)
         post_migrate.connect(_migrated)
         path = f"{__name__}.{application_loaded.__name__}"
         if path not in settings.MIDDLEWARE:

@@ -136,6 +136,6 @@ def not_distributed(name: Global, node: str) -> NotDistributed:
     return NotDistributed(
         f"{shown(name)} needs a node of a cluster, and {node} is in none. For the workers of a web "
         'server use asgi.lifespan(..., node="web"), and a server that runs the lifespan, which '
-        'Daphne does not; elsewhere node = start_node("NAME@HOST"), and run this in a block of '
-        "'with node.attached():'"
+        "Daphne does not. In a command of Django run this in 'with otpy.django.connected():'; "
+        "elsewhere in 'with node.attached():', after node = start_node(\"NAME@HOST\")"
     )

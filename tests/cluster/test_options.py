@@ -7,6 +7,7 @@ from msgspec.structs import fields
 
 from otpy import BadArgument, Node, NodeError, asgi, node, start_node
 from otpy.cluster.options import NAMES, NodeOptions
+from otpy.distribution.directory import Directory, user_directories
 from otpy.runtime._current import current
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.defaults import SWITCH_INTERVAL
@@ -91,6 +92,15 @@ def test_the_node_of_a_web_worker_applies_the_options(tmp_path):
     with asgi.worker_node("web", directory=tmp_path, **CHANGED)() as started:
         assert started.run(settings) == CHANGED
         assert any(started.name in path.name for path in tmp_path.iterdir())
+
+
+def test_a_web_worker_is_in_the_usual_directory_and_in_that_of_the_variable(tmp_path, monkeypatch):
+    monkeypatch.setenv("OTPY_DIRECTORY", str(tmp_path / "named"))
+    for variable in ("XDG_RUNTIME_DIR", "TMPDIR"):
+        monkeypatch.setenv(variable, str(tmp_path))
+    with asgi.worker_node("web", cookie=COOKIE)() as started:
+        assert Directory(tmp_path / "named").get(started.name)
+        assert any(one.get(started.name) for one in user_directories())
 
 
 def test_a_test_cluster_applies_the_options():

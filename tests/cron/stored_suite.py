@@ -95,7 +95,7 @@ def test_an_entry_whose_job_no_node_has_is_reported_and_waits(
     cron.add("lost", "remindd", at=past)
     cron.add("other", "remind", at=past)
     assert next_run()[0] == "other"
-    assert "no running node has its job 'remindd' (one has 'remind')" in caplog.text
+    assert "no running node has its job 'remindd' (did you mean 'remind'?)" in caplog.text
     (problem,) = eventually(node.problems.current)
     assert (problem["kind"], problem["subject"]) == ("cron_job_missing", "remindd")
     assert 'Declare the job in the option "jobs"' in problem["text"]

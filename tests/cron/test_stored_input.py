@@ -66,7 +66,7 @@ def test_only_a_parameter_named_slot_gets_the_slot(job, expected):
             {"args": [{"user": [object()]}]},
             r"args\[0\]\['user'\]\[0\] cannot be stored.*Pass an id",
         ),
-        ({"args": [Color.RED]}, "of the type Color"),
+        ({"args": [Color.RED]}, "a member of Color. Pass its .value"),
         ({"kwargs": {"user_id": remind}}, r"kwargs\['user_id'\] cannot be stored"),
         ({"args": [CYCLE]}, "contains itself"),
         ({"args": [10**5000]}, "too many digits"),

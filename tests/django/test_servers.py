@@ -1,5 +1,6 @@
 """The tree runs under each server or beside it, stops gracefully, and runs in no other command."""
 
+import json
 import os
 import signal
 from pathlib import Path
@@ -30,6 +31,11 @@ import sys
 from wsgiref.simple_server import make_server
 from billing.wsgi import application
 make_server("127.0.0.1", int(sys.argv[1]), application).serve_forever()
+"""
+CALLING_COMMAND = """
+import otpy.django
+with otpy.django.connected(), otpy.django.connected():
+    print("held by", otpy.gen_server.call(otpy.Global("probe"), "pid", 60, wait=True))
 """
 
 
@@ -89,6 +95,18 @@ def test_the_command_runs_the_tree_beside_workers_that_reach_it(probe):
     command.terminate()
     assert command.wait(WAIT) == 0
     assert lives(probe) == GRACEFUL
+
+
+@pytest.mark.parametrize("given_by", ["settings", "variable"])
+def test_commands_join_the_cluster_of_the_workers(probe, given_by):
+    folder, port = str(probe.home / "nodes"), free_port()
+    node = {"directory": folder, "cookie": "the cookie of this project"}
+    in_settings = {"SETTING": json.dumps({"NODE": node})}
+    probe.env |= in_settings if given_by == "settings" else {"OTPY_DIRECTORY": folder}
+    probe.start(f"-m gunicorn -b 127.0.0.1:{port} billing.wsgi")
+    holder = soon(lambda: fetch(port, "/plain")).split()[0]
+    assert f"web-{holder}@" in probe.run("manage.py", "otpy", "ls", "--timeout", "60")
+    assert f"held by {holder}" in probe.run("manage.py", "shell", "-c", CALLING_COMMAND)
 
 
 def test_no_other_command_runs_the_tree_even_if_it_loads_the_application(probe):

@@ -9,17 +9,15 @@ from typing import Any
 
 from otpy.discovery import Static
 from otpy.distribution.cookie import cookie_of
-from otpy.distribution.directory import NoDirectory
+from otpy.distribution.directory import NoDirectory, directory_of
 from otpy.distribution.mesh import Mesh
 from otpy.inspection.cluster import Cluster, inspecting
-from otpy.runtime.arguments import typed_path
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import is_node_name
 from otpy.terms.secrets import trimmed
 from otpy.tools.look.errors import REFUSED, WRONG_COOKIE, CommandError, Unreached
 from otpy.tools.run.options import NODE_VARIABLE, users_cookie
 
-DIRECTORY_VARIABLE = "OTPY_DIRECTORY"  # as for ``otpy run``
 POLL_INTERVAL = 0.02  # seconds between two checks whether a node is connected
 OTHERS = re.compile(r"look-\d+-[0-9a-f]{6}@")  # the hidden nodes of other commands
 
@@ -52,8 +50,8 @@ def connected(
     log.addHandler(refusals)
     try:
         given = places_of(node or environment.get(NODE_VARIABLE))
-        if given.get("discovery") is None and trimmed(environment.get(DIRECTORY_VARIABLE, "")):
-            given["directory"] = typed_path(environment[DIRECTORY_VARIABLE])
+        if given.get("discovery") is None and (directory := directory_of(environment)):
+            given["directory"] = directory
         cookie = cookie_of(environment) or users_cookie()
         with inspecting(**given, cookie=cookie, timeout=timeout) as cluster:
             found = members(cluster)

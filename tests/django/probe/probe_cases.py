@@ -2,10 +2,12 @@
 
 import pytest
 from django import db
+from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connection, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
+from django.test import TestCase
 from probe_tree import Isolated
 
 import otpy.django
@@ -291,6 +293,62 @@ def test_a_view_uses_the_ledger_that_the_tree_names(node, settings):
     settings.OTPY = {"CHILDREN": [(cron.Cron, {"jobs": [query], "ledger": ledger})]}
     cron.add("one", query, RARELY)
     assert [one.name for one in cron.find(ledger=ledger)] == ["one"]
+
+
+def stored():
+    return sorted(one.name for one in cron.find())
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        *(pytest.param(name, marks=pytest.mark.django_db) for name in ("first", "second")),
+        pytest.param("committed", marks=commits),
+    ],
+)
+def test_stored_entries_do_not_outlast_their_test(name):
+    Subscription.objects.create(customer=name)  # SQLite is locked until the rollback
+    cron.add(name, query, RARELY)
+    assert stored() == [name]
+
+
+class TestWithDataOfTheClass(TestCase):
+    @classmethod
+    def setUpTestData(cls):
+        cron.add("shared", query, RARELY)
+
+    def test_plain_code_changes_a_copy(self):
+        cron.add("plain", query, RARELY)
+        assert stored() == ["plain", "shared"]
+
+    async def test_a_coroutine_changes_a_copy(self):
+        await aio.cron.add("awaited", query, RARELY)
+        assert sorted(one.name for one in await aio.cron.find()) == ["awaited", "shared"]
+
+
+@pytest.mark.django_db
+def test_a_slot_does_not_commit_in_a_test_that_is_rolled_back(run):
+    def job(slot):
+        with slot.transaction():
+            pass
+
+    assert "django_db(transaction=True)" in run(job).reason
+
+
+@pytest.mark.parametrize(
+    ("children", "why"),
+    [
+        ("billing.jobs.children", None),
+        (query, None),
+        ("billing.job.children", "cannot be imported"),
+        ([(cron.Cron, {"crontab": [("61 * * * *", query)]})], "61"),
+        ([(cron.Cron, {"jobs": [query], "ledger": "pg://me:secret@db"})], "'pg://...'; expected"),
+    ],
+)
+def test_the_system_check_warns_of_children_that_cannot_start(settings, children, why):
+    settings.OTPY = {"CHILDREN": children}
+    found = [one.msg for one in checks.run_checks() if one.id == "otpy.W001"]
+    assert [why in text for text in found] == ([True] if why else [])
 
 
 def test_the_options_of_mysql_become_a_url(tmp_path):

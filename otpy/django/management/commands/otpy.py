@@ -1,11 +1,13 @@
 """``manage.py otpy ...``: the command ``otpy``, with the tree from the settings."""
 
 import argparse
+import os
 import sys
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 
+from otpy.distribution.directory import DIRECTORY_VARIABLE
 from otpy.django._settings import read_settings
 from otpy.tools.cli import main
 
@@ -26,11 +28,12 @@ class Command(BaseCommand):
         of_django.add_argument("--settings")
         of_django.add_argument("--pythonpath")
         words = of_django.parse_known_args(args)[1]
+        settings = read_settings()
+        _join_workers(settings.node)
         match words:
             case []:
                 raise CommandError("expected a command of otpy, such as: run, cron list, tree")
             case ["run", *rest]:
-                settings = read_settings()
                 if settings.children is None:
                     settings.tree()  # raises with the remedy
                 words = ["run", TARGET, "--shutdown", str(settings.shutdown), *rest]
@@ -38,3 +41,12 @@ class Command(BaseCommand):
                 words = ["cron", action, TARGET, *rest]
         if code := main(words):
             sys.exit(code)
+
+
+def _join_workers(node: dict[str, Any]) -> None:
+    """Give the command the cookie and the directory that the settings give the workers."""
+    if node.get("cookie") is not None:
+        os.environ.pop("OTPY_COOKIE_FILE", None)
+        os.environ["OTPY_COOKIE"] = node["cookie"]
+    if node["directory"] is not None:
+        os.environ[DIRECTORY_VARIABLE] = str(node["directory"])

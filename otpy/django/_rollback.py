@@ -1,0 +1,57 @@
+"""The ledgers of tests whose transaction is rolled back, as that of Django's ``TestCase``.
+
+otpy's connections are not part of that transaction, so their rows would outlast the test. Such a
+test gets a ledger in memory instead, which ends with its ``atomic`` block.
+"""
+
+import sqlite3
+import threading
+from contextlib import closing
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from django import db
+from django.db.backends.signals import connection_created
+
+from otpy.cron.sqlite import MemoryDatabase
+
+
+class RollbackLedgers:
+    """A ledger for each ``atomic`` block of a test. Any thread may ask for it."""
+
+    def __init__(self) -> None:
+        self._connections: dict[str, Any] = {}  # of the main thread, which runs the tests
+        self._ledgers: WeakKeyDictionary[Any, dict[object, MemoryDatabase]] = WeakKeyDictionary()
+        self._lock = threading.Lock()
+        connection_created.connect(self._connected)
+
+    def _connected(self, connection: Any, **_: object) -> None:
+        alias = connection.alias
+        is_main = threading.current_thread() is threading.main_thread()
+        if is_main and alias in db.connections and db.connections[alias] is connection:
+            self._connections[alias] = connection
+
+    def current(self, alias: str, schema: object) -> MemoryDatabase | None:
+        """Return the ledger of the running test, or None unless that will be rolled back."""
+        connection = self._connections.get(alias)
+        ledger = None
+        for block in tuple(connection.atomic_blocks) if connection else ():
+            if block._from_testcase:  # that of the class, and then that of the test
+                with self._lock:
+                    known = self._ledgers.setdefault(block, {})
+                    if schema not in known:
+                        known[schema] = _copy_of(ledger)
+                    ledger = known[schema]
+        return ledger
+
+
+def _copy_of(outer: MemoryDatabase | None) -> MemoryDatabase:
+    """Return a new ledger with the rows that ``setUpTestData`` has stored."""
+    made = MemoryDatabase()
+    if outer is not None:
+        with (
+            closing(sqlite3.connect(outer.path, uri=True)) as source,
+            closing(sqlite3.connect(made.path, uri=True)) as target,
+        ):
+            source.backup(target)
+    return made
