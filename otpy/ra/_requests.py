@@ -227,9 +227,10 @@ class _Attempts:
 
     def _call(self, target: At, timeout: float) -> Any:
         """Send the request in the form that suits its size and the member's release."""
-        me, sent = self.me, self.request
-        if type(sent) is Propose and not is_current(me.node, target.node):
-            sent = msgspec.structs.replace(sent, body=for_earlier_release(sent.body))
+        me, request = self.me, self.request
+        sent: Any = request
+        if type(request) is Propose and not is_current(me.node, target.node):
+            sent = msgspec.structs.replace(request, body=for_earlier_release(request.body))
         if self.batchers is not None and self.batchers.takes(me, target, sent):
             return self.batchers.call(me, target, sent, timeout)
         if type(sent) is not Propose:

@@ -163,9 +163,8 @@ def members(path: str, cls: Any) -> Iterator[str]:
                 found.setdefault(name, member(value))
         for name in instance_attributes(base):
             found.setdefault(name, "attribute")
-    chosen = (
-        PARTS[cls.__name__].split() if cls.__name__ in PARTS else found.keys() - {*INTERNAL.split()}
-    )
+    in_part = cls.__name__ in PARTS and not path.startswith("otpy.aio.")
+    chosen = PARTS[cls.__name__].split() if in_part else found.keys() - {*INTERNAL.split()}
     for name in sorted(chosen):
         yield f"{path}.{name}: {found[name]}"
     options = sorted({option for base in own for option in class_options(base)} - {"kernel"})
