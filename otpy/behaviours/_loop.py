@@ -82,6 +82,8 @@ def report_termination(
     loop: "BehaviourLoop", reason: Any, error: BaseException | None, item: Any
 ) -> None:
     """Report the end of a behaviour in the log and as a telemetry event."""
+    if loop.module._otpy_hides_state:
+        _clear_locals(error)
     with Reporting(loop.proc.pid):
         status = _sys_protocol.formatted(
             loop,
@@ -96,6 +98,20 @@ def report_termination(
         if isinstance(item, Cast) and is_tuple(last) and last[:1] == ("$gen_cast",):
             last = last[1]  # the event names the callback
         note_crash(loop.proc, why, error, callback_for(item), last)
+
+
+def _clear_locals(error: BaseException | None) -> None:
+    """Remove the variables from the frames of a traceback, where error trackers would read them."""
+    from traceback import clear_frames
+
+    if error is not None and error.__traceback__ is not None:
+        error.__traceback__ = error.__traceback__.tb_next  # the loop's own frame still runs
+    left, seen = [error], set[int]()
+    while left:
+        if (one := left.pop()) is not None and id(one) not in seen:
+            seen.add(id(one))
+            clear_frames(one.__traceback__)
+            left += (one.__cause__, one.__context__)
 
 
 def _log_termination(

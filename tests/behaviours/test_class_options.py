@@ -1,6 +1,7 @@
 """The class options ``name``, ``every`` and ``hide_state``, and the default ``init``."""
 
 from datetime import timedelta
+from traceback import walk_tb
 
 import pytest
 
@@ -256,4 +257,8 @@ def test_reports_show_neither_a_hidden_state_nor_its_argument(node, caplog, chil
     assert "<hidden>" in status
     assert "<hidden>" in caplog.text
     reports = [getattr(record, "otpy", None) for record in caplog.records]
-    assert PASSWORD not in f"{status} {caplog.text} {reports} {failed.value}"
+    frames = [
+        frame for one in caplog.records if one.exc_info for frame, _ in walk_tb(one.exc_info[2])
+    ]
+    variables = [dict(frame.f_locals) for frame in frames]  # which error trackers send
+    assert PASSWORD not in f"{status} {caplog.text} {reports} {failed.value} {variables}"
