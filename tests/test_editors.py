@@ -6,6 +6,7 @@ from typing import is_typeddict
 
 import jedi
 import pytest
+from jedi.api.environment import SameEnvironment
 
 import otpy
 from otpy.registry._server import RegistryOptions
@@ -53,7 +54,7 @@ def test_a_public_module_defines_no_helper_under_a_public_name():
 @pytest.fixture
 def script(tmp_path, monkeypatch):
     monkeypatch.setattr(jedi.settings, "cache_directory", str(tmp_path))
-    where = {"project": jedi.Project(ROOT), "environment": jedi.InterpreterEnvironment()}
+    where = {"project": jedi.Project(ROOT), "environment": SameEnvironment()}
     return lambda line: jedi.Script(f"from otpy import aio\n{line}", **where)
 
 
@@ -64,7 +65,7 @@ def test_each_function_of_aio_has_a_definition_with_a_text(script):
         (found,) = script(path).goto(follow_imports=True)
         assert found.docstring(raw=True), path
         # jedi takes any module named ``sys`` for a built-in one, which has no file.
-        assert path.startswith("aio.sys.") or found.module_path.suffix == ".py", path
+        assert path.startswith("aio.sys.") or str(found.module_path).endswith(".py"), path
 
 
 def test_completion_on_a_module_of_aio_offers_its_public_names(script):

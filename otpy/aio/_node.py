@@ -7,10 +7,13 @@ from otpy.runtime import node
 _wrap = Wrappers("Node")
 
 
-class Node:
+class NodeFunctions:
     """The methods of ``otpy.Node`` that wait, for coroutines."""
 
     stop = _wrap.on_thread(node.Node.stop)
     """Stop the node; return the pids of the processes whose bodies still run."""
     wait = _functions.wait_for_node
     """Wait until the node has stopped; return the reason, or None after ``timeout`` seconds."""
+
+
+Node = NodeFunctions  # under another name, so that tools do not take it for ``otpy.Node``
