@@ -162,6 +162,8 @@ def call_with(function, name, time):
             kwargs.pop(one.name, None)
         elif one.default is one.empty and one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD):
             kwargs[one.name] = given.get(one.name)
+    if function is horde.child_spec:
+        kwargs["name"] = "horde"
     result = function(*args, **kwargs)
     return asyncio.run(result) if inspect.iscoroutine(result) else result
 

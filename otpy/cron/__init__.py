@@ -74,7 +74,7 @@ from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.terms.reasons import NOPROC, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds
+from otpy.terms.values import Seconds, all_in_seconds
 
 CALL_TIMEOUT = 30.0  # seconds; the ledger may be slow
 
@@ -133,7 +133,8 @@ def add(
     after ``keep`` seconds.
     """
     check_may_wait("cron.add")
-    entry = define(name, job, expression, every=every, at=at, args=args, kwargs=kwargs, **options)
+    given = all_in_seconds(options)
+    entry = define(name, job, expression, every=every, at=at, args=args, kwargs=kwargs, **given)
     _ask(cron, ledger, "add", [entry])
 
 
