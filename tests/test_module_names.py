@@ -16,6 +16,7 @@ NO_MODULES = {
     *PRESENT,
     "otpy.applications",  # a group of entry points
     "otpy.queue_seconds",  # an attribute of spans
+    "otpy.W001",  # the id of a check for Django
 }
 
 
