@@ -144,7 +144,7 @@ def test_an_unknown_field_may_hold_a_class_that_is_unknown_too():
     assert decode_exact(untouched) == old("tea")
     with pytest.raises(DecodeError, match="'state'"):
         decode_exact(paid)
-    with pytest.raises(DecodeError, match="Coupon is not loaded"):
+    with pytest.raises(DecodeError, match=r"Coupon is not loaded.*module lacks it.*@formerly"):
         decode(kept)
 
 

@@ -120,7 +120,10 @@ def loaded(names: Any) -> Any:
     for text in texts:
         if (found := _find_text(text)) is not None or (found := _find_renamed(text)) is not None:
             return found
-    raise DecodeError(f"{texts[0]} is not loaded on this node; import its module here as well")
+    remedy = "import its module here as well"
+    if texts[0].partition(":")[0] in sys.modules:
+        remedy = "its module lacks it: deploy it here, or declare a renaming with @formerly"
+    raise DecodeError(f"{texts[0]} is not loaded on this node; {remedy}")
 
 
 def loaded_function(names: Any) -> Any:
