@@ -57,6 +57,7 @@ class ConsumingLoop(Loop):
         "role",
         "stop_by",
         "upstreams",
+        "urgent",
     )
 
     def __init__(self, module: Any, *rest: Any) -> None:
@@ -70,6 +71,8 @@ class ConsumingLoop(Loop):
         self.inputs: deque[tuple[int, Upstream, int]] = deque()  # handled lists to confirm
         self.flushing = False  # True once the stage is about to stop, and takes no new events
         self.stop_by: float | None = None  # from when on it handles no events, in a shutdown
+        # For each subscription: how many unconfirmed events a stage that is stopping waits for.
+        self.urgent: dict[Ref, float] = {}
 
     def end_when_empty(self) -> None:
         """End if the stage is to end, and no events are left."""
@@ -257,6 +260,8 @@ class ConsumingLoop(Loop):
             ref = upstream.subscription.ref
             counts[ref] = counts.get(ref, 0) + count
         for ref, count in counts.items():
+            if (left := self.urgent.pop(ref, 0) - count) > 0:
+                self.urgent[ref] = left
             source = self.upstreams.get(ref)
             if source is not None and (confirmed := source.intake.confirm(count)):
                 process.send(source.subscription.pid, Ask(ref, 0, confirmed))
@@ -276,6 +281,7 @@ class ConsumingLoop(Loop):
         """Forget a subscription whose events are handled, and call ``handle_cancel``."""
         subscription = upstream.subscription
         del self.upstreams[subscription.ref]
+        self.urgent.pop(subscription.ref, None)
         upstream.unreadable.forget()
         why = upstream.end
         assert why is not None

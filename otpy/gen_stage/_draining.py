@@ -8,7 +8,9 @@ producers, and ends when each has answered ``Closed`` and all events are handled
   its own producers, and closes the subscription after the last event.
 
 A producer that is shut down flushes, too, and ends when its consumers have confirmed all events. A
-stage gives up shortly before its supervisor would kill it, and logs the number of events left.
+stage in the middle that goes on running sends ``Flush`` after these events, so that they wait in no
+batch. A stage gives up shortly before its supervisor would kill it, and logs the number of events
+left.
 """
 
 from typing import (
@@ -28,6 +30,7 @@ from otpy.gen_stage._machine import (
 from otpy.gen_stage._messages import (
     Cancel,
     Drain,
+    Flush,
 )
 from otpy.gen_stage._producing import ProducingLoop
 from otpy.gen_stage._subscriptions import (
@@ -140,7 +143,7 @@ class DrainingLoop(ProducingLoop):
         """Handle the notice that a producer or a consumer of this stage is being shut down."""
         if item.ref in self.upstreams:
             self.upstreams[item.ref].intake.ended = True
-            return self._take()
+            return self._hurry(self.upstreams[item.ref], NO_LIMIT)
         downstream = self.downstreams.get(item.ref)
         if downstream is None or downstream.drain is not None:
             return None
@@ -150,6 +153,21 @@ class DrainingLoop(ProducingLoop):
             self._later()
             return None
         return self._cancel(Cancel(item.ref, "shutdown"))
+
+    def _on_flush(self, item: Flush) -> Any:
+        upstream = self.upstreams.get(item.ref)
+        if upstream is None:
+            return None
+        upstream.intake.flush()
+        return self._hurry(upstream, upstream.intake.size + self._unconfirmed(upstream))
+
+    def _hurry(self, upstream: Upstream, count: float) -> Any:
+        """Let the next ``count`` events that this stage has to confirm wait in no later batch."""
+        if count and upstream.intake.confirms and self.dispatcher is not None:
+            ref = upstream.subscription.ref
+            self.urgent[ref] = max(count, self.urgent.get(ref, 0))
+            self._send_flush(list(self.downstreams))
+        return self._take()
 
     def _is_about_to_stop(self) -> bool:
         """Return whether the node, or a supervisor above this stage, is stopping."""

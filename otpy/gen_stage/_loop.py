@@ -42,6 +42,7 @@ from otpy.gen_stage._messages import (
     Closed,
     Drain,
     Events,
+    Flush,
     Leave,
     Subscribe,
 )
@@ -249,6 +250,7 @@ HANDLERS: Final[dict[type, Callable[[Any, Any], Any]]] = {
     Failing: StageLoop._failing,
     Done: StageLoop._done_events,
     Drain: StageLoop._on_drain,
+    Flush: StageLoop._on_flush,
     DrainCheck: StageLoop._check_drain,
     UnreadMessage: StageLoop._unread,
     ReadAgain: StageLoop._read_again,

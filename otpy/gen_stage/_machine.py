@@ -779,6 +779,11 @@ class Intake:
         if self.batch is not None:
             self._arrived.append((now, len(events)))
 
+    def flush(self) -> None:
+        """Let the events that have arrived wait no longer for a complete batch."""
+        if self._arrived:
+            self._arrived = deque([(-NO_LIMIT, self.size)])
+
     def take(self, now: float) -> list[Any]:
         """Return the events to handle next; ``[]`` if they must wait until ``due``."""
         self.due = None

@@ -9,6 +9,7 @@
 | ``Closed``  | producer    | consumer    | no more events come                                    |
 | ``Leave``   | consumer    | producer    | the consumer takes no more                             |
 | ``Drain``   | either      | the other   | the sender is being shut down                          |
+| ``Flush``   | producer    | consumer    | an earlier stage waits for the events sent so far      |
 """
 
 from typing import Any, ClassVar, Literal
@@ -121,3 +122,13 @@ class Drain(msgspec.Struct, Notice, frozen=True):
 
     ref: Ref
     more: bool = True
+
+
+class Flush(msgspec.Struct, Notice, frozen=True):
+    """An earlier stage is being shut down, and waits for the events that were sent so far.
+
+    The consumer handles its incomplete batch, and collects later events as usual. Only nodes with
+    ``DRAINS`` in their hello get this.
+    """
+
+    ref: Ref

@@ -28,6 +28,7 @@ from otpy.gen_stage._messages import (
     Cancel,
     Closed,
     Events,
+    Flush,
     Leave,
     Subscribe,
     Subscription,
@@ -37,6 +38,7 @@ from otpy.gen_stage._results import (
 )
 from otpy.gen_stage._subscriptions import (
     Downstream,
+    knows_drain,
 )
 from otpy.gen_stage._unreadable import (
     GiveBack,
@@ -232,6 +234,8 @@ class ProducingLoop(ConsumingLoop):
         sends += dispatcher.step()
         for key, events, alone in sends:
             process.send(self.downstreams[key].address, Events(key, events, alone))
+        if self.urgent:
+            self._send_flush([key for key, _, _ in sends])
         if (
             dispatcher.notices
             or dispatcher.failed
@@ -240,6 +244,13 @@ class ProducingLoop(ConsumingLoop):
             or (self.emitted and self.emitted[0][0] < dispatcher.oldest())
         ):
             self._report()
+
+    def _send_flush(self, refs: list[Ref]) -> None:
+        """Tell these consumers to handle the events that they have, even in incomplete batches."""
+        for ref in dict.fromkeys(refs):
+            address = self.downstreams[ref].address
+            if knows_drain(self.proc.node, address):
+                process.send(address, Flush(ref))
 
     def _report(self) -> None:
         """Hand on what the dispatcher has noted besides events to send."""

@@ -17,6 +17,7 @@ from otpy.gen_stage._messages import (
     Closed,
     Drain,
     Events,
+    Flush,
     Leave,
     Options,
     Subscribe,
@@ -46,7 +47,7 @@ from otpy.terms.pid import Ref
 from otpy.terms.reasons import NORMAL, is_shutdown
 
 T = TypeVar("T")
-STREAMED = (Events, Closed, Drain, Keeps, UnreadMessage)  # the messages of a stream's producer
+STREAMED = (Events, Closed, Drain, Flush, Keeps, UnreadMessage)  # what a stream's producer sends
 
 
 def _ref(message: Any) -> Ref:
@@ -221,6 +222,8 @@ class Stream(ClosingIterator, Generic[T]):
             upstream.unreadable.gives_back = True
         elif type(message) is Drain:
             upstream.intake.ended = True
+        elif type(message) is Flush:
+            upstream.intake.flush()
         elif type(message) is Events:
             upstream.intake.put(message.events, message.alone, current().node.clock.now())
         else:

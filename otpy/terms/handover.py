@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 PROVES = "unhandled"
-DRAINS = "drain"  # in the hello of a node whose stages know ``Drain``
+DRAINS = "drain"  # in the hello of a node whose stages know ``Drain`` and ``Flush``
 
 
 class Proof(enum.IntEnum):

@@ -160,6 +160,46 @@ def test_a_producer_that_stops_first_waits_for_the_batch_of_its_consumer():
     assert simulated(body) == ""
 
 
+class Relay(Middle, name="relay"):
+    def init(self, options):
+        return ProducerConsumer(None, subscribe_to=[("middle", options)])
+
+
+def stream_into(book, producer, options):
+    for event in gen_stage.stream(producer, **options):
+        book.handled.append(event)
+
+
+@pytest.mark.parametrize("last", ["middle", "relay"])
+@pytest.mark.parametrize("count", [3, 103])
+@pytest.mark.parametrize("streams", [False, True])
+def test_a_producer_that_stops_alone_waits_for_no_batch_of_a_later_stage(last, count, streams):
+    def body():
+        book = Book()
+        options = {**KEPT, "max_demand": 10, "batch": (8, 60.0)}
+        middle = (Middle, {**KEPT, "max_demand": 6, "cancel": "resubscribe"})
+        top = supervisor.start_link([(Committing, (book, {})), middle])
+        if last == "relay":
+            supervisor.start_child(top, (Relay, {**KEPT, "max_demand": 4}))
+        if streams:
+            process.spawn(stream_into, book, last, options)
+        else:
+            supervisor.start_child(top, sink(book, last, **options))
+        process.sleep(0.1)
+        gen_stage.call("source", [*range(count)])
+        supervisor.terminate_child(top, Committing)
+        assert book.done == book.emitted
+
+        supervisor.restart_child(top, Committing)
+        gen_stage.call("source", ["later"])
+        process.sleep(30.0)
+        assert "later" not in book.handled  # batches are collected again
+        process.sleep(40.0)
+        assert book.done == book.emitted
+
+    assert simulated(body) == ""
+
+
 def test_a_drain_that_runs_out_of_time_ends_gracefully_and_counts_the_rest():
     book = Book()
 
