@@ -53,7 +53,7 @@ def _restarts(child: type[Phoenix], green_boss: bool, count: int) -> float:
     before = logging.root.manager.disable
     logging.disable()  # a report of each crash would be the larger part; the BEAM's is off too
     try:
-        return on_node(body, child.kind == "green")
+        return on_node(body, child is Phoenix)
     finally:
         logging.disable(before)
 

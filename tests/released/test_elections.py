@@ -47,7 +47,7 @@ with otpy.Node(f"{who}@127.0.0.1") as node, node.attached():
 """
 
 
-@pytest.mark.parametrize("store", STORES)
+@pytest.mark.parametrize("store", ["etcd", "consul", "postgres", "kubernetes"])  # those of 0.2
 def test_the_versions_take_turns_after_a_stop_and_after_a_kill(
     store,
     servers,  # noqa: F811
