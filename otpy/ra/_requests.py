@@ -9,7 +9,7 @@ A large command is sent only to the leader, and again only when another member l
 from collections.abc import Callable, Generator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from typing import Any, cast
+from typing import Any
 
 import msgspec
 
@@ -234,7 +234,7 @@ class _Attempts:
         if self.batchers is not None and self.batchers.takes(me, target, sent):
             return self.batchers.call(me, target, sent, timeout)
         if type(sent) is not Propose:
-            return gen_server.call(target, cast("Any", sent), timeout)
+            return gen_server.call(target, sent, timeout)
         if len(sent.body) >= MIN_SEPARATE_BYTES:
             return call_leader(target, pack(sent), self.deadline, self.targets)
         return gen_server.call(target, pack(sent), timeout)
