@@ -122,9 +122,10 @@ def start_link(
     ``distribution`` chooses the node of a child at every start and move: "hash" always takes the
     same one for the same specification, "least_loaded" the one with the fewest children, and a
     function gets the specification and the names of the nodes, and returns one of them. No node
-    gets more than its ``max_children``. A child without a node waits with its hand-off, as the
-    problem ``horde_children_unplaced``. With ``process_redistribution="active"`` children move when
-    a node joins on which they belong.
+    gets more than its ``max_children``: a new child for a full node is refused, and one that moves
+    goes elsewhere. A child without a node waits with its hand-off, as the problem
+    ``horde_children_unplaced``. With ``process_redistribution="active"`` children move when a node
+    joins on which they belong.
 
     ``quorum`` is a list of node names. Then children run only on nodes that reach more than half of
     them. In a split the other side stops its children before they start here: that is

@@ -294,3 +294,27 @@ def test_children_that_stop_without_a_quorum_keep_their_state_if_it_returns_in_t
     sim.heal()
     sim.let_pass(10.0)
     assert sim.items("ann") == ["tea"]
+
+
+@pytest.mark.parametrize("then", ["the split moves", "its node dies", "the child moves"])
+def test_a_state_kept_without_a_quorum_is_logged_when_a_later_one_wins(shop, caplog, then):
+    sim = shop(quorum=list(NODES))
+    sim.cart("ann", A)
+    sim.partition([A], [B, C])
+    sim.let_pass(40.0)
+    (pid,) = running(sim)["ann"]
+    other = B if pid.node == C else C
+    sim.call(other, gen_server.call, pid, "milk")
+    if then == "the split moves":
+        sim.heal()
+        sim.partition([A, other], [pid.node])
+        sim.let_pass(15.0)
+    elif then == "its node dies":
+        sim.kill(pid.node)
+    else:
+        sim.ask(other, "set_members", [A, other])
+        sim.let_pass(5.0)
+    sim.heal()
+    sim.let_pass(30.0)
+    assert sim.items("ann") == ([] if then == "its node dies" else ["milk"])
+    assert len(logged(caplog, "taken over before its hand-off arrived")) == 1

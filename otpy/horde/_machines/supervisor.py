@@ -29,7 +29,7 @@ from msgspec.structs import replace
 
 from otpy.crdt._machines.replicated_map import Key, ReplicatedMap
 from otpy.horde._machines.entries import FINAL, Entry, Facts, place, score
-from otpy.horde._machines.table import LEAVING, MEMBERS, UNLIMITED, Keys, Table
+from otpy.horde._machines.table import LEAVING, MEMBERS, UNLIMITED, Table
 from otpy.terms.pid import Pid
 
 Distribution = Literal["hash", "least_loaded", "function"]
@@ -96,7 +96,7 @@ class Children(Table):
         self.room = UNLIMITED if room is None else room
         self.local: dict[Key, bool] = {}  # the children here; True for those that are to stop
         self.here: dict[Key, Entry] = {}  # the latest own entries of the children that run here
-        self.inherited: Keys = {}  # the children that have started here with a hand-off
+        self.inherited: dict[Key, int] = {}  # the hash of the hand-off that a child started with
         self.wanted_on: dict[Key, str] = {}  # where the distribution wants children that move
         self.agreed: int | None = None  # the latest own event that a majority has seen
         self.fence = 0  # own events up to this one are from before the last loss of the quorum
@@ -455,6 +455,7 @@ class Children(Table):
         else:
             if lost in self.leaving and entry.state == "running" and entry.data is None:
                 effects.append(Dropped(key, f"{lost.node} ended before it had handed it over"))
+            effects += self._dropped(key, hash(entry.data))
             moved = entry.facts.moved or (lost.node, "node_lost")
             entry = replace(entry, facts=replace(entry.facts, failure=None, moved=moved))
             if self.agreed is not None:
@@ -483,7 +484,7 @@ class Children(Table):
             self._assert(key, entry, effects)
         elif entry.state == "ending":
             self._end(key, entry, entry.epoch)
-        elif not self._is_confirmed(key, entry, taken_from, view, may):
+        elif not self._is_confirmed(key, entry, taken_from, view, may, effects):
             return
         elif taken_from is not None or self.me not in view.able or self._is_over(entry):
             self._offer(key, entry, view, effects)
@@ -491,12 +492,13 @@ class Children(Table):
                 self._own(key, None, view, may, effects)
         elif may == "start" and (entry.is_new or not 0 <= self.room <= len(self.local)):
             late = [one.hand_off for one in self.losers(key) if one.hand_off is not None]
-            if late and entry.data is None:  # it was taken over while its hand-off was on the way
-                entry = replace(entry, data=late[0])
+            if late:  # it was taken over while its hand-off was on the way
+                entry = replace(entry, data=entry.data or late[0])
+                effects += self._dropped(key, hash(entry.data))
                 self._put(key, entry)
             self.local[key] = False
             if entry.data is not None:
-                self.inherited[key] = None
+                self.inherited[key] = hash(entry.data)
             effects.append(Start(key, entry))
 
     def _is_over(self, entry: Entry) -> bool:
@@ -508,16 +510,27 @@ class Children(Table):
         losers = self.losers(key)
         if entry.state in FINAL:
             return
-        if key not in self.inherited and any(one.hand_off is not None for one in losers):
-            effects.append(Dropped(key, "it had been taken over before its hand-off arrived"))
+        effects += self._dropped(key, self.inherited.get(key))
         here = self.here.get(key)
         if here is not None and entry.pid != here.pid:  # it was taken away and given back
             self._put(key, replace(here, epoch=entry.epoch))
         elif losers:
             self._put(key, entry)
 
+    def _dropped(self, key: Key, kept: int | None) -> list[Effect]:
+        """Return a report if a losing entry has a hand-off other than the one with this hash."""
+        if any(one.hand_off is not None and hash(one.hand_off) != kept for one in self.losers(key)):
+            return [Dropped(key, "it had been taken over before its hand-off arrived")]
+        return []
+
     def _is_confirmed(
-        self, key: Key, entry: Entry, taken_from: Pid | None, view: View, may: May
+        self,
+        key: Key,
+        entry: Entry,
+        taken_from: Pid | None,
+        view: View,
+        may: May,
+        effects: list[Effect],
     ) -> bool:
         """Return whether no other supervisor can run a child; ask the majority if one could."""
         if self.agreed is None or (entry.is_new and taken_from is None):
@@ -526,6 +539,7 @@ class Children(Table):
             rivals = [one for one in self.losers(key) if one.owner not in (None, self.me)]
             if rivals and rivals[0].owner is not None:
                 data = entry.data or rivals[0].hand_off
+                effects += self._dropped(key, hash(data))
                 self._assign(key, replace(entry, data=data), rivals[0].owner)
                 return False
             if taken_from is not None and not view.gone(taken_from):
