@@ -130,7 +130,7 @@ class Program(Side):
         self._sending = threading.Lock()
         self._wanted = True
         self._limit = limit  # None once it has started
-        self._late: tuple[str, str] | None = None  # the crash, if it has not started in time
+        self._late: tuple[str, str] | None = None  # the crash, if it has exceeded a time limit
         self._requests = 0  # of the owner that are under way; they nest
         self._waiters: list[Callable[[], None]] | None = []  # None once it has ended
         self._watcher = threading.Thread(target=self._watch, name="otpy-peer", daemon=True)
@@ -326,6 +326,20 @@ class Program(Side):
             self._forked.kill()
             return True
 
+    def abort(self, kind: str, message: str) -> None:
+        """Ask the OS process to write its traceback and end; ``Crash`` gets these fields."""
+        with self._lock:
+            if self.runs and not self._has_ended(0.0):  # else its pid may be another process's
+                self._late = kind, message
+                with suppress(ProcessLookupError):
+                    os.kill(self.os_pid, DUMP_SIGNAL)
+
+    def _has_ended(self, seconds: float) -> bool:
+        """Return whether the fork server reports the end within ``seconds``."""
+        status = select.poll()
+        status.register(self._forked.status.sock, select.POLLIN)
+        return bool(status.poll(1000 * seconds))
+
     def close(self, graceful: bool = True) -> None:
         """End the OS process and wait for that. The owner lives on."""
         owner, self._wanted = self.owner, False
@@ -404,13 +418,9 @@ class Program(Side):
                 return None
             if age < limit.seconds:
                 return limit.seconds - age
-            self._late, self._limit = ("StartTimeout", limit.text), None
-        status = select.poll()
-        status.register(self._forked.status.sock, select.POLLIN)
-        if not status.poll(0):  # else it has ended, and its pid may be another process's
-            with suppress(ProcessLookupError):
-                os.kill(self.os_pid, DUMP_SIGNAL)  # the traceback shows where it hangs
-            status.poll(1000 * DUMP_TIMEOUT)
+            self._limit = None
+            self.abort("StartTimeout", limit.text)
+        if not self._has_ended(DUMP_TIMEOUT):
             self._forked.kill()
         return None
 

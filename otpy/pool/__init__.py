@@ -45,7 +45,8 @@ def start_link(
 
     A worker is replaced after ``max_requests`` requests, which bounds a leak. A worker that takes
     more than ``timeout`` seconds for a request is killed, and the call raises
-    ``CallExit(("worker_timeout", timeout))``. Only an isolated worker's code surely stops then.
+    ``CallExit(("worker_timeout", timeout))``. The log shows where the worker hung. Only an isolated
+    worker's code surely stops then.
 
     Raises ``BadArgument``, ``AlreadyStarted``, and the ``StartError`` of a worker.
     """

@@ -18,14 +18,18 @@ from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours._start import begin_start
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
+from otpy.inspection.rows import frames_now
 from otpy.pool._machine import Dispatcher, Effects, Give, Retire
 from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
+from otpy.runtime.interrupt import shown_stack
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import Sealed
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import CallRequest, From
 from otpy.runtime.reports import called, reason_of
+from otpy.runtime.source_lines import OTPY
+from otpy.runtime.threads import ThreadProcess
 from otpy.runtime.traces import TRACING
 from otpy.terms.backoff import Backoff, backoff_of
 from otpy.terms.errors import ReceiveTimeout, StartError
@@ -39,6 +43,7 @@ from otpy.terms.values import in_seconds, is_seconds, type_of
 
 LOG = logger("otpy.pool")
 SHUTDOWN_TIMEOUT = 5.0  # seconds for a worker to stop, unless its class says otherwise
+TRACEBACK_TIMEOUT = 1.0  # seconds for an overdue OS process to write its traceback and end
 BACKOFF = Backoff()  # for a worker that fails without a request, unless its class has its own
 
 
@@ -69,6 +74,7 @@ class Job(msgspec.Struct, eq=False):
 
     request: Any
     from_: From | None
+    probe: Ref | None = None  # the request sent ahead of a cast, until the worker has answered it
 
 
 class Worker:
@@ -185,13 +191,14 @@ class Pool(InternalServer[Dispatcher], green=False):
     def _give(self, worker: Worker, job: Job) -> None:
         assert worker.child.pid is not None
         if job.from_ is None:
+            job.probe = self._ask(worker, "statistics", "get")  # it fails if the worker is ending
             gen_server.cast(worker.child.pid, job.request)
             self._ask(worker, "statistics", "get")  # it answers when the cast is handled
         else:
             self._ask(worker, "call", job.request)
         self._set_timer(worker, self.options.timeout)
 
-    def _ask(self, worker: Worker, kind: str, request: Any) -> None:
+    def _ask(self, worker: Worker, kind: str, request: Any) -> Ref:
         """Send a call whose failure says whether the worker has seen it."""
         me, pid = self.me, worker.child.pid
         assert pid is not None
@@ -200,6 +207,7 @@ class Pool(InternalServer[Dispatcher], green=False):
         sending = None if TRACING.tracer is None else TRACING.tracer.sending(me)
         trace = None if sending is None or kind != "call" else sending.to(pid)
         me.node.delivery.send_signal(me, CallSignal(me.pid, pid, ref, kind, request, trace))
+        return ref
 
     def _expect(self, worker: Worker, pid: Pid, ref: Ref) -> None:
         me = self.me
@@ -236,11 +244,17 @@ class Pool(InternalServer[Dispatcher], green=False):
         job: Job | None = state.busy.get(worker.number)
         if job is None:
             return  # it was asked to stop
+        if response.ref == job.probe:
+            job.probe = None if response.ok else job.probe
+            return
         self._set_timer(worker, None)
         proc = self.me.node.procs.get(worker.child.pid)  # type: ignore[arg-type]  # None: not found
-        lives, value = proc is not None and proc.alive, response.value
+        if proc is not None and worker.overdue:  # the answer may have come at the last moment
+            process.exit(proc.pid, KILL)
+        lives, value = proc is not None and proc.alive and not worker.overdue, response.value
         unseen = not response.ok and type(value) is Unhandled
-        again = unseen and not lives and not worker.overdue and job.from_ is not None
+        missed = job.probe is not None if job.from_ is None else unseen
+        again = missed and not lives and not worker.overdue
         if job.from_ is not None and response.ok:
             reply(job.from_, value)
         elif job.from_ is not None and not again:
@@ -336,12 +350,26 @@ class Pool(InternalServer[Dispatcher], green=False):
         worker.timer = None
         if worker.child.pid is None:
             self._restart(worker)
+        elif worker.number in self.dispatcher.busy and not worker.overdue:
+            self._end_overdue(worker, worker.child.pid)
+        else:
+            process.exit(worker.child.pid, KILL)
+
+    def _end_overdue(self, worker: Worker, pid: Pid) -> None:
+        """Kill a worker whose request has exceeded ``timeout``, and log where it hangs."""
+        worker.overdue = True
+        why = f"a request took more than {self.options.timeout:g} s"
+        text = f"The pool {called(self.me)} kills its worker {pid!r}, because {why}"
+        proc = self.me.node.procs.get(pid)
+        if isinstance(proc, ThreadProcess) and (child := proc.os_process) is not None:
+            LOG.error("%s", text)
+            child.abort("WorkerTimeout", why)  # the report of its end has the traceback
+            self._set_timer(worker, TRACEBACK_TIMEOUT)
             return
-        if worker.number in self.dispatcher.busy:
-            worker.overdue = True
-            text = "The pool %s kills its worker %r, because a request took more than %g s"
-            LOG.error(text, called(self.me), worker.child.pid, self.options.timeout)
-        process.exit(worker.child.pid, KILL)
+        frames = [] if proc is None else frames_now(proc)
+        stack = shown_stack([one for one in frames if not one.f_code.co_filename.startswith(OTPY)])
+        LOG.error("%s", f"{text}\n{''.join(stack)}".rstrip())
+        process.exit(pid, KILL)
 
     def _stop_workers(self, seconds: float) -> None:
         """Stop all workers at once. Those that have a request may answer it first."""

@@ -315,6 +315,10 @@ class OsProcess(Protocol):
         """Have it killed. If it still runs, return True and call ``ended()`` when it has gone."""
         ...
 
+    def abort(self, kind: str, message: str) -> None:
+        """Ask it to write its traceback and end; the reason is a ``Crash`` with these fields."""
+        ...
+
     def usage(self) -> tuple[int, float] | None:
         """Return its resident bytes and its processor time in seconds; None if it has ended."""
         ...

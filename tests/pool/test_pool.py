@@ -114,7 +114,37 @@ def test_a_request_that_a_dying_worker_has_not_seen_goes_to_the_next(node):
     assert task.await_(caller, 60) != worker
 
 
-def test_a_worker_that_hangs_is_killed_after_the_timeout(forks):
+def test_a_cast_that_a_dying_worker_has_not_seen_goes_to_the_next(node):
+    pool.start_link(Plain, name="ocr", size=1)
+    worker = ask("ocr", self_pid)
+    gen_server.cast(worker, (block, self_pid()))  # behind the pool's back, so it counts as free
+    process.receive(tuple, timeout=60)
+    gen_server.cast("ocr", (process.send, self_pid(), "handled"))
+    await_status("ocr", busy=1)
+    process.exit(worker, "kill")
+    assert process.receive(str, timeout=30) == "handled"
+
+
+def test_a_cast_that_crashes_its_worker_is_handled_once(node):
+    def crash(to):
+        process.send(to, "handled")
+        fail()
+
+    pool.start_link(Plain, name="ocr", size=1)
+    gen_server.cast("ocr", (crash, self_pid()))
+    ask("ocr", process.send, self_pid(), "next")
+    assert [process.receive(str, timeout=60) for _ in range(2)] == ["handled", "next"]
+
+
+@pytest.mark.parametrize("green", [False, True])
+def test_the_log_shows_where_a_worker_was_at_its_timeout(node, caplog, green):
+    pool.start_link(type("Worker", (Plain,), {}, green=green), name="ocr", size=1, timeout=0.5)
+    with pytest.raises(CallExit, match="worker_timeout"):
+        ask("ocr", block, self_pid())
+    eventually(lambda: "in block\n" in caplog.text)
+
+
+def test_a_worker_that_hangs_is_killed_after_the_timeout(forks, caplog):
     pool.start_link(Server, name="ocr", size=1, timeout=0.5)
     (worker,) = pool.status("ocr")["workers"]
     child = ask(worker, os_pid)
@@ -123,6 +153,7 @@ def test_a_worker_that_hangs_is_killed_after_the_timeout(forks):
     assert failed.value.reason == ("worker_timeout", 0.5)
     await_status("ocr", free=1)
     assert not exists(child)
+    eventually(lambda: "WorkerTimeout" in caplog.text and "in hang\n" in caplog.text)
 
 
 def test_isolated_workers_are_one_for_each_core_and_get_only_what_can_be_sent(forks, monkeypatch):
