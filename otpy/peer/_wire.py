@@ -59,6 +59,14 @@ def unnamed_file() -> int:
         return os.dup(file.fileno())
 
 
+def _is_scarce(fd: int) -> bool:
+    """Return whether half of the allowed descriptors are in use, given the latest one.
+
+    The kernel gives out the lowest free number. Arrays leave the upper half to sockets and files.
+    """
+    return 0 < os.sysconf("SC_OPEN_MAX") <= 2 * fd
+
+
 class Shared:
     """The memory of an array, in a file without a name."""
 
@@ -72,6 +80,8 @@ class Shared:
     def copy_of(cls, memory: memoryview) -> "Shared":
         """Copy memory into a new file. Raises ``OSError``."""
         made = cls(unnamed_file(), len(memory))
+        if _is_scarce(made.fd):
+            raise OSError("too many open files")
         done = 0
         while done < made.size:
             done += os.write(made.fd, memory[done : done + MAX_WRITE_BYTES])
@@ -82,7 +92,11 @@ class Shared:
         if sys.version_info >= (3, 13):
             memory = mmap.mmap(self.fd, self.size, access=mmap.ACCESS_COPY, trackfd=False)
         else:
+            # This mapping holds a descriptor for as long as the array lives.
             memory = mmap.mmap(self.fd, self.size, access=mmap.ACCESS_COPY)
+            if _is_scarce(self.fd):
+                with memory:
+                    return memoryview(bytearray(memory))
         return memoryview(memory)
 
     def __del__(self, close: Any = os.close) -> None:  # ``os`` may be gone at the program's exit
@@ -146,7 +160,7 @@ def _copied(part: bytes | memoryview, number: int) -> Part:
         try:
             return Shared.copy_of(part)
         except OSError:
-            pass  # no descriptor is left: the socket takes it, in more time
+            pass  # descriptors are scarce: the socket takes it, in more time
     return bytearray(part)
 
 

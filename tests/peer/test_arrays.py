@@ -2,6 +2,7 @@
 
 import gc
 import os
+import resource
 import socket
 import threading
 from pathlib import Path
@@ -44,6 +45,21 @@ def test_no_shared_memory_is_left_after_a_crash_in_the_middle(forks):
         gen_server.call(server, (segfault, answer), 60)
     del answer
     eventually(lambda: (gc.collect(), shared_memory())[1] == before)
+
+
+def test_arrays_that_wait_or_are_kept_leave_descriptors_for_other_uses():
+    large, limits = numpy.ones(LARGE), resource.getrlimit(resource.RLIMIT_NOFILE)
+    with socket.socket() as lowest:
+        half = lowest.fileno() + 4
+    resource.setrlimit(resource.RLIMIT_NOFILE, (2 * half, limits[1]))
+    try:
+        kept = [pack(large).open() for _ in range(8)]
+        waiting = [pack(large) for _ in range(8)]
+        held = [fd for fd in Path("/proc/self/fd").iterdir() if "memfd" in os.path.realpath(fd)]
+        assert 0 < len(held) < 8
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
+    assert all(numpy.array_equal(one, large) for one in [*kept, *(one.open() for one in waiting)])
 
 
 def test_a_frame_carries_buffers_of_every_kind_and_more_arrays_than_descriptors():
