@@ -137,7 +137,7 @@ class More(OwnItem):
 MORE: Final = More()
 
 
-class Due(msgspec.Struct, frozen=True):
+class Due(msgspec.Struct, Notice, frozen=True):
     """The message of a timer: a batch is complete, or a rate allows more events."""
 
 
@@ -147,7 +147,7 @@ class DrainCheck(msgspec.Struct, Notice, frozen=True):
     progress: int
 
 
-class Again(msgspec.Struct, frozen=True):
+class Again(msgspec.Struct, Notice, frozen=True):
     """The message of a timer after ``pause`` seconds: subscribe if the producer is there."""
 
     request: SubscribeTo

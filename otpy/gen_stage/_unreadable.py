@@ -19,18 +19,19 @@ from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.runtime.unreadable import CAUSES_AT_ONCE, RETRY_INTERVAL, Unread, UnreadMessage
 from otpy.terms.gaps import Gap, filled, gap_in, readable_reason
+from otpy.terms.messages import Notice
 from otpy.terms.pid import Ref
 
 LOG = logger("otpy.gen_stage")
 
 
-class Keeps(msgspec.Struct, frozen=True):
+class Keeps(msgspec.Struct, Notice, frozen=True):
     """The producer keeps the events in flight, so the consumer may give them back."""
 
     ref: Ref
 
 
-class GiveBack(msgspec.Struct, frozen=True):
+class GiveBack(msgspec.Struct, Notice, frozen=True):
     """The consumer cannot read the events at these positions among the unconfirmed ones."""
 
     ref: Ref
@@ -38,13 +39,13 @@ class GiveBack(msgspec.Struct, frozen=True):
     why: str
 
 
-class OfferAgain(msgspec.Struct, frozen=True):
+class OfferAgain(msgspec.Struct, Notice, frozen=True):
     """The consumer can read events that it has given back."""
 
     ref: Ref
 
 
-class ReadAgain(msgspec.Struct, frozen=True):
+class ReadAgain(msgspec.Struct, Notice, frozen=True):
     """The message of a timer: try the events of a subscription that could not be read."""
 
     ref: Ref

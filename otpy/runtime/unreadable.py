@@ -14,6 +14,7 @@ from weakref import WeakValueDictionary
 
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
+from otpy.terms.messages import Notice
 from otpy.terms.pid import Pid, Ref
 
 if TYPE_CHECKING:
@@ -26,7 +27,7 @@ RETRY_INTERVAL = 1.0  # seconds between two attempts to read a value
 CAUSES_AT_ONCE = 100  # causes that one attempt checks
 
 
-class UnreadMessage:
+class UnreadMessage(Notice):
     """A message of the node ``peer`` to ``dest``, which cannot be read for the reason ``why``.
 
     ``read()`` returns it with gaps (``terms/gaps.py``). It may run code of the values' classes.

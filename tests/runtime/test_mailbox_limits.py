@@ -39,8 +39,10 @@ from otpy import (
     task,
     timer,
 )
+from otpy.behaviours._loop import OwnItem
+from otpy.gen_stage._loop import HANDLERS
 from otpy.runtime._current import current
-from otpy.runtime.limits import REPORT_INTERVAL
+from otpy.runtime.limits import BYPASSING, REPORT_INTERVAL
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.simulation.scheduler import Simulation
 from otpy.testing import capture_log
@@ -590,3 +592,7 @@ def test_the_demand_and_the_events_of_stages_pass_any_limit(run):
         return list(islice(gen_stage.stream([producer]), 100))
 
     assert run(lambda: task.await_(task.async_(consume, green=run.green), 30)) == list(range(100))
+
+
+def test_no_limit_applies_to_any_item_of_the_protocol_of_stages():
+    assert [kind for kind in HANDLERS if not issubclass(kind, (*BYPASSING, OwnItem))] == []
