@@ -92,9 +92,10 @@ class Shared:
         if sys.version_info >= (3, 13):
             memory = mmap.mmap(self.fd, self.size, access=mmap.ACCESS_COPY, trackfd=False)
         else:
-            # This mapping holds a descriptor for as long as the array lives.
+            held = os.dup(self.fd)  # the mapping will hold this one for as long as the array lives
+            os.close(held)
             memory = mmap.mmap(self.fd, self.size, access=mmap.ACCESS_COPY)
-            if _is_scarce(self.fd):
+            if _is_scarce(held):
                 with memory:
                     return memoryview(bytearray(memory))
         return memoryview(memory)
