@@ -60,3 +60,22 @@ def test_a_call_of_an_unknown_node_fails_at_once(node):
     with pytest.raises(CallExit) as error:
         gen_server.call(At("counter", "nobody@127.0.0.1"), 1)
     assert error.value.reason == ("nodedown", "nobody@127.0.0.1")
+
+
+@pytest.mark.parametrize("overflow", ["refuse", "drop_oldest"])
+def test_a_call_of_elixir_that_a_full_mailbox_loses_exits_at_once(elixir, node, overflow):
+    gen_server.start(Counter, 0, name="counter", max_queue=1, overflow=overflow)
+    code = f"""
+    :sys.suspend({HERE})
+    requests = for _ <- 1..2, do: :gen_server.send_request({HERE}, :next)
+    :sys.resume({HERE})
+    for request <- requests, do: :gen_server.receive_response(request, 30_000)
+    """
+    answers = ["reply: 0", f'error: {{{{"mailbox_full", 1}}, {HERE}}}']
+    assert elixir.run(code) == f"[{', '.join(answers[:: 1 if overflow == 'refuse' else -1])}]"
+
+
+def test_elixir_cannot_wait_for_room_and_loses_nothing(elixir, node):
+    gen_server.start(Counter, 0, name="counter", max_queue=1)
+    code = f"for _ <- 1..50, do: GenServer.cast({HERE}, :more); GenServer.call({HERE}, :next)"
+    assert elixir.run(code) == "50"

@@ -1,6 +1,6 @@
 """What ``test_hand_over.py`` has its nodes do."""
 
-from otpy import At, CallExit, GenServer, Ok, Reply, gen_server, node, process, supervisor
+from otpy import At, CallExit, GenServer, Ok, Reply, gen_server, node, process, supervisor, sys
 
 
 class Echo(GenServer):
@@ -41,3 +41,15 @@ def start_supervisor():
 
 def start_child(to):
     return supervisor.start_child(At("top", to), supervisor.child_spec(Echo, backoff=True)).node
+
+
+def start_limited_server(overflow):
+    gen_server.start(Echo, None, name=overflow, max_queue=1, overflow=overflow)
+
+
+def overfill(name, to):
+    sys.suspend(At(name, to), timeout=30.0)
+    requests = [gen_server.send_request(At(name, to), number) for number in range(2)]
+    sys.resume(At(name, to), timeout=30.0)
+    answers = [gen_server.receive_response(request, 30.0) for request in requests]
+    return [value if kind == "reply" else value[0][0] for kind, value in answers]

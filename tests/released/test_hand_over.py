@@ -24,6 +24,17 @@ def test_a_released_caller_gets_the_plain_reason(pair):
     assert old.ask("mixed_calls:reason_of_a_queued_call", new.name) == "killed"
 
 
+@pytest.mark.parametrize(
+    ("overflow", "answers"),
+    [("wait", [0, 1]), ("refuse", [0, "mailbox_full"]), ("drop_oldest", ["mailbox_full", 1])],
+)
+def test_a_released_caller_meets_the_limit_of_a_mailbox(pair, overflow, answers):
+    old, new = pair
+    new.ask("mixed_calls:start_limited_server", overflow)
+    assert old.ask("mixed_calls:overfill", overflow, new.name) == answers
+    assert old.complaints() == ""
+
+
 def test_a_released_supervisor_starts_a_child_that_has_a_backoff(pair):
     old, new = pair
     old.ask("mixed_calls:start_supervisor")
