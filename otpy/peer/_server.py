@@ -137,10 +137,10 @@ class IsolatedLoop(Loop):
         return result
 
     def _handle_call(self, request: Any, from_: From, _state: Any) -> Any:
-        return self._result("call", (from_.pid, from_.tag), self._packed(request))
+        return self._pass_on("call", (from_.pid, from_.tag), request)
 
     def _handle_cast(self, request: Any, _state: Any) -> Any:
-        return self._result("message", ("handle_cast",), self._packed(request))
+        return self._pass_on("message", ("handle_cast",), request)
 
     def _handle_info(self, message: Any, _state: Any) -> Any:
         try:
@@ -183,12 +183,16 @@ class IsolatedLoop(Loop):
         self._request("change_code", (), pack((kind, old_vsn, extra)))
         return self._stand_in(kind), IN_CHILD
 
-    def _packed(self, request: Any) -> Packed:
+    def _pass_on(self, what: str, fields: tuple[Any, ...], request: Any) -> Any:
+        """Let the child handle a call or a cast. Not every sender has packed it."""
         sealed, self.sealed = self.sealed, None
-        if sealed is None or sealed.value is not request:
-            return pack(request)
-        packed: Packed = sealed.packed
-        return packed
+        if sealed is not None and sealed.value is request:
+            return self._result(what, fields, sealed.packed)
+        try:
+            packed = pack(request)
+        except NotSendable as error:
+            return self._unread(str(error))
+        return self._result(what, fields, packed)
 
     def _request(self, what: str, fields: tuple[Any, ...], value: Packed) -> tuple[list[Any], Any]:
         assert self.program is not None

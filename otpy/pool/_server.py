@@ -26,13 +26,13 @@ from otpy.runtime.interrupt import shown_stack
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import Sealed
 from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import CallRequest, From
+from otpy.runtime.process_state import CallRequest, Cast, From
 from otpy.runtime.reports import called, reason_of
 from otpy.runtime.source_lines import OTPY
 from otpy.runtime.threads import ThreadProcess
 from otpy.runtime.traces import TRACING
 from otpy.terms.backoff import Backoff, backoff_of
-from otpy.terms.errors import ReceiveTimeout, StartError
+from otpy.terms.errors import NotSendable, ReceiveTimeout, StartError
 from otpy.terms.handover import Proof, Unhandled, unhandled
 from otpy.terms.messages import Exit, Response
 from otpy.terms.pid import Pid, Ref
@@ -133,11 +133,11 @@ class Pool(InternalServer[Dispatcher], green=False):
     def handle_call(self, request: Any, from_: From, state: Dispatcher, /) -> Any:
         if type_of(request.value if type_of(request) is Sealed else request) is GetStatus:
             return Reply(self._status())
-        self._carry_out(state.submit(Job(request, from_)))
+        self._submit(request, from_)
         return NoReply()
 
     def handle_cast(self, request: Any, state: Dispatcher, /) -> Any:
-        self._carry_out(state.submit(Job(request, None)))
+        self._submit(request, None)
 
     def handle_info(self, message: Any, state: Dispatcher, /) -> Any:
         kind = type_of(message)
@@ -169,6 +169,19 @@ class Pool(InternalServer[Dispatcher], green=False):
         }
 
     # Requests.
+
+    def _submit(self, request: Any, from_: From | None) -> None:
+        limit = self.me.limit
+        try:
+            if limit is not None and limit.seal is not None:  # not every sender has packed it
+                request = limit.seal(Cast(request)).request
+        except NotSendable as error:
+            if from_ is None:
+                LOG.error("The pool %s has dropped a cast: %s", called(self.me), error)
+            else:
+                self._fail(from_, unhandled(from_.tag, ("not_sendable", str(error)), final=True))
+            return
+        self._carry_out(self.dispatcher.submit(Job(request, from_)))
 
     def _is_wanted(self, job: Job) -> bool:
         from_, node = job.from_, self.me.node

@@ -9,6 +9,7 @@ from otpy import (
     BadArgument,
     CallExit,
     CallTimeout,
+    ChildSpec,
     NotHandled,
     NotSendable,
     StartError,
@@ -162,6 +163,23 @@ def test_isolated_workers_are_one_for_each_core_and_get_only_what_can_be_sent(fo
     assert len({ask(pid, os_pid) for _ in range(3)}) == usable_cpus() == 3
     with pytest.raises(NotSendable):
         gen_server.call(pid, threading.Lock())
+
+
+@pytest.mark.parametrize("start", [pool.start_link, gen_server.start_link], ids=["pool", "server"])
+def test_a_request_that_no_sender_has_checked_and_that_cannot_be_sent_harms_nobody(forks, start):
+    pid = start(Server, None, **({"size": 1} if start is pool.start_link else {}))
+    child, me = ask(pid, os_pid), self_pid()
+
+    def start_child():  # it runs in the supervisor, whose messages are never refused when sent
+        gen_server.cast(pid, threading.Lock())
+        process.send(
+            me, gen_server.receive_response(gen_server.send_request(pid, threading.Lock()))
+        )
+        return gen_server.start_link(Plain, None)
+
+    supervisor.start_link([ChildSpec("child", (start_child, ()))], strategy="one_for_one")
+    assert process.receive(tuple, timeout=60)[1][0][0] == "not_sendable"
+    assert ask(pid, os_pid) == child
 
 
 def test_a_worker_that_cannot_restart_is_a_problem_until_it_can(node, tmp_path):
