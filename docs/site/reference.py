@@ -14,6 +14,7 @@ import otpy
 from otpy import telemetry
 from otpy.cron.database import Database
 from otpy.election import StoreElection
+from otpy.gen_stage._machine import Dispatcher
 from otpy.metrics._collector import METRICS
 from otpy.ra import Machine
 from otpy.testing import plugin
@@ -25,7 +26,7 @@ EXTRAS = ("django", "metrics", "observer", "testing", "testing.aio", "testing.fa
 EXTRAS += ("testing.simulation", "testing.suites")
 QUALIFIER = re.compile(r"\b(?:otpy|collections|typing|pathlib|datetime|contextlib)(?:\.\w+)*\.")
 LONGEST_ANNOTATION = 70  # characters; a longer one is an alias written out, and helps nobody
-PORTS = (Database, StoreElection, Machine)  # only otpy calls these methods of their subclasses
+PORTS = (Database, Dispatcher, StoreElection, Machine)  # only otpy calls their subclasses' methods
 PLAIN = (str, int, float, bool, type(None))
 
 
