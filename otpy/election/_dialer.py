@@ -4,6 +4,7 @@ import selectors
 import socket
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Generic, Protocol, TypeVar
 
 from otpy.election._route import Route, is_socket_path, route_to
@@ -66,7 +67,8 @@ class Dialer(Generic[C]):
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         plain = socket.socket(socket.AF_UNIX if is_local else family)
         try:
-            self._guard = resources.own(plain.dup())
+            self._guard = guard = plain.dup()
+            resources.own(guard, partial(self._close_guarded, guard))
             plain.settimeout(seconds_until(until))
             if not is_local:
                 _tune(plain)
@@ -75,6 +77,11 @@ class Dialer(Generic[C]):
         except BaseException:
             plain.close()
             raise
+
+    def _close_guarded(self, guard: socket.socket) -> None:
+        """Close a connection whose process has ended, unless a later one has replaced it."""
+        if self._guard is guard:
+            self.close()
 
     def close(self) -> None:
         """Close the connection."""

@@ -31,6 +31,8 @@ SETTINGS = """SHOW VARIABLES WHERE Variable_name IN ('innodb_flush_log_at_trx_co
 # Numbers of errors.
 CLIENT_ERRORS = range(2000, 3000)
 READ_ONLY = (1290, 1792, 1836)
+# Of a member of Galera or of a replication group that has no quorum, and of a server that stops.
+UNAVAILABLE = (1047, 3100, 1053)
 # Of the user or password, the database, the client's host, the account and TLS.
 LOGIN_REFUSED = (1044, 1045, 1049, 1130, 1251, 1698, 1820, 1862, 2026, 2059, 3118, 3159, 4151)
 # Of a right, the syntax, a value, a column, a collation and the format of the binary log.
@@ -150,7 +152,7 @@ class Primary:
     def error(self, error: Exception) -> StoreError:
         """Return what to raise for an error of PyMySQL, and leave a server that has failed."""
         code = error_code(error)
-        if not code or code in CLIENT_ERRORS or code in READ_ONLY:
+        if not code or code in CLIENT_ERRORS or code in READ_ONLY or code in UNAVAILABLE:
             return StoreError(self.dialer.failed(_text(error)))
         kind = StoreRefused if code in LASTING else StoreError
         return kind(f"{self.dialer.where}: {_text(error)}")

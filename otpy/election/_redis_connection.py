@@ -119,13 +119,19 @@ class Primary:
 
     def connected(self, until: float) -> Connection:
         """Return a connection to the primary."""
-        if self._sentinels is not None:
+        sentinels = self._sentinels
+        if sentinels is not None:
             try:
-                self._follow(self._sentinels, (time.monotonic() + until) / 2)
+                self._follow(sentinels, (time.monotonic() + until) / 2)
             except StoreError:
                 if not self.dialer.hosts:
                     raise
-        return self.dialer.connected(until)
+        try:
+            return self.dialer.connected(until)
+        except StoreError as error:
+            if sentinels is not None and sentinels.connection is not None:
+                sentinels.failed(error)  # it may be cut off from those that know of a failover
+            raise
 
     def ask(self, connection: Connection, until: float, *command: object) -> Any:
         """Do what ``Connection.ask`` does, and give up the connection after an error."""

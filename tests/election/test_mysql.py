@@ -2,6 +2,7 @@
 
 import re
 import sys
+import time
 from contextlib import closing
 from pathlib import Path
 
@@ -136,6 +137,16 @@ def test_a_server_that_becomes_read_only_is_left(server, url):
                 one.holder(5.0)
     finally:
         server.sql("SET GLOBAL read_only = OFF")
+
+
+def test_a_server_that_has_lost_its_quorum_is_left(server, database):
+    """A member of Galera without a quorum takes connections, and then gives this error."""
+    hosts = f"127.0.0.1:{server.port},localhost:{server.port}"
+    one = store(f"mysql://root@{hosts}/{database}")
+    with pytest.raises(StoreError, match=r"at 127\.0\.0\.1"):
+        one.ask("SIGNAL SQLSTATE '08S01' SET MYSQL_ERRNO = 1047", time.monotonic() + 5.0)
+    assert one.holder(5.0) is None
+    assert "at localhost" in one.primary.dialer.where
 
 
 def test_a_setting_that_loses_commits_is_warned_of(server, url, caplog):

@@ -3,7 +3,7 @@
 import json
 import sys
 import time
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from datetime import timedelta
 from pathlib import Path
 
@@ -225,6 +225,20 @@ def test_the_leader_follows_a_failover_by_sentinel(new_server, running, tmp_path
     began = time.monotonic()
     assert isinstance(one.renew(held.session, 2.0), float)
     assert time.monotonic() - began < 2.0
+
+
+def test_a_sentinel_that_names_a_dead_primary_is_passed_over(new_server, running, tmp_path):
+    old, new = new_server(), new_server()
+    sentinels = [running(one.sentinel(tmp_path)) for one in (old, new)]
+    one = store(";".join(f"sentinel://127.0.0.1:{sentinel.port}" for sentinel in sentinels))
+    assert one.holder(5.0) is None
+    old.kill()
+
+    def reaches_the_new_one():
+        with suppress(StoreError):
+            return one.holder(5.0) is None and one.primary.dialer.hosts == [("127.0.0.1", new.port)]
+
+    eventually(reaches_the_new_one)
 
 
 def test_a_replica_is_passed_over(new_server, running, tmp_path):

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from otpy import Consul, Etcd, KubernetesLease, Postgres, election
+from otpy import Consul, Etcd, KubernetesLease, MySQL, Postgres, Redis, election
 from otpy.election._route import Name
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import StoreError, StoreRefused
@@ -31,10 +31,14 @@ def election_at(store, name, hosts):
             return Consul(name, hosts, ttl=2.0)
         case "kubernetes":
             return KubernetesLease(name, server=[f"http://{host}" for host in hosts], ttl=2)
+        case "redis":
+            return Redis(name, f"redis://{','.join(hosts)}", ttl=2.0)
+        case "mariadb":
+            return MySQL(name, f"mysql://root@{','.join(hosts)}/jobs", ttl=2.0)
     return Postgres(name, f"postgresql://postgres@{','.join(hosts)}/postgres", ttl=2.0)
 
 
-@pytest.fixture(params=["etcd", "consul", "postgres", "kubernetes"])
+@pytest.fixture(params=["etcd", "consul", "postgres", "kubernetes", "redis", "mariadb"])
 def store(request):
     return request.param
 
