@@ -128,9 +128,9 @@ def add(
 
     Raises ``BadArgument``, and ``StoreError`` if the ledger does not answer.
 
-    Nodes notice the entry within ``poll`` seconds. A single run whose time has passed is caught up.
-    Arguments are stored unencrypted. An entry that was removed or has had its only run is deleted
-    after ``keep`` seconds.
+    Nodes notice the entry within ``poll`` seconds. A single run whose time has passed is caught up,
+    and so is the start of an interval within its ``grace``. Arguments are stored unencrypted. An
+    entry that was removed or has had its only run is deleted after ``keep`` seconds.
     """
     check_may_wait("cron.add")
     given = all_in_seconds(options)

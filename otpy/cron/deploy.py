@@ -23,6 +23,7 @@ from otpy.cron.database import FORMAT, instant, micros, update_all
 from otpy.cron.entry import Planned
 from otpy.cron.ledger import EntryRow, Turn
 from otpy.cron.roster import Roster
+from otpy.cron.stored import COUNTER
 from otpy.cron.timetable import Timetable, left_out, slots_of
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
@@ -56,6 +57,7 @@ class Deployment:
         self.has_joined = False
         self.identity: int | None = None  # of the ledger
         self.seen = 0  # the number of the last change of an entry that this process knows
+        self._seen_stored = 0  # the same for stored entries
         self.disagreement = Problem(node, LOG, "cron_schedules_differ", name)
         self._overrides: Mapping[str, str] = {}
         self._start: int | None = None  # as committed
@@ -108,13 +110,15 @@ class Deployment:
     def joined(self, rows: list[EntryRow], identity: int, seen: int, now: datetime) -> None:
         """Take up all entries of the ledger."""
         self.has_joined, self.identity, self.seen = True, identity, seen
+        self._seen_stored = 0
         self.stored.clear()
         self._take(rows, now)
         self._find_pending()
 
     def is_same_ledger(self, turn: Turn) -> bool:
         """Return False if the ledger has been emptied, replaced or set back since ``join``."""
-        return turn.number("id") == self.identity and turn.number("change") >= self.seen
+        is_behind = turn.number("change") < self.seen or turn.number(COUNTER) < self._seen_stored
+        return turn.number("id") == self.identity and not is_behind
 
     def _restore(self, turn: Turn, rows: list[EntryRow]) -> list[EntryRow]:
         """Write which slots have been dealt with, so that they do not run again."""
@@ -157,7 +161,7 @@ class Deployment:
             self.has_joined = self.roster.live(turn)
         if self.has_joined:
             self._take(turn.entries(self.seen), instant(turn.now))
-            self.seen = turn.number("change")
+            self.seen, self._seen_stored = turn.number("change"), turn.number(COUNTER)
             if self.roster.overrides is not self._overrides:
                 self._find_pending()
         return self.has_joined

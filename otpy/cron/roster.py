@@ -20,12 +20,13 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
 from otpy.cron._machines.deploy import MEMORY, Crontab, in_force, removed
-from otpy.cron.database import select_all, update_all
+from otpy.cron.database import select_all, span, update_all
 from otpy.cron.ledger import Turn
 from otpy.terms.errors import StoreRefused
 
 NODE, CRONTAB, STORED = "node ", "crontab ", "@crontab "
 JOB = "@job "
+SET_BACK = span(1.0)  # by which a time must be in the future to show that the clock has gone back
 
 
 class Roster:
@@ -51,6 +52,7 @@ class Roster:
         self.nodes: dict[str, tuple[int, int | None]] = {}  # until when each lives, and its start
         self.version = -1  # the counter "nodes" when the rows were read
         self.start: int | None = None  # the number of the cluster's start, once it is known
+        self.was_set_back = False  # whether the clock had gone back when this node joined
         self._first_seen: dict[str, int] | None = None  # until when others lived, at the beginning
         self._overrides: tuple[list[tuple[int, int]], dict[str, str]] = ([], {})
 
@@ -112,6 +114,7 @@ class Roster:
     def join(self, turn: Turn) -> None:
         """Record this node's crontab."""
         self.read(turn)
+        self.was_set_back |= any(one.seen > turn.now + SET_BACK for one in self.crontabs.values())
         known = self.crontabs.get(self.id)
         alive = [
             self.crontabs[id_].arrived

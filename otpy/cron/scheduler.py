@@ -309,6 +309,7 @@ class Scheduler:
         deployment.joined(*found, instant(turn.now))
         self.next_poll = self.next_renewal = float("-inf")
         self.stored.forget()
+        self.stored.was_set_back |= self.roster.was_set_back
         self.committed()
         while deployment.has_joined and deployment.pending:
             with self.ledger.turn() as turn:

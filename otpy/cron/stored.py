@@ -16,7 +16,8 @@ Entries that are paused, have ended or were removed are in three further ranges,
 which that happened.
 
 The counter "stored" counts the changes that programs have made. Nodes only move entries to later
-times, so what a node knows of the first due time stays safe until the counter changes.
+times, so what a node knows of the first due time stays safe until the counter changes, or the
+ledger loses changes. For that case a node also reads the time again when it renews its claims.
 """
 
 import hashlib
@@ -26,7 +27,7 @@ from datetime import datetime
 from itertools import pairwise
 from typing import Any
 
-from otpy.cron._machines.intervals import is_once
+from otpy.cron._machines.intervals import Interval, is_once, read_times
 from otpy.cron._machines.slots import REMOVED_REASON
 from otpy.cron.claims import slot_id
 from otpy.cron.database import (
@@ -204,9 +205,17 @@ class StoredTable:
         self._put(rows)
 
     def _beginning(self, planned: Planned) -> datetime:
-        """Return the time after which slots count. A single run counts even if it is late."""
-        only = planned.next_after(instant(0)) if is_once(planned.expression) else None
-        return self.now if only is None else min(self.now, instant(micros(only) - MICROS))
+        """Return the time after which slots count.
+
+        A single run counts even if it is late. So does the start of an interval within its
+        ``grace``, because the caller's "now" has passed when the ledger gets it.
+        """
+        if not isinstance(planned.expression, Interval):
+            return self.now
+        given = read_times(planned.entry.expression)  # without a start, this one began in 1970
+        start = micros(given.start) if isinstance(given, Interval) else 0
+        counts = is_once(given) or self.turn.now - start < span(planned.entry.grace)
+        return min(self.now, instant(start - MICROS)) if counts else self.now
 
     def remove(self, name: str) -> bool:
         """Remove an entry, and leave out its waiting slots; return whether there was one."""

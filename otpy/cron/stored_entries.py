@@ -52,6 +52,7 @@ class StoredEntries:
         self.first_due: dict[str, datetime] = {}  # by job
         self.version = 0  # of the counter, when ``first_due`` was read
         self.was_set_back = False
+        self._has_set_back = False  # in the latest transaction
         self._read_in: tuple[Turn | None, set[str]] = (None, set())
         self._reviewed: object = None  # the state of the ledger when the problems were updated
         self._missing_jobs: set[str] = set()
@@ -60,6 +61,7 @@ class StoredEntries:
     def forget(self) -> None:
         """Drop the conclusions of a transaction that has failed."""
         self.version, self._reviewed = -1, None
+        self.was_set_back |= self._has_set_back
 
     # Slots that become due.
 
@@ -77,6 +79,7 @@ class StoredEntries:
         if not self.jobs:
             return False
         table = StoredTable(turn)
+        self._has_set_back = self.was_set_back
         if self.was_set_back:
             table.set_back(self.jobs)
             self.was_set_back, self.version = False, -1
@@ -198,8 +201,10 @@ class StoredEntries:
         return [row.name for row in rows if row.is_active and row.job in self.jobs]
 
     def review(self, turn: Turn, roster: Roster) -> None:
-        """Update the problems, if entries or nodes have changed."""
+        """Have the due times read again. Update the problems, if entries or nodes have changed."""
         state = turn.number(COUNTER), turn.number("nodes")
+        if state[0]:
+            self.version = -1  # after a failover, the same count may stand for other changes
         if state == self._reviewed or not (state[0] or self._missing_jobs or self._unreadable):
             return
         self._reviewed = state

@@ -13,6 +13,7 @@ from otpy.cron import Entry, MemoryLedger
 from otpy.cron.client import IDLE_TIME, Clients
 from otpy.cron.ledger import MAX_STEP, STORED, Turn
 from otpy.cron.scheduler import Scheduler
+from otpy.cron.stored import StoredTable
 from otpy.sys import get_state
 from otpy.terms.errors import BadArgument, StoreError
 from tests.cron.distance import distance, longest_pause  # noqa: F401 - a fixture
@@ -61,6 +62,18 @@ def test_a_stored_interval_counts_from_its_addition_even_if_that_is_repeated():
     world.ask("reschedule", "report", timedelta(minutes=10))
     world.let_pass(15 * MINUTE)
     assert job.slots[2:] == ["01-01T04:10:30Z"]
+
+
+@pytest.mark.parametrize(("ago", "first"), [(2, ["01-01T00:10:28Z"]), (5 * MINUTE, [])])
+def test_an_interval_that_has_only_just_begun_gets_its_first_run(ago, first):
+    job = Ran()
+    world = world_with(job, **SLOW)
+    world.until("2026-01-01T00:10:30")
+    start = world.now - timedelta(seconds=ago)
+    for _ in range(2):
+        world.ask("add", "report", "job", every=HOUR, at=start)
+        world.let_pass(5.0)
+    assert job.slots == first
 
 
 def test_a_single_run_is_on_time_and_not_repeated():
@@ -285,15 +298,63 @@ def test_a_name_belongs_to_the_crontab_or_to_a_stored_entry():
         world.ask("remove", "taken")
 
 
-def test_an_entry_goes_on_when_the_clock_is_set_back(monkeypatch):
-    job, now = Ran(), MemoryLedger.now
+@pytest.mark.parametrize("meanwhile", ["nothing", "a restart", "a rollback"])
+def test_an_entry_goes_on_when_the_clock_is_set_back(monkeypatch, meanwhile):
+    job, now, set_back = Ran(), MemoryLedger.now, StoredTable.set_back
+
+    def fails_once(table, jobs):
+        monkeypatch.setattr(StoredTable, "set_back", set_back)
+        monkeypatch.setattr(StoredTable, "first_due", rolls_back)
+
+    def rolls_back(table, jobs, first_due=StoredTable.first_due):
+        monkeypatch.setattr(StoredTable, "first_due", first_due)
+        raise StoreError("it was rolled back")
+
     with monkeypatch.context() as patch:
         patch.setattr(MemoryLedger, "now", lambda self: now(self) + timedelta(days=365))
         world = world_with(job)
         world.ask("add", "job", "job", "* * * * *")
         world.let_pass(5.0)
+        if meanwhile == "a restart":
+            world.stop()
+    if meanwhile == "a restart":
+        world.start([], jobs={"job": job})
+    elif meanwhile == "a rollback":
+        monkeypatch.setattr(StoredTable, "set_back", fails_once)
     world.let_pass(MINUTE)
     assert job.slots == ["01-01T00:01:00Z"]
+
+
+def lose_entry(world, name):
+    """Undo the latest ``add``, as a failover to a replica that is behind does."""
+
+    def undo():
+        with world.ledger.transaction() as made:
+            made.write("DELETE FROM otpy_cron_entry WHERE name = ?", STORED + name)
+            made.write("UPDATE otpy_cron_number SET value = value - 1 WHERE name = 'stored'")
+
+    world.sim.run(undo)
+
+
+def test_the_loss_of_an_entry_is_warned_of(caplog):
+    caplog.set_level("WARNING", "otpy.cron")
+    world = world_with(Ran())
+    world.ask("add", "lost", "job", "@daily")
+    world.let_pass(2.0)
+    lose_entry(world, "lost")
+    world.let_pass(10.0)
+    assert caplog.text.count("the ledger of cron has lost rows") == 1
+
+
+def test_an_entry_runs_that_was_added_right_after_another_was_lost():
+    job = Ran()
+    world = world_with(job)
+    world.ask("add", "lost", "job", "@daily")
+    world.let_pass(2.5)
+    lose_entry(world, "lost")
+    world.ask("add", "once", "job", at=world.now, node="b@sim", ledger=world.ledger)
+    world.let_pass(10.0)
+    assert len(job.runs) == 1
 
 
 def test_a_program_has_one_connection_and_its_callers_share_a_failure(monkeypatch):
