@@ -124,7 +124,8 @@ def add(
       ``UUID``, the types of ``datetime``, and lists, tuples, sets and dicts of these. A parameter
       named ``slot`` gets the slot.
     - ``options``: those of ``Entry``, in place of the declared ones. ``queue`` and a function as
-      ``backoff`` can only be declared.
+      ``backoff`` can only be declared. A single run waits for an earlier run of the same name,
+      unless you pass ``overlap="skip"`` here.
 
     Raises ``BadArgument``, and ``StoreError`` if the ledger does not answer.
 

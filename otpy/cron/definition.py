@@ -8,7 +8,7 @@ from typing import Any
 
 from otpy.cron import arguments
 from otpy.cron._machines.expressions import BadExpression
-from otpy.cron._machines.intervals import EPOCH, Interval
+from otpy.cron._machines.intervals import EPOCH, Interval, is_once
 from otpy.cron.callables import check_job
 from otpy.cron.entry import (
     Entry,
@@ -76,10 +76,12 @@ class Definition:
             raise BadArgument(f"its row in the ledger cannot be read ({shown(error)})") from None
         entry = replace(declared or Entry(), expression=expression, name=name, **options)
         planned = plan_entry(entry)
-        times = planned.expression
+        entry, times = planned.entry, planned.expression
+        if is_once(times) and entry.overlap == "skip" and "overlap" not in options:
+            entry = replace(entry, overlap="queue")  # no later slot would make up for it
         if isinstance(times, Interval) and times.start == EPOCH:
             times = replace(times, start=added)
-        return Planned(planned.entry, times, planned.zone, (args, kwargs))
+        return Planned(entry, times, planned.zone, (args, kwargs))
 
 
 def define(

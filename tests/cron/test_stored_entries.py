@@ -167,6 +167,18 @@ def test_a_single_run_that_was_left_out_shows_as_missed():
     )
 
 
+@pytest.mark.parametrize(("options", "count"), [({}, 2), ({"overlap": "skip"}, 1)])
+def test_a_single_run_waits_for_the_one_that_it_has_replaced(options, count):
+    job = Ran(2 * MINUTE)
+    world = world_with(job)
+    for _ in range(2):
+        world.ask("add", "once", "job", at=world.now, **options)
+        world.let_pass(5.0)
+    assert len(job.runs) == 1
+    world.let_pass(2 * MINUTE)
+    assert len(job.runs) == count
+
+
 def test_jitter_and_overlap_apply():
     job = Ran(150.0)
     world = world_with(job, declared={"jitter": 20.0})
