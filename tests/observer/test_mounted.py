@@ -90,7 +90,7 @@ def test_obs_03_an_unknown_answer_of_access_lets_nobody_in(serve, two, caplog):
 def test_a_page_with_a_fault_says_so_and_the_others_go_on(serve, two, monkeypatch):
     monkeypatch.setitem(pages.PAGES, "cron", lambda looks, query, first: {}["missing"])
     port = serve(web.make(cookie=two.cookie, directory=two.directory))
-    assert "has a fault" in first(request(port, "/ops/live/cron", "read"))["error"]
+    assert "page failed" in first(request(port, "/ops/live/cron", "read"))["error"]
     assert first(request(port, "/ops/live/names", "read"))["page"]["items"]
 
 
