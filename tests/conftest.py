@@ -40,6 +40,16 @@ def pytest_runtest_setup(item):
         pytest.skip("it takes long: tox -e search")
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport():
+    """Escape what is no valid Unicode in captured output, which would end a worker of xdist."""
+    report = yield
+    report.sections = [
+        (title, text.encode(errors="backslashreplace").decode()) for title, text in report.sections
+    ]
+    return report
+
+
 def pytest_collection_finish():
     """Spare later garbage collections what the collection of the tests has left in memory."""
     gc.collect()

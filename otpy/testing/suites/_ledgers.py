@@ -1,5 +1,6 @@
 """The suite for ledgers of cron. ``cron/database.py`` says what a database must provide."""
 
+import logging
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -255,8 +256,11 @@ class LedgerSuite:
         assert row.started <= row.finished
 
     def test_cron_30_failures_with_any_text_are_recorded(
-        self, start: Start, database: Database
+        self, start: Start, database: Database, request: pytest.FixtureRequest
     ) -> None:
+        logging.disable()  # pytest-xdist cannot send a captured log that is no valid Unicode
+        request.addfinalizer(lambda: logging.disable(logging.NOTSET))
+
         def job() -> None:
             raise ValueError("caf\udce9\0 is missing")  # as in the name of a file
 
