@@ -169,7 +169,8 @@ class ClusterSimulation(Simulation):
 
     def _ended(self, node: Node, error: ProcessExit, failure: Exception) -> None:
         """Keep the error ``failure`` for ``check``, unless ``start`` ended because its node did."""
-        if self.nodes.get(node.name) is node and node.state == "running":
+        runs = node.state == "running" and node.readiness.phase != "stopping"
+        if self.nodes.get(node.name) is node and runs:
             failure.__cause__ = error
             self._raised.append(failure.with_traceback(error.__traceback__))
 

@@ -41,7 +41,7 @@ def named_tests() -> dict[str, list[str]]:
     """The conformance tests, by the id in their name; "" has those that name none."""
     found: dict[str, list[str]] = {}
     for file in sorted(HERE.glob("test_*.py")):
-        if file.name in ("test_contract_ids.py", "test_core_ids.py"):
+        if file.name in ("test_contract_ids.py", "test_core_ids.py", "test_isolated.py"):
             continue
         module = ast.parse(file.read_text(encoding="utf-8"))  # not text: a test may hold a test
         functions = (part for part in module.body if isinstance(part, ast.FunctionDef))

@@ -106,7 +106,7 @@ FOUND_BY: dict[Any, int] = {
 def put(broken: type[Candidate] | type[Granter], monkeypatch: pytest.MonkeyPatch) -> None:
     """Let every process of leases have the broken machine."""
     name = "Candidate" if issubclass(broken, Candidate) else "Granter"
-    drivers = [name for name in sys.modules if name.startswith("otpy.cluster._lease_")]
+    drivers = [name for name in sys.modules if name.startswith("otpy.global_._lease_")]
     for driver in drivers:
         if hasattr(sys.modules[driver], name):
             monkeypatch.setattr(sys.modules[driver], name, broken)
