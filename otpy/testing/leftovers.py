@@ -14,6 +14,7 @@ from otpy.runtime.reports import initial_call
 from otpy.runtime.threads import ThreadProcess
 
 END_TIMEOUT = 1.0  # seconds that threads and processes which are about to end may take
+POOL_END_TIMEOUT = 5.0  # seconds; a node does not wait for the threads of its pool when it stops
 POLL_INTERVAL = 0.001  # seconds between two polls of them
 SHOWN_PROCESSES = 10  # processes that a failed test lists
 NODES_OWN = (APPLICATIONS, REX)  # processes that a node starts on demand
@@ -31,9 +32,10 @@ class Threads:
 
     def left_behind(self) -> list[str]:
         """Return the test's threads that still run, as a list with one failure or none."""
-        until = time.monotonic() + END_TIMEOUT
+        began = time.monotonic()
         while new := self._new():
-            if time.monotonic() > until:
+            of_pool = all(name.startswith("otpy-blocking-") for name in new)
+            if time.monotonic() - began > (POOL_END_TIMEOUT if of_pool else END_TIMEOUT):
                 return [f"threads still running after the test: {', '.join(new)}"]
             time.sleep(POLL_INTERVAL)
         return []
