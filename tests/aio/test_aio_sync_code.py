@@ -55,7 +55,7 @@ def echo(node):
 
 def codes():
     """The synchronous code that some task has, by ``id``."""
-    return {id(found) for found in gc.get_objects() if isinstance(found, SyncCode)}
+    return {id(found) for found in gc.get_objects() if issubclass(type(found), SyncCode)}
 
 
 def free():

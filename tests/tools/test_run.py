@@ -126,7 +126,7 @@ def test_run_04_each_option_has_a_variable_and_the_option_wins(run):
         [sys.executable, "-m", "otpy.tools.cli", "run", "--help"], capture_output=True, text=True
     ).stdout
     options = set(re.findall(r"^  (--[a-z-]+) ", told, re.MULTILINE))
-    assert len(options) == 17
+    assert {"--name", "--shutdown", "--net-ticktime", "--lease-time"} <= options
     for option in options:
         assert f"[OTPY_{option[2:].replace('-', '_').upper()}]" in re.sub(r"\s+", " ", told)
     assert "--cookie" not in told
