@@ -65,7 +65,8 @@ def show_floor(made: list[Figure], candidate: str, *parts: str) -> None:
     by_name = {figure.candidate: figure for figure in made}
     floor, figure = sum(by_name[part].value for part in parts), by_name[candidate]
     named = f"{shown(floor, figure.unit)}: {' + '.join(parts)}"
-    figure.floor = f"{figure.value / floor:.2f} x the floor ({named})"
+    if floor:  # a comparison of versions leaves the other candidates out
+        figure.floor = f"{figure.value / floor:.2f} x the floor ({named})"
 
 
 def _judged(value: float | None, reach: Reach, values: Mapping[str, float | None]) -> bool | None:
