@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.sys")
 LOGGED = ("get", "print")  # requests to ``sys.log`` for the events that it has kept
-WITH_TIMES = "get_with_times"  # a request to ``sys.statistics`` that a BEAM makes: ``beam_sys.py``
+WITH_TIMES = "get_with_times"  # a request to ``sys.statistics`` that a BEAM node makes
 DONE = "done"  # the result of a debug function that wants no more events, as in OTP
 DEFAULT_KEPT = 10  # events that ``sys.log`` keeps for True, as in OTP
 

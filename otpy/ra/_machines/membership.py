@@ -1,7 +1,7 @@
 """Changes of the members, one at a time (thesis, chapter 4).
 
 - A membership is in force from the moment it is in a member's log. If its entry is overwritten, the
-  one before is in force again (``raft_log.py``).
+  one before is in force again (``log.py``).
 - A leader begins a change only when the one before is committed, and when an entry of its own term
   is committed. Without the second rule two majorities could exist that share nobody.
 - A change that may not begin yet waits.

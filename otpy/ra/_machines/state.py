@@ -83,7 +83,7 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
 
     ``name`` stands for the member in the log and in messages, wherever it runs. ``term`` and
     ``index`` are those of a committed entry at which no member had this name, or 0 for a founder.
-    So a member is never taken for an earlier one of its name: see ``raft_membership.py``.
+    So a member is never taken for an earlier one of its name: see ``membership.py``.
     """
 
     name: str

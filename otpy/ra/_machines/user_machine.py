@@ -477,7 +477,7 @@ class Replicated:
         self.timers: dict[Any, float] = {}
         self.monitors: dict[Pid | str, bool] = {}  # False for a node that is down
         self.verdicts = Verdicts()
-        self.unconfirmed: Unconfirmed = {}  # see ``raft_comparison.py``
+        self.unconfirmed: Unconfirmed = {}  # see ``comparison.py``
         self.saved = b""
         self.since: list[tuple[int, int, Command]] = []  # commands after ``saved``
         self.failed: dict[int, str] = {}  # the errors among them, by index
