@@ -2,15 +2,15 @@
 
 | file                  | section of the paper (P) or the thesis (T)                               |
 |-----------------------|--------------------------------------------------------------------------|
-| `raft_elections.py`   | P 5.2 and 5.4.1, T 6.2 and 9.6: votes, pre-vote, check-quorum            |
-| `raft_replication.py` | P 5.3 and 5.4.2: the log and what is committed                           |
-| `raft_reads.py`       | T 6.4: reads that write nothing                                          |
-| `raft_membership.py`  | T 4: adding and removing members                                         |
-| `raft_snapshots.py`   | P 7: snapshots                                                           |
-| `raft_hand_over.py`   | T 3.10: handing leadership over                                          |
-| `raft_state.py`       | the record that they share, the effects, and the rule for promises       |
-| `raft_log.py`         | the log in memory                                                        |
-| `raft_messages.py`    | what travels between members                                             |
+| `elections.py`        | P 5.2 and 5.4.1, T 6.2 and 9.6: votes, pre-vote, check-quorum            |
+| `replication.py`      | P 5.3 and 5.4.2: the log and what is committed                           |
+| `reads.py`            | T 6.4: reads that write nothing                                          |
+| `membership.py`       | T 4: adding and removing members                                         |
+| `snapshots.py`        | P 7: snapshots                                                           |
+| `hand_over.py`        | T 3.10: handing leadership over                                          |
+| `state.py`            | the record that they share, the effects, and the rule for promises       |
+| `log.py`              | the log in memory                                                        |
+| `messages.py`         | what travels between members                                             |
 
 Every event has the time in seconds, by a clock that only goes forward, and a random number from 0
 to 1, which is used if the event starts an election timeout. ``tick`` must be called about every
