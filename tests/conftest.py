@@ -9,6 +9,7 @@ import pytest
 from hypothesis import settings
 
 from otpy.distribution import cookie
+from otpy.runtime import switch_interval
 
 # No deadline for one example: on a busy machine any of them may take long.
 settings.register_profile("otpy", deadline=None)
@@ -66,4 +67,12 @@ def _keys_are_derived_once():
     """Derive each cookie's key once, not for each node: that is slow on purpose."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(cookie, "_key", cache(cookie._key))
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _no_warning_of_late_threads():
+    """On a busy machine any node may give it, in the middle of a test that reads the log."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(switch_interval, "LATE", float("inf"))
         yield

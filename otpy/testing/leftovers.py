@@ -14,7 +14,6 @@ from otpy.runtime.reports import initial_call
 from otpy.runtime.threads import ThreadProcess
 
 END_TIMEOUT = 1.0  # seconds that threads and processes which are about to end may take
-POOL_END_TIMEOUT = 5.0  # seconds; a node does not wait for the threads of its pool when it stops
 POLL_INTERVAL = 0.001  # seconds between two polls of them
 SHOWN_PROCESSES = 10  # processes that a failed test lists
 NODES_OWN = (APPLICATIONS, REX)  # processes that a node starts on demand
@@ -29,13 +28,15 @@ class Threads:
 
     def __init__(self) -> None:
         self._known = set(threading.enumerate())
+        # An older node, such as the default one, may need a thread of its pool at any time.
+        kernels = (one.name for one in self._known if one.name.startswith("otpy-kernel-"))
+        self._pools = {name.replace("otpy-kernel-", "otpy-blocking-", 1) for name in kernels}
 
     def left_behind(self) -> list[str]:
         """Return the test's threads that still run, as a list with one failure or none."""
-        began = time.monotonic()
+        until = time.monotonic() + END_TIMEOUT
         while new := self._new():
-            of_pool = all(name.startswith("otpy-blocking-") for name in new)
-            if time.monotonic() - began > (POOL_END_TIMEOUT if of_pool else END_TIMEOUT):
+            if time.monotonic() > until:
                 return [f"threads still running after the test: {', '.join(new)}"]
             time.sleep(POLL_INTERVAL)
         return []
@@ -44,7 +45,7 @@ class Threads:
         return sorted(
             thread.name
             for thread in threading.enumerate()
-            if thread not in self._known and thread.is_alive()
+            if thread not in self._known and thread.is_alive() and thread.name not in self._pools
         )
 
 

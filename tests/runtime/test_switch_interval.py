@@ -8,9 +8,15 @@ import pytest
 
 from otpy import BadArgument, Node, node, process, start_node
 from otpy.runtime import switch_interval
-from otpy.runtime.switch_interval import Lateness
+from otpy.runtime.switch_interval import LATE, Lateness
 from otpy.testing import eventually
 from tests.runtime.watched import spin_until
+
+
+@pytest.fixture(autouse=True)
+def _warns_of_late_threads(monkeypatch):
+    monkeypatch.setattr(switch_interval, "LATE", LATE)
+
 
 pytestmark = pytest.mark.skipif(not switch_interval._has_lock(), reason="Python has no lock here")
 OPTIONS = {"cookie": "the cookie of these tests", "discovery": [], "switch_interval": 0.001}
