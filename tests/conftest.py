@@ -9,7 +9,7 @@ import pytest
 from hypothesis import settings
 
 from otpy.distribution import cookie
-from otpy.runtime import switch_interval
+from otpy.runtime.switch_interval import Lateness
 
 # No deadline for one example: on a busy machine any of them may take long.
 settings.register_profile("otpy", deadline=None)
@@ -74,5 +74,5 @@ def _keys_are_derived_once():
 def _no_warning_of_late_threads():
     """On a busy machine any node may give it, in the middle of a test that reads the log."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(switch_interval, "LATE", float("inf"))
+        patch.setattr(Lateness, "add", lambda *_: None)
         yield

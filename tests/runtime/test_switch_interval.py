@@ -8,14 +8,16 @@ import pytest
 
 from otpy import BadArgument, Node, node, process, start_node
 from otpy.runtime import switch_interval
-from otpy.runtime.switch_interval import LATE, Lateness
+from otpy.runtime.switch_interval import Lateness
 from otpy.testing import eventually
 from tests.runtime.watched import spin_until
+
+ADD = Lateness.add  # which tests/conftest.py replaces for all other tests
 
 
 @pytest.fixture(autouse=True)
 def _warns_of_late_threads(monkeypatch):
-    monkeypatch.setattr(switch_interval, "LATE", LATE)
+    monkeypatch.setattr(Lateness, "add", ADD)
 
 
 pytestmark = pytest.mark.skipif(not switch_interval._has_lock(), reason="Python has no lock here")
