@@ -48,7 +48,14 @@ class Disposal:
         """Free ``value`` soon, on a thread of its own, if the caller holds the last reference."""
         if is_exactly(value, PLAIN) or self._simulated:
             return
+        # The start of a thread waits, and meanwhile that thread must not drop the value, or the
+        # caller would hold the last reference. So the thread comes first.
+        self._ensure_thread()
         self._values.put(value)
+        del value
+        self._ensure_thread()  # it may have ended in between
+
+    def _ensure_thread(self) -> None:
         since = self._since
         if self._thread is None or (
             since is not None and time.monotonic() - since > self._hold_limit

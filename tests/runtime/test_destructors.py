@@ -132,6 +132,24 @@ def test_objects_are_freed_while_a_destructor_hangs_for_ever(held):
         assert eventually(lambda: not freed[-1].is_alive())
 
 
+def test_a_slow_start_of_the_thread_leaves_no_destructor_to_the_caller(monkeypatch):
+    disposal = Disposal("freeing@127.0.0.1", False)
+    freed_on = []
+
+    class Dropped:
+        def __del__(self):
+            freed_on.append(threading.current_thread())
+
+    def start_slowly(thread, start=threading.Thread.start):
+        """Return only when the thread has nothing left to do, as on a busy machine."""
+        start(thread)
+        thread.join(30)
+
+    monkeypatch.setattr(threading.Thread, "start", start_slowly)
+    disposal.free(Dropped())
+    assert [thread.name for thread in freed_on] == ["otpy-free-freeing@127.0.0.1"]
+
+
 def test_the_thread_that_frees_ends_with_its_node():
     node = Node("freeing@127.0.0.1")
     node.disposal = Disposal(node.name, False, idle=3600.0)
