@@ -16,7 +16,7 @@ def test_the_functions_of_dataclasses_take_them():
     assert other == ChildSpec("a", (print, ()), restart="temporary")
     assert dataclasses.is_dataclass(ChildSpec)
     fields = {field.name: field.default for field in dataclasses.fields(ChildSpec)}
-    assert list(fields)[:7] == [
+    assert list(fields) == [
         "id",
         "start",
         "restart",
@@ -24,6 +24,7 @@ def test_the_functions_of_dataclasses_take_them():
         "type",
         "modules",
         "significant",
+        "backoff",
     ]
     assert fields["start"] is dataclasses.MISSING
     assert fields["restart"] == "permanent"

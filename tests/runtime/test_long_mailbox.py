@@ -136,7 +136,8 @@ def test_neither_a_mailbox_within_its_limit_nor_a_burst_is_warned_of(is_limited)
 def test_a_mailbox_can_be_read_while_its_process_takes_from_it(node, eager_switching, cls):
     async def read_until_empty():  # a coroutine does not wait for a green process's thread
         while messages := process.info(pid, "messages")["messages"]:
-            assert messages[-1] == WAITING - 1 or type(messages[-1]) is Down  # of ``paused``
+            numbers = [one for one in messages if type(one) is not Down]  # that of ``paused``
+            assert numbers[-1:] in ([WAITING - 1], [])
             await aio.sleep(0)
 
     pid = gen_server.start_link(cls, None)

@@ -14,6 +14,7 @@ import urllib.request
 import pytest
 
 from otpy.testing import eventually
+from otpy.tools.run.options import OPTIONS
 from tests.ports import free_port
 
 UP = " runs shop:"  # the line of the log when the tree is up
@@ -126,7 +127,7 @@ def test_run_04_each_option_has_a_variable_and_the_option_wins(run):
         [sys.executable, "-m", "otpy.tools.cli", "run", "--help"], capture_output=True, text=True
     ).stdout
     options = set(re.findall(r"^  (--[a-z-]+) ", told, re.MULTILINE))
-    assert {"--name", "--shutdown", "--net-ticktime", "--lease-time"} <= options
+    assert options == {option.flag for option in OPTIONS}
     for option in options:
         assert f"[OTPY_{option[2:].replace('-', '_').upper()}]" in re.sub(r"\s+", " ", told)
     assert "--cookie" not in told
