@@ -47,11 +47,10 @@ def public_modules() -> dict[str, ModuleType]:
     found = {"otpy": otpy}
     names = [name for name in dir(otpy) if isinstance(getattr(otpy, name), ModuleType)]
     for name in sorted({*names, *EXTRAS}):
-        with contextlib.suppress(ModuleNotFoundError):
-            module = found[f"otpy.{name}"] = import_module(f"otpy.{name}")
-            for inner in getattr(module, "__all__", ()) if name != "aio" else ():
-                if isinstance(getattr(module, inner), ModuleType):
-                    found[f"otpy.{name}.{inner}"] = getattr(module, inner)
+        module = found[f"otpy.{name}"] = import_module(f"otpy.{name}")
+        for inner in getattr(module, "__all__", ()) if name != "aio" else ():
+            if isinstance(getattr(module, inner), ModuleType):
+                found[f"otpy.{name}.{inner}"] = getattr(module, inner)
     return dict(sorted(found.items()))
 
 
@@ -219,6 +218,8 @@ def helps(words: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], str]]:
     output = io.StringIO()
     with contextlib.redirect_stdout(output), contextlib.suppress(SystemExit):
         options.parse(["--help"], {}) if words == ("run",) else cli.main([*words, "--help"])
+    if not output.getvalue().startswith("usage:"):
+        raise RuntimeError(f"otpy {' '.join(words)} --help printed no help")
     yield words, output.getvalue()
     inner = re.search(r"\{([\w,-]+)\}\s+\.\.\.", output.getvalue())
     for word in inner[1].split(",") if inner else ():
