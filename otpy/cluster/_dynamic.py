@@ -6,7 +6,7 @@ from typing import Any
 
 from otpy import gen_server
 from otpy.cluster.options import NodeOptions
-from otpy.cluster.start import join_cluster
+from otpy.cluster.start import start_global_names
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import open_mesh
 from otpy.global_._lease_candidates import SERVER as LEASE_SERVER
@@ -73,7 +73,7 @@ def start(me: Process, name: str, given: NodeOptions) -> None:
         dynamic.before = before
         is_first = "global" not in node.name_services
         try:
-            join_cluster(node, mesh, options, folder)
+            start_global_names(node, mesh, options, folder)
         except (NodeError, OSError):  # for a ``state_dir`` that cannot be used
             _stop(node)
             raise

@@ -1,8 +1,9 @@
 """The options of a node.
 
 To add one, add a field here and a parameter to ``start_node`` and ``node.start``;
-``tests/cluster/test_options.py`` compares them. ``asgi`` and the test kit pass on every field, and
-``otpy run`` makes a flag and a variable of each, with the text in ``Annotated`` as its help.
+``tests/cluster/test_options.py`` compares them. ``asgi`` passes on every field, and so does the
+test kit's ``Cluster``, apart from the addresses and the cookie, which it chooses itself. A field
+whose type is ``Annotated`` with a help text also becomes a flag and a variable of ``otpy run``.
 """
 
 from collections.abc import Mapping

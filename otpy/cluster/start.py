@@ -178,7 +178,7 @@ def open_node(name: str, options: NodeOptions) -> Node:
     options = options.checked(name)
     folder = checked_folder(options.state_dir)
     try:
-        join_cluster(node, open_mesh(node.start(), options), options, folder)
+        start_global_names(node, open_mesh(node.start(), options), options, folder)
     except BaseException as error:
         node.stop()
         if isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE):
@@ -187,7 +187,7 @@ def open_node(name: str, options: NodeOptions) -> Node:
     return node
 
 
-def join_cluster(node: Node, mesh: Mesh, options: NodeOptions, folder: Folder | None) -> None:
+def start_global_names(node: Node, mesh: Mesh, options: NodeOptions, folder: Folder | None) -> None:
     """Start the global names of a node with a new mesh, and learn those of the other nodes."""
     global_.start(
         node,

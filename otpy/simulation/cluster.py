@@ -15,12 +15,11 @@ from msgspec.structs import replace
 
 from otpy import process
 from otpy.cluster.options import NodeOptions
-from otpy.cluster.start import join_cluster
+from otpy.cluster.start import start_global_names
 from otpy.distribution._machines.dialing import AutoConnect
 from otpy.distribution.memory import Network
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import MeshOptions, open_mesh
-from otpy.global_._lease import LEASE_TIME
 from otpy.ra._worker import Folders
 from otpy.runtime._current import THREAD
 from otpy.runtime.arguments import check_seconds
@@ -46,6 +45,7 @@ from otpy.simulation.scheduler import Simulation, VirtualClock
 from otpy.simulation.timeline import History
 from otpy.terms.defaults import (
     AUTO_CONNECT,
+    LEASE_TIME,
     NAMES_PER_MINUTE,
     NET_TICKTIME,
     ORPHAN_GRACE,
@@ -73,10 +73,9 @@ class ClusterSimulation(Simulation):
     by the next ``wait`` or ``let_faults_pass``. These raise ``StartError`` if an exit ended
     ``start``, for example because a supervisor's child did not start, and ``NodeError`` if such an
     exit came later, while the node ran. With ``recording`` the history also says, for each instant,
-    which process each node takes for the holder of each global name. The other options are
-    those of ``start_node`` that do not concern sockets or threads, for all nodes. With
-    ``state_dir`` each node stores the leases that it has granted on
-    its own simulated disk, in files whose names begin with ``state_dir``.
+    which process each node takes for the holder of each global name. The other options are those
+    of ``start_node``, and apply to all nodes. With ``state_dir`` each node stores the leases that
+    it has granted on its own simulated disk, in files whose names begin with ``state_dir``.
 
     The data folder of ``ra`` is simulated too. A write takes virtual time, the folder survives a
     crash of its node, and a crash during a write leaves all of that write or nothing.
@@ -142,7 +141,7 @@ class ClusterSimulation(Simulation):
 
         def body() -> None:
             try:
-                join_cluster(node, self.meshes[name], options, folder)
+                start_global_names(node, self.meshes[name], options, folder)
                 if self._start is not None:
                     self._start()
             except Exception as error:  # raised again by ``check``
