@@ -427,14 +427,14 @@ class ThreadActor(pykka.ThreadingActor):
     use_daemon_thread = True
 
     def __init__(self, proc: ThreadProcess) -> None:  # pyright: ignore[reportMissingSuperCall]
-        self.proc = proc
+        self.proc: ThreadProcess | None = proc  # None once its body is over
 
     def __getattr__(self, name: str) -> Any:
         # Pykka's attributes take a fifth of a process's start, and otpy does not read them.
         if not name.startswith(("actor_", "_actor_")) or "actor_urn" in vars(self):
             raise AttributeError(name)
         super().__init__()
-        if self.proc.body_over:
+        if self.proc is None:
             self.actor_stopped.set()
         return getattr(self, name)
 
@@ -443,10 +443,13 @@ class ThreadActor(pykka.ThreadingActor):
         self._start_actor_loop()
 
     def _actor_loop(self) -> None:
-        self.proc.thread = threading.current_thread()
+        proc = self.proc
+        assert proc is not None
+        proc.thread = threading.current_thread()
         # The thread asks for itself, because asking for a thread that ends may crash the program.
-        self.proc.cpu_clock = own_cpu_clock()
-        self.proc.run()
+        proc.cpu_clock = own_cpu_clock()
+        proc.run()
+        self.proc = None  # the cycle would keep the thread's stack until a garbage collection
         if "actor_stopped" in vars(self):
             self.actor_stopped.set()
 

@@ -4,6 +4,7 @@ import gc
 import logging
 import subprocess
 import sys
+import threading
 import weakref
 
 import pykka
@@ -82,6 +83,19 @@ def test_the_state_of_a_server_is_freed_with_its_end(node, kind, end):
         logging.disable(logging.NOTSET)
 
 
+def test_the_thread_of_an_ended_process_is_freed_without_a_garbage_collection(node):
+    """From Python 3.13 on, the system keeps a thread's stack until its ``Thread`` is freed."""
+    threads = weakref.WeakSet()
+    gc.disable()
+    try:
+        for _ in range(10):
+            process.spawn_monitor(lambda: threads.add(threading.current_thread()))
+            process.receive(Down, timeout=10)
+        assert eventually(lambda: len(threads) <= 1)
+    finally:
+        gc.enable()
+
+
 @pytest.mark.parametrize("end", ["cancelled", "its process ended"])
 def test_the_message_of_a_timer_that_will_not_fire_is_free(node, end):
     class Thing:
@@ -127,5 +141,5 @@ def test_a_thread_process_is_a_pykka_actor_that_stops_with_it(node):
     for pid in pids:
         process.send(pid, "stop")
     assert early.actor_stopped.wait(30)
-    eventually(lambda: late.proc.body_over)
+    eventually(lambda: late.proc is None)
     assert not late.actor_ref.is_alive()
