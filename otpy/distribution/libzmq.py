@@ -7,10 +7,11 @@ three such operations. So the ones that never wait call libzmq directly.
 
 import ctypes
 import errno
-import sys
 from collections.abc import Callable
 from functools import cache
 from typing import Any
+
+from otpy.runtime._current import has_gil
 
 DONTWAIT = 1
 MESSAGE_WORDS = 8  # a ``zmq_msg_t`` has 64 bytes, and is aligned like a pointer
@@ -20,7 +21,7 @@ Fail = Callable[[int], Exception]  # makes the error for an ``errno``
 @cache
 def library(extension: str) -> Any:
     """Return the libzmq that pyzmq's extension module uses; None if it is hidden or not needed."""
-    if not getattr(sys, "_is_gil_enabled", lambda: True)():
+    if not has_gil():
         return None
     pointer, number = ctypes.c_void_p, ctypes.c_int
     try:

@@ -139,7 +139,7 @@ class Rows:
         if self._walk is not None:
             self._note(added)
         # Readers would see a part of an ``update`` if keys are compared by Python code, or if
-        # Python has no lock.
+        # Python is free-threaded.
         overlay = Overlay(added)
         overlay.below = rows
         try:

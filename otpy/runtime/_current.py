@@ -66,6 +66,11 @@ TASK_PROCESS: "ContextVar[TaskProcess | None]" = ContextVar("otpy_process", defa
 THREADS_INHERIT = bool(getattr(sys.flags, "thread_inherit_context", False))
 
 
+def has_gil() -> bool:
+    """Return whether Python runs with its global interpreter lock, which an import may enable."""
+    return bool(getattr(sys, "_is_gil_enabled", lambda: True)())
+
+
 class ThreadState(threading.local):
     proc: "Process | None" = None
     sched: "Scheduler | None" = None

@@ -107,9 +107,7 @@ class Limit:
         self.proc = proc
         self.size = UNBOUNDED
         self.overflow: Overflow = "refuse"
-        self.on_lost: Callable[[Any], None] | None = (
-            None  # gets a message that is refused or dropped
-        )
+        self.on_lost: Callable[[Any], None] | None = None  # gets each refused or dropped message
         self.seal: Callable[[Any], Any] | None = None  # copies an item in its sender; may raise
         self.lock: Any = proc.lock if isinstance(proc, LockedProcess) else threading.RLock()
         self.is_holding = False  # True if the process calls ``settle_held`` after each item
@@ -294,7 +292,7 @@ class Limit:
             text = (
                 "Process %s ends, because its mailbox is full (max_queue=%d); the commonest is %s"
             )
-            LOG.error(text, _described(proc), self.size, commonest(proc, item))
+            LOG.error(text, described(proc), self.size, commonest(proc, item))
             note_crash(proc, reason, None, None)
             proc.submit(Overflowed(proc.pid, reason))
         self._fail([item], reason)
@@ -344,7 +342,7 @@ class Limit:
         subject = name_text(name_of(proc)) or initial_call(proc) or "a process"
         problem = Problem(proc.node, LOG, MAILBOX_FULL, subject, outlives=True)
         verb = "dropped" if self.overflow == "drop_oldest" else "refused"
-        mailbox = f"The mailbox of {_described(proc)}"
+        mailbox = f"The mailbox of {described(proc)}"
         loss = f"has {verb} {lost} message{'' if lost == 1 else 's'}"
         if lost == before:
             problem.clear(f"{mailbox} {loss} in all")
@@ -449,6 +447,6 @@ def _remove(items: deque[Any], item: Any) -> bool:
     return False
 
 
-def _described(proc: Process) -> str:
+def described(proc: Process) -> str:
     """Return a process with its code, because a pid alone does not say what is overloaded."""
     return f"{called(proc)} ({initial_call(proc) or proc.kind})"

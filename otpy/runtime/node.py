@@ -62,8 +62,8 @@ class Node:
     that occupies its scheduler for ``green_limit`` seconds is terminated (``float("inf")``:
     never). Without ``watchdog`` it is neither terminated nor reported. A killed process keeps its
     names in the cluster for ``orphan_grace`` seconds while its code still runs.
-    ``switch_interval`` is that of ``start_node``. Raises ``NodeError``
-    for a bad name and ``BadArgument`` for a bad time.
+    ``switch_interval`` is explained at ``start_node``. Raises ``NodeError`` for a bad name and
+    ``BadArgument`` for a bad time.
 
     **The watchdog** times each callback of a green process, or the code between two calls of
     ``receive``. After 50 ms it logs a warning on ``otpy.scheduler`` and emits ``scheduler_held``.

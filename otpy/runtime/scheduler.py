@@ -7,7 +7,7 @@ greenlet and hands the loop to another one. An idle behaviour holds no greenlet.
 - A process is woken through its record, never through a stored greenlet.
 - ``THREAD.proc`` is set before every switch to a process's body.
 
-The clock shares the thread. A process yields between two messages or callbacks once it has run for
+Turns are limited by time. A process yields between two messages or callbacks once it has run for
 ``TIME_SLICE``, and the scheduler polls for timers and for work of other threads as often. The
 counts that also end a turn are for simulations, whose clock stands still while a process runs.
 """
@@ -538,8 +538,8 @@ class Scheduler:
         if idle is None:
             proc.deadline = None
         elif idle <= 0.0:
-            is_first = budget == MAX_DISPATCH_MESSAGES and not new  # callback of this turn
-            if now() < self.turn_ends or is_first:
+            is_first_callback = budget == MAX_DISPATCH_MESSAGES and not new
+            if now() < self.turn_ends or is_first_callback:
                 server.handle(TIMED_OUT)
             if proc.alive:
                 self.ready.append(proc)

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from otpy.runtime._current import has_gil
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.terms.defaults import SWITCH_INTERVAL
@@ -66,7 +67,7 @@ class Lateness:
         cpu = time.process_time()
         average, share = self._delays / self._count, (cpu - self._cpu) / (now - self._since)
         self._begin(now, cpu)
-        is_late = average * min(share, 1.0) >= LATE and _has_lock()
+        is_late = average * min(share, 1.0) >= LATE and has_gil()
         self._score = min(self._score + 1, LATE_PERIODS) if is_late else max(self._score - 1, 0)
         if self._score == LATE_PERIODS:
             self._submit(lambda: self._report(average))
@@ -84,7 +85,3 @@ class Lateness:
             f"{interval * 1000:g} ms). Calls are slow, and the node may lose its leases and peers. "
             f"{remedy}"
         )
-
-
-def _has_lock() -> bool:
-    return bool(getattr(sys, "_is_gil_enabled", lambda: True)())

@@ -235,12 +235,11 @@ class TaskProcess(LockedProcess):
         new = None
         if deadline is not None:
             self._until = deadline
-            if deadline >= self._due:
-                pass
-            elif self.is_temporary and deadline - self.node.clock.now() > ARM_DELAY:
-                new = NewDeadlines.add(self)
-            else:
-                self._arm(deadline)
+            if deadline < self._due:
+                if self.is_temporary and deadline - self.node.clock.now() > ARM_DELAY:
+                    new = NewDeadlines.add(self)
+                else:
+                    self._arm(deadline)
         try:
             await future
         finally:

@@ -1,7 +1,6 @@
 """The thread executor: a process is a ``pykka.ThreadingActor`` with otpy's mailbox and loop."""
 
 import contextvars
-import sys
 import threading
 from _thread import RLock  # ``threading.RLock`` is a function that calls this
 from collections.abc import Callable
@@ -10,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import pykka
 
-from otpy.runtime._current import TASK_PROCESS, THREAD
+from otpy.runtime._current import TASK_PROCESS, THREAD, has_gil
 from otpy.runtime.framework import JOINED, closing, on_thread
 from otpy.runtime.marks import begins_process
 from otpy.runtime.process_state import (
@@ -48,7 +47,7 @@ if TYPE_CHECKING:
 # (``LocksReleased``). ``THREAD.at`` is the other process whose record the thread locked last.
 
 NOTHING = object()  # not None, which is a message like any other
-HAS_GIL: bool = getattr(sys, "_is_gil_enabled", lambda: True)()
+HAS_GIL = has_gil()
 PASSED = float("-inf")  # a deadline that has expired
 NO_THREAD_RETRY = 0.05  # seconds until the next attempt if the system gave no thread
 

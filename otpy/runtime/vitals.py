@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from otpy.runtime.limits import UNBOUNDED
+from otpy.runtime.limits import UNBOUNDED, described
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import commonest, queue_length
-from otpy.runtime.reports import called, class_of, initial_call, name_of
+from otpy.runtime.reports import class_of, name_of
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name, name_text, pid_text
 
@@ -163,10 +163,10 @@ class Vitals:
             return
         self._warned.add(proc.pid)
         LOG.warning(
-            "Process %s (%s) has %d messages in its mailbox; the commonest is %s. If messages keep "
+            "Process %s has %d messages in its mailbox; the commonest is %s. If messages keep "
             "arriving faster than it handles them, the node runs out of memory; max_queue= sets a "
             "limit",
-            *(called(proc), initial_call(proc) or proc.kind, count, commonest(proc)),
+            *(described(proc), count, commonest(proc)),
         )
 
     def _event(self, event: str, proc: "Process", count: int) -> Callable[[], None]:

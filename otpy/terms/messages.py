@@ -8,9 +8,9 @@ from otpy.terms.pid import Pid, Ref
 
 
 class Notice:
-    """The base of otpy's messages to which no limit of a mailbox applies, beside ``NOTICES``.
+    """A base for otpy's messages that bypass the limit of a mailbox; ``NOTICES`` lists the others.
 
-    They are answers, or their protocol bounds their number and would break without one.
+    They are answers, or their protocol bounds their number and would break if one were dropped.
     """
 
     __slots__ = ()

@@ -8,6 +8,7 @@ import pytest
 
 from otpy import BadArgument, Node, node, process, start_node
 from otpy.runtime import switch_interval
+from otpy.runtime._current import has_gil
 from otpy.runtime.switch_interval import Lateness
 from otpy.testing import eventually
 from tests.runtime.watched import spin_until
@@ -20,7 +21,7 @@ def _warns_of_late_threads(monkeypatch):
     monkeypatch.setattr(Lateness, "add", ADD)
 
 
-pytestmark = pytest.mark.skipif(not switch_interval._has_lock(), reason="Python has no lock here")
+pytestmark = pytest.mark.skipif(not has_gil(), reason="Python has no lock here")
 OPTIONS = {"cookie": "the cookie of these tests", "discovery": [], "switch_interval": 0.001}
 
 

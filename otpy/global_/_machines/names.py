@@ -49,9 +49,6 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.typed_decoding import converter
 from otpy.terms.values import is_hashable
 
-# Effects by which the machines of names, locks and process groups monitor processes.
-
-
 # The messages between the name servers of two nodes; see ``node_messages.py`` for how they travel.
 
 Pids = tuple[Pid, ...]
