@@ -282,13 +282,13 @@ class SystemState:
             self.disk.store.checkpoints.latest(cluster, found.config.uid) if resume else None,
         )
         try:
-            pid = gen_server.start(Member, start, name=cluster)
+            # A monitor that is set later misses the reason of a member that ends at once.
+            pid, _ = gen_server.start_monitor(Member, start, name=cluster)
         except (StartError, NotAName) as error:
             if start.checkpoint is not None:
                 return self.start(found, resume=False)  # the code may read the log all the same
             return ("error", str(error))
         self.pids[pid] = cluster
-        process.monitor(pid)
         self.not_running(cluster).clear(f"the member of {cluster!r} runs again")
         member = self.members.table.get(cluster)  # or it has just ended
         nodes = () if member is None else member.addresses.nodes_of(member.raft.members.names)

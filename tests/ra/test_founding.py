@@ -6,11 +6,12 @@ from contextlib import suppress
 
 import pytest
 
-from otpy import At, BadArgument, Node, StartError, gen_server, ra, supervisor
+from otpy import At, BadArgument, Node, StartError, gen_server, process, ra, supervisor
 from otpy.distribution.start import start_mesh
 from otpy.ra import _founding
 from otpy.ra._formats import write_origin
 from otpy.ra._machines.messages import Membership
+from otpy.ra._member import Member
 from otpy.ra._store import MemberConfig
 from otpy.ra._system import Create, call_system
 from otpy.testing import eventually
@@ -200,7 +201,20 @@ def test_a_member_comes_back_at_another_address_and_gets_a_snapshot(cluster, tmp
         assert ra.process_command("counter", 1).reply == 13  # which needs its vote
 
 
-def test_of_two_nodes_with_copies_of_one_folder_the_later_one_stops(pods, caplog):
+@pytest.mark.parametrize("at_once", [False, True])
+def test_of_two_nodes_with_copies_of_one_folder_the_later_one_stops(
+    pods, caplog, monkeypatch, at_once
+):
+    def start_and_outlive(starter, how, loop, module, *more):
+        """Return from the start of the later member only when it has ended."""
+        pid, ref = start(starter, how, loop, module, *more)
+        if module is Member and pid.node.startswith("d@"):
+            eventually(lambda: not process.alive(pid), 30.0)
+        return pid, ref
+
+    start = gen_server.start_and_wait
+    if at_once:
+        monkeypatch.setattr(gen_server, "start_and_wait", start_and_outlive)
     pods.spec = ra.ClusterSpec("counter", Counter, 3)
     pods.boot("abc")
     pods.add(5, timeout=30.0)
