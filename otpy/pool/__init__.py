@@ -3,6 +3,8 @@
 ``gen_server.call`` and ``cast`` to the pool go to a worker that is free. A worker has one request
 at a time. If it crashes, only that request fails, with the worker's exit reason, and the pool
 starts another worker. Workers that fail to start are tried again after growing pauses.
+
+A pool is the supervisor of its workers: ``supervisor.which_children`` lists them.
 """
 
 from typing import Any

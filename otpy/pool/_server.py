@@ -12,8 +12,8 @@ import msgspec
 
 from otpy import gen_server, process
 from otpy.behaviours import isolation
-from otpy.behaviours._children import KEPT_ENDS
-from otpy.behaviours._internal_server import InternalServer, reply
+from otpy.behaviours._children import KEPT_ENDS, ChildCount, child_info
+from otpy.behaviours._internal_server import InternalServer, as_request, reply
 from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours._start import begin_start
 from otpy.behaviours.child_spec import ChildSpec
@@ -131,10 +131,18 @@ class Pool(InternalServer[Dispatcher], green=False):
         return [worker.child for worker in self.workers]
 
     def handle_call(self, request: Any, from_: From, state: Dispatcher, /) -> Any:
-        if type_of(request.value if type_of(request) is Sealed else request) is GetStatus:
+        value = request.value if type_of(request) is Sealed else request
+        if type_of(value) is GetStatus:
             return Reply(self._status())
-        self._submit(request, from_)
-        return NoReply()
+        match as_request(value):  # a pool is listed as a supervisor, so it is asked as one
+            case ("which_children",):
+                return Reply([child_info(worker.child) for worker in reversed(self.workers)])
+            case ("count_children",):
+                size = len(self.workers)
+                return Reply(ChildCount(size, len(self.by_pid), 0, size))
+            case _:
+                self._submit(request, from_)
+                return NoReply()
 
     def handle_cast(self, request: Any, state: Dispatcher, /) -> Any:
         self._submit(request, None)
@@ -184,13 +192,18 @@ class Pool(InternalServer[Dispatcher], green=False):
         self._carry_out(self.dispatcher.submit(Job(request, from_)))
 
     def _is_wanted(self, job: Job) -> bool:
-        from_, node = job.from_, self.me.node
+        """Return whether a request's caller still waits. If not, forget that a reply is owed."""
+        from_, node, owed = job.from_, self.me.node, self.me.deferred or {}
         if from_ is None:
             return True
-        if not node.is_here(from_.pid):
-            return from_.ref in (self.me.deferred or ())
-        caller = node.procs.get(from_.pid)
-        return caller is not None and caller.awaits(from_.tag)
+        if node.is_here(from_.pid):
+            caller = node.procs.get(from_.pid)
+            waits = caller is not None and caller.awaits(from_.tag)
+        else:
+            waits = from_.ref in owed and from_.pid.node in node.connections.peers
+        if not waits:
+            owed.pop(from_.ref, None)
+        return waits
 
     def _carry_out(self, effects: Effects) -> None:
         for effect in effects:

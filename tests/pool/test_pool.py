@@ -12,11 +12,14 @@ from otpy import (
     ChildSpec,
     NotHandled,
     NotSendable,
+    RemoteError,
     StartError,
+    erpc,
     gen_server,
     pool,
     process,
     self_pid,
+    start_node,
     supervisor,
     task,
 )
@@ -77,6 +80,37 @@ def test_a_request_whose_caller_gave_up_is_never_handled_and_takes_no_place(node
             gen_server.call("ocr", (fail,), 0.01)
     process.send(worker, "go")
     assert (task.await_(first), ask("ocr", self_pid)) == ("went", worker)
+
+
+@pytest.mark.parametrize("end", ["gives up", "loses its node"])
+def test_the_waiting_request_of_a_caller_on_another_node_is_dropped(tmp_path, end):
+    options = {"cookie": "x" * 40, "directory": tmp_path, "sync_nodes_timeout": 60}
+    with start_node("a@127.0.0.1", **options) as here, here.attached():
+        pid = pool.start_link(Plain, size=1)
+        first, worker = occupy(pid)
+        with start_node("b@127.0.0.1", **options) as there:
+            if end == "gives up":
+                with pytest.raises(RemoteError, match="timeout"):
+                    erpc.call(there.name, gen_server.call, pid, (fail,), 0.1, timeout=60)
+            else:
+                erpc.cast(there.name, ask, pid, fail)
+                await_status(pid, waiting=1)
+                there.stop()
+            await_status(pid, waiting=0)
+        process.send(worker, "go")
+        assert (task.await_(first), ask(pid, self_pid)) == ("went", worker)
+        eventually(lambda: not here.procs[pid].deferred)
+
+
+@pytest.mark.parametrize("kind", [Plain, Server])
+def test_a_walk_down_the_tree_lists_the_workers_and_asks_none_of_them(forks, kind):
+    boss = supervisor.start_link([pool.child_spec(kind, size=2)])
+    (child,) = supervisor.which_children(boss)
+    assert child.type == "supervisor"
+    first, second = pool.status(child.pid)["workers"]
+    rows = supervisor.which_children(child.pid)
+    assert [row[:3] for row in rows] == [(2, second, "worker"), (1, first, "worker")]
+    assert supervisor.count_children(child.pid) == (2, 2, 0, 2)
 
 
 def test_a_worker_is_replaced_after_so_many_requests(forks):
