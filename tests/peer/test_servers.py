@@ -1,10 +1,12 @@
 """An isolated server is a server like any other, and its code can use the node."""
 
 import asyncio
+import importlib
 import logging
 import os
 import threading
 from pathlib import Path
+from sys import modules
 
 import pytest
 
@@ -45,6 +47,18 @@ from tests.peer.servers import (
 )
 
 pytestmark = pytest.mark.usefixtures("forks")
+RELEASE = """
+from dataclasses import dataclass
+from otpy import GenServer, Reply
+
+@dataclass
+class Scan:
+    {fields}
+
+class Ocr(GenServer, isolated=True):
+    def handle_call(self, scan, from_, state):
+        return Reply((scan, getattr(scan, "language", None)))
+"""
 
 
 @pytest.fixture
@@ -198,6 +212,22 @@ def test_the_child_gets_the_present_environment_and_directory(monkeypatch, tmp_p
     monkeypatch.chdir(tmp_path)
     server = gen_server.start_link(Server, None)
     assert (ask(server, os.getenv, "SHOP"), ask(server, os.getcwd)) == ("open", str(tmp_path))
+
+
+def test_a_child_that_imports_the_next_release_understands_its_parent(monkeypatch, tmp_path):
+    file = tmp_path / "released_ocr.py"
+    file.write_text(RELEASE.format(fields="page: int; dpi: int"))
+    monkeypatch.syspath_prepend(tmp_path)
+    old = importlib.import_module("released_ocr")
+    try:
+        before = gen_server.start_link(old.Ocr, None)
+        file.write_text(RELEASE.format(fields="dpi: int; page: int; language: str = 'en'"))
+        after = gen_server.start_link(old.Ocr, None)
+        scan = old.Scan(page=7, dpi=300)
+        assert gen_server.call(before, scan, 60) == (scan, None)
+        assert gen_server.call(after, scan, 60) == (scan, "en")
+    finally:
+        del modules["released_ocr"]
 
 
 def test_nobody_can_connect_to_the_child_or_its_fork_server(server, forks):
