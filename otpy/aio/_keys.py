@@ -13,7 +13,6 @@ from otpy.runtime.arguments import check_timeout
 from otpy.runtime.node import Node
 from otpy.runtime.tasks import run_sync
 from otpy.terms.errors import CallExit
-from otpy.terms.values import in_seconds
 
 R = TypeVar("R")
 
@@ -53,8 +52,7 @@ async def call(
         async with process(node):  # the task is a process now
             return await call(horde, child, request, timeout)
     if timeout is not TIMEOUT:
-        timeout = in_seconds(timeout)
-        check_timeout(timeout)
+        timeout = check_timeout(timeout)
     began, attempt = me.node.clock.now(), None
     try:
         target = me.node.own(Targets).known[horde, child]

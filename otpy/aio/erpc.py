@@ -15,7 +15,7 @@ receive_response = _wrap.awaited(_sync.receive_response)
 """Wait for the value of a request."""
 
 wait_response = _wrap.awaited(_sync.wait_response)
-"""Wait for the value of a request."""
+"""Wait as ``receive_response``; after the timeout the caller can wait again."""
 
 __all__ = ["call", "multicall", "receive_response", "wait_response"]
 

@@ -11,7 +11,7 @@ call = _wrap.on_node(_sync.call)
 os_pid = _wrap.awaited(_sync.os_pid)
 """Return the id of the peer's OS process. Raises ``CallExit``."""
 
-start = _wrap.awaited(_sync.start)
+start = _wrap.on_node(_sync.start)
 """Start a peer as ``start_link`` does, without a link."""
 
 start_link = _wrap.on_node(_sync.start_link, links=True)

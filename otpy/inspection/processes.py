@@ -46,7 +46,7 @@ def _keys(node: Node, interval: Interval | None) -> dict[str, Key]:
     return {
         "busy_ratio": by_busy,
         "messages_per_second": lambda proc: active.get(proc.pid, IDLE).handled,
-        "queued": lambda proc: queue_length(proc),
+        "queued": queue_length,
         "queued_change": lambda proc: active.get(proc.pid, IDLE).change,
         "restarts": lambda proc: restarts(node, proc),
         "name": lambda proc: name_text(name_of(proc)) or "\uffff",

@@ -71,9 +71,8 @@ class Programs:
             node.check()
             if not self._closes:
                 self._closes = True
-                node.stopping.after.insert(
-                    0, partial(self._close, node)
-                )  # a later hook may end the program
+                # It comes first, because another hook may end the program.
+                node.stopping.after.insert(0, partial(self._close, node))
             if self._server is not None and not self._server.runs:
                 self._server.close()
                 self._server = None

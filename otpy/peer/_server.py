@@ -20,7 +20,7 @@ from otpy.distribution.codec import DecodeError
 from otpy.gen_server import GenServer
 from otpy.peer import _callbacks as results
 from otpy.peer._program import Program, StartLimit
-from otpy.peer._wire import Packed, Text, or_text, pack
+from otpy.peer._wire import NOTHING, Packed, Text, or_text, pack
 from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
 from otpy.runtime.limits import limit_of
@@ -152,10 +152,10 @@ class IsolatedLoop(Loop):
         return self._result("message", ("handle_info",), packed)
 
     def _handle_continue(self, _arg: Any, _state: Any) -> Any:
-        return self._result("go_on", (), pack(None))
+        return self._result("go_on", (), NOTHING)
 
     def _handle_tick(self, _state: Any) -> Any:
-        return self._result("tick", (), pack(None))
+        return self._result("tick", (), NOTHING)
 
     def _terminate(self, reason: Any, _state: Any) -> None:
         self._request("terminate", (), pack(or_text(reason)))
@@ -170,7 +170,7 @@ class IsolatedLoop(Loop):
     def _hand_off(self, _state: Any) -> Any:
         """Call the class's ``hand_off``. A horde does that while the server is suspended."""
         assert self.program is not None
-        return self.program.ask("hand_off", (), pack(None))
+        return self.program.ask("hand_off", (), NOTHING)
 
     def _succeeded_by(self, kind: Any) -> Any:
         if getattr(kind, "_otpy_isolation", None) is None or not issubclass(kind, GenServer):
@@ -254,7 +254,7 @@ class IsolatedLoop(Loop):
             return None  # it is a standby
         if self.changing or current() is not self.proc:
             return IN_CHILD  # the callback that is to get it has it already
-        return self._request("get_state", (), pack(None))[1]
+        return self._request("get_state", (), NOTHING)[1]
 
     def replace_state(self, state: Any) -> None:
         if state is not IN_CHILD and self.program is not None:
