@@ -72,8 +72,10 @@ class LedgerClient(GenServer[Requests]):
         # Callers that have queued up behind a failure would each wait for a timeout of their own.
         if self.failure is not None and sent < self.failure[0]:
             return Reply(type(self.failure[1])(*self.failure[1].args))
-        if clock.now() > sent + timeout:
-            return Reply(None)  # its caller has given up
+        if clock.now() > sent + timeout:  # its caller has given up, or is about to
+            return Reply(
+                StoreError("the ledger of cron was busy, so the request was not carried out")
+            )
         answer = state.answer(question)
         if isinstance(answer, StoreError):
             self.failure = clock.now(), answer

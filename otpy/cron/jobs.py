@@ -389,7 +389,7 @@ class Jobs:
         self.start_held(name)
 
     def wait(self, seconds: float) -> None:
-        """Handle the next message about a job, if one comes in time; for a ``Cron`` that stops."""
+        """Handle the next message about a job, if one comes in time."""
         try:
             self.handle(process.receive(where=self.concerns, timeout=seconds))
         except ReceiveTimeout:

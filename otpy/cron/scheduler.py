@@ -35,11 +35,8 @@ from otpy.gen_server import GenServer
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import From
-from otpy.terms.errors import (
-    StoreError,
-    StoreRefused,
-)
+from otpy.runtime.process_state import Call, From
+from otpy.terms.errors import ReceiveTimeout, StoreError, StoreRefused
 from otpy.terms.names import pid_to_stored
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.values import in_seconds, is_mapping
@@ -428,7 +425,7 @@ class Scheduler:
         clock = self.node.clock
         until = clock.now() + self.shutdown - LAST_SECOND
         while self.jobs.claims() and (left := until - clock.now()) > 0:
-            self.jobs.wait(min(left, self.renewal, RETRY_INTERVAL if self.silent else left))
+            self.wait_and_answer(min(left, self.renewal, RETRY_INTERVAL if self.silent else left))
             self.gather_ends(min(GATHERING_TIME, left / 2))
             self.write_down()
         self.jobs.give_up()
@@ -443,6 +440,21 @@ class Scheduler:
                 break
             process.sleep(RETRY_INTERVAL)
         self.database.close()
+
+    def wait_and_answer(self, seconds: float) -> None:
+        """Do what ``Jobs.wait`` does, and answer calls meanwhile, because a job may make some."""
+        until = self.node.clock.now() + seconds
+        while (left := until - self.node.clock.now()) > 0:
+            try:
+                item = process.receive(
+                    where=lambda one: isinstance(one, Call) or self.jobs.concerns(one), timeout=left
+                )
+            except ReceiveTimeout:
+                return
+            if not isinstance(item, Call):
+                self.jobs.handle(item)
+                return
+            gen_server.reply(item.from_, self.requests.answer(item.request))
 
     def write_down(self, leave: bool = False) -> bool:
         """Record ends, and keep the claims of the jobs that go on while this process stops."""

@@ -8,7 +8,7 @@ from datetime import timedelta
 
 import pytest
 
-from otpy import cron, process
+from otpy import cron, gen_server, process
 from otpy.cron import Entry, MemoryLedger
 from otpy.cron.client import IDLE_TIME, Clients
 from otpy.cron.ledger import MAX_STEP, STORED, Turn
@@ -227,6 +227,20 @@ def test_an_entry_that_is_removed_while_it_runs_gets_no_further_attempt():
     assert (row.attempt, row.state, row.reason) == (1, "skipped", "its entry was removed")
 
 
+def test_a_job_adds_entries_while_its_node_stops():
+    def job():
+        process.sleep(5.0)
+        for number in range(400):
+            cron.add(f"next {number}", "job", "@yearly")
+
+    world = world_with(job)
+    world.ask("add", "first", "job", at=world.now)
+    world.let_pass(2.0)
+    world.stop()
+    assert world.ask("last_run", "first", ledger=world.ledger).state == "done"
+    assert len(world.ask("find", "next", most=1000, ledger=world.ledger)) == 400
+
+
 def test_each_node_runs_only_the_jobs_that_it_has():
     one, two, world = Ran(), Ran(), World()
     world.start([], "a@sim", jobs={"one": one})
@@ -408,6 +422,18 @@ def fill(world, count):
             )
 
     world.sim.run(copy)
+
+
+def test_a_request_that_has_waited_too_long_is_not_answered_as_if_it_had_succeeded(monkeypatch):
+    world, call = World(), gen_server.call
+
+    def late_call(*args):
+        process.sleep(cron.CALL_TIMEOUT + 1.0)
+        return call(*args)
+
+    monkeypatch.setattr(gen_server, "call", late_call)
+    with pytest.raises(StoreError, match="was not carried out"):
+        world.ask("add", "late", "job", "@daily", ledger=world.ledger)
 
 
 def test_100_000_entries_that_are_not_due_cost_nothing(distance, monkeypatch):  # noqa: F811
