@@ -21,7 +21,9 @@ from tests.drills.stores import FAILING_OVER
 from tests.election.servers import module_of
 
 POSTGRES = ("postgres", "pgbouncer")
-SERVERS = (*POSTGRES, "mariadb", "redis")
+MYSQL = ("mariadb", "mysql")
+REDIS = ("redis", "valkey")
+SERVERS = (*POSTGRES, *MYSQL, *REDIS)
 LEDGERS = (*SERVERS, "sqlite", "raft")
 COMEBACK = 10.0  # seconds within which jobs run again
 PATIENT = 90.0  # seconds; for a busy machine
@@ -69,8 +71,8 @@ class Shop:
         urls = {
             "sqlite": "sqlite:///{shared}/cron.db",
             "raft": "raft",
-            "mariadb": "mysql://root@{store}/jobs",
-            "redis": "redis://{store}",
+            **dict.fromkeys(MYSQL, "mysql://root@{store}/jobs"),
+            **dict.fromkeys(REDIS, "redis://{store}"),
         }
         env = {
             "LEDGER": urls.get(ledger, "postgresql://postgres@{store}/postgres"),
@@ -81,7 +83,7 @@ class Shop:
             "RELEASE": "{release}",
         }
         self.ledger, self.form, self.store = ledger, form, store
-        self.has_invoices = ledger not in ("raft", "redis")
+        self.has_invoices = ledger not in ("raft", *REDIS)
         self.d = drill(cron_shop.children, env=env, store=store, timeout=PATIENT, **options)
         if self.has_invoices:
             self.sql(cron_shop.INVOICES)
@@ -104,9 +106,9 @@ class Shop:
 
     def is_locked(self):
         """Return whether a node is inside a transaction of the ledger."""
-        if self.ledger == "redis":
+        if self.ledger in REDIS:
             return self.store.server.ask("HGET", "otpy:{cron}:state", "holder")
-        if self.ledger == "mariadb":
+        if self.ledger in MYSQL:
             return not self.sql(
                 "SELECT 1 FROM otpy_cron_number WHERE name = 'format' FOR UPDATE SKIP LOCKED"
             )
