@@ -116,16 +116,16 @@ def add(
     """Store an entry in the ledger. Nodes that have declared its job run it from then on.
 
     - ``name``: its identity. An entry of the same name is replaced, and stays paused if it was. If
-      the schedule is the same, the entry goes on where it is, so a call can safely be repeated.
+      the schedule is the same, its next run does not move, so a call can safely be repeated.
     - ``job``: a function from the option "jobs" of ``Cron``, or its name, "module:function".
     - ``expression``: a cron expression. Or give ``every`` for an interval in whole seconds, which
       counts from now; ``at`` for one run; or both for an interval that begins at that time.
     - ``args`` and ``kwargs``: up to 64 KB of None, bool, int, float, str, bytes, ``Decimal``,
       ``UUID``, the types of ``datetime``, and lists, tuples, sets and dicts of these. A parameter
       named ``slot`` gets the slot.
-    - ``options``: those of ``Entry``, in place of the declared ones. ``queue`` and a function as
-      ``backoff`` can only be declared. A single run waits for an earlier run of the same name,
-      unless you pass ``overlap="skip"`` here.
+    - ``options``: those of ``Entry``, which override those in "jobs". ``queue``, ``isolated``,
+      ``max_memory`` and a function as ``backoff`` can only be given in "jobs". A single run waits
+      for an earlier run of the same name, unless you pass ``overlap="skip"`` here.
 
     Raises ``BadArgument``, and ``StoreError`` if the ledger does not answer.
 
@@ -152,7 +152,7 @@ def add_many(entries: Iterable[Mapping[str, Any]], *, cron: Any = NAME, ledger: 
 def remove(name: str, *, cron: Any = NAME, ledger: Any = None) -> bool:
     """Remove a stored entry; return whether there was one.
 
-    An attempt that runs goes on, and no other one begins. Raises ``BadArgument`` for an entry of a
+    A running attempt continues, and no new one begins. Raises ``BadArgument`` for an entry of a
     crontab, and ``StoreError``.
     """
     check_may_wait("cron.remove")

@@ -201,9 +201,8 @@ class Requests:
     def find(self, match: Any, after: Any, most: Any) -> list[EntryInfo]:
         """Describe stored entries, in the order of their names."""
         check_count("most", most, MAX_FOUND)
-        for what, text in (("match", match), ("after", after)):
-            if not (isinstance(text, str) and text.isprintable()):
-                raise BadArgument(f"{what}={shown(text)}; expected a printable str")
+        _check_text("match", match)
+        _check_text("after", after)
         with self.reading() as turn:
             return self._described(turn, StoredTable(turn).names(match, after, most))
 
@@ -212,6 +211,7 @@ class Requests:
 
         ``most`` limits the stored ones.
         """
+        _check_text("match", match)
         with self.reading() as turn:
             table, crontab = StoredTable(turn), self._crontab(turn)
             self.roster.read(turn)
@@ -345,6 +345,11 @@ def _planned(row: StoredRow) -> Planned:
 def _of_row(row: EntryRow) -> Planned:
     """Return the entry of a crontab as far as the ledger knows it."""
     return plan_entry(Entry("@reboot", name=row.name)).at(row.schedule)
+
+
+def _check_text(what: str, text: object) -> None:
+    if not (isinstance(text, str) and text.isprintable()):
+        raise BadArgument(f"{what}={shown(text)}; expected a printable str")
 
 
 def check_count(what: str, count: object, most: int) -> None:

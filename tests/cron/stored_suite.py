@@ -3,7 +3,7 @@
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
-from otpy import aio, cron, process
+from otpy import aio, cron, gen_server, process
 from otpy.cron import Cron
 from otpy.testing import assert_receive, eventually
 from tests.cron.running import RARELY, ended
@@ -74,13 +74,18 @@ def test_a_stored_entry_is_paused_replaced_and_removed(start):
     assert cron.last_run("one").state == "done"
 
 
-def test_stored_entries_are_found_by_name(start):
+def test_stored_entries_are_found_by_name(start, node):
     start((RARELY, print, {"name": "user0"}), jobs=jobs())
     names = ["other", "user1", "user2", "user3"]
     cron.add_many({"name": name, "job": "remind", "at": LATER} for name in names)
     assert [one.name for one in cron.find()] == names
     assert [one.name for one in cron.find("user", after="user1", most=1)] == ["user2"]
     assert cron.find("%") == cron.find("USER") == cron.find("stored") == []
+    shown, total = gen_server.call("otpy_cron", ("overview", "user", 2, 2), 30.0)  # the observer's
+    assert ([one.name for one in shown], total) == (["user0", "user1", "user2"], 5)
+    refusal = gen_server.call("otpy_cron", ("overview", "\0", 2, 2), 30.0)
+    assert node.problems.current() == []
+    assert "expected a printable str" in str(refusal)
 
 
 def test_an_entry_whose_job_no_node_has_is_reported_and_waits(
