@@ -7,7 +7,7 @@ a node has.
 """
 
 import sqlite3
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Any
@@ -21,18 +21,21 @@ from otpy.ra._requests import store_errors
 from otpy.runtime._current import current
 from otpy.runtime.ports import Clock
 from otpy.terms.errors import StoreError
+from otpy.terms.names import At
 
 CLUSTER = "cron"
 LOCK_PAUSE = 0.01  # seconds between two attempts to get the lock
 
 
 class RaftDatabase(Database):
-    """The ledger as one process uses it. Its clock is that of the cluster's leader."""
+    """The ledger as one process uses it. Its clock is that of the cluster's leader.
 
-    needs_node = True
+    Requests go to the members on ``nodes``, or else to the member on this node.
+    """
 
-    def __init__(self, cluster: str = CLUSTER) -> None:
-        self.cluster = cluster
+    def __init__(self, cluster: str = CLUSTER, nodes: Sequence[str] = ()) -> None:
+        self.cluster, self.nodes = cluster, nodes
+        self._server = [At(cluster, node) for node in nodes] or cluster
         self._who = ""  # names the latest transaction
         self._may_hold_lock = False  # for a transaction of which a command went unanswered
         self._version = -1  # of the copy; -1 if it has to be made anew
@@ -107,7 +110,7 @@ class RaftDatabase(Database):
         """
         with store_errors(self.cluster):
             version, rows = ra.consistent_query(
-                self.cluster, whole, timeout=self.request_timeout
+                self._server, whole, timeout=self.request_timeout
             ).value
         copy, self._version = self._connected(), -1
         if copied is None:
@@ -129,7 +132,7 @@ class RaftDatabase(Database):
         try:
             with store_errors(self.cluster):
                 return ra.process_command(
-                    self.cluster, (what, self._who, value), timeout=self.request_timeout
+                    self._server, (what, self._who, value), timeout=self.request_timeout
                 ).reply
         except StoreError:
             self._version = -1
@@ -152,7 +155,7 @@ class RaftDatabase(Database):
         return datetime.fromtimestamp(self._clock.now() + self._ahead, UTC)
 
     def again(self) -> "RaftDatabase":
-        return RaftDatabase(self.cluster)
+        return RaftDatabase(self.cluster, self.nodes)
 
     def close(self) -> None:
         copy, self._copy = self._copy, None

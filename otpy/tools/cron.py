@@ -1,18 +1,20 @@
 """The command ``otpy cron``, which shows, runs and pauses the entries of a ledger.
 
-It reads the crontab of ``MODULE:NAME`` as ``otpy run`` does, but starts nothing and connects to no
-node. It writes its changes to the ledger, where the nodes find them.
+It reads the crontab of ``MODULE:NAME`` as ``otpy run`` does, but starts nothing. It writes its
+changes to the ledger, where the nodes find them. It connects to nodes only for a Raft ledger.
 """
 
 import argparse
+import os
 import secrets
 import sys
 import time
 from collections.abc import Generator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from otpy import ra
 from otpy.application import Application
 from otpy.cron._machines.expressions import REBOOT, BadExpression
 from otpy.cron._machines.intervals import Interval, read_times
@@ -22,6 +24,7 @@ from otpy.cron.entry import Planned, doubts_about, read_schedule
 from otpy.cron.ledger import Database, Due, Ledger, SlotRow, slot_id
 from otpy.cron.options import read_entries
 from otpy.cron.overview import UNHEALTHY, EntryInfo, arguments_text, described, seconds_of
+from otpy.cron.raft import RaftDatabase
 from otpy.cron.requests import Requests
 from otpy.cron.scheduler import CronOptions
 from otpy.cron.timetable import missed_slots, next_runs
@@ -29,8 +32,9 @@ from otpy.cron.trees import crons_in
 from otpy.cron.urls import ledger_of
 from otpy.cron.zones import read_zone
 from otpy.terms.errors import BadArgument, StoreError
+from otpy.terms.names import At
 from otpy.terms.secrets import redacted
-from otpy.tools.look.errors import INTERRUPTED, MISUSED
+from otpy.tools.look.errors import INTERRUPTED, MISUSED, CommandError, Unreached
 from otpy.tools.look.text import clean, columns, pad
 from otpy.tools.run.target import NoTarget, find
 
@@ -71,6 +75,10 @@ def add_command(commands: Any) -> None:
         one = actions.add_parser(action, help=text)
         one.add_argument("target", metavar="MODULE:NAME", help=TARGET)
         one.add_argument("entry", metavar="ENTRY", help="its name, as `otpy cron list` shows it")
+    for action in ("list", *ENTRY_ACTIONS):
+        actions.choices[action].add_argument(
+            "--node", metavar="NAME", help="a node of a Raft ledger, app@HOST:PORT [OTPY_NODE]"
+        )
     run = actions.choices["run"]
     run.add_argument("--slot", metavar="TIME", help="run the skipped slot of this time, in UTC")
 
@@ -81,8 +89,8 @@ def run_command(options: argparse.Namespace) -> int:
         if options.action == "explain":
             return _explain(options.expression, options.zone, options.days)
         if options.action == "list":
-            return _list(options.target, options.match)
-        with _ledger_with(options.target, options.entry) as requests:
+            return _list(options.target, options.match, options.node)
+        with _ledger_with(options.target, options.entry, options.node) as requests:
             if options.action == "show":
                 return _show(requests, options.entry)
             if options.action == "run":
@@ -91,6 +99,9 @@ def run_command(options: argparse.Namespace) -> int:
     except (NoTarget, BadArgument, BadExpression, StoreError) as error:
         _warn(str(error))
         return MISUSED
+    except CommandError as error:
+        _warn(str(error))
+        return error.code
     except KeyboardInterrupt:
         return INTERRUPTED
 
@@ -109,7 +120,7 @@ def _warn(text: str) -> None:
 
 def crontabs(target: str) -> list[CronOptions]:
     """Return the options of each ``Cron`` in a tree. Raises ``NoTarget`` if there is none."""
-    if "://" in target:
+    if _is_ledger(target):
         return [{"ledger": target}]
     tree = find(target)
     if not isinstance(tree, (type, list, tuple)):
@@ -122,16 +133,19 @@ def crontabs(target: str) -> list[CronOptions]:
     return found
 
 
+def _is_ledger(target: str) -> bool:
+    return "://" in target or target == "raft"
+
+
 @contextmanager
-def _opened(options: CronOptions) -> Generator[Requests, None, None]:
+def _opened(options: CronOptions, node: str | None) -> Generator[Requests, None, None]:
     """Yield the requests to the ledger of a ``Cron``, which may not exist yet."""
     entries = read_entries(options)
-    with closing(ledger_of(options, entries.all)) as database:
-        if database.needs_node:
-            raise NoTarget(
-                f"only the nodes of the cluster can read the ledger {options.get('ledger')!r}; "
-                "use the observer, or call cron.runs() or cron.run_now() on one of them"
-            )
+    database = ledger_of(options, entries.all)
+    with ExitStack() as stack:
+        if isinstance(database, RaftDatabase):
+            database = stack.enter_context(_through_nodes(database.cluster, node))
+        stack.enter_context(closing(database))
         crontab = entries.crontab if "crontab" in options or "jobs" in options else None
         connection = Connection(database)
         connection.is_open = True  # the command creates no tables
@@ -144,10 +158,28 @@ def _opened(options: CronOptions) -> Generator[Requests, None, None]:
 
 
 @contextmanager
-def _ledger_with(target: str, name: str) -> Generator[Requests, None, None]:
+def _through_nodes(name: str, node: str | None) -> Generator[RaftDatabase, None, None]:
+    """Yield the ledger in a Raft cluster, for use on a hidden node. Raises ``CommandError``."""
+    from otpy.inspection.cluster import ANSWER_TIMEOUT  # other ledgers do not need the mesh
+    from otpy.tools.look.connecting import connected, members
+
+    with connected(node, ANSWER_TIMEOUT, os.environ) as cluster, cluster.node.attached():
+        found = members(cluster)
+        try:
+            nodes, _ = ra.members([At(name, one) for one in found], own=True)
+        except ra.NotDone:
+            raise Unreached(
+                f"no member of the Raft cluster {name!r} answers on {', '.join(found)}; name a "
+                "node that has one with --node app@HOST:PORT"
+            ) from None
+        yield RaftDatabase(name, nodes)
+
+
+@contextmanager
+def _ledger_with(target: str, name: str, node: str | None) -> Generator[Requests, None, None]:
     """Yield the requests to the first ledger that has an entry. Raises ``NoTarget``."""
     for options in crontabs(target):
-        with _opened(options) as requests:
+        with _opened(options, node) as requests:
             if name in (requests.crontab or ()) or (_exists(requests) and requests.get(name)):
                 yield requests
                 return
@@ -181,11 +213,11 @@ def _explain(expression: str, zone: str, days: Any) -> int:
     return 0
 
 
-def _list(target: str, match: str) -> int:
+def _list(target: str, match: str, node: str | None) -> int:
     table = [("ENTRY", "SCHEDULE", "HEALTH", "DURATIONS", "NEXT RUN", "LAST RUN")]
     remarks: list[str] = []
     for options in crontabs(target):
-        with _opened(options) as requests:
+        with _opened(options, node) as requests:
             database, crontab = requests.ledger.database, requests.crontab or {}
             now = database.now()
             if _exists(requests):
@@ -303,7 +335,7 @@ def _run(requests: Requests, target: str, name: str, slot: str | None) -> int:
     planned, ledger = requests.known(name), requests.ledger
     due = Due(name, secrets.token_hex(8), None) if slot is None else _slot(planned, slot)
     if not (_exists(requests) and _nodes(ledger)):
-        start = "" if "://" in target else f": otpy run {target}"
+        start = "" if _is_ledger(target) else f": otpy run {target}"
         raise NoTarget(f"no node runs this crontab now{_where(ledger.database)}; start one{start}")
     if planned.arguments is not None and (job := requests.missing_job(name)) is not None:
         raise NoTarget(job)

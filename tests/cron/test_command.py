@@ -6,11 +6,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from otpy import CallExit, cron, process
-from otpy.cron import Cron, SlotRow
+from otpy import CallExit, cron, gen_server, process, ra
+from otpy.cron import Cron, RaftLedger, SlotRow
 from otpy.testing import eventually
 from otpy.tools import cron as cron_command
 from otpy.tools.cli import main
+from tests.cluster.nodes import COOKIE, cluster  # noqa: F401 - a fixture
 
 MODULE = """
 import threading
@@ -182,13 +183,44 @@ def test_bad_input_gets_one_line_that_says_what_to_do(otpy, shop, words, why):
     assert why in line
 
 
-@pytest.mark.usefixtures("shop")
-@pytest.mark.parametrize(
-    "command", [["list", "cron_shop:raft"], ["run", "cron_shop:raft", "report"]]
-)
-def test_a_ledger_in_a_raft_cluster_is_read_on_its_nodes(capsys, command):
-    assert main(["cron", *command]) == 2
-    assert "only the nodes of the cluster can read the ledger" in capsys.readouterr().err
+@pytest.fixture
+def nodes(cluster, monkeypatch):  # noqa: F811
+    """The only nodes that the command finds."""
+    monkeypatch.setenv("OTPY_DIRECTORY", str(cluster.directory))
+    monkeypatch.setenv("OTPY_COOKIE", COOKIE)
+    for name in ("OTPY_NODE", "OTPY_COOKIE_FILE"):
+        monkeypatch.delenv(name, raising=False)
+    return cluster
+
+
+@pytest.mark.parametrize("target", ["cron_shop:raft", "raft://jobs"])
+def test_a_ledger_in_a_raft_cluster_is_used_through_its_nodes(otpy, shop, nodes, target):
+    def patiently(*words):
+        """Repeat a command while it has not reached the ledger, as on a busy machine."""
+        return eventually(lambda: (found := otpy(*words))[0] < 2 and found, 60.0)
+
+    with nodes.start("ab").nodes["b"].attached():  # a has no member
+        ra.start(ra.MemoryStore())
+        ra.start_cluster("jobs", RaftLedger, ["b@127.0.0.1"], timeout=60.0)
+        pid = gen_server.start(*shop.raft[0], name="otpy_cron")
+    code, lines = patiently("run", target, "report")
+    assert (code, lines[-1].endswith("failed on b@127.0.0.1: (LookupError) no data")) == (1, True)
+    code, lines = patiently("show", target, "report")
+    assert (code, lines[2].split()) == (1, ["health", "failing"])
+    assert lines[-1].endswith(" s  b@127.0.0.1  (LookupError) no data")
+    for action, health in (("pause", "paused"), ("resume", "failing")):
+        assert patiently(action, target, "report") == (0, [f"report is {action}d"])
+        assert f" {health} " in patiently("list", target, "--node", "a@127.0.0.1")[1][2]
+    with nodes.nodes["b"].attached():
+        gen_server.stop(pid)
+
+
+def test_a_raft_cluster_that_is_not_found_is_explained(otpy, shop, nodes):
+    code, (line,) = otpy("list", "cron_shop:raft")
+    assert (code, line.endswith("give --node app@HOST:PORT")) == (3, True)
+    nodes.start("a")
+    why = "no member of the Raft cluster 'cron' answers on a@127.0.0.1; name a node that has one"
+    eventually(lambda: why in otpy("run", "raft", "report")[1][0], 60.0)
 
 
 def test_the_reason_of_a_failure_cannot_control_the_terminal(otpy, shop, start_supervised):

@@ -38,7 +38,8 @@ class RaftLedger(Machine[Tables]):
     "raft", or ``raft://NAME`` for a cluster of another name.
 
     The ledger needs a majority of its members. It keeps stored entries in memory and in each
-    snapshot. Only nodes of its cluster can use it, so ``otpy cron`` cannot.
+    snapshot. Only nodes with a member can use it. ``otpy cron`` connects to them as ``otpy ls``
+    does.
     """
 
     def init(self, config: Any, /) -> Tables:
