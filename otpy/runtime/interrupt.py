@@ -157,7 +157,7 @@ def is_own(frame: FrameType, package: str) -> bool:
     if path.startswith(OTPY):
         return False
     if any(part in path for part in INSTALLED):
-        return package != "" and str(frame.f_globals.get("__name__")).partition(".")[0] == package
+        return package != "" and _package_of_frame(frame) == package
     return not path.startswith(LIBRARY)
 
 
@@ -199,15 +199,20 @@ def _is_implicit(code: CodeType) -> bool:
 def own_package(frames: Iterable[FrameType], package: str) -> str:
     """Return the user's package on a stack, given the package of the process.
 
-    A process of otpy's, such as an agent, works for the package whose function it has called.
+    A process of otpy's, such as an agent, works for the package whose function it has called. It
+    calls the methods of an actor through Pykka.
     """
     if package != "otpy":
         return package
-    for _, called in _calls_from_otpy(frames):
+    for _, called in _calls_from_otpy(one for one in frames if _package_of_frame(one) != "pykka"):
         if called is not None:
-            found = str(called.f_globals.get("__name__")).partition(".")[0]
+            found = _package_of_frame(called)
             package = package if found in DEPENDENCIES else found
     return package
+
+
+def _package_of_frame(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__")).partition(".")[0]
 
 
 def callback_of(frames: list[FrameType], cls: type | None, fn: Any) -> str | None:

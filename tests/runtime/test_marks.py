@@ -1,19 +1,21 @@
 """User code that runs as the work of a process may be interrupted, wherever otpy calls it.
 
-The lists of behaviours, loops, kinds of processes and dependencies come from the code, so a new one
-fails here until it has a place.
+The lists of behaviours, loops, kinds of processes, functions that start processes, and dependencies
+come from the code, so a new one fails here until it has a place.
 """
 
 import ast
 import importlib
 import logging
 import pkgutil
+import re
 import sys
 from collections import deque
-from collections.abc import Callable
-from contextlib import AsyncExitStack, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AsyncExitStack, closing, suppress
+from functools import cache
 from pathlib import Path
-from types import SimpleNamespace
+from types import FrameType, SimpleNamespace
 from typing import Any
 
 import pykka
@@ -28,16 +30,20 @@ from otpy import (
     NoReply,
     Ok,
     Reply,
+    Via,
     agent,
     application,
     consumer_supervisor,
     cron,
     dynamic_supervisor,
+    election,
     erpc,
     ets,
     gen_server,
     gen_stage,
     gen_statem,
+    global_,
+    horde,
     process,
     pykka_child,
     ra,
@@ -58,24 +64,41 @@ from otpy.peer._server import IsolatedLoop
 from otpy.runtime import marks
 from otpy.runtime._current import current, ends_caller
 from otpy.runtime.actor_refs import ReplyReceiver
-from otpy.runtime.interrupt import DEPENDENCIES, is_own, may_end, outwards, own_package
+from otpy.runtime.interrupt import (
+    DEPENDENCIES,
+    is_own,
+    may_end,
+    outwards,
+    own_package,
+    package_of_process,
+)
 from otpy.runtime.process_state import Process
 from otpy.runtime.scheduler import SimulatedThreadProcess
 from otpy.runtime.tasks import TaskProcess
+from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import Interruption
 from otpy.testing import Simulation, eventually
+from otpy.testing.case import Case
 
 OBJECTS: set[type] = set()  # the classes of the objects whose methods stood on a stack below
 ANSWERS: list[bool] = []
+RAN: set[Process] = set()  # the processes in which ``ends`` has returned True
 
 
 def ends(*_: Any) -> bool:
     """Return whether the caller may be interrupted."""
     stack = list(outwards(sys._getframe()))
     OBJECTS.update(type(frame.f_locals.get("self")) for frame in stack)
-    OBJECTS.add(type(current()))
-    ANSWERS.append(may_end(stack))
-    return ANSWERS[-1]
+    me = current()
+    OBJECTS.add(type(me))
+    is_watched = me.sched in (None, me.node.user)
+    # In an installed program only the code of this package counts as the user's.
+    package = own_package(stack, package_of_process(me))
+    answer = may_end(stack) and is_watched and package == __name__.partition(".")[0]
+    if answer:
+        RAN.add(me)
+    ANSWERS.append(answer)
+    return answer
 
 
 def answers(begin: Callable[[], Any]) -> list[bool]:
@@ -260,8 +283,53 @@ def in_task(function: Callable[[], Any]) -> Callable[[], Any]:
     return lambda: task.await_(task.async_(function), 60)
 
 
-def here() -> str:
+def of_parallel_dispatch() -> list[bool]:
+    registry.start_link(keys="duplicate", name="parts", partitions=2)
+    registry.register("parts", "key", None)
+    return answers(lambda: registry.dispatch("parts", "key", ends, parallel=True))
 
+
+class Names:
+    """A module of ``Via`` names, in which one process has every name."""
+
+    def __init__(self) -> None:
+        self.pid = process.spawn(process.sleep, float("inf"), green=True)
+
+    def whereis_name(self, name: Any) -> Any:
+        if current().fn is not None:  # the test's own process borrows a thread
+            ends()
+        return self.pid
+
+    register_name = unregister_name = send = whereis_name
+
+
+def of_interval() -> list[bool]:
+    return answers(lambda: timer.send_interval(3600, Via(Names(), "name"), "tick"))
+
+
+class Stored(Memory):
+    def store(self, candidate: str, now: Any) -> Any:
+        ends()
+        return super().store(candidate, now)
+
+    def watch(self, candidate: str, now: Any) -> Any:
+        ends()
+        return super().watch(candidate, now)
+
+
+def of_store() -> list[bool]:
+    stored = Stored("b", MemoryServer())
+    of_class(otpy.Leader, lambda: Ok(0), election=stored)
+    eventually(lambda: len(ANSWERS) >= 3)  # ``init``, ``store`` and ``watch``
+    election.leader(stored)
+    return list(ANSWERS)
+
+
+def of_exit_callback() -> list[bool]:
+    return answers(lambda: Case._run(None, ends, []))
+
+
+def here() -> str:
     return self_pid().node
 
 
@@ -279,6 +347,8 @@ PLACES: dict[str, Callable[[], Any]] = {
     "a function that picks a message": lambda: task.await_(task.async_(of_receive, green=True)),
     "a function that replaces a state": of_state_function,
     "a remote call": lambda: erpc.call(here(), ends, green=True),
+    "a remote cast": lambda: answers(lambda: erpc.cast(here(), ends)),
+    "a task that nobody awaits": lambda: answers(lambda: task.start(ends)),
     "a remote call of the old kind": lambda: rpc.call(here(), ends),
     "a remote call that waits for its turn": lambda: rpc.block_call(here(), ends),
     "a cron job": of_cron_job,
@@ -297,6 +367,11 @@ PLACES: dict[str, Callable[[], Any]] = {
     "a Raft machine": of_raft,
     "a timer's function": lambda: answers(lambda: timer.apply_after(0, ends)),
     "a dispatch of a registry": in_task(of_registry),
+    "a parallel dispatch": in_task(of_parallel_dispatch),
+    "the name of a timer": lambda: answers(lambda: timer.send_after(0, Via(Names(), "name"), 1)),
+    "the name of an interval": of_interval,
+    "the store of an election": of_store,
+    "a callback after a test": of_exit_callback,
     "a fold of a table": in_task(of_table),
     "a Pykka actor": lambda: answers(
         lambda: supervisor.start_link([pykka_child(Actor)], strategy="one_for_one")
@@ -313,11 +388,122 @@ def test_an_exit_may_come_up_in(node: Node, place: str) -> None:
     assert found != []
 
 
+class Moving(GenServer[None]):
+    def may_move(self, state: None) -> bool:
+        ends()
+        return True
+
+    def hand_off(self, state: None) -> None:
+        ends()
+
+
+def first_name(name: Any, first: Any, second: Any) -> Any:
+    ends()
+    return first
+
+
+def last_node(spec: Any, nodes: list[str]) -> str:
+    ends()
+    return max(nodes)
+
+
+def start_horde() -> None:
+    ends()
+    horde.registry.start_link(name="users", resolve=lambda *them: first_name(*them)[0])
+    horde.dynamic_supervisor.start_link(name="jobs", distribution=last_node)
+
+
+def take_names() -> None:
+    pid = process.spawn(process.receive)
+    global_.register_name("name", pid, first_name)
+    gen_server.start(Server, None, name=Via(horde.registry, ("users", "name")))
+
+
+def run_user_code_of_a_cluster() -> None:
+    """Heal a netsplit in which two names were taken twice, and let a child of a horde move."""
+    a, b = "a@sim", "b@sim"
+    with closing(ClusterSimulation(1, (a, b), start=start_horde)) as simulation:
+        simulation.partition([a], [b])
+        simulation.let_pass(15)
+        simulation.call(a, horde.dynamic_supervisor.start_child, "jobs", (Moving, None))
+        for name in (a, b):
+            simulation.call(name, take_names)
+        simulation.heal()
+        simulation.let_pass(10)
+        simulation.call(a, horde.dynamic_supervisor.redistribute, "jobs")
+        simulation.let_pass(5)
+        simulation.call(a, horde.call, "jobs", (Server, None), "which")
+
+
+STARTS = re.compile(r"(spawn(_link|_monitor|_request)?|launch|node\.make|blocking|offload)\(")
+# The functions that start a process which calls no code of the user.
+OWN_WORK = {
+    *(f"beam._global_server.{name}" for name in ("NamesServer.init", "State.apply", "State.tick")),
+    *("behaviours._departure._announce", "cluster.ready._wait", "cron.peers.Peers.check"),
+    *("election._calls.KnownLeader.refresh", "election._elector.start"),
+    *("horde._runner.Runner.terminate", "inspection.cluster.Cluster.trace"),
+    *(f"peer._controller.Controller.{name}" for name in ("handle_call", "handle_cast")),
+    *("observer.tracing.Trace.__init__", "ra._health.check", "ra._requests.connect"),
+    *("ra._system.SystemState.__init__", "ra._system.SystemState.start"),
+    *("ra._transfers.Transfers.send", "ra._worker.SimulatedWorker.start"),
+    *("testing._cluster_node._serve", "testing._drill_node.start"),
+}
+# The functions that have a thread of the pool work for a process. That is never interrupted.
+POOL_WORK = {
+    *("aio._run.offloaded.awaitable", "cluster._dynamic.start", "cluster._dynamic.stop"),
+    *(f"global_._lease_server.LeaseServerState.{name}" for name in ("disk", "load")),
+    *("horde._key_saving._run", "peer._program.Program.ask"),
+    *("testing.case.Case.start_supervised", "testing.case.Case.stop_supervised"),
+}
+
+
+def callers(tree: ast.AST, name: str) -> Iterator[str]:
+    """Yield the qualified names of the functions that call one of ``STARTS``."""
+    for part in ast.iter_child_nodes(tree):
+        inner = name
+        if isinstance(part, (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)):
+            inner = f"{name}.{part.name}"
+        elif isinstance(part, ast.Call) and STARTS.fullmatch(
+            ast.unparse(part.func).removeprefix("process.").removeprefix("self.") + "("
+        ):
+            yield name
+        yield from callers(part, inner)
+
+
+@cache
+def starters() -> set[str]:
+    """Return the functions outside the runtime that start a process, or work on the pool."""
+    package, found = Path(otpy.__file__).parent, set()
+    for file in package.rglob("*.py"):
+        path, text = file.relative_to(package).with_suffix(""), file.read_text()
+        if path.parts[0] not in ("runtime", "process") and STARTS.search(text):
+            found.update(callers(ast.parse(text), ".".join(path.parts).removesuffix(".__init__")))
+    return found
+
+
+def name_of(frame: FrameType) -> str:
+    name = f"{frame.f_globals['__name__']}.{frame.f_code.co_qualname}"
+    return name.removeprefix("otpy.").replace(".<locals>", "")
+
+
 @pytest.mark.otpy_leaves_processes
-def test_each_behaviour_and_each_kind_of_process_has_a_place(node: Node) -> None:
+def test_each_behaviour_kind_of_process_and_starter_has_a_place(node: Node, monkeypatch) -> None:
+    started_by: dict[Process, str | None] = {}
+    make, known = Node.unlisted, starters()
+
+    def unlisted(*args: Any) -> Process:
+        proc, names = make(*args), map(name_of, outwards(sys._getframe()))
+        started_by[proc] = next((name for name in names if name in known), None)
+        return proc
+
+    monkeypatch.setattr(Node, "unlisted", unlisted)
     OBJECTS.clear()
     for place in PLACES.values():
         place()
+    ANSWERS.clear()
+    run_user_code_of_a_cluster()
+    assert all(ANSWERS)
+    assert known - {started_by.get(proc) for proc in list(RAN)} == OWN_WORK | POOL_WORK
     public = {getattr(otpy, name) for name in otpy.__all__ if name[0].isupper()}
     wanted = {one for one in subclasses(CallbackModule) if one in public and "init" in vars(one)}
     wanted -= {otpy.Cron, otpy.TaskSupervisor}  # their ``init`` is not for users to override
@@ -382,10 +568,18 @@ def test_an_installed_package_is_the_users_if_an_agent_calls_it(node, package, i
     assert is_own(stack[0], own_package(stack, "otpy")) == is_users
 
 
+def statements(tree: ast.AST) -> Iterator[ast.AST]:
+    """Walk a tree without its expressions, in a fraction of the time of ``ast.walk``."""
+    yield tree
+    for field in ("body", "orelse", "finalbody", "handlers", "cases"):
+        for part in getattr(tree, field, ()):
+            yield from statements(part)
+
+
 def test_each_package_that_otpy_imports_is_known_as_a_dependency() -> None:
     imported: set[str] = set()
     for file in Path(otpy.__file__).parent.rglob("*.py"):
-        for statement in ast.walk(ast.parse(file.read_text())):
+        for statement in statements(ast.parse(file.read_text())):
             if isinstance(statement, ast.Import):
                 imported.update(alias.name for alias in statement.names)
             elif isinstance(statement, ast.ImportFrom) and statement.module:
