@@ -69,7 +69,7 @@ from otpy.runtime.arguments import (
     checked_pid,
     checked_ref,
 )
-from otpy.runtime.limits import Overflow, limit_of, limit_options
+from otpy.runtime.limits import Overflow, limit_options, limit_own
 from otpy.runtime.mailbox import queue_length, queued
 from otpy.runtime.marks import expects_exit
 from otpy.runtime.names import register, registered, unregister, where, whereis
@@ -591,9 +591,13 @@ def limit_mailbox(max_queue: int, overflow: Overflow = "wait") -> None:
     - Senders go on in the order in which they came. A sender waits forever if the receiver never
       takes the messages that fill its mailbox.
     - The message of another process's timer comes late, and an interval skips its turn.
-    - A sender on another node waits without holding up other traffic. Its node learns of the limit
-      with its first message, so the messages of that first round trip may exceed it. Later it is
-      exceeded by about one message for each sender, or by ``max_queue`` for each node.
+    - A sender on another node waits without holding up other traffic. Each node may exceed the
+      limit by its first 32 messages, and by ``max_queue`` or about one message for each sender.
+    - To learn of limits, a sender waits once after 32 messages to any process of a node that has
+      some. A node's first limit waits until its peers know. Each wait takes a second at most.
+    - Until a node has learned of the limit, only the wait for a busy node bounds a coroutine's
+      plain ``cast``, messages sent before the nodes are connected, and those to a process or name
+      that had no limit before.
     - Some senders cannot wait, and exceed the limit: the process itself, otpy's own servers (such
       as a pubsub that delivers another node's broadcast), BEAM nodes, and nodes before otpy 0.3.
 
@@ -605,7 +609,7 @@ def limit_mailbox(max_queue: int, overflow: Overflow = "wait") -> None:
         raise BadArgument("max_queue=None; expected a number of messages, 1 or more")
     me = current()
     me.taken += 1  # a search that this call interrupts begins again
-    limit_of(me).set(options)
+    limit_own(me, options)
 
 
 def flag(*, trap_exit: bool) -> bool:

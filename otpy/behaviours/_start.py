@@ -14,7 +14,7 @@ from otpy.behaviours.results import UNSET, Ignore
 from otpy.runtime import waiting
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_timeout
-from otpy.runtime.limits import LimitOptions, limit_of
+from otpy.runtime.limits import LimitOptions, limit_own
 from otpy.runtime.names import where
 from otpy.runtime.process_state import NO_REPLY, REPLY, From, Interrupted, Process
 from otpy.runtime.spawning import launch
@@ -282,7 +282,7 @@ def entered(me: Process, loop: type[L], module: type[CallbackModule], name: Any)
     made.proc = me
     me.server = made
     if module._otpy_limit is not None:
-        limit_of(me).set(module._otpy_limit)
+        limit_own(me, module._otpy_limit)
     return made
 
 

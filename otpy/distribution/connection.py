@@ -155,7 +155,14 @@ class Connection:
         address = tcp(self.mesh.announced, self.mesh.port)
         mesh = self.mesh
         link.control(
-            handshake.hello(self.node.creation, address, self.name, mesh.hidden, mesh.inspects)
+            handshake.hello(
+                self.node.creation,
+                address,
+                self.name,
+                mesh.hidden,
+                mesh.inspects,
+                self.node.delivery.remote_limits.has_limits,
+            )
         )
         self.wire.later(self.timings.connect_timeout, lambda: self._expire(link))
         self.wire.later(ACCEPT_TIME, lambda: self._make_room(link))

@@ -28,7 +28,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from otpy.distribution._machines.session import PROTOCOL
-from otpy.runtime.remote_limits import LIMITS
+from otpy.runtime.remote_limits import HAS_LIMITS, LIMITS
 from otpy.runtime.unreadable import READS_GAPS
 from otpy.runtime.view import NodeView
 from otpy.terms.handover import DRAINS, PROVES
@@ -90,10 +90,17 @@ _decode_hello = msgspec.msgpack.Decoder(Hello).decode
 
 
 def hello(
-    me: Creation, address: str, wanted: str, hidden: bool = False, inspects: bool = False
+    me: Creation,
+    address: str,
+    wanted: str,
+    hidden: bool = False,
+    inspects: bool = False,
+    has_limits: bool = False,
 ) -> bytes:
     """The H frame that node ``me`` sends to ``wanted``."""
     understood = (*UNDERSTOOD, INSPECTS) if inspects else UNDERSTOOD
+    if has_limits:
+        understood = (*understood, HAS_LIMITS)
     words = Hello(PROTOCOL, me.node, me.started, me.bits, address, wanted, hidden, understood)
     return b"H" + msgspec.msgpack.encode(words)
 

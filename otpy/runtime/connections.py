@@ -236,6 +236,7 @@ class Connections:
         self.since[creation.node] = self.node.clock.now()
         session = self.sessions.up[creation.node] = self.sessions.present(creation.node)
         self.peers[creation.node] = creation
+        self.node.delivery.remote_limits.began(creation.node)
         self._emit("node_up", inspects, node=creation.node, hidden=hidden)
         self._notify_watchers(SessionUp(creation.node, "hidden" if hidden else "visible", session))
 

@@ -86,7 +86,7 @@ class Delivery:
         self.node = node
         self.death_listeners: dict[str, Callable[[Pid], None]] = {}
         self.remote_limits = RemoteLimits(node)
-        self.credits = self.remote_limits.credits
+        self.limiting = self.remote_limits.peers  # the peers that have mailboxes with a limit
         self.limited = False  # True once the node knows of a mailbox with a limit
 
     # Signals to any process.
@@ -231,8 +231,10 @@ class Delivery:
         return None if proc is None else proc.limit
 
     def is_limited(self, dest: Pid | At) -> bool:
-        """Return whether the mailbox at ``dest`` is known to have a limit."""
-        return self.limited and (dest in self.credits or self.limit_at(dest) is not None)
+        """Return whether the mailbox at ``dest`` has a limit, or may turn out to have one."""
+        return self.limited and (
+            self.remote_limits.may_be_limited(dest) or self.limit_at(dest) is not None
+        )
 
     def is_full(self, dest: Pid | Ref | At) -> bool:
         """Return whether a message to ``dest`` is known to have to wait, or to be refused."""
@@ -258,7 +260,7 @@ class Delivery:
     def stream(self, me: Process, dest: Pid | At, cast: bool, body: Any) -> None:
         """Send a message or a cast of the current process to another node."""
         router, connections = self.node.router, self.node.connections
-        if self.credits:
+        if self.limiting:
             self.remote_limits.take(me, dest, None if cast else body)
         if connections.busy:
             connections.wait_until_writable(me, dest.node)

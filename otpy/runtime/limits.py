@@ -80,6 +80,12 @@ def limit_of(proc: Process) -> "Limit":
         return proc.limit
 
 
+def limit_own(me: Process, options: LimitOptions) -> None:
+    """Set the limit of the current process."""
+    me.node.delivery.remote_limits.announce(me, options)
+    limit_of(me).set(options)
+
+
 def bypasses(item: Any) -> bool:
     """Return whether a message is of a kind that no limit applies to."""
     return issubclass(type_of(item), BYPASSING)

@@ -102,6 +102,8 @@ def launch(
     thread for it.
     """
     node = me.node
+    if limit is not None:
+        node.delivery.remote_limits.announce(me, limit)
     proc = node.unlisted(kind, fn, args, server)
     if limit is not None:
         limit_of(proc).set(limit)

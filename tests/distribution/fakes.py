@@ -11,6 +11,7 @@ from otpy.runtime.events import Events
 from otpy.runtime.offload import Pool
 from otpy.runtime.ports import SystemClock
 from otpy.runtime.problems import Problems
+from otpy.runtime.remote_limits import RemoteLimits
 from otpy.runtime.scheduler import Poller, Scheduler, WakeupPoller
 from otpy.terms.names import At
 from otpy.terms.pid import Creation, Pid
@@ -82,6 +83,7 @@ class FakeNode:
         self.problems = Problems(self)
         self.connections = FakeConnections(self, self._note)
         self.delivery = FakeDelivery(self._note)
+        self.delivery.remote_limits = RemoteLimits(self)
         self.log: list[tuple[str, Any]] = []
         self.changed = threading.Event()
 

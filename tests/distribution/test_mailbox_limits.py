@@ -12,14 +12,19 @@ from otpy import (
     aio,
     gen_server,
     process,
+    sys,
     task,
 )
+from otpy.runtime import remote_limits
 from otpy.runtime._current import current
+from otpy.runtime.remote_limits import ANSWER_TIMEOUT, FIRST_BURST, MAX_ADDRESSES
 from otpy.simulation.cluster import ClusterSimulation
+from otpy.testing import eventually
 from tests.cluster.nodes import cluster as cluster
 from tests.runtime.limited import FULL, LIMIT, SERVERS, Green, Thread, got, paused, until
 
 MANY = list(range(50))
+FLOOD = list(range(4 * FIRST_BURST))
 B = "b@sim"
 
 
@@ -28,15 +33,15 @@ def start(cls, overflow, name="server"):
 
 
 def credits():
-    return current().node.delivery.credits
+    return current().node.delivery.remote_limits.credits
 
 
 def waits(dest):
     return dest in credits() and credits()[dest].waiters
 
 
-def produce(send, dest, sent):
-    for number in MANY:
+def produce(send, dest, sent, numbers=MANY):
+    for number in numbers:
         send(dest, number)
         sent.append(number)
 
@@ -109,6 +114,121 @@ def test_a_remote_sender_waits_and_holds_up_no_other_traffic(pair, send, by_name
         return gen_server.call(dest, "got")
 
     assert here(body) == MANY
+
+
+def start_suspended():
+    pid = start(Green, "wait")
+    sys.suspend(pid)
+    return pid
+
+
+def flood(send, dest):
+    """Send to a suspended server until the sender waits; return what it has got in the end."""
+    sent, began = [], process.monotonic_time()
+    producer = task.async_(produce, send, dest, sent, FLOOD, green=True)
+    until(lambda: (waits(dest) and credits()[dest].owner) or len(sent) == len(FLOOD))
+    sys.get_state(dest, timeout=30)  # a round trip, in which more credit could arrive
+    is_bounded = len(sent) <= FIRST_BURST + 2 * LIMIT
+    is_starved = not current().node.simulated and process.monotonic_time() >= began + ANSWER_TIMEOUT
+    assert is_bounded or is_starved
+    sys.resume(dest, timeout=30)
+    task.await_(producer, 60)
+    return gen_server.call(dest, "got", 30)
+
+
+@pytest.mark.parametrize("by_name", [False, True])
+@pytest.mark.parametrize("send", [process.send, gen_server.cast, gen_server.send_request])
+def test_the_first_burst_of_a_remote_sender_is_bounded(pair, send, by_name):
+    here, there = pair
+    pid = there(start_suspended)
+    if not here(lambda: current().node.simulated):  # a starved start does not wait long enough
+        here(until, lambda: pid.node in current().node.delivery.limiting)
+    assert here(flood, send, At("server", pid.node) if by_name else pid) == FLOOD
+
+
+def test_a_node_that_connects_later_knows_at_once_that_there_are_limits(cluster):
+    nodes = cluster.start("ab").nodes
+    cluster.partition("a", "b")
+    eventually(lambda: not nodes["a"].peers and not nodes["b"].peers, 30)
+    pid = nodes["b"].run(start_suspended)
+    with pytest.MonkeyPatch.context() as patch:  # so only the hello can say it
+        patch.setattr(nodes["b"].delivery.remote_limits, "_notify", lambda *_: None)
+        cluster.heal("a", "b")
+        eventually(lambda: pid.node in nodes["a"].delivery.limiting, 30)
+    assert nodes["a"].run(flood, gen_server.cast, pid) == FLOOD
+
+
+def two_nodes():
+    simulation = ClusterSimulation(1, ("a@sim", B))
+    simulation.run(process.sleep, 1)
+    return simulation
+
+
+def waits_in(dest):
+    """Cast many messages; return before which of them the simulated sender had to wait."""
+    found = []
+    for number in FLOOD:
+        before = process.monotonic_time()
+        gen_server.cast(dest, number)
+        if process.monotonic_time() > before:
+            found.append(number)
+    return found
+
+
+def test_a_sender_to_a_process_without_a_limit_waits_once_and_only_if_its_node_has_limits():
+    simulation = two_nodes()
+    free = simulation.run(gen_server.start, Green, None, node=B)
+    simulation.run(start, Green, "refuse", None, node=B)
+    assert simulation.run(waits_in, free) == []
+    simulation.run(start, Green, "wait", node=B)
+    assert simulation.run(waits_in, free) == [FIRST_BURST]
+    assert simulation.run(waits_in, free) == []
+    assert simulation.run(got, free) == FLOOD * 3
+    assert not simulation.run(credits)
+
+
+def test_a_silent_node_stops_the_senders_to_an_unknown_process_only_once(monkeypatch):
+    simulation = two_nodes()
+    free = simulation.run(gen_server.start, Green, None, node=B)
+    simulation.run(start, Green, "wait", node=B)
+    monkeypatch.setattr(remote_limits.RemoteLimits, "_asked", lambda *_: None)
+    assert simulation.run(waits_in, free) == [FIRST_BURST]
+    assert simulation.run(lambda: process.send(free, "last", nosuspend=True)) == "ok"
+    assert simulation.run(got, free) == [*FLOOD, "last"]
+
+
+def test_a_coroutine_is_not_refused_while_a_limit_is_unknown():
+    simulation = two_nodes()
+    free = simulation.run(gen_server.start, Green, None, node=B)
+    simulation.run(start, Green, "wait", node=B)
+
+    async def body():
+        produce(gen_server.cast, free, [], FLOOD)
+        return await aio.call(free, "got")
+
+    assert simulation.run(lambda: task.await_(task.async_(body))) == FLOOD
+
+
+def test_the_burst_is_bounded_for_a_name_that_was_vacant():
+    simulation, dest = two_nodes(), At("server", B)
+    simulation.run(start, Green, "wait", None, node=B)
+    simulation.run(waits_in, dest)
+    simulation.run(process.sleep, 1)
+    simulation.run(start_suspended, node=B)
+    assert simulation.run(flood, gen_server.cast, dest) == FLOOD
+
+
+def test_the_addresses_that_a_sender_remembers_are_bounded():
+    simulation = two_nodes()
+    simulation.run(start, Green, "wait", node=B)
+
+    def body():
+        me = current()
+        for number in range(MAX_ADDRESSES + 5):
+            me.node.delivery.remote_limits.take(me, At(f"name{number}", B), "hello")
+        return len(current().node.delivery.limiting[B])
+
+    assert 0 < simulation.run(body) <= MAX_ADDRESSES
 
 
 def test_a_coroutine_awaits_room_on_another_node(pair):
