@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from typing import Any
 
-from asgiref.sync import ThreadSensitiveContext, sync_to_async
+from asgiref.sync import SyncToAsync, ThreadSensitiveContext, sync_to_async
 from django import db
 from django.db.backends.signals import connection_created
 
@@ -47,14 +47,16 @@ class Django:
         outer = _OPENED.get()
         _OPENED.set(opened)
         try:
-            async with ThreadSensitiveContext():  # type: ignore[no-untyped-call,unused-ignore]
+            async with ThreadSensitiveContext() as own:  # type: ignore[no-untyped-call,unused-ignore]
+                has_loop = True
                 try:
                     yield
-                except GeneratorExit:  # the event loop is gone
-                    opened.clear()
+                except GeneratorExit:
+                    has_loop = False
                     raise
                 finally:
-                    if opened:
+                    # A cancelled query runs on in the scope's thread, and may connect only later.
+                    if has_loop and (opened or own in SyncToAsync.context_to_thread_executor):
                         await sync_to_async(self.close)()
         finally:
             _OPENED.set(outer)

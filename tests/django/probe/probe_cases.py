@@ -1,6 +1,10 @@
 """Tests that need Django in their program. ``test_inside.py`` runs them with pytest-django."""
 
+import asyncio
+import threading
+
 import pytest
+from asgiref.sync import sync_to_async
 from django import db
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
@@ -176,6 +180,25 @@ def test_jobs_of_each_kind_return_their_connections(opened, run):
     for job, state in {**jobs, lambda: query() / 0: "failed"}.items():
         assert run(job, timeout=1.0 if job is hangs else None).state == state
         all_are_returned(opened)
+
+
+@commits
+def test_a_query_that_is_cancelled_before_it_has_a_connection_returns_it(opened, run):
+    began, may_connect = threading.Event(), threading.Event()
+
+    def late_query():  # as while the pool is empty
+        began.set()
+        may_connect.wait()
+        query()
+
+    async def gives_up():
+        waiting = asyncio.ensure_future(sync_to_async(late_query)())
+        await aio.blocking(began.wait)
+        waiting.cancel()
+        asyncio.get_running_loop().call_soon(may_connect.set)
+
+    assert run(gives_up).state == "done"
+    all_are_returned(opened)
 
 
 @commits
