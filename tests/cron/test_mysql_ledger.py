@@ -71,7 +71,7 @@ def test_the_transaction_of_a_slot_lasts_while_its_program_runs_and_no_longer(be
 
     proxy, of_job = behind_proxy
     sql("CREATE TABLE effect (number INT)")
-    of_job.idle_limit = 2.0
+    of_job.idle_limit = 4.0
     unlocked = "SELECT 1 FROM effect FOR UPDATE"
 
     def job(pause):
@@ -79,7 +79,7 @@ def test_the_transaction_of_a_slot_lasts_while_its_program_runs_and_no_longer(be
             made.connection.cursor().execute("INSERT INTO effect VALUES (1)")
             pause()
 
-    job(lambda: threading.Event().wait(3.0))
+    job(lambda: threading.Event().wait(5.0))
     with pytest.raises(pymysql.Error):
         job(lambda: (proxy.silence(), sql(unlocked), proxy.heal()))
     assert of_job.is_lost

@@ -167,6 +167,7 @@ def test_tokens_of_format_1_go_on_even_if_the_table_is_lost(server, database, ur
     one, two = store(url), store(url, "two")
     held = wait_until_held(one, 0.0)
     assert held.token == 4102444800000124  # ahead of the clock
+    server.sql("UPDATE otpy_elections SET `until` = `until` * 2", database=database)  # no hurry
     assert isinstance(two.acquire(None, 5.0), Taken)
     server.sql("DROP TABLE otpy_elections", database=database)
     assert wait_until_held(two, 1.0).token == held.token + 1
@@ -180,6 +181,7 @@ def test_a_follower_waits_without_polling(server, url):
     election = MySQL("job", url, 30.0)
     wait_until_held(one := election.store("one", now), 0.0)
     watch, asked = election.watch("two", now), []
+    assert watch.store.holder(30.0).candidate == "one"  # it is connected from now on
     ask = watch.store.primary.ask
     watch.store.primary.ask = lambda *args: asked.append(args) or ask(*args)
     assert not watch.wait(1.0)

@@ -71,7 +71,7 @@ class Server:
             ra.restart_server("elections")
 
     def election(self, name, ttl):
-        return Election(self, name)
+        return Election(self, name, ttl)
 
     def delete_key(self, name):
         with self.node.attached():
@@ -82,9 +82,9 @@ class Server:
 class Election:
     """``ra.Raft`` for callers that are no processes."""
 
-    def __init__(self, server, name):
-        self.server, self.name, self.seconds = server, name, 1.0
-        self.election = ra.Raft(name, ttl=1.0)
+    def __init__(self, server, name, ttl):
+        self.server, self.name, self.seconds = server, name, ttl
+        self.election = ra.Raft(name, ttl=ttl)
 
     def store(self, candidate, now):
         return OnNode(self.server, self.election.store(candidate, now))
@@ -100,16 +100,12 @@ def server(tmp_path_factory):
     running.close()
 
 
-@pytest.fixture
-def election(server, request):
-    return Election(server, request.node.name)
-
-
 class TestRaft(ElectionSuite):
     pass
 
 
-def test_a_watch_notices_a_release_between_two_waits(election):
+def test_a_watch_notices_a_release_between_two_waits(server):
+    election = server.election("watched", 60.0)
     one, watch = election.store("one", time.monotonic), election.watch("two", time.monotonic)
     held = one.acquire(None, 5.0)
     assert watch.wait(0.0)  # the first look, which may have come after a change

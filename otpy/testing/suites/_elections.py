@@ -17,6 +17,8 @@ now = SystemClock.boottime
 TIMEOUT = 5.0  # seconds of one request
 SPARE_TIME = 20.0  # seconds that a busy machine may add to a wait
 RACERS, RACES = 4, 10
+# For a test in which no term may end by itself, even on a busy machine.
+lasting = pytest.mark.parametrize("ttl", [5.0])
 
 
 class StoreServer(ABC):
@@ -79,9 +81,14 @@ class ElectionSuite:
     """The tests of a ``StoreElection``. They need the fixture ``server``, a ``StoreServer``."""
 
     @pytest.fixture
-    def election(self, server: StoreServer) -> StoreElection:
+    def ttl(self) -> float:
+        """The seconds of a term, unless the server needs more."""
+        return 1.0
+
+    @pytest.fixture
+    def election(self, server: StoreServer, ttl: float) -> StoreElection:
         """An election that no other test uses."""
-        return server.election(f"job-{secrets.token_hex(8)}", server.least_ttl)
+        return server.election(f"job-{secrets.token_hex(8)}", max(ttl, server.least_ttl))
 
     @pytest.fixture
     def one(self, election: StoreElection) -> Store[Any]:
@@ -98,6 +105,7 @@ class ElectionSuite:
         """The seconds within which a silent holder is replaced."""
         return election.seconds * server.silent
 
+    @pytest.mark.parametrize("ttl", [2.0])
     def test_elec_02_the_store_shows_who_holds_the_key(
         self, one: Store[Any], two: Store[Any]
     ) -> None:
@@ -115,6 +123,7 @@ class ElectionSuite:
         assert isinstance(sent, float)
         assert before <= sent <= now()
 
+    @lasting
     def test_a_released_key_goes_to_the_next_with_a_greater_token(
         self, one: Store[Any], two: Store[Any], expiry: float
     ) -> None:
@@ -140,6 +149,7 @@ class ElectionSuite:
         one.release(held.session, TIMEOUT)
         assert isinstance(two.renew(successor.session, TIMEOUT), float), "a late release took it"
 
+    @pytest.mark.parametrize("ttl", [2.0])
     def test_a_renewed_key_is_kept(
         self, election: StoreElection, one: Store[Any], two: Store[Any]
     ) -> None:
@@ -175,6 +185,7 @@ class ElectionSuite:
         assert token_of(again) >= token_of(first)
         assert isinstance(one.renew(again.session, TIMEOUT), float)
 
+    @lasting
     def test_one_winner_in_every_race(self, election: StoreElection, one: Store[Any]) -> None:
         start = threading.Barrier(RACERS)
 
@@ -196,6 +207,7 @@ class ElectionSuite:
             tokens.append(token_of(won))
         assert tokens == sorted(set(tokens))
 
+    @lasting
     def test_a_watch_sees_a_release(self, election: StoreElection, one: Store[Any]) -> None:
         watch = election.watch("two", now)
         if watch is None:
