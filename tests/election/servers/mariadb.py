@@ -4,6 +4,7 @@ import getpass
 import os
 import shutil
 import subprocess
+import tempfile
 import time
 from contextlib import closing, suppress
 
@@ -32,7 +33,10 @@ class Server(Program):
         self.port, self.accounts = free_port(), accounts
         self.data = directory / f"mysql{self.port}"
         self.socket = f"/tmp/otpy-mysql-{self.port}.sock"  # pytest's paths are too long for one
-        self.common = [f"--datadir={self.data}", f"--user={getpass.getuser()}", *self.small]
+        # A server that starts deletes all temporary tables in its tmpdir, also those of others.
+        temporary = tempfile.mkdtemp(dir=directory)
+        folders = [f"--datadir={self.data}", f"--tmpdir={temporary}"]
+        self.common = [*folders, f"--user={getpass.getuser()}", *self.small]
         own = [f"--port={self.port}", "--bind-address=127.0.0.1", f"--socket={self.socket}"]
         command = [self.program, "--no-defaults", *self.common, *own, *self.install(), *options]
         super().__init__(command, self.data.with_suffix(".log"), self.answers)
