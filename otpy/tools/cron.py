@@ -31,7 +31,7 @@ from otpy.cron.timetable import missed_slots, next_runs
 from otpy.cron.trees import crons_in
 from otpy.cron.urls import ledger_of
 from otpy.cron.zones import read_zone
-from otpy.terms.errors import BadArgument, StoreError
+from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.names import At
 from otpy.terms.secrets import redacted
 from otpy.tools.look.errors import INTERRUPTED, MISUSED, CommandError, Unreached
@@ -150,11 +150,16 @@ def _opened(options: CronOptions, node: str | None) -> Generator[Requests, None,
         connection = Connection(database)
         connection.is_open = True  # the command creates no tables
         requests = Requests(connection, crontab)
-        if crontab and database.exists():
-            with requests.reading() as turn:
-                for name, row in turn.named_entries([*crontab]).items():
-                    crontab[name] = crontab[name].at(row.schedule)
-        yield requests
+        try:
+            if crontab and database.exists():
+                with requests.reading() as turn:
+                    for name, row in turn.named_entries([*crontab]).items():
+                        crontab[name] = crontab[name].at(row.schedule)
+            yield requests
+        except StoreRefused:
+            if database.exists():
+                database.open()  # its error says how to grant a missing right
+            raise
 
 
 @contextmanager

@@ -13,6 +13,7 @@ from otpy.cron.urls import open_database
 from otpy.election._mysql_url import mysql_url
 from otpy.election.store import Taken
 from otpy.testing.suites._elections import now, wait_until_held
+from otpy.tools.cli import main
 from tests.election.servers import ORACLE, module_of
 from tests.election.servers.programs import certificate
 
@@ -107,6 +108,13 @@ def test_a_missing_right_is_refused_with_the_statements_that_help(server, databa
     for statement in re.findall(r"(?s)(\w.*?);", str(raised.value).partition("must run:")[2]):
         server.sql(statement.replace("...", database), database=database)
     use(user)
+
+
+def test_the_command_names_the_statements_that_grant_a_missing_right(url, user, capsys):
+    with closing(open_database(url)) as ledger:
+        ledger.open()
+    assert main(["cron", "list", user]) == 2
+    assert "GRANT SELECT, INSERT, UPDATE, DELETE ON otpy_cron_entry" in capsys.readouterr().err
 
 
 def test_tls_and_a_socket(server, database, user):
