@@ -1,18 +1,18 @@
 """The options of a node.
 
 To add one, add a field here and a parameter to ``start_node`` and ``node.start``;
-``tests/cluster/test_options.py`` compares them. ``asgi`` passes on every field, and so does the
-test kit's ``Cluster``, apart from the addresses and the cookie, which it chooses itself. A field
-whose type is ``Annotated`` with a help text also becomes a flag and a variable of ``otpy run``.
+``tests/cluster/test_options.py`` compares them. ``asgi`` and the test kit pass on every field. A
+field whose type is ``Annotated`` with a help text also becomes a flag and a variable of
+``otpy run``.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Annotated, Any, Self
 
 from otpy.distribution.start import MeshOptions
 from otpy.global_ import _check_names_options
-from otpy.runtime.arguments import check_flag, check_seconds
+from otpy.runtime.arguments import check_flag, check_seconds, listed
 from otpy.runtime.switch_interval import check_switch_interval
 from otpy.runtime.watchdog import Watchdog
 from otpy.terms.defaults import (
@@ -22,7 +22,10 @@ from otpy.terms.defaults import (
     ORPHAN_GRACE,
     SYNC_NODES_TIMEOUT,
 )
-from otpy.terms.values import all_in_seconds
+from otpy.terms.errors import BadArgument
+from otpy.terms.names import is_node_name
+from otpy.terms.texts import shown, suggestion
+from otpy.terms.values import all_in_seconds, is_mapping
 
 INTERNAL = ("inspects", "timings")  # fields that only otpy's own tools and tests set
 
@@ -62,3 +65,43 @@ class NodeOptions(MeshOptions, frozen=True, kw_only=True):
 
 
 NAMES = tuple(name for name in NodeOptions.__struct_fields__ if name not in INTERNAL)
+PerNode = Mapping[str, Mapping[str, Any]]  # options by the name of a node
+
+
+def full_name(node: str, nodes: Collection[str]) -> str:
+    """Return the node with this name, or this part before its ``@``. Raises ``BadArgument``."""
+    for name in nodes:
+        if node in (name, name.split("@")[0]):
+            return name
+    raise BadArgument(f"node={shown(node)}; expected one of {', '.join(nodes)}")
+
+
+def for_each_node(
+    what: str, nodes: Collection[str], common: Mapping[str, Any], per_node: PerNode | None
+) -> dict[str, dict[str, Any]]:
+    """Return the options of each node of a cluster in a test. Raises ``BadArgument``.
+
+    ``refused`` becomes a list of the full names of other nodes.
+    """
+    common = {**_known(what, common), "refused": listed("refused", common.get("refused", ()))}
+    found = {name: dict(common) for name in nodes}
+    if per_node is not None and not (
+        is_mapping(per_node) and all(map(is_mapping, per_node.values()))
+    ):
+        raise BadArgument('per_node=: expected a dict of dicts, such as {"a": {"port": 9100}}')
+    for node, own in (per_node or {}).items():
+        found[full_name(node, nodes)] |= _known(what, own)
+    for name, options in found.items():
+        given = listed("refused", options["refused"])
+        names = [one if is_node_name(one) else full_name(one, nodes) for one in given]
+        options["refused"] = [one for one in names if one != name]
+    return found
+
+
+def _known(what: str, options: Mapping[str, Any]) -> dict[str, Any]:
+    for option in options.keys() - NAMES:
+        raise BadArgument(
+            f"{what}(..., {option}=...): expected one of the options {', '.join(sorted(NAMES))}"
+            + suggestion(option, NAMES)
+        )
+    return all_in_seconds(options)

@@ -14,7 +14,7 @@ from typing import Any, assert_never
 from msgspec.structs import replace
 
 from otpy import process
-from otpy.cluster.options import NodeOptions
+from otpy.cluster.options import NAMES, NodeOptions, PerNode, for_each_node
 from otpy.cluster.start import start_global_names
 from otpy.distribution._machines.dialing import AutoConnect
 from otpy.distribution.memory import Network
@@ -65,6 +65,18 @@ def _later_than(clock: VirtualClock, instant: float) -> Callable[[], bool]:
     return lambda: clock.time > instant
 
 
+def _simulated(options: dict[str, Any]) -> NodeOptions:
+    """Return the options of a simulated node. Raises ``BadArgument``."""
+    for option in ("discovery", "network", "beam"):
+        if options.get(option) is not None:
+            raise BadArgument(
+                f"{option}= cannot be simulated, because the nodes meet in the simulation's own "
+                "network; leave it out, or use Cluster"
+            )
+    check_seconds("orphan_grace", options["orphan_grace"])
+    return NodeOptions(**options)
+
+
 class ClusterSimulation(Simulation):
     """A simulated cluster: ``ClusterSimulation(seed, ("a@sim", "b@sim")).call("a@sim", fn)``.
 
@@ -73,9 +85,15 @@ class ClusterSimulation(Simulation):
     by the next ``wait`` or ``let_faults_pass``. These raise ``StartError`` if an exit ended
     ``start``, for example because a supervisor's child did not start, and ``NodeError`` if such an
     exit came later, while the node ran. With ``recording`` the history also says, for each instant,
-    which process each node takes for the holder of each global name. The other options are those
-    of ``start_node``, and apply to all nodes. With ``state_dir`` each node stores the leases that
-    it has granted on its own simulated disk, in files whose names begin with ``state_dir``.
+    which process each node takes for the holder of each global name.
+
+    The other options are those of ``start_node``, and apply to all nodes.
+    ``per_node={"c": {"hidden": True}}`` gives single nodes options of their own. ``refused`` names
+    nodes that are cut off from the start, until ``heal``. With ``state_dir`` each node stores the
+    leases that it has granted on its own simulated disk, in files whose names begin with
+    ``state_dir``. A simulation has no sockets and no real time. So ``cookie``, ``directory``,
+    ``sync_nodes_timeout``, ``green_limit``, ``watchdog`` and ``switch_interval`` have no effect,
+    and ``discovery``, ``network`` and ``beam`` must be None. Raises ``BadArgument``.
 
     The data folder of ``ra`` is simulated too. A write takes virtual time, the folder survives a
     crash of its node, and a crash during a write leaves all of that write or nothing.
@@ -95,18 +113,23 @@ class ClusterSimulation(Simulation):
         net_ticktime: Seconds = NET_TICKTIME,
         names_per_minute: int | None = NAMES_PER_MINUTE,
         orphan_grace: Seconds = ORPHAN_GRACE,
+        per_node: PerNode | None = None,
+        **options: Any,
     ) -> None:
-        self._options = NodeOptions.among(locals())
-        check_seconds("orphan_grace", orphan_grace)
+        options |= {name: value for name, value in locals().items() if name in NAMES}
         super().__init__(seed, nodes)
+        given = for_each_node("ClusterSimulation", nodes, options, per_node)
+        self._options = {name: _simulated(own) for name, own in given.items()}
         self.names = nodes
         self._start = start
-        self._state_dir = state_dir
         self._raised: list[Exception] = []
         self._skewed: dict[str, object] = {}  # a token of each node's latest ``ClockSkew``
         draw = self.sched.draw
         self.network = Network(self.sched.clock, lambda: draw.uniform(SHORTEST, LONGEST))
         self.sched.sources.append(self.network)
+        for name, own in given.items():
+            if own["refused"]:
+                self.network.partition([name], own["refused"])
         self.meshes: dict[str, Mesh] = {}
         self.disks: dict[str, Disk] = {name: Disk() for name in nodes}
         self._raft_stores: dict[tuple[str, Path], SimulatedStore] = {}
@@ -133,11 +156,11 @@ class ClusterSimulation(Simulation):
         node.own(Holder).disk = self.disks[name]
         node.own(Folders).open = partial(self._raft_store, name)
         self.history.watch(node)
-        options = replace(self._options, network=self.network)
+        options = replace(self._options[name], network=self.network, refused=())
         node.orphan_grace = options.orphan_grace
         self.meshes[name] = open_mesh(node, MeshOptions.checked(options, name))
-        path = self._state_dir
-        folder = None if path is None else DiskFolder(self.disks[name], path)
+        path = options.state_dir
+        folder = None if path is None else DiskFolder(self.disks[name], str(path))
 
         def body() -> None:
             try:

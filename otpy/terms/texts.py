@@ -288,6 +288,14 @@ def short_path(file: str) -> str:
     return file[max(found, default=-1) + 1 :]
 
 
+def suggestion(word: object, known: Iterable[str]) -> str:
+    """Return `` (did you mean 'x'?)`` if ``word`` is like a known one, else an empty text."""
+    from difflib import get_close_matches  # only errors need it
+
+    near = get_close_matches(text_of(word), known, 1)
+    return f" (did you mean {near[0]!r}?)" if near else ""
+
+
 def type_name(value: Any) -> str:
     """Return the qualified name of a value's class: ``ValueError``, ``shop.orders.OutOfStock``."""
     kind = type_of(value)

@@ -30,6 +30,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN, Crash
 from otpy.testing._channel import Channel
 from otpy.testing._fork_server import leave_network
+from otpy.testing._node_options import unpacked
 from otpy.testing.assertions import eventually
 
 FORMAT = "%(asctime)s.%(msecs)03d [%(levelname)s] %(name)s: %(message)s"
@@ -52,13 +53,7 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
     try:
         for module, file in plan["modules"]:
             load(module, file)
-        node = start_node(
-            plan["name"],
-            cookie=plan["cookie"],
-            directory=plan["directory"],
-            refused=plan["refused"],
-            **plan["options"],
-        )
+        node = start_node(plan["name"], refused=plan["refused"], **unpacked(plan["options"]))
     except BaseException as error:
         channel.send(0, "failed", encode(Crash.of(error)))
         raise
@@ -151,7 +146,7 @@ def refuse(node: Node, before: list[str], now: list[str]) -> None:
     for name in before:
         if name not in now:
             mesh.heal(name)
-    eventually(lambda: not any(name in mesh.nodes() for name in now), REFUSAL_TIMEOUT)
+    eventually(lambda: not any(name in mesh.nodes("all") for name in now), REFUSAL_TIMEOUT)
 
 
 # Functions that the test's ``Cluster`` calls.
@@ -163,17 +158,17 @@ def see(present: list[str], absent: list[str], timeout: float) -> list[str]:
     assert isinstance(mesh, Mesh)
 
     def right() -> bool:
-        nodes = mesh.nodes()
+        nodes = mesh.nodes("all")
         here = all(name in nodes for name in present)
         return here and not any(name in nodes for name in absent)
 
     try:
         eventually(right, timeout)
     except AssertionError:
-        return mesh.nodes()
+        return mesh.nodes("all")
     if timeout > 0:
         _learn_names([*present, mesh.node.name], timeout)
-    return mesh.nodes()
+    return mesh.nodes("all")
 
 
 def _learn_names(nodes: list[str], timeout: float) -> None:

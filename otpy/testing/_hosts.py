@@ -101,9 +101,8 @@ class Hosts(Cluster):
             file = None
         return module, file, text
 
-    @property
-    def directory(self) -> Path:
-        """The directory that ``otpy ls`` reads if ``folder`` is that of temporary files."""
+    def _own_directory(self) -> Path:
+        """Return the directory that ``otpy ls`` reads if ``folder`` is that of temporary files."""
         return self.folder / f"otpy-nodes-{os.getuid()}"
 
     @property
@@ -261,11 +260,15 @@ class Hosts(Cluster):
         if self.releases:
             others = [place for place in sys.path if Path(place).resolve() not in self.releases]
             plan["path"] = [str(self.releases[host.release - 1]), *others]
-        if self._options.get("state_dir") is not None and host.disks > 1:
-            plan["options"]["state_dir"] += f".{host.disks}"
         # As under ``otpy run``, no other node can send a class before its module is imported.
         plan["modules"] = [*plan["modules"], self._tree[:2]]
         return plan | {"name": host.node, "shutdown": STOP_TIMEOUT}
+
+    def _node_options(self, name: str) -> dict[str, Any]:
+        options, disks = super()._node_options(name), self.all[self._number(name) - 1].disks
+        if options.get("state_dir") is not None and disks > 1:
+            options["state_dir"] += f".{disks}"
+        return options
 
     # Faults.
 
@@ -303,8 +306,8 @@ class Hosts(Cluster):
             program.answer(asked, CLUSTER_TIMEOUT)
 
     def _refused(self, name: str) -> list[str]:
-        slots = super()._refused(name)
-        return [host.node for host in self.all if host.slot in slots]
+        nodes = {host.slot: host.node for host in self.all}
+        return [nodes.get(one, one) for one in super()._refused(name)]
 
     # Requests.
 
@@ -337,6 +340,8 @@ class Hosts(Cluster):
         variables = {key: value for key, value in os.environ.items() if not key.startswith("OTPY_")}
         variables |= dict.fromkeys(("XDG_RUNTIME_DIR", "TMPDIR"), str(self.folder))
         variables["OTPY_COOKIE"] = self.cookie
+        if self._directory is not None:
+            variables["OTPY_DIRECTORY"] = str(self._directory)
         return subprocess.run(
             command,
             env=variables,

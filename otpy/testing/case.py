@@ -9,6 +9,7 @@ The node stops. Any error in these steps fails the test.
 import asyncio
 import contextlib
 import inspect
+import secrets
 import threading
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator
 from contextlib import contextmanager, suppress
@@ -150,15 +151,35 @@ class Failures(list[str]):
     """The errors at the end of a test."""
 
 
+def _start_node(options: dict[str, Any] | None) -> Node:
+    """Start the node of a test. It has a mesh only if there are ``options`` of ``start_node``."""
+    name, grace = "test@127.0.0.1", 1.0
+    if options is None:
+        node = Node(name, orphan_grace=grace).start()
+        global_.start(node)
+        return node
+    from otpy.cluster.start import start_node  # most tests need no mesh
+
+    # Unless the test asks for it, the node neither finds nor admits the user's other nodes.
+    defaults: dict[str, Any] = {"orphan_grace": grace, "cookie": secrets.token_hex(32)}
+    if options.get("directory") is None and options.get("network") is None:
+        defaults["discovery"] = []
+    return start_node(name, **(defaults | options))
+
+
 class Case:
     """A node, the test as one of its processes, and the cleanup after the test."""
 
-    def __init__(self, stop_timeout: float = 10.0, leaves_processes: bool = False) -> None:
+    def __init__(
+        self,
+        stop_timeout: float = 10.0,
+        leaves_processes: bool = False,
+        options: dict[str, Any] | None = None,
+    ) -> None:
         self.stop_timeout = stop_timeout
         self.leaves_processes = leaves_processes
         self.threads = Threads()
-        self.node = Node("test@127.0.0.1", orphan_grace=1.0).start()
-        global_.start(self.node)
+        self.node = _start_node(options)
         set_default_node(self.node)
         self.processes = Processes(self.node)
         self._before = THREAD.proc

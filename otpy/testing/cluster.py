@@ -20,20 +20,22 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Literal, TypeVar, overload
 
-from otpy.cluster.options import NAMES
+from otpy.cluster.options import PerNode, for_each_node, full_name
 from otpy.distribution.codec import encode
+from otpy.distribution.cookie import check_cookie
 from otpy.erpc import LOST, Outcome, _value_of
 from otpy.runtime.arguments import check_timeout
 from otpy.terms.defaults import NET_TICKTIME
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, all_in_seconds, in_seconds, is_whole
+from otpy.terms.values import Seconds, in_seconds, is_whole
 from otpy.testing import _cluster_node as there
 from otpy.testing._cluster_process import ClusterFailed as ClusterFailed
 from otpy.testing._cluster_process import Expected, Program, await_views, named, named_module
 from otpy.testing._fork_server import ForkServer
 from otpy.testing._namespaces import APART, MAX_NODES, Namespaces, check_possible, host
+from otpy.testing._node_options import classes_in, packed
 from otpy.testing.assertions import probed
 
 T = TypeVar("T")
@@ -43,10 +45,6 @@ LOOPBACK = "127.0.0.1"
 CALL_TIMEOUT = 10.0  # seconds, for one call
 SHUTDOWN_TIMEOUT = 5.0  # seconds for the supervisors of a node that stops
 CLUSTER_TIMEOUT = 20.0  # seconds until all nodes must have the expected view
-# Options of ``start_node`` that ``Cluster`` accepts: it does not set them, and they can be sent.
-OPTIONS = frozenset(NAMES) - {
-    *("cookie", "directory", "discovery", "hidden", "host", "network", "port", "refused"),
-}
 SHOWN_LINES = 200  # lines of a node's log that a failed test shows
 WIDEST_LINE = 2000  # characters of such a line
 # Cookies of clusters that have ended, for the next ones. A new one costs each program that uses it
@@ -72,12 +70,25 @@ class Cluster:
     and both sides notice at once. With "netns", each node has its own network namespace, packets
     are dropped silently, and the nodes notice after ``net_ticktime`` seconds. This needs root and
     iproute2. ``modules`` are loaded by every node at the start: list those that define the messages
-    between nodes. ``folder`` keeps the logs; without it they are deleted in the end. Other options
-    are those of ``start_node`` and apply to every node, such as ``lease_time=1.0``, or
-    ``prevent_overlapping_partitions=False`` for a test that cuts only some pairs of nodes. In a
-    ``state_dir`` each node has its own directory, which it keeps over ``kill`` and ``restart``.
+    between nodes. ``folder`` keeps the logs; without it they are deleted in the end.
 
-    Raises ``BadArgument``.
+    Other options are those of ``start_node`` and apply to every node, such as ``lease_time=1.0``,
+    or ``prevent_overlapping_partitions=False`` for a test that cuts only some pairs of nodes.
+    ``per_node={"c": {"hidden": True}}`` gives single nodes options of their own.
+
+    - ``cookie`` and ``directory`` replace those of the cluster.
+    - ``port`` is that of the first node, and the others count up from it. With "netns" all nodes
+      have this port, because each has its own address.
+    - ``refused`` names nodes that are cut off from the start, until ``heal``.
+    - Each node gets a copy of the strategies in ``discovery``, so their attributes must be values
+      that can be sent. The node is listed in the directory, but does not look there for others.
+    - In a ``state_dir`` each node has its own directory, which it keeps over ``kill`` and
+      ``restart``.
+
+    The cluster waits only for connections that the nodes open by themselves. So it waits for no
+    ``hidden`` node, and for no node with another cookie.
+
+    Raises ``BadArgument``, and ``NotSendable`` for an option that cannot reach the nodes.
 
     The functions that nodes run must be in a module that they can import, not in a script. The
     nodes end with the program that started them, even after ``kill -9``. The namespaces of "netns"
@@ -88,37 +99,64 @@ class Cluster:
         self,
         nodes: int = 3,
         *,
-        network: Network = "mesh",
+        network: Network | None = "mesh",
         net_ticktime: Seconds = NET_TICKTIME,
         modules: Iterable[ModuleType | str] = (),
         folder: str | Path | None = None,
         forks: ForkServer | None = None,
+        per_node: PerNode | None = None,
         **options: Any,
     ) -> None:
-        net_ticktime, options = in_seconds(net_ticktime), all_in_seconds(options)
         if not is_whole(nodes, 1) or nodes > MAX_NODES:
             raise BadArgument(
                 f"Cluster({shown(nodes)}): expected a number of nodes from 1 to {MAX_NODES}"
             )
-        if network not in ("mesh", "netns"):
-            raise BadArgument(f"network={shown(network)}; expected 'mesh' or 'netns'")
-        for option in options.keys() - OPTIONS:
-            known = ", ".join(sorted(OPTIONS))
-            raise BadArgument(f"Cluster(..., {option}=...): expected one of the options {known}")
-        self.network = network
-        self.net_ticktime = net_ticktime
-        self.cookie = _take_cookie()
-        self._holds_cookie = True
-        self._options = options
-        self._modules = [named_module(module) for module in modules]
+        if network not in ("mesh", "netns", None):
+            raise BadArgument(
+                f"network={shown(network)}; expected 'mesh' or 'netns'. OS processes cannot share "
+                "a network in memory; ClusterSimulation has one"
+            )
+        self.network = network or "mesh"
+        self.net_ticktime = in_seconds(net_ticktime)
+        names = [f"{_short(number)}@{self._host(number)}" for number in range(1, nodes + 1)]
+        self._options = self._options_of(names, options, per_node)
+        classes = (kind for own in self._options.values() for kind in classes_in(own))
+        needed = dict.fromkeys(kind.__module__ for kind in classes)
+        self._modules = [named_module(module) for module in (*modules, *needed)]
+        self._directory: str | Path | None = options.get("directory")
+        self._makes_cookie = self._holds_cookie = options.get("cookie") is None
+        self.cookie: str = _take_cookie() if self._makes_cookie else options["cookie"]
         self._temporary: tempfile.TemporaryDirectory[str] | None = None
         self._folder = None if folder is None else Path(folder)
-        self._forks = forks if network == "mesh" else None  # else one in a network of its own
+        self._forks = forks if self.network == "mesh" else None  # else one in a network of its own
         self._forks_are_ours = self._forks is None
         self._namespaces: Namespaces | None = None
-        names = (f"{_short(number)}@{self._host(number)}" for number in range(1, nodes + 1))
         self._programs: dict[str, Program | None] = dict.fromkeys(names)
-        self._cuts: dict[tuple[str, str], None] = {}  # (sender, receiver)
+        self._cuts: dict[tuple[str, str], None] = {  # (sender, receiver)
+            (other, name): None for name in names for other in self._options[name].pop("refused")
+        }
+
+    def _options_of(
+        self, names: list[str], common: dict[str, Any], per_node: PerNode | None
+    ) -> dict[str, dict[str, Any]]:
+        """Return the options of each node. Most values are checked when the node starts."""
+        port = common.get("port")
+        found = for_each_node("Cluster", names, common, per_node)
+        with_port = {
+            full_name(one, names) for one, own in (per_node or {}).items() if "port" in own
+        }
+        for index, (name, own) in enumerate(found.items()):
+            if own.pop("network", None) is not None:
+                raise BadArgument("per_node has a network; expected network= for the whole cluster")
+            if own.get("cookie") is not None:
+                check_cookie(own["cookie"])
+            if is_whole(port, 1) and self.network == "mesh" and name not in with_port:
+                own["port"] = port + index
+            if own.get("state_dir") is not None:
+                own["state_dir"] = str(Path(own["state_dir"]) / name)
+            own.setdefault("net_ticktime", self.net_ticktime)
+            packed(own)  # so that it raises here, and not in a thread of a drill
+        return found
 
     def _host(self, number: int) -> str:
         return LOOPBACK if self.network == "mesh" else host(number)
@@ -132,7 +170,7 @@ class Cluster:
         """
         if self.network == "netns":
             check_possible()
-        if not self._holds_cookie:  # opened again
+        if self._makes_cookie and not self._holds_cookie:  # opened again
             self.cookie, self._holds_cookie = _take_cookie(), True
         try:
             if self.network == "netns":
@@ -185,6 +223,9 @@ class Cluster:
 
         A node in the test process joins the cluster with ``start_node(directory=..., cookie=...)``.
         """
+        return self._own_directory() if self._directory is None else Path(self._directory)
+
+    def _own_directory(self) -> Path:
         return self.folder / "nodes"
 
     @property
@@ -194,10 +235,7 @@ class Cluster:
 
     def name(self, node: str) -> str:
         """Return the full name of a node. Raises ``BadArgument``."""
-        for name in self._programs:
-            if node in (name, name.split("@")[0]):
-                return name
-        raise BadArgument(f"node={shown(node)}; expected one of {', '.join(self._programs)}")
+        return full_name(node, self._programs)
 
     def pid(self, node: str) -> int:
         """Return the OS process id of a running node. Raises ``BadArgument``."""
@@ -422,10 +460,22 @@ class Cluster:
         for program in awake:
             me = program.name
             cut = [n for n in self._programs if (me, n) in self._cuts or (n, me) in self._cuts]
-            near = [one.name for one in awake if one is not program and one.name not in cut]
+            others = [one.name for one in awake if one is not program and one.name not in cut]
+            near = [name for name in others if self._dials(me, name) or self._dials(name, me)]
             absent = cut if self.network == "mesh" else []
             expected.append(Expected(program, near if present else [], absent))
         await_views(expected, timeout)
+
+    def _dials(self, one: str, other: str) -> bool:
+        """Return whether the options of two nodes let ``one`` connect to ``other`` by itself."""
+        mine, theirs = self._node_options(one), self._node_options(other)
+        if mine.get("hidden") or theirs.get("hidden") or mine["cookie"] != theirs["cookie"]:
+            return False
+        if mine.get("auto_connect") == "never":
+            return False
+        if mine.get("discovery") is None:
+            return Path(mine["directory"]) == Path(theirs["directory"])
+        return bool(mine["discovery"])
 
     # Single nodes.
 
@@ -501,11 +551,11 @@ class Cluster:
 
     def _plan(self, name: str) -> dict[str, Any]:
         """Return the settings with which a node's OS process starts."""
+        options = self._node_options(name)
         return {
             "name": name,
-            "cookie": self.cookie,
-            "directory": str(self.directory),
-            "options": {"net_ticktime": self.net_ticktime, **self._node_options(name)},
+            "cookie": options["cookie"],
+            "options": packed(options),
             "refused": self._refused(name) if self._namespaces is None else [],
             "modules": self._modules,
             "unshare": self._namespaces is not None,
@@ -517,9 +567,10 @@ class Cluster:
         }
 
     def _node_options(self, name: str) -> dict[str, Any]:
-        options = dict(self._options)
-        if options.get("state_dir") is not None:
-            options["state_dir"] = str(Path(options["state_dir"]) / name)
+        options = dict(self._options[name])
+        for option, of_cluster in (("cookie", self.cookie), ("directory", self.directory)):
+            if options.get(option) is None:
+                options[option] = of_cluster
         return options
 
 

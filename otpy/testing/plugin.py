@@ -47,6 +47,7 @@ if TYPE_CHECKING:
 CASE: "pytest.StashKey[Case]" = pytest.StashKey()
 WAITS = ("assert_receive", "refute_receive", "eventually")
 MARKER = "otpy_leaves_processes"
+NODE_MARKER = "otpy_node"
 CLUSTERS: "pytest.StashKey[list[Cluster | Drill]]" = pytest.StashKey()
 
 
@@ -68,8 +69,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Register the marker, and set the time for which assertions wait."""
+    """Register the markers, and set the time for which assertions wait."""
     text = f"{MARKER}: processes that the test leaves running on its node are no failure"
+    config.addinivalue_line("markers", text)
+    text = f"{NODE_MARKER}(**options): start the test's node with these options of start_node"
     config.addinivalue_line("markers", text)
     for name in WAITS:
         if seconds := config.getini(f"otpy_{name}_timeout"):
@@ -92,7 +95,9 @@ def otpy_case(request: pytest.FixtureRequest) -> Iterator["Case"]:
 
     item: pytest.Item = request.node
     leaves = bool(item.get_closest_marker(MARKER) or request.config.getini(MARKER))
-    case = Case(float(request.config.getini("otpy_shutdown_timeout")), leaves)
+    marker = item.get_closest_marker(NODE_MARKER)
+    options = None if marker is None else dict(marker.kwargs)
+    case = Case(float(request.config.getini("otpy_shutdown_timeout")), leaves, options)
     item.stash[CASE] = case
     failures = ["the test's end was not reached"]
     try:
@@ -158,6 +163,9 @@ def pytest_fixture_setup(
 @pytest.fixture
 def node(otpy_case: "Case") -> "Node":
     """A fresh node, on which the test runs as a process.
+
+    With ``@pytest.mark.otpy_node(lease_time=1.0)`` it is started by ``start_node``, with these
+    options. It meets other nodes only if you give it a ``cookie`` and a way to find them.
 
     The test fails if it leaves threads running, or processes that neither a link nor
     ``start_supervised`` ends with the test. The marker ``otpy_leaves_processes`` (or the ini option

@@ -19,11 +19,12 @@ from otpy import (
     start_node,
 )
 from otpy import node as nodes
-from otpy.beam import Atom
+from otpy.beam import Atom, Beam
 from otpy.terms.errors import BadArgument, NodeError, NodeNameTaken
 from tests.beam.counter import HERE, Counter
 from tests.beam.dialing import both_dial_at_once
 from tests.beam.nodes import (
+    COOKIE,
     STEP_TIMEOUT,
     Elixir,
     Epmd,
@@ -433,3 +434,9 @@ def test_a_beam_node_with_the_name_of_another_node_is_refused(epmd, tmp_path, ca
 def test_an_otpy_node_outside_the_mesh_is_no_beam_node(epmd):
     with python(epmd) as one, python(epmd, name="two"), one.attached():
         assert nodes.ping("two@127.0.0.1") == "pang"
+
+
+def test_a_node_of_a_test_cluster_connects(cluster, epmd, elixir):
+    beam = Beam(cookie=COOKIE, epmd_port=epmd.port)
+    c = cluster(1, modules=[], beam=beam)
+    assert c.call("a", nodes.connect, elixir.name, timeout=30)

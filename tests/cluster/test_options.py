@@ -1,6 +1,7 @@
 """Every way to start a node offers the options of ``NodeOptions``."""
 
 import inspect
+from functools import partial
 
 import pytest
 from msgspec.structs import fields
@@ -11,7 +12,7 @@ from otpy.distribution.directory import Directory, user_directories
 from otpy.runtime._current import current
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.defaults import SWITCH_INTERVAL
-from otpy.testing import Cluster
+from otpy.testing import Cluster, Drill, simulate
 from otpy.tools.run.options import OPTIONS, node_arguments, parse
 
 COOKIE = "the cookie of the tests of options"
@@ -54,6 +55,23 @@ def test_the_signatures_have_each_option_with_its_default():
     assert keywords(start_node) == DEFAULTS
     of_running_node = dict.fromkeys(("orphan_grace", "green_limit", "watchdog"))
     assert keywords(node.start) == DEFAULTS | of_running_node
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        Cluster,
+        partial(Drill, "app:tree"),
+        partial(ClusterSimulation, 0),
+        partial(simulate, lambda sim: sim.close(), seeds=1, faults=0),
+    ],
+    ids=["Cluster", "Drill", "ClusterSimulation", "simulate"],
+)
+def test_the_test_kit_takes_each_option_for_all_nodes_and_for_one(make):
+    make(**DEFAULTS, per_node={"a": DEFAULTS})
+    for options in ({"hiden": True}, {"per_node": {"a": {"hiden": True}}}):
+        with pytest.raises(BadArgument, match=r"hiden=.*did you mean 'hidden'"):
+            make(**options)
 
 
 def test_otpy_run_has_a_flag_for_each_option_but_the_cookie_and_those_of_tests():
@@ -103,15 +121,41 @@ def test_a_web_worker_is_in_the_usual_directory_and_in_that_of_the_variable(tmp_
         assert any(one.get(started.name) for one in user_directories())
 
 
-def test_a_test_cluster_applies_the_options():
-    with Cluster(1, modules=[__name__], **CHANGED) as nodes:
-        assert nodes.call("a", settings) == CHANGED
+def test_a_test_cluster_applies_the_options(otpy_fork_server):
+    with Cluster(1, modules=[__name__], forks=otpy_fork_server, **CHANGED) as nodes:
+        assert nodes.call("a", settings, timeout=30) == CHANGED
+
+
+@pytest.mark.otpy_node(**CHANGED)
+def test_the_node_of_a_test_applies_the_options_and_stays_apart(otpy_case):
+    assert settings() == CHANGED
+    assert not any(one.get(otpy_case.node.name) for one in user_directories())
 
 
 def test_a_simulation_applies_the_options():
     simulated = {name: value for name, value in CHANGED.items() if name != "green_limit"}
     sim = ClusterSimulation(0, ("a@sim",), **simulated)
     assert sim.call("a@sim", settings) == simulated | {"green_limit": None}
+
+
+def test_a_simulated_node_has_options_of_its_own():
+    sim = ClusterSimulation(0, lease_time=7.0, per_node={"c": {"hidden": True, "lease_time": 8.0}})
+    sim.let_pass(5.0)
+    assert [sim.call(one, node.list_) for one in sim.names] == [["b@sim"], ["a@sim"], []]
+    assert [sim.call(one, settings)["lease_time"] for one in sim.names] == [7.0, 7.0, 8.0]
+
+
+def test_a_simulated_node_that_is_refused_is_cut_off_until_the_network_heals():
+    sim = ClusterSimulation(0, refused=["c"])
+    sim.let_pass(5.0)
+    assert [sim.call(one, node.list_) for one in sim.names] == [["b@sim"], ["a@sim"], []]
+    sim.heal()
+    sim.wait(sim.meshed)
+
+
+def test_a_simulation_refuses_what_needs_sockets():
+    with pytest.raises(BadArgument, match="discovery= cannot be simulated"):
+        ClusterSimulation(0, discovery=[])
 
 
 def test_flags_and_variables_set_the_options():
