@@ -7,13 +7,14 @@ from pathlib import Path
 
 import otpy
 from otpy.inspection.answers import QUESTIONS
-from otpy.terms.released_names import MOVED, PRESENT
+from otpy.terms.released_names import MERGED, MOVED, PRESENT
 
 HOME = Path(otpy.__file__).parent
 NAME = re.compile(r"\botpy(?:\.\w+)+")
 NO_MODULES = {
     *(released for released, _, _ in MOVED),  # modules of the released version
     *PRESENT,
+    *MERGED,
     "otpy.applications",  # a group of entry points
     "otpy.queue_seconds",  # an attribute of spans
     "otpy.W001",  # the id of a check for Django

@@ -19,7 +19,7 @@ from typing import Any, Final, Generic, TypeVar
 import msgspec
 
 from otpy.terms.values import UNSET as UNSET
-from otpy.terms.values import Seconds
+from otpy.terms.values import Seconds, loads_old_pickles
 
 S = TypeVar("S")
 S_co = TypeVar("S_co", covariant=True)
@@ -61,6 +61,7 @@ class Stop(msgspec.Struct, Generic[S_co], gc=False):
     reply: Any = UNSET
 
 
+@loads_old_pickles
 class Ignore(enum.Enum):
     """The type of ``IGNORE``, which ``init`` returns to start no process."""
 

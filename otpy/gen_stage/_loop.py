@@ -46,6 +46,7 @@ from otpy.gen_stage._messages import (
     Leave,
     Subscribe,
 )
+from otpy.gen_stage._messages import Subscription as Subscription  # where old pickles look for it
 from otpy.gen_stage._results import (
     Consumer,
     Emit,

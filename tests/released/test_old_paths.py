@@ -1,0 +1,70 @@
+"""The modules of each release can be imported, and the pickles of the latest one load."""
+
+import json
+import os
+import pickle
+import subprocess
+import sys
+
+import pytest
+
+from otpy.terms.released_names import MERGED, PRESENT
+from tests.released.members import CURRENT, HERE, home_of
+from tests.released.pickles import contents, sample
+from tests.released.released import LATEST, RELEASES
+
+IMPORT = "import importlib, sys\nfor name in sys.argv[1:]: importlib.import_module(name)"
+
+
+def modules_in(home):
+    files = (file.relative_to(home).with_suffix("") for file in (home / "otpy").rglob("*.py"))
+    return {".".join(file.parts).removesuffix(".__init__") for file in files}
+
+
+def python(home, *args):
+    done = subprocess.run(
+        [sys.executable, *args],
+        env={**os.environ, "PYTHONPATH": str(home)},
+        cwd=home,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def test_each_module_of_the_releases_can_be_imported(tmp_path_factory):
+    released = {name for one in RELEASES for name in modules_in(home_of(one, tmp_path_factory))}
+    gone = released - modules_in(CURRENT)
+    assert {"otpy.distribution.class_code", "otpy.terms.unset"} <= gone
+    python(CURRENT, "-c", IMPORT, *sorted(gone))
+
+
+def test_no_old_path_hides_a_present_module():
+    assert not {*PRESENT, *MERGED} & modules_in(CURRENT)
+
+
+def test_a_module_that_was_merged_into_others_has_its_names():
+    from otpy import erpc, rpc
+    from otpy.behaviours._remote import BadRpc, run
+    from otpy.tools.run import log_formats
+    from otpy.tools.run.json_logs import JsonFormatter
+
+    assert (BadRpc, run, JsonFormatter) == (rpc.BadRpc, erpc.run, log_formats.JsonFormatter)
+    with pytest.raises(ImportError):
+        from otpy.behaviours._remote import nothing  # noqa: F401
+
+
+def test_a_pickle_of_each_public_value_loads_as_that_value(tmp_path_factory):
+    pickles = json.loads(python(home_of(LATEST, tmp_path_factory), HERE / "pickles.py"))
+    assert {"otpy:Ok", "otpy:IGNORE", "otpy:Pid", "otpy:CallExit"} <= {*pickles}
+    wrong = {}
+    for path, data in pickles.items():
+        try:
+            loaded = contents(pickle.loads(bytes.fromhex(data)))
+        except Exception as error:  # noqa: BLE001 - the failure lists all of them
+            loaded = error
+        if loaded != (expected := contents(sample(path))):
+            wrong[path] = f"{loaded!r}; expected {expected!r}"
+    assert not wrong, "\n".join(f"{path}: {why}" for path, why in wrong.items())
