@@ -1,6 +1,7 @@
 """The core needs no subject, and a subject loads only what it uses."""
 
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -99,3 +100,10 @@ def test_a_subject_loads_only_the_subjects_that_it_uses(subject):
 
 def test_aio_loads_no_subject():
     assert not loaded_by("import otpy.aio") & {*SUBJECTS}
+
+
+def test_only_the_lists_of_public_names_import_beam():
+    importing = re.compile(r"^\s*(from|import) otpy(\.beam\b| import .*\bbeam\b)", re.MULTILINE)
+    files = [file for file in HOME.rglob("*.py") if HOME / "beam" not in file.parents]
+    found = {file for file in files if importing.search(file.read_text(encoding="utf-8"))}
+    assert found == {HOME / package / "__init__.py" for package in ("", "aio", "election")}

@@ -77,11 +77,11 @@ _HOMES = {
     "cluster_ready": "_cluster",
     "start_node": "_cluster",
 }
+_ELSEWHERE = {"beam": "otpy.beam._aio"}  # modules in the folder of their subject
 
 if TYPE_CHECKING:
     from otpy.aio import (
         application,
-        beam,
         consumer_supervisor,
         cron,
         election,
@@ -98,6 +98,7 @@ if TYPE_CHECKING:
     from otpy.aio._cron import Cron
     from otpy.aio._presence import Presence
     from otpy.aio._pubsub import PubSub
+    from otpy.beam import _aio as beam
 else:
 
     def __getattr__(name):
@@ -105,7 +106,7 @@ else:
             value = getattr(import_module(f"{__name__}.{_HOMES[name]}"), name)
             return globals().setdefault(name, value)
         if name in __all__:
-            return import_module(f"{__name__}.{name}")
+            return import_module(_ELSEWHERE.get(name, f"{__name__}.{name}"))
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 

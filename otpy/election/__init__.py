@@ -14,8 +14,10 @@ Subclass ``Leader``, and give it an election such as ``Postgres`` or ``Etcd``.
   supported. From outside a managed Kubernetes cluster, pass a function as ``token``.
 """
 
+from importlib import import_module
+from typing import TYPE_CHECKING
+
 from otpy.election._elector import LeaderChanged, Lease
-from otpy.election.beam import BeamGlobal
 from otpy.election.behaviour import Election, Leader, call, leader, resign
 from otpy.election.consul import Consul
 from otpy.election.etcd import Etcd
@@ -26,6 +28,19 @@ from otpy.election.names import Pg
 from otpy.election.postgres import Postgres
 from otpy.election.redis import Redis
 from otpy.election.store import StoreElection
+
+# Elections in the folder of another subject, which is imported when they are first used.
+_ELSEWHERE = {"BeamGlobal": "otpy.beam._election"}
+
+if TYPE_CHECKING:
+    from otpy.beam._election import BeamGlobal
+else:
+
+    def __getattr__(name):
+        if name in _ELSEWHERE:
+            return getattr(import_module(_ELSEWHERE[name]), name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
 
 __all__ = [
     "BeamGlobal",

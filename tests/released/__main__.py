@@ -1,6 +1,6 @@
-"""Record what a release has: ``python -m tests.released surface|wire_names|formats [COMMIT]``.
+"""Record what a release has: ``python -m tests.released WHAT [COMMIT]``.
 
-``surface`` writes ``surfaces/COMMIT.txt``, and ``wire_names`` writes ``wire_names.txt``.
+``surface`` writes ``surfaces/COMMIT.txt``, and ``wire_names`` and ``pickles`` a file of that name.
 ``formats`` writes the files in ``tests/formats`` that do not exist yet. The default commit is that
 of the latest release.
 """
@@ -14,7 +14,7 @@ from pathlib import Path
 from tests.released.released import FIRST, LATEST, REPOSITORY, unpack
 
 HERE = Path(__file__).parent
-RECORDS = {"surface": "surfaces/{}.txt", "wire_names": "wire_names.txt"}
+RECORDS = {"surface": "surfaces/{}.txt", "wire_names": "wire_names.txt", "pickles": "pickles.txt"}
 
 
 def main(what: str, commit: str = LATEST) -> None:
@@ -31,7 +31,7 @@ def main(what: str, commit: str = LATEST) -> None:
             command = [sys.executable, str(script), str(REPOSITORY / "tests" / "formats")]
             subprocess.run(command, env=released, check=True)
         else:
-            raise SystemExit(f"{what!r}; expected surface, wire_names or formats")
+            raise SystemExit(f"{what!r}; expected surface, wire_names, pickles or formats")
 
 
 if __name__ == "__main__":

@@ -1,12 +1,12 @@
 """A sample of each public value of otpy, for the tests of pickles.
 
-``python pickles.py`` prints the pickles of the ``otpy`` that Python finds, as JSON.
+``python pickles.py`` prints the pickles of the ``otpy`` that Python finds, one in each line.
 """
 
+import base64
 import dataclasses
 import enum
 import inspect
-import json
 import pickle
 from pkgutil import resolve_name
 
@@ -93,7 +93,8 @@ def main():
         for name in surface.listed(module)
         if is_value(value := getattr(module, name))
     }
-    print(json.dumps({path: pickle.dumps(sample(path)).hex() for path in paths.values()}))
+    for path in sorted(paths.values()):
+        print(path, base64.b64encode(pickle.dumps(sample(path))).decode())
 
 
 if __name__ == "__main__":

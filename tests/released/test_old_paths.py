@@ -1,7 +1,6 @@
 """The modules of each release can be imported, and the pickles of the latest one load."""
 
-import json
-import os
+import base64
 import pickle
 import subprocess
 import sys
@@ -11,7 +10,7 @@ import pytest
 from otpy.terms.released_names import MERGED, PRESENT
 from tests.released.members import CURRENT, HERE, home_of
 from tests.released.pickles import contents, sample
-from tests.released.released import LATEST, RELEASES
+from tests.released.released import RELEASES
 
 IMPORT = "import importlib, sys\nfor name in sys.argv[1:]: importlib.import_module(name)"
 
@@ -21,24 +20,11 @@ def modules_in(home):
     return {".".join(file.parts).removesuffix(".__init__") for file in files}
 
 
-def python(home, *args):
-    done = subprocess.run(
-        [sys.executable, *args],
-        env={**os.environ, "PYTHONPATH": str(home)},
-        cwd=home,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
-
-
 def test_each_module_of_the_releases_can_be_imported(tmp_path_factory):
     released = {name for one in RELEASES for name in modules_in(home_of(one, tmp_path_factory))}
     gone = released - modules_in(CURRENT)
     assert {"otpy.distribution.class_code", "otpy.terms.unset"} <= gone
-    python(CURRENT, "-c", IMPORT, *sorted(gone))
+    subprocess.run([sys.executable, "-c", IMPORT, *sorted(gone)], cwd=CURRENT, check=True)
 
 
 def test_no_old_path_hides_a_present_module():
@@ -56,13 +42,13 @@ def test_a_module_that_was_merged_into_others_has_its_names():
         from otpy.behaviours._remote import nothing  # noqa: F401
 
 
-def test_a_pickle_of_each_public_value_loads_as_that_value(tmp_path_factory):
-    pickles = json.loads(python(home_of(LATEST, tmp_path_factory), HERE / "pickles.py"))
+def test_a_pickle_of_each_public_value_loads_as_that_value():
+    pickles = dict(map(str.split, (HERE / "pickles.txt").read_text().splitlines()))
     assert {"otpy:Ok", "otpy:IGNORE", "otpy:Pid", "otpy:CallExit"} <= {*pickles}
     wrong = {}
     for path, data in pickles.items():
         try:
-            loaded = contents(pickle.loads(bytes.fromhex(data)))
+            loaded = contents(pickle.loads(base64.b64decode(data)))
         except Exception as error:  # noqa: BLE001 - the failure lists all of them
             loaded = error
         if loaded != (expected := contents(sample(path))):

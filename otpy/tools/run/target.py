@@ -19,7 +19,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
-    from otpy.beam._options import Beam
+    from otpy.distribution.start import OtherNodes
 
 EXPECTED = (
     "expected a list of children, a Supervisor or Application class, or a function without "
@@ -64,15 +64,15 @@ def _look_here() -> str:
     return here
 
 
-def find_beam(text: str) -> "Beam":
+def find_beam(text: str) -> "OtherNodes":
     """Return the options for BEAM nodes, as ``find`` does a tree. Raises ``NoTarget``."""
-    from otpy.beam._options import Beam
+    from otpy.distribution.start import OtherNodes
 
     module, name = _loaded(text)
     found = _part(module, name)
     if _is_maker(found):
         found = found()
-    if not isinstance(found, Beam):
+    if not isinstance(found, OtherNodes):
         what = shown(found, 60)
         raise NoTarget(f"--beam {text} is {what}; expected a Beam, or a function that returns one")
     return found

@@ -1,12 +1,26 @@
-"""The requests of ``BeamGlobal`` to the server of names in ``global``."""
+"""Elections between processes of this node and of BEAM nodes, by a name in ``global``.
 
+Elixir's candidates call ``:global.register_name``, and the one that gets the name leads.
+"""
+
+from dataclasses import dataclass
 from typing import Any
 
 from otpy import gen_server, process
 from otpy.beam import global_ as beam_global
 from otpy.beam._global_server import HeldNames, Register, Release, server_of
 from otpy.election._elector import Elections
-from otpy.election.store import Acquired, Holder, Lost, Now, Store, Taken, Watch, pid_of
+from otpy.election.store import (
+    Acquired,
+    Holder,
+    Lost,
+    Now,
+    Store,
+    StoreElection,
+    Taken,
+    Watch,
+    pid_of,
+)
 from otpy.runtime._current import current
 from otpy.terms.errors import BadArgument, NodeError, NotSendable, ReceiveTimeout, StoreError
 from otpy.terms.errors import StoreRefused as Refused
@@ -15,6 +29,27 @@ from otpy.terms.names import pid_to_stored
 from otpy.terms.pid import Pid
 
 RETRY_PAUSE = 1.0  # seconds until a follower tries again although nothing has changed
+
+
+@dataclass(frozen=True)
+class BeamGlobal(StoreElection):
+    """The holder of a name in ``global`` of BEAM nodes leads: ``BeamGlobal(Atom("warmer"))``.
+
+    The node must be connected with a BEAM node. There is no fencing token. When the connection with
+    one of several BEAM nodes breaks, that node can elect another leader at once, while
+    ``surrendered`` of this one still runs.
+    """
+
+    name: Any
+
+    def __post_init__(self) -> None:
+        """Accept any name; the store checks it."""
+
+    def store(self, candidate: str, now: Now) -> Store[Any]:
+        return BeamStore(self.name, candidate, now)
+
+    def watch(self, candidate: str, now: Now) -> Watch:
+        return BeamWatch(self.name)
 
 
 class BeamStore(Store[Pid]):

@@ -1,9 +1,0 @@
-"""The functions of ``otpy.beam`` that wait, for coroutines."""
-
-from otpy.aio.beam import global_, pg
-
-__all__ = ["global_", "pg"]
-
-
-def __dir__() -> list[str]:
-    return __all__
