@@ -156,7 +156,9 @@ class DynamicSupervisor(SupervisorClass, kernel=True):
 def _options(arg: Any) -> dict[str, Any]:
     if arg is None:
         return {}
-    return keywords("DynamicSupervisor", "dynamic_supervisor.start_link, or None", arg)
+    return keywords(
+        "DynamicSupervisor", "dynamic_supervisor.start_link, or None", arg, DynamicOptions
+    )
 
 
 class Driver(InternalServer[Dynamic]):

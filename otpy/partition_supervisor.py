@@ -70,12 +70,12 @@ class PartitionSupervisor(SupervisorClass, kernel=True):
     @classmethod
     def child_spec(cls, arg: PartitionOptions | AnyOptions, /) -> ChildSpec:
         """Return the child specification; the id is the name."""
-        options = _options(arg)
+        options = _options(arg, PartitionOptions if cls is PartitionSupervisor else None)
         return ChildSpec(options["name"], (cls.start_link, (options,)), type="supervisor")
 
 
-def _options(arg: Any) -> dict[str, Any]:
-    options = keywords("PartitionSupervisor", "partition_supervisor.start_link", arg)
+def _options(arg: Any, known: type | None = PartitionOptions) -> dict[str, Any]:
+    options = keywords("PartitionSupervisor", "partition_supervisor.start_link", arg, known)
     for needed in ("name", "child_spec"):
         if needed not in options:
             raise BadArgument(

@@ -74,7 +74,7 @@ class TaskSupervisor(DynamicSupervisor):
     @classmethod
     def child_spec(cls, arg: TaskSupervisorOptions | AnyOptions | None, /) -> ChildSpec:
         """Return the child specification; the id is the name if there is one, else the class."""
-        options = _options(arg)
+        options = _options(arg, TaskSupervisorOptions if cls is TaskSupervisor else None)
         name = options.get("name")
         return of_class(
             cls,
@@ -84,10 +84,10 @@ class TaskSupervisor(DynamicSupervisor):
         )
 
 
-def _options(arg: Any) -> dict[str, Any]:
+def _options(arg: Any, known: type | None = TaskSupervisorOptions) -> dict[str, Any]:
     if arg is None:
         return {}
-    return keywords("TaskSupervisor", "task_supervisor.start_link, or None", arg)
+    return keywords("TaskSupervisor", "task_supervisor.start_link, or None", arg, known)
 
 
 def start_link(

@@ -21,7 +21,7 @@ from otpy.runtime._current import check_may_wait
 from otpy.terms.backoff import BackoffOption, backoff_of
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument, BadChildSpec
-from otpy.terms.texts import shown
+from otpy.terms.texts import shown, suggestion
 from otpy.terms.values import (
     Seconds,
     all_in_seconds,
@@ -213,10 +213,30 @@ def check_may_start(cls: type, base: type, path: str) -> None:
         check_may_wait(f"{cls.__name__}.start_link", "aio.supervisor.start_link")
 
 
-def keywords(what: str, of: str, arg: object) -> dict[str, Any]:
-    """Return the keywords of a child ``(Class, {...})``, as a dict. Raises ``BadArgument``."""
+class UnknownOption(BadArgument, TypeError):
+    """The dict of a child has an unknown key, for which a function raises ``TypeError``."""
+
+
+def check_keys(what: str, given: Mapping[Any, Any], options: type) -> None:
+    """Raise ``UnknownOption`` for a key that the ``TypedDict`` of a child's options lacks."""
+    known = options.__annotations__
+    for key in given:
+        if key not in known:
+            raise UnknownOption(
+                f"{what} got the option {shown(key)}{suggestion(key, known)}; "
+                f"expected {', '.join(known)}"
+            )
+
+
+def keywords(what: str, of: str, arg: object, options: type | None) -> dict[str, Any]:
+    """Return the keywords of a child ``(Class, {...})``, as a dict. Raises ``BadArgument``.
+
+    ``options`` is their ``TypedDict``, or None for a subclass, which may take further keys.
+    """
     if not is_mapping(arg):
         raise BadArgument(f"{what} got {shown(arg)}; expected a dict with the keywords of {of}")
+    if options is not None:
+        check_keys(what, arg, options)
     return all_in_seconds(arg)
 
 
@@ -234,7 +254,9 @@ def child_spec(
 def child_spec(child: Any, **overrides: Unpack[ChildFields]) -> ChildSpec:
     """Return the specification that a child stands for, with some fields replaced.
 
-    Type checkers find a misspelt key in ``(Class, {...})`` here, but not in a list of children.
+    Type checkers find a misspelt key in ``(Class, {...})`` here, in ``Class.child_spec({...})`` and
+    in ``ChildSpec(...)``. They cannot find one in a list of children; it raises when the list is
+    used.
     Raises ``BadChildSpec``. ``Supervisor.child_spec/2``.
     """
     spec = child if type(child) is ChildSpec else _made(child)
@@ -277,9 +299,8 @@ def _made(child: Any) -> ChildSpec:
 
 
 def _unknown_key(key: Any) -> BadChildSpec:
-    return BadChildSpec(
-        ("unknown_key", key), f"a child spec has no key {shown(key)}; expected {', '.join(_KEYS)}"
-    )
+    text = f"a child spec has no key {shown(key)}{suggestion(key, _KEYS)}"
+    return BadChildSpec(("unknown_key", key), f"{text}; expected {', '.join(_KEYS)}")
 
 
 _KEYS = ChildSpec.__struct_fields__

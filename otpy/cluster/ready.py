@@ -112,7 +112,7 @@ class ClusterReady:
 
         Raises ``BadArgument``, and ``TypeError`` for other keywords.
         """
-        return _spec(**keywords("ClusterReady", "cluster_ready", arg))
+        return _spec(**keywords("ClusterReady", "cluster_ready", arg, ClusterReadyOptions))
 
 
 def _spec(min_nodes: int, timeout: float) -> ChildSpec:

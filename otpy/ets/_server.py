@@ -80,10 +80,7 @@ class Table:
 
 
 def _child_options(arg: Any) -> dict[str, Any]:
-    given = keywords("Table", "a table", arg)
-    for key in given:
-        if key not in ("name", "type", "keypos"):
-            raise BadArgument(f"Table: unknown keyword {shown(key)}; expected name, type, keypos")
+    given = keywords("Table", "a table", arg, TableOptions)
     if "name" not in given:
         raise BadArgument(f"Table: {shown(given)} has no name")
     return options(**given, access="public", named_table=True)

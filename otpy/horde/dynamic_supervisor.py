@@ -30,7 +30,7 @@ from typing import Any, Literal, NamedTuple, Required, TypedDict, Unpack
 from otpy import gen_server
 from otpy.behaviours._children import ChildCount, ChildInfo
 from otpy.behaviours._flags import check_intensity
-from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords
+from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_keys, keywords
 from otpy.crdt.values import stored_key
 from otpy.distribution.codec import DecodeError, decode
 from otpy.dynamic_supervisor import _check_child, _check_pid
@@ -94,7 +94,9 @@ class DynamicSupervisor:
     @classmethod
     def child_spec(cls, arg: HordeOptions | AnyOptions, /) -> ChildSpec:
         """Return the child specification; the id is the supervisor's name."""
-        return child_spec(**keywords("DynamicSupervisor", "horde.dynamic_supervisor", arg))
+        return child_spec(
+            **keywords("DynamicSupervisor", "horde.dynamic_supervisor", arg, HordeOptions)
+        )
 
 
 def start_link(
@@ -186,6 +188,7 @@ def start_link(
 
 def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
     """Return the specification of a dynamic supervisor as a child; options as ``start_link``."""
+    check_keys("horde.dynamic_supervisor.child_spec", options, HordeOptions)
     if "name" not in options:
         raise BadArgument("horde.dynamic_supervisor.child_spec: a name is required")
     return ChildSpec(

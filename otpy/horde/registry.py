@@ -82,7 +82,9 @@ class Registry:
     @classmethod
     def child_spec(cls, arg: HordeRegistryOptions | AnyOptions, /) -> ChildSpec:
         """Return the child specification; the id is the registry's name."""
-        return child_spec(**keywords("Registry", "horde.registry.start_link", arg))
+        return child_spec(
+            **keywords("Registry", "horde.registry.start_link", arg, HordeRegistryOptions)
+        )
 
 
 def start_link(

@@ -219,9 +219,7 @@ def _start_tracker(name: Name, module: type[Presence[Any]]) -> Pid:
 
 def _options(cls: type[Presence[Any]], arg: Any) -> tuple[Name, Any]:
     """Return the name of a tracker and the argument of its ``init``."""
-    given = {} if arg is None else keywords(cls.__name__, "Presence", arg)
-    for option in given.keys() - {"name", "arg"}:
-        raise BadArgument(f"{cls.__name__} got the option {shown(option)}; expected name or arg")
+    given = {} if arg is None else keywords(cls.__name__, "Presence", arg, PresenceOptions)
     if cls is Presence and "name" not in given:
         raise BadArgument('Presence needs a name: (Presence, {"name": "users"})')
     name = given.get("name", cls)

@@ -23,7 +23,7 @@ from otpy.runtime.process_state import Process
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import At, is_node_name, local_key
 from otpy.terms.pid import Pid
-from otpy.terms.texts import shown
+from otpy.terms.texts import shown, suggestion
 from otpy.terms.values import is_mapping
 
 
@@ -62,7 +62,9 @@ def _start_server(name: str) -> Pid:
 def _name(arg: Any) -> str:
     """Return the name in the argument of a child."""
     if not is_mapping(arg) or list(arg) != ["name"]:
-        raise BadArgument(f'PubSub got {shown(arg)}; expected a name: (PubSub, {{"name": "news"}})')
+        unknown = [key for key in arg if key != "name"] if is_mapping(arg) else []
+        got = shown(unknown[0]) + suggestion(unknown[0], ["name"]) if unknown else shown(arg)
+        raise BadArgument(f'PubSub got {got}; expected a name: (PubSub, {{"name": "news"}})')
     name = local_key(arg["name"])
     local_key(scope_of(name))  # raises if the name is too long for the scope
     return name

@@ -8,7 +8,7 @@ from typing import Any, Literal, Required, TypedDict, cast
 from otpy import gen_server, process, supervisor
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Strategy
-from otpy.behaviours.child_spec import AnyOptions, ChildSpec, of_class
+from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_keys, of_class
 from otpy.behaviours.results import Ok
 from otpy.registry._machine import DuplicateEntries, Entries, UniqueEntries, share
 from otpy.runtime._current import THREAD, check_may_wait, current
@@ -153,6 +153,7 @@ class Registry(Supervisor):
     def _checked(arg: Any) -> dict[str, Any]:
         if not is_mapping(arg):
             raise BadArgument(f"Registry: {shown(arg)}; expected a dict with keys and name")
+        check_keys("Registry", arg, RegistryOptions)
         return options(**arg)
 
 

@@ -93,6 +93,8 @@ def dicts() -> None:
     TaskSupervisor.child_spec({"max_secondsb": MINUTE})  # wrong
     supervisor.child_spec((TaskSupervisor, {"max_secondsb": MINUTE}))  # wrong
     dynamic_supervisor.child_spec({"max_childrenb": 3})  # wrong
+    supervisor.start_link([PubSub.child_spec({"nameb": "news"}), Server])  # wrong
+    supervisor.start_link([supervisor.ChildSpec(1, (print, ()), restrat="temporary")])  # wrong
     pool.child_spec(Server, sze=3)  # wrong
     horde.child_spec(name="rooms", idle_timout=1)  # wrong
     cron.add("x", print, "* * * * *", jiter=1)  # wrong

@@ -16,7 +16,7 @@ FILES = {
     "must_check.py": 0,
     "must_not_check.py": 59,
     "options_that_check.py": 0,
-    "options_that_do_not.py": 34,
+    "options_that_do_not.py": 36,
 }
 Lines = dict[str, set[int]]
 
