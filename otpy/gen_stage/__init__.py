@@ -14,12 +14,7 @@ from otpy.behaviours._requests import waits_as
 from otpy.behaviours.results import UNSET, Next, NoReply
 from otpy.gen_server import GenServer, cast, reply
 from otpy.gen_stage._consuming import LOG
-from otpy.gen_stage._items import (
-    GetDemand,
-    Inform,
-    SetDemand,
-    SubscribeTo,
-)
+from otpy.gen_stage._items import GetDemand, Inform, SetDemand, SubscribeTo
 from otpy.gen_stage._loop import StageLoop
 from otpy.gen_stage._machine import (
     NO_LIMIT,
@@ -28,13 +23,7 @@ from otpy.gen_stage._machine import (
     Dispatcher,
     PartitionDispatcher,
 )
-from otpy.gen_stage._messages import (
-    Ask,
-    Cancel,
-    CancelPolicy,
-    Options,
-    Subscription,
-)
+from otpy.gen_stage._messages import Ask, Cancel, CancelPolicy, Options, Subscription
 from otpy.gen_stage._options import checked_options, subscriptions
 from otpy.gen_stage._results import (
     Consumer,
@@ -47,10 +36,7 @@ from otpy.gen_stage._results import (
 )
 from otpy.gen_stage._stream import Stream
 from otpy.process import Dest
-from otpy.runtime._current import (
-    current,
-    current_for_blocking,
-)
+from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag
 from otpy.runtime.limits import Overflow
 from otpy.runtime.logger import LOG_THREAD

@@ -9,30 +9,11 @@ from typing import Any, Literal
 from otpy import process
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.results import UNSET, NoReply
-from otpy.gen_stage._items import (
-    MORE,
-    Again,
-    Due,
-    Ending,
-    Handling,
-    SubscribeTo,
-    Subscribing,
-)
+from otpy.gen_stage._items import MORE, Again, Due, Ending, Handling, SubscribeTo, Subscribing
 from otpy.gen_stage._machine import Dispatcher
-from otpy.gen_stage._messages import (
-    Ask,
-    Closed,
-    Events,
-    Leave,
-    Subscribe,
-    Subscription,
-)
+from otpy.gen_stage._messages import Ask, Closed, Events, Leave, Subscribe, Subscription
 from otpy.gen_stage._subscriptions import Upstream, announce_stop_to, located
-from otpy.gen_stage._unreadable import (
-    Keeps,
-    ReadAgain,
-    read_message,
-)
+from otpy.gen_stage._unreadable import Keeps, ReadAgain, read_message
 from otpy.runtime.logger import logger
 from otpy.runtime.unreadable import UnreadMessage
 from otpy.terms.gaps import gap_in, readable_reason

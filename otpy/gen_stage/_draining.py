@@ -13,36 +13,18 @@ batch. A stage gives up shortly before its supervisor would kill it, and logs th
 left.
 """
 
-from typing import (
-    Any,
-    NoReturn,
-)
+from typing import Any, NoReturn
 
 from otpy import process
 from otpy.behaviours._internal_server import InternalServer
 from otpy.gen_stage._consuming import LOG
-from otpy.gen_stage._items import (
-    DrainCheck,
-)
-from otpy.gen_stage._machine import (
-    NO_LIMIT,
-)
-from otpy.gen_stage._messages import (
-    Cancel,
-    Drain,
-    Flush,
-)
+from otpy.gen_stage._items import DrainCheck
+from otpy.gen_stage._machine import NO_LIMIT
+from otpy.gen_stage._messages import Cancel, Drain, Flush
 from otpy.gen_stage._producing import ProducingLoop
-from otpy.gen_stage._subscriptions import (
-    Upstream,
-    knows_drain,
-)
+from otpy.gen_stage._subscriptions import Upstream, knows_drain
 from otpy.runtime import process_state
-from otpy.runtime.process_state import (
-    LEAVE,
-    Effects,
-    System,
-)
+from otpy.runtime.process_state import LEAVE, Effects, System
 from otpy.terms.errors import ProcessExit
 from otpy.terms.plain import pid_text
 from otpy.terms.reasons import is_shutdown

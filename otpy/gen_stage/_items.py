@@ -5,9 +5,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from otpy.behaviours._loop import OwnItem
-from otpy.gen_stage._messages import (
-    Options,
-)
+from otpy.gen_stage._messages import Options
 from otpy.terms.messages import Notice
 from otpy.terms.texts import shown
 

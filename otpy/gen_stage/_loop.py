@@ -36,31 +36,11 @@ from otpy.gen_stage._items import (
     SubscribeTo,
     Subscribing,
 )
-from otpy.gen_stage._messages import (
-    Ask,
-    Cancel,
-    Closed,
-    Drain,
-    Events,
-    Flush,
-    Leave,
-    Subscribe,
-)
+from otpy.gen_stage._messages import Ask, Cancel, Closed, Drain, Events, Flush, Leave, Subscribe
 from otpy.gen_stage._messages import Subscription as Subscription  # where old pickles look for it
-from otpy.gen_stage._results import (
-    Consumer,
-    Emit,
-    Manual,
-    Producer,
-    ProducerConsumer,
-)
+from otpy.gen_stage._results import Consumer, Emit, Manual, Producer, ProducerConsumer
 from otpy.gen_stage._subscriptions import Upstream
-from otpy.gen_stage._unreadable import (
-    GiveBack,
-    Keeps,
-    OfferAgain,
-    ReadAgain,
-)
+from otpy.gen_stage._unreadable import GiveBack, Keeps, OfferAgain, ReadAgain
 from otpy.runtime.delivery import answer
 from otpy.runtime.marks import handles_message
 from otpy.runtime.process_state import Call, Cast, From, System

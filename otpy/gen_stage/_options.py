@@ -5,10 +5,7 @@ from difflib import get_close_matches
 from typing import Any, get_args
 
 from otpy.gen_stage._machine import NO_LIMIT
-from otpy.gen_stage._messages import (
-    CancelPolicy,
-    Options,
-)
+from otpy.gen_stage._messages import CancelPolicy, Options
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import in_seconds, is_list, is_mapping, is_seconds, is_tuple, is_whole

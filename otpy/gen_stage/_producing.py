@@ -11,18 +11,8 @@ from otpy import process
 from otpy.behaviours._loop import OwnItem
 from otpy.behaviours.results import UNSET
 from otpy.gen_stage._consuming import LOG, ConsumingLoop
-from otpy.gen_stage._items import (
-    Asking,
-    Done,
-    Ending,
-    Failing,
-    Subscribing,
-)
-from otpy.gen_stage._machine import (
-    NO_LIMIT,
-    PartitionDispatcher,
-    Send,
-)
+from otpy.gen_stage._items import Asking, Done, Ending, Failing, Subscribing
+from otpy.gen_stage._machine import NO_LIMIT, PartitionDispatcher, Send
 from otpy.gen_stage._messages import (
     Ask,
     Cancel,
@@ -33,18 +23,9 @@ from otpy.gen_stage._messages import (
     Subscribe,
     Subscription,
 )
-from otpy.gen_stage._results import (
-    Emit,
-)
-from otpy.gen_stage._subscriptions import (
-    Downstream,
-    knows_drain,
-)
-from otpy.gen_stage._unreadable import (
-    GiveBack,
-    Keeps,
-    OfferAgain,
-)
+from otpy.gen_stage._results import Emit
+from otpy.gen_stage._subscriptions import Downstream, knows_drain
+from otpy.gen_stage._unreadable import GiveBack, Keeps, OfferAgain
 from otpy.runtime.problems import Problem
 from otpy.runtime.unreadable import READS_GAPS, RETRY_INTERVAL
 from otpy.terms.messages import Down
@@ -52,12 +33,7 @@ from otpy.terms.pid import Ref
 from otpy.terms.plain import pid_text
 from otpy.terms.reasons import NORMAL
 from otpy.terms.texts import shown
-from otpy.terms.values import (
-    in_seconds,
-    is_list,
-    is_tuple,
-    type_of,
-)
+from otpy.terms.values import in_seconds, is_list, is_tuple, type_of
 
 
 class ProducingLoop(ConsumingLoop):

@@ -8,10 +8,7 @@ from typing import Any, Generic, NoReturn, Self, TypeVar
 
 from otpy import process
 from otpy.behaviours._closing import ClosingIterator
-from otpy.gen_stage._items import (
-    Again,
-    SubscribeTo,
-)
+from otpy.gen_stage._items import Again, SubscribeTo
 from otpy.gen_stage._messages import (
     Ask,
     Closed,
@@ -23,11 +20,7 @@ from otpy.gen_stage._messages import (
     Subscribe,
     Subscription,
 )
-from otpy.gen_stage._subscriptions import (
-    Upstream,
-    announce_stop_to,
-    located,
-)
+from otpy.gen_stage._subscriptions import Upstream, announce_stop_to, located
 from otpy.gen_stage._unreadable import Keeps, read_message
 from otpy.runtime import waiting
 from otpy.runtime._current import (

@@ -5,19 +5,11 @@ from typing import Any
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._machines.supervision import is_demotion
 from otpy.gen_stage._items import FIRST_PAUSE, LAST_PAUSE, Again, SubscribeTo
-from otpy.gen_stage._messages import (
-    Drain,
-    Options,
-    Subscription,
-)
-from otpy.gen_stage._unreadable import (
-    UnreadableEvents,
-)
+from otpy.gen_stage._messages import Drain, Options, Subscription
+from otpy.gen_stage._unreadable import UnreadableEvents
 from otpy.runtime.names import where
 from otpy.runtime.node import Node
-from otpy.runtime.process_state import (
-    Process,
-)
+from otpy.runtime.process_state import Process
 from otpy.terms.handover import DRAINS
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref

@@ -45,7 +45,7 @@ def start(module: str, file: str | None, name: str, min_nodes: int) -> None:
             join_cluster(min_nodes, JOIN_TIMEOUT)
         if inspect.isroutine(tree):
             tree = tree()
-        top = start_tree(tree, {} if isinstance(tree, type) else {"strategy": "one_for_one"})
+        top = start_tree(tree, {})
     except Exception as error:
         LOG.critical("%s:%s did not start: %s", module, name, text_of(error), exc_info=True)
         raise

@@ -311,8 +311,7 @@ class Cluster:
         """Start a supervisor on a node, as ``supervisor.start_link`` does, and return its pid.
 
         The supervisor lives as long as the node. When the node stops, the supervisor stops its
-        children first. The strategy for a list of children defaults to "one_for_one". Raises
-        ``RemoteError`` if the supervisor does not start.
+        children first. Raises ``RemoteError`` if the supervisor does not start.
         """
         (pid,) = self.start_all(children, [node], **options)
         return pid
@@ -330,8 +329,6 @@ class Cluster:
         ``start``.
         """
         timeout = in_seconds(timeout)
-        if isinstance(children, (list, tuple)):
-            options.setdefault("strategy", "one_for_one")
         chosen = self.nodes if nodes is None else nodes
         started = self.multicall(chosen, there.start_tree, children, options, timeout=timeout)
         return [_value_of(outcome) for outcome in started]
