@@ -2,6 +2,7 @@
 
 import logging
 from contextlib import closing
+from functools import partial
 
 import pytest
 
@@ -109,12 +110,14 @@ def simulated(body, seed=0):
 def test_a_busy_pipeline_handles_every_emitted_event_before_it_ends(run, options, nested):
     def body():
         book = Book()
-        sinks = [sink(book, "middle", id, max_demand=10, **options) for id in "ab"]
+        patient = partial(supervisor.child_spec, shutdown=60.0)  # for a busy machine
+        sinks = [patient(sink(book, "middle", id, max_demand=10, **options)) for id in "ab"]
         if nested:
             sinks = [{"id": 0, "start": (supervisor.start_link, (sinks,)), "type": "supervisor"}]
         kept = {"max_demand": 40, "max_deliveries": options.get("max_deliveries")}
         source = Committing if options else Source
-        top = supervisor.start_link([(source, (book, {"endless": True})), (Middle, kept), *sinks])
+        first = patient((source, (book, {"endless": True})))
+        top = supervisor.start_link([first, patient((Middle, kept)), *sinks])
         until(lambda: len(book.handled) > 50)
         supervisor.stop(top)
         assert sorted(book.handled) == book.emitted

@@ -7,7 +7,7 @@ from otpy.discovery import Entry, LocalDirectory, Static
 from otpy.distribution.directory import Directory
 from otpy.distribution.memory import Network
 from otpy.testing import Cluster, eventually
-from tests.ports import free_port, free_ports
+from tests.ports import free_port
 from tests.testing import drill_program as shop
 
 A, B, C = (f"{letter}@127.0.0.1" for letter in "abc")
@@ -46,9 +46,10 @@ def test_a_node_of_the_test_joins_with_the_cookie_and_directory_that_were_given(
 
 def test_the_nodes_listen_on_the_host_and_count_up_from_the_port(cluster):
     # No other test uses this address, so the port after a free one is free there, too.
-    host, (first, own) = "127.0.0.77", free_ports(2)
-    c = cluster(3, host=host, port=first, per_node={"c": {"port": own}})
-    assert [address(c, name) for name in c.nodes] == [(host, first), (host, first + 1), (host, own)]
+    host, first = "127.0.0.77", free_port()
+    c = cluster(3, host=host, port=first, per_node={"c": {"host": "127.0.0.78", "port": first}})
+    found = [address(c, name) for name in c.nodes]
+    assert found == [(host, first), (host, first + 1), ("127.0.0.78", first)]
     assert views(c) == [[B, C], [A, C], [A, B]]
     c.restart("b")
     assert address(c, B) == (host, first + 1)
