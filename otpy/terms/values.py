@@ -17,8 +17,12 @@ def loads_old_pickles(kind: type[E]) -> type[E]:
     Pickles of earlier versions do that, because the class was a plain one then.
     """
     (member,) = kind
+
+    def new(cls: type[E], value: object = member.value) -> E:
+        return enum.Enum.__new__(cls, value)
+
     changed: Any = kind
-    changed.__new__ = lambda cls, value=member.value: enum.Enum.__new__(cls, value)
+    changed.__new__ = new
     return kind
 
 

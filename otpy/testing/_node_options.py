@@ -64,7 +64,7 @@ def _parts(strategy: Any) -> tuple[Any, dict[str, Any] | None]:
     except NotSendable:
         if not hasattr(strategy, "__dict__"):
             raise
-        return strategy.__class__, vars(strategy)
+        return strategy.__class__, strategy.__dict__
     return strategy, None
 
 
@@ -81,5 +81,5 @@ def _copy(strategy: Any, attributes: dict[str, Any] | None) -> Any:
     if attributes is None:
         return strategy
     made: Any = object.__new__(strategy)
-    vars(made).update(attributes)
+    made.__dict__.update(attributes)
     return made
