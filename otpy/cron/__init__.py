@@ -48,8 +48,9 @@ for a queue, its other stored entries stay due, and ``catch_up`` applies to thos
 - If an entry comes back more than an hour after a release removed it, its missed slots are skipped.
 - Crontabs with an entry in common count as one application, so ``@reboot`` runs when the first of
   its nodes starts.
-- A stored entry whose job no node declares waits, and is reported as a problem. To rename such a
-  function, declare it under its old name: ``"jobs": {"shop.jobs:remind": send_reminder}``.
+- A stored entry whose job no node declares waits, and is reported as a problem.
+- A function with ``@formerly("shop.jobs:remind")`` keeps its oldest name in the ledger, in a
+  crontab and in ``add``. Nodes of both releases then run its entries, also after a rollback.
 """
 
 import secrets

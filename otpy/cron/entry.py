@@ -24,6 +24,7 @@ from otpy.cron._machines.slots import YEAR, CatchUp, Overlap, Policy, Promise, T
 from otpy.cron.callables import Call, check_job
 from otpy.cron.isolated_jobs import check_isolated
 from otpy.cron.zones import doubt_about_zone, read_zone
+from otpy.distribution.codec.naming import find, former_names
 from otpy.runtime.arguments import store_seconds
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument
@@ -282,10 +283,10 @@ def read_jobs(jobs: object) -> dict[str, Entry]:
             raise BadArgument(f"jobs: {error}") from None
         if found.setdefault(name, entry) is not entry:
             raise BadArgument(f'two jobs have the name {name!r}; add {{"name": ...}}')
-    # ``cron.add`` knows a function only by its own name.
-    functions = [one for one in found.values() if _has_unique_name(one.job)]
-    counts = Counter(job_name(one.job) for one in functions)
-    return {job_name(one.job): one for one in functions if counts[job_name(one.job)] == 1} | found
+    # ``cron.add`` knows a function only by its own names.
+    own = [(name, one) for one in found.values() for name in _unique_names(one.job)]
+    counts = Counter(name for name, _ in own)
+    return {name: one for name, one in own if counts[name] == 1} | found
 
 
 def _declaration(one: Any) -> tuple[Any, Mapping[str, Any]]:
@@ -458,7 +459,19 @@ def job_name(job: Any) -> str:
         return f"call {unredacted(job.server)} {unredacted(job.request)}".replace("@", " at ")[:199]
     if not _has_own_name(job):
         raise BadArgument(f'job {shown(job)} has no name of its own; add {{"name": ...}}')
-    return f"{_module_name(job)}:{job.__qualname__}"
+    return _names(job)[-1]  # the oldest, which nodes of every release know
+
+
+def _names(job: Any) -> list[str]:
+    """Return the name of a function or class, and those that ``formerly`` gives, oldest last."""
+    owner, _, method = job.__qualname__.rpartition(".")
+    of_class = former_names(find(job.__module__, owner)) if owner else ()
+    former = former_names(job) or [f"{name}.{method}" for name in of_class]
+    return [*dict.fromkeys([f"{_module_name(job)}:{job.__qualname__}", *former])]
+
+
+def _unique_names(job: object) -> list[str]:
+    return _names(job) if _has_unique_name(job) else []
 
 
 def _module_name(job: Any) -> str:

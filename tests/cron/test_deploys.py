@@ -2,7 +2,8 @@
 
 import pytest
 
-from otpy.cron.entry import Entry
+from otpy import formerly
+from otpy.cron.entry import Entry, job_name, read_jobs
 from tests.cron.virtual import DAY, HOUR, MINUTE, Ran, World
 
 SLOW = {"poll": 10 * MINUTE, "claim_time": HOUR}
@@ -182,6 +183,57 @@ def test_each_canary_with_a_moved_job_is_warned_of_while_the_old_name_runs(caplo
     world.stop()
     world.start(new)
     assert len(warnings(caplog)) == 2
+
+
+def recording(name, runs):
+    def job(slot):
+        runs.append(slot.id)
+
+    job.__module__, _, job.__qualname__ = name.partition(":")
+    return job
+
+
+def test_a_job_with_a_former_name_runs_once_beside_the_old_release(caplog):
+    runs, world = [], World("2026-01-01T08:00:30")
+    renamed = formerly("shop.jobs:send")(recording("shop.mail:deliver", runs))
+    world.start([("0 9 * * *", recording("shop.jobs:send", runs))], **SLOW)
+    world.start([("0 9 * * *", renamed)], "b@sim", **SLOW)
+    world.until("2026-01-01T09:30:00")
+    assert runs == ["shop.jobs:send@2026-01-01T09:00:00Z"]
+    assert warnings(caplog) == []
+
+
+@pytest.mark.parametrize("step", [1, -1], ids=["deploy", "rollback"])
+def test_the_stored_entries_of_a_job_with_a_former_name_run_in_the_other_release(step):
+    runs, world = [], World("2026-01-01T08:00:30")
+    renamed = formerly("shop.jobs:send")(recording("shop.mail:deliver", runs))
+    first, second = [recording("shop.jobs:send", runs), renamed][::step]
+    world.start([], jobs=[first], **SLOW)
+    world.ask("add", "order-7", first, "0 9 * * *")
+    world.stop()
+    world.start([], jobs=[second], **SLOW)
+    world.until("2026-01-01T09:30:00")
+    assert runs == ["order-7@2026-01-01T09:00:00Z"]
+
+
+def test_stored_entries_may_have_any_name_that_their_job_has_had():
+    job = formerly(["office:first", "second"])(named("office:third"))
+    assert read_jobs([job]).keys() == {"office:first", "office:second", "office:third"}
+
+
+@formerly("office:Letters")
+class Mail:
+    @classmethod
+    def send(cls): ...
+
+
+class Post(Mail):
+    pass
+
+
+def test_a_method_has_the_former_name_of_its_class_and_a_subclass_does_not():
+    assert job_name(Mail.send) == "office:Letters.send"
+    assert job_name(Post) == f"{__name__}:Post"
 
 
 def test_reboot_runs_at_each_start_beside_another_application():

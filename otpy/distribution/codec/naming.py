@@ -33,6 +33,11 @@ def add_former_names(value: Any, names: list[str]) -> None:
     _renamed.update(dict.fromkeys(names, (value.__module__, value.__qualname__)))
 
 
+def former_names(value: Any) -> tuple[str, ...]:
+    """The names that a class or function had, the oldest last. A subclass inherits none."""
+    return getattr(value, "__dict__", {}).get(FORMER_NAMES, ())
+
+
 def names_of(value: Any) -> str:
     """The name of a class or function, with its former names. Raises ``Unfit``."""
     module, name = value.__module__, value.__qualname__
@@ -46,7 +51,7 @@ def names_of(value: Any) -> str:
         value = getattr(value, "travels_as", {}).get(value, value)  # see ``waits_as``
     if "<" in name or not (found is value or (method and found == value)):
         raise Unfit(f"{shown(value)} cannot be named from another node; move it to a module")
-    former: tuple[str, ...] = getattr(owner, "__dict__", {}).get(FORMER_NAMES, ())
+    former = former_names(owner)
     text = ":".join(released_name(module_name(module), name))
     return "|".join((text, *(old + method for old in former))) if former else text
 
