@@ -193,10 +193,12 @@ def _unanswered(node: Node) -> Iterator[dict[str, Any]]:
 
 def _crash_loops(node: Node) -> Iterator[dict[str, Any]]:
     """Yield the children that crash and are restarted again and again."""
-    since = node.clock.wall() - CRASH_LOOP_PERIOD
+    now = node.clock.wall()
+    since = now - CRASH_LOOP_PERIOD
     for pid, child in node.counts.restarted.copy().items():
         if child.crashes >= CRASH_LOOP_COUNT and child.ends[-CRASH_LOOP_COUNT][0] > since:
-            text = f"keeps crashing: {child.ends[-1][1]}"
+            at, reason = child.ends[-1][:2]
+            text = f"crashed {child.crashes} times in a row, last {now - at:.0f} s ago: {reason}"
             if (proc := node.procs.get(pid)) is not None:
                 yield _warning("crash_loop", proc, text)
 

@@ -1,5 +1,6 @@
 """The problems of a node, as ``otpy ls`` and the observer say it."""
 
+import re
 import threading
 
 import pytest
@@ -84,7 +85,8 @@ def test_a_child_that_crashes_again_and_again_is_a_problem_for_a_minute(node, mo
     assert crash_loops(node) == []
     end_and_wait_for_restart(tree, "usd")
     (warning,) = eventually(lambda: crash_loops(node))
-    assert (warning["kind"], warning["text"]) == ("crash_loop", "keeps crashing: KeyError: 'usd'")
+    expected = r"crashed 3 times in a row, last \d+ s ago: KeyError: 'usd'"
+    assert re.fullmatch(expected, warning["text"])
     assert warning["pid"].endswith(f".{supervisor.which_children(tree)[0].pid.number}")
     wall = node.clock.wall
     monkeypatch.setattr(node.clock, "wall", lambda: wall() + CRASH_LOOP_PERIOD)

@@ -3,6 +3,7 @@
 import re
 
 from otpy.testing import eventually
+from otpy.tools.look.names import _extent
 from tests.tools.looking import rows
 
 
@@ -88,6 +89,11 @@ def test_cli_14_names_that_nobody_leads_say_what_they_have(alone):
     assert found["names"] == "registry 0 names - - a"
     assert found["jobs"] == "horde 0 children - - a"
     assert re.match(r"cron next \w{3} \d{4}-\d\d-\d\d 09:00\+0000 - - a", found["kinds:report"])
+
+
+def test_the_next_run_of_an_entry_has_its_seconds_if_there_are_any():
+    entry = {"kind": "cron", "paused": False, "next": "2026-01-01T09:00:45+00:00"}
+    assert _extent(entry) == "next Thu 2026-01-01 09:00:45+0000"
 
 
 def test_cli_11_processes_of_otpy_have_their_names(alone):

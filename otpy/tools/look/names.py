@@ -65,8 +65,10 @@ def _extent(one: dict[str, Any]) -> str:
         return one["extent"] or UNKNOWN
     if one["paused"]:
         return "paused"
-    at = one["next"]
-    return UNKNOWN if at is None else f"{datetime.fromisoformat(at):next %a %Y-%m-%d %H:%M%z}"
+    if one["next"] is None:
+        return UNKNOWN
+    at = datetime.fromisoformat(one["next"])
+    return at.strftime(f"next %a %Y-%m-%d %H:%M{':%S' if at.second else ''}%z")
 
 
 def _disputed(items: list[dict[str, Any]]) -> list[str]:
