@@ -35,7 +35,8 @@ def add_former_names(value: Any, names: list[str]) -> None:
 
 def former_names(value: Any) -> tuple[str, ...]:
     """The names that a class or function had, the oldest last. A subclass inherits none."""
-    return getattr(value, "__dict__", {}).get(FORMER_NAMES, ())
+    names: tuple[str, ...] = getattr(value, "__dict__", {}).get(FORMER_NAMES, ())
+    return names
 
 
 def names_of(value: Any) -> str:
