@@ -459,6 +459,8 @@ def cast(server: Dest, request: Any) -> None:
         if target is not None:
             if sched is not None and target.sched is sched and target.limit is None:
                 target.append(Cast(request))
+            elif sched is None and target.sched is None and target.limit is None:
+                put_from(me, target, Cast(request))  # type: ignore[arg-type]  # neither is green
             else:
                 node.delivery.put(me, target, Cast(request))
         elif server.node != node.name and server.node != node.original_identity.node:

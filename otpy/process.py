@@ -69,6 +69,7 @@ from otpy.runtime.arguments import (
     checked_pid,
     checked_ref,
 )
+from otpy.runtime.delivery import send_from
 from otpy.runtime.limits import Overflow, limit_options, limit_own
 from otpy.runtime.mailbox import queue_length, queued
 from otpy.runtime.marks import expects_exit
@@ -94,7 +95,6 @@ from otpy.terms.signals import (
     DemonitorSignal,
     ExitSignal,
     LinkSignal,
-    Message,
     MonitorSignal,
     UnlinkSignal,
 )
@@ -325,21 +325,10 @@ def send(dest: Dest, message: Any, *, nosuspend: bool = False, noconnect: bool =
     me = current()
     if nosuspend or noconnect:
         return _send_if(me, dest, message, nosuspend, noconnect)
-    node = me.node
-    if type(dest) is Pid:
-        proc = node.procs.get(dest)
-        if proc is not None:
-            node.delivery.put(me, proc, message)
-        elif dest.node != node.name and dest.node != node.original_identity.node:  # not ``is_here``
-            node.delivery.stream(me, dest, False, message)
-        return message
-    if type(dest) is At and not node.is_here(dest):
-        node.delivery.stream(me, dest, False, message)
-        return message
-    if isinstance(dest, (Ref, At)):
-        node.delivery.send_signal(me, Message(me.pid, dest, message))
-        return message
-    return send(_found(me, dest), message)
+    if type(dest) is not Pid and not isinstance(dest, (Ref, At)):
+        return send(_found(me, dest), message)
+    send_from(me, dest, message)
+    return message
 
 
 def _found(me: Process, dest: Dest) -> Pid:

@@ -14,6 +14,7 @@ from otpy.gen_stage._machine import Dispatcher
 from otpy.gen_stage._messages import Ask, Closed, Events, Leave, Subscribe, Subscription
 from otpy.gen_stage._subscriptions import Upstream, announce_stop_to, located
 from otpy.gen_stage._unreadable import Keeps, ReadAgain, read_message
+from otpy.runtime.delivery import send_from
 from otpy.runtime.logger import logger
 from otpy.runtime.unreadable import UnreadMessage
 from otpy.terms.gaps import gap_in, readable_reason
@@ -220,7 +221,7 @@ class ConsumingLoop(Loop):
         if demand or confirmed or held:
             intake.open += demand
             subscription = upstream.subscription
-            process.send(subscription.pid, Ask(subscription.ref, demand, confirmed, held))
+            send_from(self.proc, subscription.pid, Ask(subscription.ref, demand, confirmed, held))
         if self.inputs:
             self._confirm()
         if self.flushing:

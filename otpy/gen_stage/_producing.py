@@ -26,6 +26,7 @@ from otpy.gen_stage._messages import (
 from otpy.gen_stage._results import Emit
 from otpy.gen_stage._subscriptions import Downstream, knows_drain
 from otpy.gen_stage._unreadable import GiveBack, Keeps, OfferAgain
+from otpy.runtime.delivery import send_from
 from otpy.runtime.problems import Problem
 from otpy.runtime.unreadable import READS_GAPS, RETRY_INTERVAL
 from otpy.terms.messages import Down
@@ -193,7 +194,7 @@ class ProducingLoop(ConsumingLoop):
                     self.state = result.state
                 self.idle_timeout = None if result.timeout is None else in_seconds(result.timeout)
                 if events:
-                    process.send(self.downstreams[key].address, Events(key, events))
+                    send_from(self.proc, self.downstreams[key].address, Events(key, events))
                 return None
         return self._returned(result, Asking(demand))
 
@@ -209,7 +210,7 @@ class ProducingLoop(ConsumingLoop):
                 self.problem = None
         sends += dispatcher.step()
         for key, events, alone in sends:
-            process.send(self.downstreams[key].address, Events(key, events, alone))
+            send_from(self.proc, self.downstreams[key].address, Events(key, events, alone))
         if self.urgent:
             self._send_flush([key for key, _, _ in sends])
         if (

@@ -12,7 +12,7 @@ from otpy.runtime.process_state import Effects, From, Process, Timed, absent, wi
 from otpy.runtime.remote_limits import LIMITS, RemoteLimits
 from otpy.runtime.scheduler import put_to_all
 from otpy.runtime.spawning import spawn_here
-from otpy.runtime.threads import LockedProcess
+from otpy.runtime.threads import LockedProcess, put_from
 from otpy.terms.errors import NotSendable
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
@@ -66,6 +66,26 @@ def answer(me: Process, from_: From, ok: bool, value: Any) -> None:
             caller.submit_reply(from_.tag, ok, value)
     elif caller is not None or not node.is_here(pid):
         node.delivery.send_signal(me, ReplySignal(pid, from_.ref, ok, value))
+
+
+def send_from(me: Process, dest: Pid | Ref | At, message: Any) -> None:
+    """Send a message of the current process, on this node or to another."""
+    node = me.node
+    proc = node.procs.get(dest)  # type: ignore[arg-type]  # a ``Ref`` or ``At`` is not found
+    if not me.alive:
+        me.raise_dead()
+    if proc is None:
+        is_here = dest.node == node.name or dest.node == node.original_identity.node  # inlined
+        if not is_here and not isinstance(dest, Ref):
+            node.delivery.stream(me, dest, False, message)
+        elif type(dest) is not Pid:
+            node.delivery.send_signal(me, Message(me.pid, dest, message))
+    elif proc.sched is not me.sched or proc.limit is not None:
+        node.delivery.put(me, proc, message)
+    elif proc.sched is not None:
+        proc.append(message)
+    else:
+        put_from(me, proc, message)  # type: ignore[arg-type]  # neither is green
 
 
 def _takes_a_place(signal: Signal) -> TypeGuard[Message | CastSignal | CallSignal]:

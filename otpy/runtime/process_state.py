@@ -527,6 +527,11 @@ class Process:
         tag = self.call_tag = self.tag_for(dest, proof) if proof else next(self.node.numbers)
         self.reply = NO_REPLY
         self.call_to = (tag, dest)
+        if kind != "call" and self.sched is not None:  # as the signal would, in less time
+            target = self.node.procs.get(dest)  # type: ignore[arg-type]  # an At is not found
+            if target is not None and target.sched is self.sched and target.alive:
+                target.append(System(From(self.pid, tag, target.pid), kind, request))
+                return tag
         signal = CallSignal(self.pid, dest, self.pid.request(tag), kind, request, trace)
         try:
             self.node.delivery.send_signal(self, signal, deadline)

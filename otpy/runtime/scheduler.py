@@ -667,6 +667,8 @@ class Scheduler:
         self._sleeping = False
         if self.on_wake is not None:
             self.on_wake()
+        if self.inbound and not self.ready and not self.after_dispatch:
+            self.poll()  # now, instead of after another turn of the loop
         return True
 
 

@@ -150,7 +150,7 @@ class TaskProcess(LockedProcess):
         future, self._future = self._future, None
         if future is not None:
             if asyncio._get_running_loop() is not self.loop:
-                self._on_loop(_finish, future)
+                self._on_loop(_finish if self.node.simulated else _resume, future)
             elif not future.done():
                 future.set_result(None)
 
@@ -352,7 +352,7 @@ class TaskProcess(LockedProcess):
         """Do what ``serve`` does in the other executors."""
         if JOINED.on(self.node) is not None:
             server = _in_scopes(self.node, server)
-        clock = self.node.clock
+        now = self.node.clock.now
         while self.alive:
             if self.leaving is not None:
                 self.leave()
@@ -364,17 +364,19 @@ class TaskProcess(LockedProcess):
                         await result
                 except LastWork as last:
                     await last.rest
-                if self.mailbox and self.turn_is_over():
-                    await self.yield_async()
+                if self.mailbox:  # ``turn_is_over``, inlined
+                    self._steps = steps = self._steps + 1
+                    if steps >= MAX_DISPATCH_MESSAGES or now() - self._turn_began >= TIME_SLICE:
+                        await self.yield_async()
                 continue
             idle = server.idle_timeout
-            deadline = None if idle is None else clock.now() + idle
+            deadline = None if idle is None else now() + idle
             # A loop's timers may fire early by the resolution of its clock.
-            while not self.mailbox and (deadline is None or clock.now() < deadline):
+            while not self.mailbox and (deadline is None or now() < deadline):
                 await self.wait(ANY, deadline)
             if idle is not None and self.turn_is_over():  # a timeout of 0 has not waited
                 await self.yield_async()
-            if deadline is not None and not self.mailbox and clock.now() >= deadline:
+            if deadline is not None and not self.mailbox and now() >= deadline:
                 await await_step(server.handle, TIMED_OUT)
 
 
@@ -492,6 +494,22 @@ def _in_scopes(node: "Node", loop: BehaviourLoop) -> Any:
 def _finish(future: "asyncio.Future[None]") -> None:
     if not future.done():
         future.set_result(None)
+
+
+def _resume(future: "asyncio.Future[None]") -> None:
+    """Do as ``_finish``, in a callback of the loop, and run the task that waits at once.
+
+    The future would schedule the task for the loop's next iteration, which adds a seventh to a call
+    from a coroutine. asyncio has no API to read the callbacks of a future.
+    """
+    if future.done():
+        return
+    callbacks = list(getattr(future, "_callbacks", None) or ())
+    for callback, _ in callbacks:
+        future.remove_done_callback(callback)
+    future.set_result(None)
+    for callback, context in callbacks:
+        context.run(callback, future)
 
 
 class LoopThread:

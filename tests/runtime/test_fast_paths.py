@@ -32,11 +32,12 @@ from otpy import (
 from otpy.behaviours import _calls, _server_loop
 from otpy.behaviours._start import TIMED_OUT, await_reply
 from otpy.distribution.routing import Routing
+from otpy.runtime import tasks
 from otpy.runtime._current import current
 from otpy.runtime.process_state import Interrupted
 from otpy.runtime.tasks import awaited_result, run_sync
 from otpy.simulation.cluster import ClusterSimulation
-from otpy.terms.signals import CastSignal, Message, ReplySignal
+from otpy.terms.signals import CallSignal, CastSignal, Message, ReplySignal
 from tests.cluster.nodes import COOKIE
 from tests.cluster.nodes import cluster as cluster
 from tests.telemetry import traced
@@ -85,6 +86,22 @@ def plain_call(pid, request, timeout):
     return value
 
 
+def plain_state(pid, timeout):
+    me = current()
+    with Interrupted(me):
+        tag = me.call_tag = next(me.node.numbers)
+        asked = CallSignal(me.pid, pid, me.pid.request(tag), "get_state", None)
+        me.node.delivery.send_signal(me, asked)
+        return await_reply(me, timeout, int)
+
+
+def fast_state(pid, timeout):
+    me = current()
+    with Interrupted(me):
+        me.ask(pid, "get_state", None)
+        return await_reply(me, timeout, int)
+
+
 def plainly(kind):
     return lambda pid, body: current().node.delivery.send_signal(
         current(), kind(self_pid(), pid, body)
@@ -99,8 +116,10 @@ def fast_call(*args):
     return awaited_result(aio.call(*args)) if current().is_task else gen_server.call(*args)
 
 
-FAST = SimpleNamespace(send=process.send, cast=gen_server.cast, call=fast_call)
-PLAIN = SimpleNamespace(send=plainly(Message), cast=plainly(CastSignal), call=plain_call)
+FAST = SimpleNamespace(send=process.send, cast=gen_server.cast, call=fast_call, state=fast_state)
+PLAIN = SimpleNamespace(
+    send=plainly(Message), cast=plainly(CastSignal), call=plain_call, state=plain_state
+)
 
 
 def play(way, server, before_each):
@@ -122,11 +141,12 @@ def play(way, server, before_each):
     for body in (1, "text", b"bytes", None, ("tuple", me)):
         for send in (way.send, way.cast, way.cast):
             seen.append(before_each(lambda send=send, body=body: send(server, body) and None))
-    seen += [before_each(lambda: call("got")), call("caller")]
+    seen += [before_each(lambda: call("got")), named(way.state(server, 30)), call("caller")]
     seen += [call("defer", 0.001), call("answer both"), call("stop")]
     seen.append(named(process.receive(Down, where=lambda down: down.ref == ref).reason))
     way.send(server, "lost")
     way.cast(server, "lost")
+    assert way.state(server, 30) == (False, "noproc")
     return [*seen, call("got"), process.info(me, "messages")]
 
 
@@ -229,6 +249,7 @@ def test_the_fast_paths_do_what_the_plain_signals_do(cluster, mode):
         fast = transcripts(FAST)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Routing, "_sent_first", lambda *_: False)
+            patch.setattr(tasks, "_resume", tasks._finish)
             patch.setattr(_server_loop, "answer", plain_answer)
             patch.setattr(gen_server, "answer", plain_answer)
             assert transcripts(PLAIN) == fast
