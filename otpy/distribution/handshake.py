@@ -98,9 +98,9 @@ def hello(
     has_limits: bool = False,
 ) -> bytes:
     """The H frame that node ``me`` sends to ``wanted``."""
-    understood = (*UNDERSTOOD, INSPECTS) if inspects else UNDERSTOOD
+    understood: tuple[str, ...] = (*UNDERSTOOD, INSPECTS) if inspects else UNDERSTOOD
     if has_limits:
-        understood = (*understood, HAS_LIMITS)
+        understood += (HAS_LIMITS,)
     words = Hello(PROTOCOL, me.node, me.started, me.bits, address, wanted, hidden, understood)
     return b"H" + msgspec.msgpack.encode(words)
 
