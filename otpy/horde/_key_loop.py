@@ -31,7 +31,7 @@ from otpy.runtime.mailbox import hold, queue_length
 from otpy.runtime.marks import handles_message
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import Call, Cast, From, Process
-from otpy.terms.awaitables import is_awaitable
+from otpy.terms.awaitables import is_awaitable, is_coroutine
 from otpy.terms.errors import BadArgument, NotSendable
 from otpy.terms.messages import Notice
 from otpy.terms.pid import Pid
@@ -201,7 +201,7 @@ class KeyLoop(Loop):
     def init_done(self, result: Any) -> Any:
         inherited, self.inherited = self.inherited, ()
         self.is_blank = not inherited
-        continues = False
+        continues, noted = False, None
         if type_of(result) is Ok:
             state: Any = inherited[0] if inherited and not self.init_asks else result.state
             result = Ok(state, result.timeout, result.continue_)
@@ -212,12 +212,17 @@ class KeyLoop(Loop):
                 self._arm(0.0, self._save_on_time)
             elif self.saving is not None:
                 self.state = state
-                try:
-                    self.saving.digest = digest_of(self._kept())
-                except Exception as error:  # noqa: BLE001 - of ``hand_off``; the starter gets it
-                    self._init_failed(error)
-        outcome = Loop.init_done(self, result)
+                noted = self._waiting(self._note_unchanged)
+        outcome = self._then(noted, partial(Loop.init_done, self, result))
         return self._then(outcome, self._changed) if continues else outcome
+
+    def _note_unchanged(self) -> None:
+        """Note that the first state needs no saving."""
+        assert self.saving is not None
+        try:
+            self.saving.digest = digest_of(self._kept())
+        except Exception as error:  # noqa: BLE001 - of ``hand_off``; the starter gets it
+            self._init_failed(error)
 
     # Messages.
 
@@ -337,9 +342,12 @@ class KeyLoop(Loop):
             gen_server.reply(from_, value)
 
     def _kept(self) -> Any:
-        """Return the part of the state that moves and is saved."""
+        """Return the part of the state that moves and is saved. This may wait."""
         hand_off = getattr(self.module, "hand_off", None)
-        return self.state if hand_off is None else hand_off(self.state)
+        if hand_off is None:
+            return self.state
+        kept = hand_off(self.state)
+        return process.await_coroutine(kept) if is_coroutine(kept) else kept
 
     def _problem(self) -> Problem:
         return Problem(self.proc.node, LOG, "horde_store", self.horde, owner=self.supervisor.pid)
