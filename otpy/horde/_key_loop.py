@@ -35,7 +35,7 @@ from otpy.terms.awaitables import is_awaitable, is_coroutine
 from otpy.terms.errors import BadArgument, NotSendable
 from otpy.terms.messages import Notice
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import SHUTDOWN, is_shutdown
+from otpy.terms.reasons import SHUTDOWN, is_shutdown, is_word
 from otpy.terms.values import type_of
 
 LOG = logger("otpy.horde")
@@ -393,10 +393,10 @@ class KeyLoop(Loop):
         terminate = partial(Loop.run_terminate, self, reason)
         if reason is SUPERSEDED or not is_shutdown(reason):
             return terminate()
-        return self._then(self._waiting(self._finish), terminate)
+        return self._then(self._waiting(partial(self._finish, reason)), terminate)
 
-    def _finish(self) -> None:
-        """Save the state for the last time, and encode it for a successor."""
+    def _finish(self, reason: Any) -> None:
+        """Save the state for the last time, and encode it if the process ends for a move."""
         failure: StoreFailed | None = None
         try:
             if self.saving is not None:
@@ -409,7 +409,7 @@ class KeyLoop(Loop):
             return
         if failure is not None:
             self._fail_call(("not_saved", str(failure)))
-        if self.refuses_from is not None:
+        if self.refuses_from is not None and is_word(reason, SHUTDOWN):
             self._encode(failure is not None)
         else:
             self._tell_winner()

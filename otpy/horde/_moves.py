@@ -32,7 +32,7 @@ from otpy.runtime.reports import reason_of, shown_reason
 from otpy.terms.awaitables import is_coroutine
 from otpy.terms.messages import Down, Response
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import KILL, SHUTDOWN
+from otpy.terms.reasons import KILL, SHUTDOWN, is_word
 
 AT_ONCE = 200  # children that move at a time
 SLOW = 0.1  # seconds after which a child counts as slow
@@ -130,7 +130,7 @@ class Moves:
             if message.ok:
                 self.suspended.append(move)
             return True
-        if move.phase == "asked" and not (move.killed or is_demotion(message.reason)):
+        if _has_ended_by_itself(move, message.reason):
             move.finished = not wants_restart(move.tenure.spec.restart, message.reason)
         self._end(move)
         return True
@@ -259,6 +259,15 @@ class Moves:
         for _ in range(number):
             pid, ref = process.spawn_monitor(_collect, self.suspended)
             self.collectors[ref] = pid
+
+
+def _has_ended_by_itself(move: Move, reason: Any) -> bool:
+    """Return whether a child has ended before it got the request to stop."""
+    if move.killed or is_demotion(reason):
+        return False
+    if hasattr(move.loop, "handed_off"):  # the request has waited behind the key's other messages
+        return move.data is None and not is_word(reason, SHUTDOWN)
+    return move.phase == "asked"
 
 
 def _collect(suspended: deque[Move]) -> None:

@@ -1,5 +1,6 @@
 """A process for each key, on simulated nodes."""
 
+import asyncio
 import logging
 from functools import partial
 from uuid import UUID
@@ -381,6 +382,58 @@ def test_hand_off_chooses_what_moves_and_a_state_that_cannot_is_reported(shop, c
     assert any("loses its state in a move" in text for text in errors(caplog))
 
 
+class AwaitsHandOff:
+    async def hand_off(self, items):
+        await asyncio.sleep(0)
+        return items
+
+
+class HandingCart(AwaitsHandOff, Cart):
+    pass
+
+
+class HandingSavedCart(AwaitsHandOff, SavedCart):
+    pass
+
+
+class HandingAsyncCart(AwaitsHandOff, SavedAsyncCart):
+    pass
+
+
+@pytest.mark.parametrize("cls", [HandingCart, HandingSavedCart, HandingAsyncCart])
+def test_hand_off_may_be_a_coroutine_function(shop, cls, caplog):
+    s = shop(cls)
+    home, other, _ = s.places()
+    assert Store.rows == {}
+    s.call(other, 1)
+    s.stop_node(home)
+    s.sim.let_pass(1.0)
+    assert (s.call(other, 2), errors(caplog)) == ([1, 2], [])
+
+
+class Restarted(Cart, restart="transient", backoff=(20.0, 20.0)):
+    pass
+
+
+@pytest.mark.parametrize(("cls", "kept"), [(Cart, []), (Restarted, []), (SavedCart, [1])])
+@pytest.mark.parametrize("by", ["horde.stop", "Stop"])
+def test_a_process_that_is_stopped_while_its_node_stops_does_not_move(shop, cls, kept, by, caplog):
+    s = shop(cls)
+    home, other, _ = s.places()
+    s.begin(other, ("slow", 0.3, 1))
+    s.sim.let_pass(0.05)
+    if by == "Stop":
+        s.begin(other, ("last", 2))
+        kept = kept and [*kept, 2]
+    else:
+        s.sim.call(other, process.spawn, horde.stop, "carts", (cls, "ann"))
+    s.sim.let_pass(0.05)
+    s.stop_node(home)
+    s.sim.let_pass(2.0)
+    assert processes(s.sim) == []
+    assert (s.call(other, "items"), errors(caplog)) == (kept, [])
+
+
 class Limited(Cart, max_queue=2, overflow="refuse"):
     pass
 
@@ -457,10 +510,6 @@ def test_a_crash_fails_only_the_request_that_was_being_handled(shop):
     assert s.outcome(waiting) == [1, 2]
     s.cast(B, 3, "crash", 4)
     assert s.call(B, "items") == [1, 2, 3, 4]
-
-
-class Restarted(Cart, restart="transient", backoff=(20.0, 20.0)):
-    pass
 
 
 def test_a_class_may_ask_for_restarts_and_stop_ends_their_pause(shop):
@@ -641,6 +690,20 @@ def test_unsaved_changes_move_while_the_store_is_away(shop):
     Store.is_away = False
     s.sim.let_pass(5.0)
     assert (Store.rows, processes(s.sim)) == ({"ann": ([1], 1)}, [])
+
+
+@pytest.mark.parametrize("cls", [SavedCart, SavedAsyncCart])
+def test_a_call_that_waits_for_its_save_during_a_move_is_not_sent_again(shop, cls):
+    s = shop(cls)
+    home, other, _ = s.places()
+    Store.is_away = True
+    begun = s.begin(other, 1)
+    s.sim.let_pass(1.0)
+    s.stop_node(home)
+    s.sim.let_pass(5.0)
+    Store.is_away = False
+    assert isinstance(s.outcome(begun), MaybeHandled)
+    assert s.call(other, 2) == Store.rows["ann"][0] == [1, 2]
 
 
 class RolledBack(SavedCart):
