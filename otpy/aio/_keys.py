@@ -5,7 +5,7 @@ from typing import Any, TypeVar, overload
 from otpy.aio import _functions
 from otpy.aio._run import own_process, process
 from otpy.behaviours._requests import Request, Untyped
-from otpy.horde._key_router import Targets
+from otpy.horde._key_targets import Targets
 from otpy.horde._key_values import KeyedChild
 from otpy.horde._keys import ONCE, TIMEOUT, Timeout, call_through_router
 from otpy.horde._supervisor_server import Name

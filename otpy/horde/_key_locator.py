@@ -25,7 +25,7 @@ from otpy.behaviours.child_spec import child_spec
 from otpy.behaviours.results import NoReply, Ok, Reply
 from otpy.crdt.replica import yield_between_steps
 from otpy.distribution.codec import DecodeError, decode
-from otpy.horde._key_loop import LOAD_FAILED, start_key
+from otpy.horde._key_loop import LOAD_FAILED, KeyLoop, start_key
 from otpy.horde._key_values import KeyedChild
 from otpy.horde._machines.claims import Claim, Claims
 from otpy.horde._machines.routes import Key
@@ -141,6 +141,16 @@ class Locator(InternalServer[State]):
                 return Reply(self._vote(state, (name, identity), from_.pid.node))
             case _:
                 return super().handle_call(request, from_, state)
+
+    def handle_cast(self, request: Any, state: State) -> Any:
+        match as_request(request):
+            case (str("overflow"), Pid() as pid, *_):
+                proc = current().node.procs.get(pid)
+                if proc is not None and isinstance(proc.server, KeyLoop):
+                    proc.server.overflow()
+                return None
+            case _:
+                return super().handle_cast(request, state)
 
     def handle_info(self, message: Any, state: State) -> Any:
         match message:

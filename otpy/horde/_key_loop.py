@@ -262,12 +262,14 @@ class KeyLoop(Loop):
     def _take(self, post: Posted) -> Cast | None:
         """Acknowledge a post; return its cast if that is the next one."""
         router, taken = post.router, self.taken.get(post.router, 0)
+        limit = self.proc.limit
+        stated = None if limit is None else (limit.size, limit.overflow)
         if post.body is None:
-            process.send(router, (TAKEN, post.target, taken, True))
+            process.send(router, (TAKEN, post.target, taken, True, stated))
         if post.body is None or post.previous != taken:
             return None
         self.taken[router] = post.number
-        process.send(router, (TAKEN, post.target, post.number, False))
+        process.send(router, (TAKEN, post.target, post.number, False, stated))
         try:
             return Cast(decode(post.body))
         except DecodeError as error:
@@ -388,6 +390,15 @@ class KeyLoop(Loop):
         Its supervisor calls this. A long queue would otherwise use up the time to shut down.
         """
         self.refuses_from, self.is_quick = self.now() + LAST_REQUESTS_TIME, False
+
+    def overflow(self) -> None:
+        """End the process, because a node has too many casts for it. The locator calls this.
+
+        A process that is about to move is spared, because it leaves requests to its successor.
+        """
+        limit = self.proc.limit
+        if limit is not None and limit.overflow == "exit" and self.refuses_from is None:
+            limit.end()
 
     def run_terminate(self, reason: Any) -> Any:
         terminate = partial(Loop.run_terminate, self, reason)

@@ -4,8 +4,6 @@
 not use the router. A key is missing there while it has casts, so that no call overtakes one.
 """
 
-import threading
-from collections import deque
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -23,20 +21,23 @@ from otpy.horde._key_locator import (
     tick_interval,
 )
 from otpy.horde._key_loop import TAKEN
-from otpy.horde._key_values import KeyedChild, Posted, described
+from otpy.horde._key_targets import CASTS, ROUTER, Targets, limit_of_class
+from otpy.horde._key_values import Posted, described
 from otpy.horde._machines.routes import (
+    NO_LIMIT,
     Answer,
     Dropped,
     Effects,
     Key,
     Locate,
+    Lost,
     Post,
     Route,
     Routes,
-    Target,
     Watch,
 )
 from otpy.runtime._current import current
+from otpy.runtime.limits import REPORT_INTERVAL
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem
@@ -45,33 +46,33 @@ from otpy.terms.errors import CallExit
 from otpy.terms.messages import Down, Response
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import NOCONNECTION, is_word
+from otpy.terms.reasons import MAILBOX_FULL
 
 LOG = logger("otpy.horde")
-ROUTER = "otpy_horde_router"
 STALL_TIME = 10.0  # seconds that requests wait for a process before that is a problem
 DRAIN_SHARE = 0.25  # of the time that a stopping node has left, for which it waits for casts
-CASTS, TICK = ("$casts",), ("$tick",)
-
-
-class Targets:
-    """The data of a router that it shares with the processes of its node."""
-
-    def __init__(self) -> None:
-        self.lock = threading.RLock()
-        self.known: dict[tuple[Any, Any], Target] = {}  # by the horde's name and the child
-        self.casts: deque[tuple[Key, KeyedChild, bytes]] = deque()  # that the router has not seen
-        self.routes: dict[Key, Route] = {}
-
-    def cause(self, key: Key) -> str:
-        """Return why the callers of a key wait."""
-        route = self.routes.get(key)
-        return "its process is busy" if route is None else _cause(route)
+TICK = ("$tick",)
 
 
 def router(node: Node) -> Pid:
     """Return the router of a node, which starts at its first use."""
     return start_on_demand(node, ROUTER, Router)
+
+
+def cause(node: Node, key: Key) -> str:
+    """Return why the callers of a key wait."""
+    route = node.own(Targets).routes.get(key)
+    return "its process is busy" if route is None else _cause(route)
+
+
+@dataclass(slots=True)
+class Losses:
+    """The requests that the limits in one horde have refused or dropped lately."""
+
+    problem: Problem
+    route: Route  # that lost one last
+    count: int = 0
+    at: float = 0.0
 
 
 @dataclass(slots=True)
@@ -86,6 +87,7 @@ class State:
     by_target: dict[int, Route] = field(default_factory=dict[int, Route])
     stalled: dict[Route, float] = field(default_factory=dict[Route, float])  # since when
     problems: dict[str, Problem] = field(default_factory=dict[str, Problem])
+    losses: dict[str, Losses] = field(default_factory=dict[str, Losses])
     drains: list[From] = field(default_factory=list[From])
     ticks: bool = False
 
@@ -99,9 +101,9 @@ class Router(InternalServer[State]):
     def init(self, arg: None) -> Any:
         node = current().node
         hosts: dict[str, str] = {}
-        targets, machine = node.own(Targets), Routes(partial(_nodes, node, hosts))
-        targets.known.clear()  # of a router that was killed
-        targets.routes = machine.routes
+        targets, machine = node.own(Targets), Routes(partial(_nodes, node, hosts), limit_of_class)
+        targets.reset(machine.routes)
+        process.send(process.self_pid(), CASTS)
         # Before the trees stop, since the horde of this node may be the last one, and after them.
         node.before_stop(partial(_drain, False))
         node.stopping.before.insert(0, partial(_drain, True))
@@ -122,8 +124,8 @@ class Router(InternalServer[State]):
             case (str("give_up"),):
                 for route in state.machine.busy:
                     if route.has_casts:
-                        count = len(route.sent) + len(route.queued)
-                        _report(Dropped(route, count, f"this node stops, and {_cause(route)}"))
+                        why = f"this node stops, and {_cause(route)}"
+                        _report(Dropped(route, route.length, why))
                 return Reply(None)
             case _:
                 return super().handle_call(request, from_, state)
@@ -131,12 +133,13 @@ class Router(InternalServer[State]):
     def handle_info(self, message: Any, state: State) -> Any:
         machine = state.machine
         match message:
-            case (str() as tag, int() as number, int() as taken, bool() as greeting) if (
-                tag == TAKEN
-            ):
+            case (str(tag), int(number), int(taken), bool(greeting), limit) if tag == TAKEN:
                 route = state.by_target.get(number)
                 if route is not None:
-                    self._do(state, machine.acknowledged(route, taken, greeting, _now()))
+                    limit = limit or NO_LIMIT
+                    effects = machine.acknowledged(route, taken, greeting, limit, _now())
+                    _settle(state, route.key)  # first, so that a caller finds the room
+                    self._do(state, effects)
             case (str("$casts"),):
                 self._take_casts(state)
             case Response(ref, ok, value) if ref in state.locating:
@@ -146,21 +149,30 @@ class Router(InternalServer[State]):
                 assert route.target is not None
                 del state.by_target[route.target.number]
                 state.targets.known.pop((route.key[0], route.child), None)
-                self._do(state, machine.down(route, not is_word(reason, NOCONNECTION), _now()))
+                self._do(state, machine.down(route, reason, _now()))
+                _settle(state, route.key)
             case (str("$tick"),):
                 state.ticks = False
                 self._do(state, machine.tick(_still_waits, _now()))
                 self._report_stalls(state)
+                for name in list(state.losses):
+                    _report_losses(state, name)
             case _:
                 return super().handle_info(message, state)
         return None
 
     def _take_casts(self, state: State) -> None:
-        casts = state.targets.casts
-        for number in range(1, len(casts) + 1):
-            self._do(state, state.machine.cast(*casts.popleft(), _now()))
-            if not number % AT_ONCE:
-                yield_between_steps()
+        machine, number = state.machine, 0
+        for backlog in state.targets.take_changed():
+            casts, lost = state.targets.take(backlog)
+            for body in casts:
+                self._do(state, machine.cast(backlog.key, backlog.child, body, _now()))
+                number += 1
+                if not number % AT_ONCE:
+                    yield_between_steps()
+            if lost:
+                self._do(state, machine.lost(backlog.key, backlog.child, lost, _now()))
+            _settle(state, backlog.key)
 
     def _located(self, state: State, route: Route, ok: bool, answer: Any) -> Effects:
         machine, now = state.machine, _now()
@@ -187,10 +199,8 @@ class Router(InternalServer[State]):
                 case Post(target, number, previous, body):
                     process.send(target.pid, Posted(me.pid, target.number, number, previous, body))
                 case Answer(route, caller, value):
-                    if value is route.target and value is not None and not route.has_casts:
-                        with state.targets.lock:
-                            if not state.targets.casts:
-                                state.targets.known[route.key[0], route.child] = value
+                    if value is route.target and value is not None:
+                        state.targets.remember(route, value)
                     gen_server.reply(caller, value)
                 case Locate(route, node, dead, start):
                     request = ("locate", *route.key, dead, start)
@@ -198,12 +208,17 @@ class Router(InternalServer[State]):
                 case Watch(route, target):
                     state.watched[process.monitor(target.pid)] = route
                     state.by_target[target.number] = route
-                case Dropped():
+                case Dropped(route):
                     _report(effect)
+                    _settle(state, route.key)
+                case Lost(route, count, ends):
+                    _count_losses(state, route, count)
+                    if ends is not None:
+                        gen_server.cast(At(LOCATOR, ends.node), ("overflow", ends))
         if state.drains and all(x.no_host or not x.has_casts for x in state.machine.busy):
             while state.drains:
                 gen_server.reply(state.drains.pop(), None)
-        if not state.ticks and (state.machine.busy or state.stalled):
+        if not state.ticks and (state.machine.busy or state.stalled or state.losses):
             state.ticks = True
             process.send_after(me.pid, TICK, tick_interval(len(state.machine.busy)))
 
@@ -223,6 +238,35 @@ class Router(InternalServer[State]):
 
 def _now() -> float:
     return current().node.clock.now()
+
+
+def _settle(state: State, key: Key) -> None:
+    route = state.machine.routes.get(key)
+    state.targets.settle(current().node, key, 0 if route is None else route.length)
+
+
+def _count_losses(state: State, route: Route, count: int) -> None:
+    name = route.key[0]
+    if name not in state.losses:
+        state.losses[name] = Losses(Problem(current().node, LOG, MAILBOX_FULL, name), route)
+    losses = state.losses[name]
+    losses.route, losses.count, losses.at = route, losses.count + count, _now()
+    if losses.count == count:  # later ones are reported at the next tick
+        _report_losses(state, name)
+
+
+def _report_losses(state: State, name: str) -> None:
+    losses = state.losses[name]
+    loss = f"lost {losses.count} request{'' if losses.count == 1 else 's'} of this node"
+    if _now() - losses.at >= REPORT_INTERVAL:
+        del state.losses[name]
+        losses.problem.clear(f"The full mailboxes of the horde {name} have {loss} in all")
+    else:
+        losses.problem.report(
+            f"The mailbox of {described(name, losses.route.child)} is full "
+            f"(max_queue={losses.route.limit[0]}), and the horde has {loss} so far. Send less, "
+            "handle messages faster, or use overflow='wait'"
+        )
 
 
 def _still_waits(from_: From) -> bool:

@@ -3,11 +3,12 @@
 from contextlib import suppress
 from typing import Any, TypeVar, overload
 
-from otpy import gen_server, process
+from otpy import gen_server
 from otpy.behaviours._children import start_error
 from otpy.behaviours._requests import Request, Untyped
 from otpy.distribution.codec import encode
-from otpy.horde._key_router import CASTS, Targets, router
+from otpy.horde._key_router import cause, router
+from otpy.horde._key_targets import Targets
 from otpy.horde._key_values import KeyedChild, described, identity
 from otpy.horde._machines.routes import Key, Target
 from otpy.horde._supervisor_server import Name, find
@@ -27,7 +28,7 @@ from otpy.terms.errors import (
 )
 from otpy.terms.handover import Proof
 from otpy.terms.names import local_key
-from otpy.terms.reasons import NOPROC, NORMAL, is_shutdown, is_word
+from otpy.terms.reasons import MAILBOX_FULL, NOPROC, NORMAL, is_shutdown, is_word
 from otpy.terms.values import Seconds, in_seconds, is_tuple
 
 R = TypeVar("R")
@@ -89,19 +90,27 @@ def call_through_router(
 def cast(horde: Name, child: KeyedChild, request: Any) -> None:
     """Send a request without a reply to the process of a key, which starts if there is none.
 
-    This never waits. The node keeps the request until a process has taken it, so a move neither
-    loses it nor changes the order of a sender's casts and calls, and ``max_queue`` does not apply.
-    A cast that is given up is logged.
+    The node keeps the request until a process has taken it, so a move neither loses it nor changes
+    the order of a sender's casts and calls. A cast that is given up is logged.
 
-    Raises ``BadArgument``, ``NotSendable``, and ``NotRegistered`` on a node without a cluster.
+    If the process has a ``max_queue``, each node keeps at most that many casts for it, also while
+    it starts or moves. ``overflow`` says what happens to one more, as in ``process.limit_mailbox``:
+
+    - "wait": the sender waits. In a coroutine, write ``await aio.sending(horde.cast, ...)``.
+    - "refuse": the cast is dropped, and this node's calls to the key raise ``NotHandled``.
+    - "drop_oldest": the oldest cast that has not left the node is dropped. A tenth of
+      ``max_queue``, rounded up, is sent ahead.
+    - "exit": as "refuse", and the process ends unless it is moving. The node then drops its casts.
+
+    A limit that is not an option of the class applies once the process has answered this node.
+
+    Raises ``BadArgument``, ``NotSendable``, ``NotRegistered`` on a node without a cluster, and
+    ``Busy`` where a coroutine would have to wait.
     """
     me = current()
     key, body = _key(me, horde, child), encode(request)
-    pid, targets = router(me.node), me.node.own(Targets)
-    with targets.lock:
-        targets.casts.append((key, child, body))
-        targets.known.pop((key[0], child), None)
-    process.send(pid, CASTS)
+    router(me.node)
+    me.node.own(Targets).cast(me, key, child, body)
 
 
 def stop(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
@@ -175,11 +184,15 @@ class _Request:
             answer = gen_server.call(router(self.node), request, self.left())
         except CallTimeout:
             error = NotHandledTimeout("timeout", self.called)
-            cause = self.node.own(Targets).cause(self.key)
-            error.add_note(f"{described(self.key[0], self.child)} was not reached: {cause}")
+            why = cause(self.node, self.key)
+            error.add_note(f"{described(self.key[0], self.child)} was not reached: {why}")
             raise error from None
         if answer is None or isinstance(answer, Target):
             return answer
+        if is_tuple(answer) and answer[0] == MAILBOX_FULL:
+            refused = NotHandled(answer, self.called)
+            refused.final = True
+            raise refused
         raise self._start_error(answer[1]) if is_tuple(answer) else ChildError(answer)
 
     def _start_error(self, reason: Any) -> StartError:

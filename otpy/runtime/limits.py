@@ -291,6 +291,11 @@ class Limit:
         if not self._ending:
             self._discard([item])
             return
+        self.end(item)
+        self._fail([item], (MAILBOX_FULL, self.size))
+
+    def end(self, *arriving: Any) -> None:
+        """End the process because its mailbox is full, from any thread."""
         proc, reason = self.proc, (MAILBOX_FULL, self.size)
         with self.lock:
             first, self._ended = not self._ended, True
@@ -298,10 +303,9 @@ class Limit:
             text = (
                 "Process %s ends, because its mailbox is full (max_queue=%d); the commonest is %s"
             )
-            LOG.error(text, described(proc), self.size, commonest(proc, item))
+            LOG.error(text, described(proc), self.size, commonest(proc, *arriving))
             note_crash(proc, reason, None, None)
             proc.submit(Overflowed(proc.pid, reason))
-        self._fail([item], reason)
 
     def _discard(self, items: list[Any]) -> None:
         """Fail the calls among items that the process will never get, and report the loss."""

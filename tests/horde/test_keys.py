@@ -1,8 +1,6 @@
 """A process for each key, on simulated nodes."""
 
 import asyncio
-import logging
-from functools import partial
 from uuid import UUID
 
 import pytest
@@ -29,9 +27,8 @@ from otpy import (
     task,
 )
 from otpy.horde import dynamic_supervisor, registry
-from otpy.horde._key_router import Targets
+from otpy.horde._key_targets import Targets
 from otpy.horde._key_values import identity
-from otpy.testing import ClusterSimulation
 from tests.distribution.releases import release
 from tests.horde.carts import (
     AsyncCart,
@@ -47,72 +44,10 @@ from tests.horde.carts import (
     processes,
     start,
 )
+from tests.horde.key_shop import NODES, A, B, C, errors
+from tests.horde.key_shop import shop as shop
 
-A, B, C = NODES = ("a@sim", "b@sim", "c@sim")
 SAVED = [SavedCart, SavedThreadCart, SavedAsyncCart, AwaitingCart]
-
-
-class Shop:
-    """A simulated cluster with the horde "carts"; requests go to one class."""
-
-    def __init__(self, cls, seed, **options):
-        self.cls = cls
-        self.sim = ClusterSimulation(seed, NODES, start=partial(start, **options))
-        self.sim.wait(self.sim.meshed)
-        self.sim.let_pass(0.5)
-
-    def call(self, node, request, key="ann", timeout=30.0):
-        return self.sim.call(node, horde.call, "carts", (self.cls, key), request, timeout)
-
-    def cast(self, node, *requests, key="ann"):
-        self.sim.call(node, lambda: [horde.cast("carts", (self.cls, key), x) for x in requests])
-
-    def begin(self, node, request, key="ann", timeout=30.0):
-        """Begin a call; return the list that gets its reply or its error."""
-        outcome = []
-
-        def call():
-            try:
-                outcome.append(horde.call("carts", (self.cls, key), request, timeout))
-            except CallExit as error:
-                outcome.append(error)
-
-        self.sim.call(node, process.spawn, call)
-        return outcome
-
-    def outcome(self, begun):
-        self.sim.wait(lambda: begun)
-        return begun[0]
-
-    def places(self, key="ann"):
-        """Return the node of a key's process, and then the other nodes."""
-        home = self.call(A, "pid", key).node
-        return home, *(node for node in NODES if node != home)
-
-    def stop_node(self, node):
-        """Begin to stop a node gracefully."""
-        self.sim.nodes[node].halt("normal", 8.0)
-
-    def problems(self):
-        return [one["kind"] for node in self.sim.nodes.values() for one in node.problems.current()]
-
-
-@pytest.fixture
-def shop():
-    made = []
-
-    def make(cls=Cart, seed=1, **options):
-        made.append(Shop(cls, seed, **options))
-        return made[-1]
-
-    Store.reset()
-    yield make
-    for one in made:
-        one.sim.close()
-
-
-def errors(caplog):
-    return [one.getMessage() for one in caplog.records if one.levelno >= logging.ERROR]
 
 
 # Finding and starting.
@@ -432,21 +367,6 @@ def test_a_process_that_is_stopped_while_its_node_stops_does_not_move(shop, cls,
     s.sim.let_pass(2.0)
     assert processes(s.sim) == []
     assert (s.call(other, "items"), errors(caplog)) == (kept, [])
-
-
-class Limited(Cart, max_queue=2, overflow="refuse"):
-    pass
-
-
-def test_a_full_mailbox_refuses_calls_but_no_cast(shop):
-    s = shop(Limited)
-    s.call(A, 0)
-    begun = [s.begin(A, ("slow", 1.0, "x")) for _ in range(5)]
-    s.sim.let_pass(0.1)
-    s.cast(B, *range(1, 10))
-    refused = [one for one in map(s.outcome, begun) if isinstance(one, NotHandled)]
-    assert refused
-    assert s.call(B, "items") == [0, *"x" * (5 - len(refused)), *range(1, 10)]
 
 
 def test_requests_wait_for_a_suspended_process(shop):

@@ -11,6 +11,8 @@ and the process answers a *greeting*. Rules:
    handled. They are dropped and reported.
 4. A caller gets the pid when all earlier casts of this node are acknowledged. It then sends its
    request itself.
+5. With the limit "drop_oldest", only a cast that has not been sent can be dropped. So few are sent
+   ahead. ``_key_targets.py`` applies the other limits before a cast gets here.
 """
 
 from collections import deque
@@ -19,9 +21,14 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from otpy.terms.pid import Pid
+from otpy.terms.reasons import MAILBOX_FULL, NOCONNECTION, is_word
+from otpy.terms.values import is_tuple
 
 Key = tuple[str, bytes]  # the name of the horde, and the encoded class and key
+QueueLimit = tuple[float, str]  # ``max_queue`` and ``overflow``
+NO_LIMIT: QueueLimit = (float("inf"), "wait")
 MAX_UNACKNOWLEDGED = 1_000  # casts that are on their way to one process
+SENT_SHARE = 0.1  # of ``max_queue``, that may be on its way with "drop_oldest"
 FIRST_PAUSE = 0.05  # seconds between the first two attempts to locate a process
 LONGEST_PAUSE = 2.0  # seconds
 SILENCE_TIMEOUT = 5.0  # seconds without an acknowledgement, after which casts are sent again
@@ -35,6 +42,7 @@ class Target:
     pid: Pid
     number: int
     ended: bool = False
+    overflowed: bool = False  # its node was asked to end it, because of the limit "exit"
 
 
 @dataclass(slots=True)
@@ -61,6 +69,7 @@ class Route:
 
     key: Key
     child: Any  # ``(class, key)``
+    limit: QueueLimit
     target: Target | None = None
     ready: bool = False  # the target has answered the latest greeting
     previous: int = 0  # the cast that the target will have taken before the next one
@@ -81,6 +90,11 @@ class Route:
     def has_casts(self) -> bool:
         """True while a cast is unacknowledged."""
         return bool(self.queued or self.sent)
+
+    @property
+    def length(self) -> int:
+        """The number of unacknowledged casts."""
+        return len(self.queued) + len(self.sent)
 
 
 @dataclass(slots=True)
@@ -129,15 +143,31 @@ class Dropped:
     why: str
 
 
-Effect = Locate | Watch | Post | Answer | Dropped
+@dataclass(slots=True)
+class Lost:
+    """Report requests that the limit has refused or dropped, and end the process ``ends``."""
+
+    route: Route
+    count: int
+    ends: Pid | None = None
+
+
+Effect = Locate | Watch | Post | Answer | Dropped | Lost
 Effects = list[Effect]
 
 
 class Routes:
-    """The machine of a router. ``nodes(horde)`` returns the nodes that may run a horde."""
+    """The machine of a router.
 
-    def __init__(self, nodes: Callable[[str], Sequence[str]]) -> None:
+    ``nodes(horde)`` returns the nodes that may run a horde, and ``limit(child)`` the limit of a key
+    whose process has not stated one yet.
+    """
+
+    def __init__(
+        self, nodes: Callable[[str], Sequence[str]], limit: Callable[[Any], QueueLimit]
+    ) -> None:
         self.nodes = nodes
+        self.limit = limit
         self.routes: dict[Key, Route] = {}
         self.busy: dict[Route, None] = {}  # the routes with casts or waiters
         self.count = 0  # numbers the casts and the targets
@@ -149,13 +179,29 @@ class Routes:
         route = self._route(key, child)
         self.count += 1
         route.queued.append(QueuedCast(self.count, body, now))
-        return self._advance(route, now)
+        (size, overflow), count = route.limit, 0
+        while overflow == "drop_oldest" and route.length > size and len(route.queued) > 1:
+            route.queued.popleft()
+            count += 1
+        effects: Effects = [Lost(route, count)] if count else []
+        return effects + self._advance(route, now)
+
+    def lost(self, key: Key, child: Any, count: int, now: float) -> Effects:
+        """Handle requests that found the limit reached."""
+        route = self._route(key, child)
+        lost, target = Lost(route, count), route.target
+        if route.limit[1] == "exit" and target is not None and not target.overflowed:
+            lost.ends, target.overflowed = target.pid, True
+        return [lost, *self._advance(route, now)]
 
     def find(
         self, key: Key, child: Any, caller: Any, failed: Target | None, starts: bool, now: float
     ) -> Effects:
         """Let a caller wait for the process. ``failed`` has not handled the caller's request."""
         route = self._route(key, child)
+        size, overflow = route.limit
+        if starts and failed is None and route.length >= size and overflow in ("refuse", "exit"):
+            return [Answer(route, caller, (MAILBOX_FULL, size)), *self.lost(key, child, 1, now)]
         route.waiters.append(Waiter(caller, self.count, starts))
         doubted = failed is not None and failed is route.target and route.ready
         return (self._greet(route, now) if doubted else []) + self._advance(route, now)
@@ -163,7 +209,7 @@ class Routes:
     def _route(self, key: Key, child: Any) -> Route:
         route = self.routes.get(key)
         if route is None:
-            route = self.routes[key] = Route(key, child)
+            route = self.routes[key] = Route(key, child, self.limit(child))
         return route
 
     # Answers to ``Locate``.
@@ -209,9 +255,11 @@ class Routes:
 
     # Messages of a target.
 
-    def acknowledged(self, route: Route, taken: int, greeting: bool, now: float) -> Effects:
+    def acknowledged(
+        self, route: Route, taken: int, greeting: bool, limit: QueueLimit, now: float
+    ) -> Effects:
         """Handle the message that the target has taken all casts up to ``taken``."""
-        route.heard, route.pause = now, 0.0
+        route.heard, route.pause, route.limit = now, 0.0, limit
         if greeting:  # it has seen all that was sent before the greeting
             self._take_back(route)
             route.ready, route.previous = True, taken
@@ -220,15 +268,19 @@ class Routes:
                 casts.popleft()
         return self._advance(route, now)
 
-    def down(self, route: Route, ended: bool, now: float) -> Effects:
+    def down(self, route: Route, reason: Any, now: float) -> Effects:
         """Handle the end of the target, or the loss of its connection."""
         target, effects = route.target, list[Effect]()
         assert target is not None
-        target.ended = ended
+        ended = target.ended = not is_word(reason, NOCONNECTION)
         if not (ended and route.ready):
             self._pause(route, now)
         if not ended:
             route.in_doubt = True
+        elif target.overflowed and is_tuple(reason) and reason and is_word(reason[0], MAILBOX_FULL):
+            effects = [Lost(route, route.length)] if route.has_casts else []
+            self._take_back(route)
+            route.queued.clear()  # or its successor would begin with a full mailbox
         elif route.in_doubt:
             effects = self._drop_doubtful(route)  # its acknowledgements may have been lost
         else:
@@ -300,7 +352,9 @@ class Routes:
         effects: Effects = []
         if not route.sent:
             route.heard = now
-        while route.queued and len(route.sent) < MAX_UNACKNOWLEDGED:
+        size, overflow = route.limit
+        ahead = size * SENT_SHARE if overflow == "drop_oldest" else size
+        while route.queued and len(route.sent) < min(ahead, MAX_UNACKNOWLEDGED):
             cast = route.queued.popleft()
             route.sent.append(cast)
             effects.append(Post(target, cast.number, route.previous, cast.body))

@@ -1,0 +1,168 @@
+"""The data that the router of a node shares with the processes that send requests to keys.
+
+A cast stays on its sender's node until the key's process takes it. So the limit of that process's
+mailbox applies here, to the *backlog* of each key. The sender's thread decides about a cast, so
+that the limit also holds while the router is busy.
+"""
+
+import threading
+from collections import OrderedDict, deque
+from collections.abc import Callable
+from typing import Any
+
+from otpy.horde._key_values import KeyedChild, described
+from otpy.horde._machines.routes import NO_LIMIT, Key, QueueLimit, Route, Target
+from otpy.runtime.limits import check_can_wait, must_wait
+from otpy.runtime.node import Node
+from otpy.runtime.offload import wait_until
+from otpy.runtime.process_state import Process
+
+ROUTER = "otpy_horde_router"
+CASTS = ("$casts",)  # notifies the router that ``Targets.changed`` is no longer empty
+
+
+def limit_of_class(child: KeyedChild) -> QueueLimit:
+    """Return the limit that applies until the process of a key has stated its own."""
+    return child[0]._otpy_limit or NO_LIMIT
+
+
+class Backlog:
+    """The casts of this node that the process of one key has not taken."""
+
+    __slots__ = ("child", "key", "lost", "routed", "unseen", "waiters")
+
+    def __init__(self, key: Key, child: KeyedChild) -> None:
+        self.key, self.child = key, child
+        self.unseen: deque[bytes] = deque()  # by the router
+        self.routed = 0  # casts that the router has
+        self.lost = 0  # casts that were refused or dropped, and that the router has yet to report
+        self.waiters: OrderedDict[object, tuple[bytes, Callable[[], None]]] = OrderedDict()
+
+    @property
+    def length(self) -> int:
+        """The number of casts."""
+        return len(self.unseen) + self.routed
+
+
+class Targets:
+    """The known processes and the backlogs of a node."""
+
+    def __init__(self) -> None:
+        self.lock = threading.RLock()
+        self.known: dict[tuple[Any, Any], Target] = {}  # by the horde's name and the child
+        self.routes: dict[Key, Route] = {}
+        self.backlogs: dict[Key, Backlog] = {}
+        self.changed: dict[Backlog, None] = {}  # since the router has seen them
+
+    # A sender's side.
+
+    def cast(self, me: Process, key: Key, child: KeyedChild, body: bytes) -> None:
+        """Add a cast to the backlog of a key, as far as its limit allows."""
+        with self.lock:
+            was_quiet = not self.changed
+            backlog = self._backlog(key, child)
+            size, overflow = self._limit(backlog)
+            is_full = backlog.length >= size
+            waits = is_full and overflow == "wait" and must_wait(me) and not _is_of(me, key)
+            if is_full and overflow in ("refuse", "exit"):
+                backlog.lost += 1
+                self.changed[backlog] = None
+            elif not waits:
+                self._add(backlog, body)
+                if overflow == "drop_oldest" and len(backlog.unseen) > size:
+                    backlog.unseen.popleft()  # the router drops those that it has
+                    backlog.lost += 1
+        if waits:
+            self._wait(me, key, child, body)
+        elif was_quiet:
+            me.node.delivery.put_message(ROUTER, CASTS)
+
+    def _wait(self, me: Process, key: Key, child: KeyedChild, body: bytes) -> None:
+        """Wait until the cast is in the backlog."""
+        check_can_wait(described(key[0], child))
+        token = object()
+
+        def ask(done: Callable[[], None]) -> None:
+            with self.lock:
+                self._backlog(key, child).waiters[token] = body, done
+            self.settle(me.node, key)
+
+        try:
+            wait_until(me, ask)
+        finally:  # the sender may have been ended or cancelled
+            with self.lock:
+                if key in self.backlogs:
+                    self.backlogs[key].waiters.pop(token, None)
+
+    # The router's side.
+
+    def take_changed(self) -> dict[Backlog, None]:
+        """Return the backlogs that have new casts or losses."""
+        with self.lock:
+            changed, self.changed = self.changed, {}
+        return changed
+
+    def take(self, backlog: Backlog) -> tuple[deque[bytes], int]:
+        """Return the new casts of a backlog, and the number of those that it has lost."""
+        with self.lock:
+            taken = backlog.unseen, backlog.lost
+            backlog.routed += len(backlog.unseen)
+            backlog.unseen, backlog.lost = deque(), 0
+            self.changed.pop(backlog, None)
+        return taken
+
+    def settle(self, node: Node, key: Key, routed: int | None = None) -> None:
+        """Note how many casts the router has now, and let waiting senders use the room."""
+        woken: list[Callable[[], None]] = []
+        with self.lock:
+            backlog, was_quiet = self.backlogs.get(key), not self.changed
+            if backlog is None:
+                return
+            if routed is not None:
+                backlog.routed = routed
+            size, overflow = self._limit(backlog)
+            while backlog.waiters and (backlog.length < size or overflow != "wait"):
+                body, done = backlog.waiters.popitem(last=False)[1]
+                self._add(backlog, body)
+                woken.append(done)
+            if not (backlog.length or backlog.lost):
+                del self.backlogs[key]
+        if woken and was_quiet:
+            node.delivery.put_message(ROUTER, CASTS)
+        for done in woken:
+            done()
+
+    def remember(self, route: Route, target: Target) -> None:
+        """Let callers bypass the router, unless they could overtake a cast."""
+        with self.lock:
+            if route.key not in self.backlogs:
+                self.known[route.key[0], route.child] = target
+
+    def reset(self, routes: dict[Key, Route]) -> None:
+        """Begin with a new router. Its predecessor may have been killed."""
+        with self.lock:
+            self.known.clear()
+            self.routes = routes
+            self.changed = dict.fromkeys(self.backlogs.values())
+
+    # Both, under the lock.
+
+    def _backlog(self, key: Key, child: KeyedChild) -> Backlog:
+        backlog = self.backlogs.get(key)
+        if backlog is None:
+            backlog = self.backlogs[key] = Backlog(key, child)
+        return backlog
+
+    def _limit(self, backlog: Backlog) -> QueueLimit:
+        route = self.routes.get(backlog.key)
+        return limit_of_class(backlog.child) if route is None else route.limit
+
+    def _add(self, backlog: Backlog, body: bytes) -> None:
+        backlog.unseen.append(body)
+        self.changed[backlog] = None
+        self.known.pop((backlog.key[0], backlog.child), None)
+
+
+def _is_of(me: Process, key: Key) -> bool:
+    """Return whether a process is that of a key. It would wait for itself forever."""
+    return (getattr(me.server, "horde", None), getattr(me.server, "identity", None)) == key
