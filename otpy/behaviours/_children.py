@@ -122,7 +122,7 @@ def _log(
             lines.append(trace.rstrip())
         report = {
             **facts,
-            "supervisor": me.name or _reports_as(me) or me.pid,
+            "supervisor": me.name or reports_as(me) or me.pid,
             "child": child.id,
             "pid": pid,
             "start": start,
@@ -151,7 +151,7 @@ def _parts(me: Process, child: Child, pid: Pid | None) -> tuple[Any, Any, Module
     """Return what names a child in an event: small values that do not change."""
     id_ = child.id
     return (
-        name_of(me) or _reports_as(me) or class_of(me),
+        name_of(me) or reports_as(me) or class_of(me),
         id_ if type(id_) is str or type(id_) is int or isinstance(id_, type) else plain(id_),
         child.spec.code,
         pid,
@@ -246,14 +246,14 @@ def note_surrender(child: Child, ended: Pid | None, state: Restarts | Dynamic) -
     )
 
 
-def _reports_as(me: Process) -> str | None:
+def reports_as(me: Process) -> str | None:
     """Return the name of the supervisor on whose behalf a process supervises, as in a horde."""
     return getattr(getattr(me.server, "module", None), "_otpy_reports_as", None)
 
 
 def _shown_name(me: Process) -> str:
     """Return a supervisor's name without ``Global`` or ``Via``; else its pid and callback class."""
-    if (local := me.name or _reports_as(me)) is not None:
+    if (local := me.name or reports_as(me)) is not None:
         return repr(local)
     loop: Any = me.server
     match loop.name:

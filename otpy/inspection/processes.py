@@ -9,9 +9,10 @@ from collections.abc import Callable
 from typing import Any
 
 from otpy import process
+from otpy.behaviours._children import reports_as
 from otpy.inspection.finding import is_of_class, number_of
 from otpy.inspection.merging import ASCENDING, busy_rank
-from otpy.inspection.rows import READ_PAUSE, in_parts, living, restarts, row
+from otpy.inspection.rows import READ_PAUSE, in_parts, is_idle, living, restarts, row
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
@@ -71,6 +72,13 @@ def _filter(node: Node, text: str) -> Callable[[Process], bool]:
     return fits
 
 
+def _is_idle_runner(proc: Process, interval: Interval | None) -> bool:
+    """Return whether a process only supervises one child of a horde, and has nothing to do."""
+    if not (proc.pooled and is_idle(proc)) or reports_as(proc) is None or queue_length(proc):
+        return False
+    return interval is None or not interval.active.get(proc.pid, IDLE).handled
+
+
 def processes(
     node: Node,
     sort: str = "busy_ratio",
@@ -80,7 +88,8 @@ def processes(
 ) -> dict[str, Any]:
     """Return the first ``most`` processes (None: all) that fit ``match``.
 
-    That is a part of the name or class, or the pid.
+    That is a part of the name or class, or the pid. The idle runners of hordes, one for each child,
+    are left out unless ``most`` is None or there is a ``match``.
 
     ``sort`` is a column of ``SORTS``; processes that are equal there are sorted by their queues.
     With ``rates`` the node measures what each process does; the first time takes a second.
@@ -108,6 +117,8 @@ def processes(
         if most is None:
             parts.append(sorted(part, key=rank, reverse=greatest))
         elif part:
+            if fits is None:
+                part = [proc for proc in part if not _is_idle_runner(proc, interval)]
             best = choose(most, [*best, *part], key=rank)
     chosen = best if most is not None else heapq.merge(*parts, key=rank, reverse=greatest)
     items: list[dict[str, Any]] = []

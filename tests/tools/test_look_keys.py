@@ -2,6 +2,8 @@
 
 import re
 
+from otpy.testing import eventually
+
 ROOMS = """
 from otpy import GenServer, Ok, Reply, Via, gen_server, horde
 
@@ -33,6 +35,8 @@ def test_tree_top_and_inspect_show_keys(alone):
     assert re.search(r"─ 12 × game.Room +keys r0, r1, r2, r3, r4, \.\.\.", tree), tree
     assert re.search(r"─ game.Hall lobby +\.\d+ +waiting", tree), tree
     assert len(re.findall(r"─ game.Room r\d+ ", alone.look("tree", "--all"))) == 12
-    assert "game.Room r11" in alone.look("top", "--once", "--all")
+    everything = alone.look("top", "--once", "--all")
+    assert ("game.Room r11" in everything, everything.count(" Runner ")) == (True, 13)
+    eventually(lambda: " Runner " not in alone.look("top", "--once"), timeout=60.0)
     assert "the state of r3" in alone.look("inspect", "r3")
     assert "the state of lobby" in alone.look("inspect", "lobby")
