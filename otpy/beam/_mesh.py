@@ -97,7 +97,10 @@ class Beams:
         try:
             self._listener = listener = self._open(self._address())
             listener.setblocking(False)
-            self._registration, creation = self._register()
+            self._registration, from_epmd = self._register()
+            # A BEAM learns the creation in the handshake. The other otpy nodes know these bits, so
+            # they recognize the pids of this node that a BEAM passes on.
+            creation = self.node.original_identity.bits or from_epmd
             self._here = Here(self.node.name, creation, self._cookie)
             self.codec.local = LocalNode(self.node.original_identity, self.node.name, creation)
             self.codec.peers = self.node.connections.peers

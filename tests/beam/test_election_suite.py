@@ -2,9 +2,10 @@
 
 import pytest
 
-from otpy import node
+from otpy import LocalDirectory, node
 from otpy.beam import Atom
 from otpy.election import BeamGlobal
+from otpy.testing import eventually
 from tests.beam.nodes import needs_elixir, python
 from tests.election.fixtures import leader_class, log, start
 from tests.election.leader_suite import (
@@ -13,6 +14,7 @@ from tests.election.leader_suite import (
     test_elec_06_losing_an_election_ends_nothing,
     test_elec_07_who_resigns_goes_to_the_end_of_the_queue,
 )
+from tests.election.test_calls import test_every_request_is_handled_once_and_by_a_leader
 
 pytestmark = needs_elixir
 __all__ = [
@@ -23,6 +25,7 @@ __all__ = [
     "test_elec_05_an_exception_in_elected_restarts_a_candidate",
     "test_elec_06_losing_an_election_ends_nothing",
     "test_elec_07_who_resigns_goes_to_the_end_of_the_queue",
+    "test_every_request_is_handled_once_and_by_a_leader",
 ]
 
 
@@ -33,9 +36,11 @@ def election():
 
 @pytest.fixture
 def nodes(epmd, elixir, tmp_path):
-    """Two otpy nodes that are connected with an Elixir node."""
-    with python(epmd, "a") as a, python(epmd, "b") as b:
+    """Two otpy nodes that are connected with each other and with an Elixir node."""
+    mesh = {"discovery": [LocalDirectory(tmp_path)]}
+    with python(epmd, "a", **mesh) as a, python(epmd, "b", **mesh) as b:
         for one in (a, b):
             with one.attached():
+                eventually(lambda: {a.name, b.name} & {*node.list_()})
                 assert node.connect(elixir.name)
         yield a, b
