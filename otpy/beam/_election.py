@@ -4,7 +4,7 @@ Elixir's candidates call ``:global.register_name``, and the one that gets the na
 """
 
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 from otpy import gen_server, process
 from otpy.beam import global_ as beam_global
@@ -39,6 +39,9 @@ class BeamGlobal(StoreElection):
     one of several BEAM nodes breaks, that node can elect another leader at once, while
     ``surrendered`` of this one still runs.
     """
+
+    # A process of a BEAM node would not refuse a call that was meant for its successor.
+    remembers_leader: ClassVar[bool] = False
 
     name: Any
 

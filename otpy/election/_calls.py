@@ -40,9 +40,10 @@ class KnownLeader:
             if now < self._not_before:
                 return
             self._not_before = now + 2 * LOOKUP_TIMEOUT
-        process.spawn(self._look_up)
+        process.spawn(self.look_up)
 
-    def _look_up(self) -> None:
+    def look_up(self) -> None:
+        """Ask the store, and wait for its answer."""
         try:
             self.pid, self.failure = _pid_of(look_up(self.election, LOOKUP_TIMEOUT)), None
         except StoreError as error:
@@ -90,12 +91,14 @@ def call_leader(
 
     def find() -> Pid | None:
         nonlocal tried
+        if not election.remembers_leader:
+            known.look_up()
+        elif tried or known.pid is None:
+            known.refresh()
         if known.lookups > lookups and isinstance(known.failure, StoreRefused):
             raise StoreRefused(*known.failure.args)
-        if tried or known.pid is None:
-            known.refresh()
         tried = True
-        return known.pid
+        return known.pid if election.remembers_leader or known.failure is None else None
 
     try:
         return call_waiting(gen_server.call, find, request, timeout, called, Proof.LEADER)

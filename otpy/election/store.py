@@ -166,6 +166,7 @@ class StoreElection(ABC):
 
     least_ttl: ClassVar[float] = 1.0
     is_local: ClassVar[bool] = False  # whether this node knows the holder without a connection
+    remembers_leader: ClassVar[bool] = True  # False if ``election.call`` must ask at each attempt
 
     name: str
 

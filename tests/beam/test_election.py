@@ -2,7 +2,7 @@
 
 import pytest
 
-from otpy import Ok, election, gen_server, process
+from otpy import Ok, Reply, election, gen_server, process
 from otpy import node as nodes_
 from otpy.beam import Atom
 from otpy.election import BeamGlobal, Leader
@@ -34,6 +34,9 @@ Process.put(:candidate, spawn(fn -> try_it.(try_it) end))"""
 class Warmer(Leader, election=BeamGlobal(Atom("warmer"))):
     def init(self, name):
         return Ok(name)
+
+    def handle_call(self, request, from_, name):
+        return Reply(name)
 
     def elected(self, name, lease):
         assert lease.valid()
@@ -82,6 +85,27 @@ def test_bglob_07_one_process_leads_of_those_in_python_and_elixir(node, beams):
     assert heard() == [("elected", "ex")]
     beams[2].run("send(Process.get(:candidate), :stop)")
     assert heard() == [("surrendered", "ex")]
+
+
+def test_a_call_follows_the_lead_from_python_to_elixir_and_back(node, elixir):
+    def served_by(expected):
+        request = (Atom("echo"), "ex")
+        assert election.call(Warmer, request, 60.0) == expected
+
+    assert nodes_.connect(elixir.name)
+    process.register(process.self_pid(), "log")
+    one = gen_server.start(Warmer, "one")
+    served_by("one")
+    gen_server.stop(one)
+    elixir.run(
+        "Enum.find(Stream.repeatedly(fn -> Process.sleep(10); "
+        "GenServer.start(Counter, 0, name: {:global, :warmer}) end), &match?({:ok, _}, &1))"
+    )
+    two = gen_server.start(Warmer, "two")
+    served_by("ex")
+    elixir.run("GenServer.stop({:global, :warmer})")
+    served_by("two")
+    gen_server.stop(two)
 
 
 def test_bglob_05_and_07_a_leader_surrenders_when_one_connection_of_several_breaks(node, beams):
