@@ -74,7 +74,7 @@ def _filter(node: Node, text: str) -> Callable[[Process], bool]:
 
 def _is_idle_runner(proc: Process, interval: Interval | None) -> bool:
     """Return whether a process only supervises one child of a horde, and has nothing to do."""
-    if not (proc.pooled and is_idle(proc)) or reports_as(proc) is None or queue_length(proc):
+    if reports_as(proc) is None or not is_idle(proc) or queue_length(proc):
         return False
     return interval is None or not interval.active.get(proc.pid, IDLE).handled
 
@@ -118,7 +118,7 @@ def processes(
             parts.append(sorted(part, key=rank, reverse=greatest))
         elif part:
             if fits is None:
-                part = [proc for proc in part if not _is_idle_runner(proc, interval)]
+                part = [x for x in part if not (x.pooled and _is_idle_runner(x, interval))]
             best = choose(most, [*best, *part], key=rank)
     chosen = best if most is not None else heapq.merge(*parts, key=rank, reverse=greatest)
     items: list[dict[str, Any]] = []
