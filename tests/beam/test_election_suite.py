@@ -13,8 +13,8 @@ from tests.election.leader_suite import (
     test_elec_05_an_exception_in_elected_restarts_a_candidate,
     test_elec_06_losing_an_election_ends_nothing,
     test_elec_07_who_resigns_goes_to_the_end_of_the_queue,
+    test_every_request_is_handled_once_and_by_a_leader,
 )
-from tests.election.test_calls import test_every_request_is_handled_once_and_by_a_leader
 
 pytestmark = needs_elixir
 __all__ = [

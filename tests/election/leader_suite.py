@@ -1,11 +1,17 @@
 """The tests of ``Leader`` that the elections of BEAM nodes must pass too."""
 
 from otpy import (
+    Ok,
+    Reply,
     election,
     gen_server,
     process,
+    self_pid,
     supervisor,
+    task,
 )
+from otpy import election as elections  # where a fixture has that name
+from otpy.election import Leader
 from otpy.testing import eventually
 
 
@@ -81,3 +87,48 @@ def test_elec_07_who_resigns_goes_to_the_end_of_the_queue(nodes, leader_class, l
     assert eventually(lambda: len(log) == 3)
     assert leader_of(log) == expected
     assert log[:2] == [("one", "elected"), ("one", "surrendered")]
+
+
+class Counter(Leader):
+    def init(self, handled):
+        self.leads = False
+        return Ok(handled)
+
+    def elected(self, handled, lease):
+        self.leads = True
+
+    def surrendered(self, handled):
+        self.leads = False
+
+    def handle_call(self, request, from_, handled):
+        handled.append((request, self.leads))
+        return Reply(self_pid())
+
+
+def test_every_request_is_handled_once_and_by_a_leader(nodes, election, start):
+    kind, handled, done = type("Job", (Counter,), {}, election=election), [], []
+
+    def keep_calling():
+        leaders = []
+        while not done:
+            leaders.append(elections.call(kind, len(leaders), 60.0))
+        return leaders
+
+    def served_by(pid):
+        with nodes[0].attached():
+            eventually(lambda: elections.call(election, "who", 60.0) == pid)
+
+    first = start(nodes[0], kind, handled)
+    served_by(first)
+    second = start(nodes[1], kind, handled)
+    with nodes[1].attached():
+        caller = task.async_(keep_calling)
+        eventually(lambda: (3, True) in handled)
+        with nodes[0].attached():
+            elections.resign(first)
+        served_by(second)
+        gen_server.stop(second)
+        served_by(first)
+        done.append(True)
+        leaders = task.await_(caller, 60.0)
+    assert [one for one in handled if one[0] != "who"] == [(n, True) for n in range(len(leaders))]

@@ -11,7 +11,7 @@ from otpy.runtime.mailbox import queue_length
 from tests.horde.carts import Cart, ThreadCart, processes
 from tests.horde.key_shop import A, B, errors
 from tests.horde.key_shop import shop as shop
-from tests.runtime.conftest import eager_switching as eager_switching
+from tests.switching import eager_switching as eager_switching
 
 LIMIT = 5
 FULL = ("mailbox_full", LIMIT)

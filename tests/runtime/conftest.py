@@ -1,19 +1,11 @@
 """Fixtures of the runtime's tests."""
 
-import sys
 import threading
 from collections.abc import Iterator
 
 import pytest
 
-
-@pytest.fixture
-def eager_switching() -> Iterator[None]:
-    """Let threads interrupt each other nearly anywhere."""
-    before = sys.getswitchinterval()
-    sys.setswitchinterval(1e-6)
-    yield
-    sys.setswitchinterval(before)
+from tests.switching import eager_switching as eager_switching
 
 
 @pytest.fixture
