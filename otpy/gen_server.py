@@ -464,7 +464,8 @@ def cast(server: Dest, request: Any) -> None:
             else:
                 node.delivery.put(me, target, Cast(request))
         elif server.node != node.name and server.node != node.original_identity.node:
-            router, waits = node.router, node.connections.busy or node.delivery.limiting
+            router = node.router
+            waits = node.connections.busy or server.node in node.delivery.limiting
             if sched is not None and router is not None and not waits:
                 router.stream(me.pid, server, True, request)
             else:

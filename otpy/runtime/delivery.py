@@ -280,7 +280,8 @@ class Delivery:
     def stream(self, me: Process, dest: Pid | At, cast: bool, body: Any) -> None:
         """Send a message or a cast of the current process to another node."""
         router, connections = self.node.router, self.node.connections
-        if self.limiting:
+        sent = self.limiting.get(dest.node)
+        if sent is not None and sent.get(dest, 0) is not None:  # ``may_be_limited``, inlined
             self.remote_limits.take(me, dest, None if cast else body)
         if connections.busy:
             connections.wait_until_writable(me, dest.node)
