@@ -9,7 +9,7 @@ wait when it is used up.
 | ("limits", pid, 0)        | receiver | this node has such mailboxes; its hello says so, too      |
 | ("noted", pid, 0)         | sender   | the answer to that                                        |
 | ("credit", address, n)    | receiver | send n more; follows the first message, and each "ask"    |
-| ("ask", address, 0)       | sender   | the credit is used up                                     |
+| ("ask", address, n)       | sender   | the credit is used up; n is 1 if it has had none yet      |
 | ("unlimited", address, n) | receiver | there is no limit; n is ``ENDED``, ``FREE`` or ``VACANT`` |
 
 Messages to a node without such mailboxes cost nothing. An address on another node gets
@@ -158,7 +158,8 @@ class RemoteLimits:
             if credit.left > 0 or credit.asked or self.credits.get(dest) is not credit:
                 return
             credit.asked = True
-        self._send(self.node.new_pid(), dest.node, self._session(dest.node), "ask", dest)
+        is_first = int(credit.owner is None)
+        self._send(self.node.new_pid(), dest.node, self._session(dest.node), "ask", dest, is_first)
 
     def _end(self, dest: Pid | At, is_free: bool = False) -> None:
         with self._lock:
@@ -211,7 +212,7 @@ class RemoteLimits:
         if not limit.proc.alive:  # ``closed`` may have missed this node
             self._send(limit.proc.pid, peer, session, "unlimited", address)
 
-    def _asked(self, peer: str, address: Pid | At) -> None:
+    def _asked(self, peer: str, address: Pid | At, is_first: bool) -> None:
         node, session = self.node, self._session(peer)
         pid = node.delivery.leads_to(address)
         proc = None if pid is None else node.procs.get(pid)
@@ -219,6 +220,8 @@ class RemoteLimits:
         if limit is None or limit.overflow != "wait":
             why = VACANT if proc is None and type(address) is At else FREE
             self._send(node.new_pid(), peer, session, "unlimited", address, why)
+        elif is_first:  # at once, because its senders do not wait long for the first answer
+            self._grant(limit, peer, address, session, limit.size - limit.used)
         else:
             grant = partial(self._grant, limit, peer, address, session)
             limit.when_free((peer, address), grant, keep=False)
@@ -255,8 +258,8 @@ class RemoteLimits:
                 self._notify(sender.node, "noted")
             case (str("noted"), _, _):
                 self._noted(sender.node)
-            case (str("ask"), Pid() | At() as address, int()):
-                self._asked(sender.node, address)
+            case (str("ask"), Pid() | At() as address, int(is_first)):
+                self._asked(sender.node, address, bool(is_first))
             case (str("credit"), Pid() | At() as address, int(count)):
                 with self._lock:
                     self._peer_has_limits(sender.node).pop(address, None)

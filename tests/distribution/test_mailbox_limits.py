@@ -218,6 +218,18 @@ def test_the_burst_is_bounded_for_a_name_that_was_vacant():
     assert simulation.run(flood, gen_server.cast, dest) == FLOOD
 
 
+def test_the_burst_is_bounded_for_a_name_that_its_process_takes_again():
+    simulation, dest = two_nodes(), At("server", B)
+    pid = simulation.run(start, Green, "wait", node=B)
+    simulation.run(gen_server.call, dest, "got")
+    simulation.run(process.unregister, "server", node=B)
+    simulation.run(waits_in, dest)
+    simulation.run(process.sleep, 1)
+    simulation.run(process.register, pid, "server", node=B)
+    simulation.run(sys.suspend, pid)
+    assert simulation.run(flood, gen_server.cast, dest) == FLOOD
+
+
 def test_the_addresses_that_a_sender_remembers_are_bounded():
     simulation = two_nodes()
     simulation.run(start, Green, "wait", node=B)
