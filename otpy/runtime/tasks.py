@@ -504,7 +504,7 @@ def _resume(future: "asyncio.Future[None]") -> None:
     """
     if future.done():
         return
-    callbacks = list(getattr(future, "_callbacks", None) or ())
+    callbacks: list[Any] = list(getattr(future, "_callbacks", None) or ())
     for callback, _ in callbacks:
         future.remove_done_callback(callback)
     future.set_result(None)

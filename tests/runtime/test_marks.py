@@ -321,7 +321,7 @@ def of_store() -> list[bool]:
     stored = Stored("b", MemoryServer())
     of_class(otpy.Leader, lambda: Ok(0), election=stored)
     eventually(lambda: len(ANSWERS) >= 3)  # ``init``, ``store`` and ``watch``
-    election.leader(stored)
+    election.leader(stored, 60)
     return list(ANSWERS)
 
 
@@ -503,7 +503,13 @@ def test_each_behaviour_kind_of_process_and_starter_has_a_place(node: Node, monk
     ANSWERS.clear()
     run_user_code_of_a_cluster()
     assert all(ANSWERS)
-    assert known - {started_by.get(proc) for proc in list(RAN)} == OWN_WORK | POOL_WORK
+
+    def without_a_place() -> set[str]:
+        return known - {started_by.get(proc) for proc in list(RAN)}
+
+    with suppress(AssertionError):  # the assertion below shows the difference
+        eventually(lambda: without_a_place() <= OWN_WORK | POOL_WORK)
+    assert without_a_place() == OWN_WORK | POOL_WORK
     public = {getattr(otpy, name) for name in otpy.__all__ if name[0].isupper()}
     wanted = {one for one in subclasses(CallbackModule) if one in public and "init" in vars(one)}
     wanted -= {otpy.Cron, otpy.TaskSupervisor}  # their ``init`` is not for users to override
