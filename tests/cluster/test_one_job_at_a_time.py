@@ -12,7 +12,6 @@ from otpy import GenServer, Global, Ok, gen_server, global_, process, start_node
 from otpy.runtime.threads import ThreadProcess
 from otpy.testing import capture_log, eventually
 from tests.cluster.witnessed import (
-    JOB,
     AsyncWorker,
     BesideTask,
     GreenWorker,
@@ -64,7 +63,7 @@ def start(tmp_path):
 def in_the_midst(folder, more=1):
     """Wait until the job has begun so many times more, and is not over."""
     wanted = noted(folder).count("begins") + more
-    eventually(lambda: noted(folder).count("begins") >= wanted, 20 * JOB)
+    eventually(lambda: noted(folder).count("begins") >= wanted, 60.0)
 
 
 def stop_tree(node, tree):

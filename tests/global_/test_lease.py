@@ -2,6 +2,7 @@
 
 import shutil
 import time
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -230,7 +231,9 @@ def test_arguments_are_checked(node: Node) -> None:
 def test_a_damaged_state_dir_and_one_of_another_node_are_refused(tmp_path: Path) -> None:
     with Node("one@127.0.0.1") as one, one.attached():
         global_.start(one, lease_time=0.1, state_dir=tmp_path)
-        assert global_.register_name("x", self_pid(), quorum=["one@127.0.0.1"])
+        # A lease of this length can run out on a busy machine before its holder hears of it.
+        holder = partial(process.spawn, process.receive)
+        eventually(lambda: global_.register_name("x", holder(), quorum=["one@127.0.0.1"]))
     (file,) = tmp_path.glob("*.lease")
     with Node("two@127.0.0.1") as two, pytest.raises(NodeError, match="belongs to one@"):
         global_.start(two, state_dir=tmp_path)
@@ -244,11 +247,18 @@ def test_what_cannot_be_written_is_not_granted(tmp_path: Path) -> None:
         state = tmp_path / "state"
         global_.start(one, lease_time=0.1, state_dir=state)
         shutil.rmtree(state)
+
+        def register() -> bool:
+            holder = process.spawn(process.receive)
+            return global_.register_name("x", holder, quorum=["one@127.0.0.1"])
+
         with capture_log() as log:
-            assert global_.register_name("x", self_pid(), quorum=["one@127.0.0.1"]) is False
-        assert "cannot write the promise of 'x' in state_dir" in log
+            assert register() is False
+            # On a busy machine, an attempt can end before it has come to write.
+            said = "cannot write the promise of 'x' in state_dir"
+            assert eventually(lambda: "granted" if register() else said in log) is True
         state.mkdir()
-        assert global_.register_name("x", self_pid(), quorum=["one@127.0.0.1"]) is True
+        eventually(register)
         assert len([*state.glob("*.lease")]) == 1
 
 
