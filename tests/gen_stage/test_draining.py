@@ -259,6 +259,46 @@ def test_a_node_that_stops_gracefully_blames_no_event(supervised):
     assert (book.handled, book.failed) == (["tea"], [])
 
 
+@pytest.mark.parametrize("lost", ["producer", "consumer"])
+def test_a_drain_ends_at_once_when_the_node_of_its_peer_is_killed(lost):
+    book, name = Book(), Global("source")
+    homes = {"producer": "a@sim", "consumer": "b@sim"}
+    children = {
+        "a@sim": {
+            "id": 0,
+            "start": (partial(gen_stage.start_link, name=name), (Committing, (book, {}))),
+        },
+        "b@sim": sink(book, name, **KEPT, max_demand=4, seconds=1.0),
+    }
+    stays = homes["consumer" if lost == "producer" else "producer"]
+    ended = []
+
+    def start(child):
+        process.unlink(
+            supervisor.start_link([supervisor.child_spec(child, shutdown=600.0)], name="top")
+        )
+
+    def stop():
+        supervisor.stop("top")
+        ended.append(True)
+
+    with closing(ClusterSimulation(0, ("a@sim", "b@sim"))) as sim:
+        sim.wait(sim.meshed)
+        for node, child in children.items():
+            sim.call(node, start, child)
+            sim.wait(lambda: sim.whereis("b@sim", "source"))
+        for event in range(100):
+            sim.call("a@sim", gen_stage.call, name, [event])
+        sim.wait(lambda: book.done)
+        sim.call(stays, process.spawn, stop)
+        sim.let_pass(0.1)
+        assert not ended
+        sim.kill(homes[lost])
+        assert sim.wait(lambda: ended) < 5.0
+    assert book.done == [*range(len(book.done))]
+    assert bool(book.failed) == (lost == "consumer")  # what it had was delivered once
+
+
 @pytest.mark.parametrize("seed", range(10))
 def test_done_events_come_once_and_in_order_while_consumers_crash(seed):
     def body():
