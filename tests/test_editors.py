@@ -1,5 +1,6 @@
 """What an editor shows: the names that it completes, and where it finds a function of ``aio``."""
 
+import gc
 import inspect
 from pathlib import Path
 from typing import is_typeddict
@@ -55,7 +56,9 @@ def test_a_public_module_defines_no_helper_under_a_public_name():
 def script(tmp_path, monkeypatch):
     monkeypatch.setattr(jedi.settings, "cache_directory", str(tmp_path))
     where = {"project": jedi.Project(ROOT), "environment": SameEnvironment()}
-    return lambda line: jedi.Script(f"from otpy import aio\n{line}", **where)
+    yield lambda line: jedi.Script(f"from otpy import aio\n{line}", **where)
+    where.clear()
+    gc.collect()  # jedi ends its OS process in a finalizer
 
 
 def test_each_function_of_aio_has_a_definition_with_a_text(script):

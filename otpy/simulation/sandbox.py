@@ -4,11 +4,13 @@ Operations with an audit event (sockets, OS processes and threads, files) are re
 hook, whatever name they were called by. Functions without one (clocks, randomness, locks) are
 replaced in their modules while a simulation runs; a name that was imported from the module earlier
 is not replaced. Both apply only to the simulation's thread, so other threads still use the real
-world. Every refusal is recorded, in case the code swallows the exception.
+world. Every refusal is recorded, in case the code swallows the exception. Finalizers are exempt
+from the hook, because the garbage collector runs them wherever it happens to start.
 """
 
 import sys
 import threading
+import weakref
 from collections.abc import Generator
 from contextlib import contextmanager
 from itertools import count
@@ -121,7 +123,8 @@ def _install() -> None:
 def _hook(event: str, args: tuple[Any, ...]) -> None:
     if event not in REFUSED or here() is None:
         return
-    if event in FILES and _excused(sys._getframe(1)):
+    frame = sys._getframe(1)
+    if _finalizes(frame) or (event in FILES and _excused(frame)):
         return
     if event == "socket.__new__":
         what = "a socket"
@@ -130,6 +133,15 @@ def _hook(event: str, args: tuple[Any, ...]) -> None:
     else:
         what = f"{event} of {shown(args[0])}" if args else event
     refuse(what)
+
+
+def _finalizes(frame: FrameType | None) -> bool:
+    """Return whether a finalizer runs. Its object may be the garbage of an earlier test."""
+    while frame is not None and not runs_processes.is_on(frame):
+        if frame.f_code.co_name == "__del__" or frame.f_code is weakref.finalize.__call__.__code__:
+            return True
+        frame = frame.f_back
+    return False
 
 
 def _excused(frame: FrameType | None) -> bool:

@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 import uuid
+import weakref
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -467,6 +468,17 @@ def test_what_is_refused_and_swallowed_fails_the_search(
 
     with pytest.raises(SimulationFailed, match="a socket needs the world outside"):
         simulate(test, seeds=1, faults=0)
+
+
+def test_a_finalizer_may_clean_up_what_an_earlier_test_has_left(tmp_path: Path) -> None:
+    class Leftover:
+        def __del__(self) -> None:
+            (tmp_path / "by __del__").touch()
+
+    leftovers = [Leftover()]
+    weakref.finalize(leftovers[0], (tmp_path / "by finalize").touch)
+    in_simulation(leftovers.clear)
+    assert sorted(os.listdir(tmp_path)) == ["by __del__", "by finalize"]
 
 
 def test_every_name_is_put_back_also_after_nested_runs() -> None:
