@@ -11,7 +11,9 @@ from otpy import GenServer, Global, Leader, Ok, Postgres, Reply, gen_server, pro
 from otpy import election as elections
 
 URL = f"postgresql://postgres@{os.environ.get('ADDRESS')}/postgres"
-ELECTION = Postgres("orders", URL, ttl=5)
+ELECTION_URL = os.environ.get("ELECTION", URL)
+STORES = {"postgresql": Postgres, "redis": elections.Redis, "mysql": elections.MySQL}
+ELECTION = STORES[ELECTION_URL.partition(":")[0]]("orders", ELECTION_URL, ttl=5)
 TABLE = "CREATE TABLE orders (number bigint)"
 TIMEOUT = 60.0  # seconds
 BACKOFF = (0.1, 2.0)

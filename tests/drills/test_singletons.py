@@ -5,16 +5,33 @@ from contextlib import closing
 import pytest
 
 from otpy.testing import eventually
-from tests.election.servers import postgres
+from tests.election.servers import module_of, postgres
 
 pytestmark = pytest.mark.skipif(postgres.MISSING is not None, reason=str(postgres.MISSING))
 WAIT = 90.0  # seconds
+OTHER_STORES = ("redis", "valkey", "mariadb", "mysql")
+
+
+@pytest.fixture
+def election(request, tmp_path):
+    """The variables for an election in another store than the application's database."""
+    if request.param is None:
+        yield {}
+        return
+    with closing(module_of(request.param).Server(tmp_path)) as server:
+        yield {"ELECTION": server.url}
 
 
 @pytest.mark.parametrize(
-    ("count", "seconds"), [(4, None), pytest.param(50, 30.0, marks=pytest.mark.long, id="long")]
+    ("count", "seconds", "election"),
+    [
+        pytest.param(4, None, None, id="short"),
+        pytest.param(50, 30.0, None, marks=pytest.mark.long, id="long"),
+        *(pytest.param(4, None, one, marks=pytest.mark.long, id=one) for one in OTHER_STORES),
+    ],
+    indirect=["election"],
 )
-def test_a_deploy_fails_no_call_and_an_outage_ends_no_node(drill, count, seconds):
+def test_a_deploy_fails_no_call_and_an_outage_ends_no_node(drill, count, seconds, election):
     from tests.drills import singletons
     from tests.drills.postgres import PostgresStore
 
@@ -30,7 +47,8 @@ def test_a_deploy_fails_no_call_and_an_outage_ends_no_node(drill, count, seconds
 
     with closing(PostgresStore()) as store:
         store.server.sql(singletons.TABLE)
-        d = drill(singletons.children, env={"ADDRESS": "{store}"}, store=store, new_names=True)
+        env = {"ADDRESS": "{store}", **election}
+        d = drill(singletons.children, env=env, store=store, new_names=True)
         orders = start_clients()
         d.deploy(2)
         d.settle()
