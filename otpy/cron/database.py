@@ -86,6 +86,7 @@ class Transaction(Protocol):
 class Database(ABC):
     """A database that can hold a ledger. Its methods raise ``StoreError``."""
 
+    needs_node: ClassVar[bool] = False  # whether only the nodes of a cluster can use it
     has_snapshots: ClassVar[bool] = False  # whether a job's transaction runs beside the ledger's
     is_lost = False  # whether the connection broke in the latest transaction of a job
     request_timeout = 5.0  # seconds for a request to a store that may be out of reach

@@ -33,6 +33,8 @@ class RaftDatabase(Database):
     Requests go to the members on ``nodes``, or else to the member on this node.
     """
 
+    needs_node = True
+
     def __init__(self, cluster: str = CLUSTER, nodes: Sequence[str] = ()) -> None:
         self.cluster, self.nodes = cluster, nodes
         self._server = [At(cluster, node) for node in nodes] or cluster
