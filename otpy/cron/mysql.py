@@ -23,9 +23,9 @@ from otpy.cron.database import (
     stored_format,
 )
 from otpy.cron.mysql_dialect import tables, translated
-from otpy.election.mysql import NO_RIGHT, NOW, code_of, primary_of
+from otpy.election.mysql import NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
 from otpy.runtime.logger import logger
-from otpy.terms.errors import StoreRefused
+from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.values import INFINITE
 
 if TYPE_CHECKING:
@@ -132,7 +132,7 @@ class MySQLDatabase(Database):
         server: str = self._connected().get_server_info()  # type: ignore[no-untyped-call,unused-ignore]
         schema = tables("mariadb" in server.lower())
         try:
-            if not self.exists():
+            if not self._sees_tables():
                 for statement in schema:
                     self._ask(statement)
                 LOG.info("cron has created its tables in MySQL")
@@ -155,6 +155,18 @@ class MySQLDatabase(Database):
             self._is_checked = True
 
     def exists(self) -> bool:
+        if self._sees_tables():
+            return True
+        try:
+            self._ask(f"SELECT 1 FROM {', '.join(TABLES)} WHERE FALSE")
+        except StoreError as error:
+            if code_of(error) == NO_TABLE:
+                return False
+            if code_of(error) not in NO_RIGHT:
+                raise
+        return True  # or the server hides from this user whether they do; reading them says so
+
+    def _sees_tables(self) -> bool:
         return bool(self._ask(COUNT_TABLES) == [(len(TABLES),)])
 
     @contextmanager

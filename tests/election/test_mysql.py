@@ -110,9 +110,18 @@ def test_a_missing_right_is_refused_with_the_statements_that_help(server, databa
     use(user)
 
 
-def test_the_command_names_the_statements_that_grant_a_missing_right(url, user, capsys):
+@pytest.mark.parametrize("hidden", [False, True])
+def test_the_command_names_the_statements_that_grant_a_missing_right(
+    server, database, url, user, capsys, hidden
+):
+    assert main(["cron", "list", url]) == 0
+    assert "no node has run" in "".join(capsys.readouterr())
     with closing(open_database(url)) as ledger:
         ledger.open()
+    if hidden:  # a user sees only the tables on which it has a right
+        server.sql("CREATE TABLE orders (id INT)", database=database)
+        server.sql(f"GRANT SELECT ON {database}.orders TO {database}")
+        server.sql(f"REVOKE SHOW VIEW ON {database}.* FROM {database}")
     assert main(["cron", "list", user]) == 2
     assert "GRANT SELECT, INSERT, UPDATE, DELETE ON otpy_cron_entry" in capsys.readouterr().err
 
