@@ -34,6 +34,7 @@ from otpy.terms.values import is_list, is_mapping, is_tuple
 
 Server = str | At | Sequence[str | At]
 FIRST_TRY = 0.6  # seconds until another member is asked; each try is twice as long
+MIN_ATTEMPT_TIME = 0.05  # seconds that must be left for the members to be asked again
 NO_LEADER_PAUSE = 0.01  # seconds before members are asked again that know no living leader
 SILENT_MEMBER_PAUSE = 0.5  # seconds for which it is left alone, if there are others
 
@@ -276,7 +277,9 @@ class _Attempts:
             may_recover = any(why in ("timeout", "no_quorum", "disk_full") for why in reasons)
             if not (may_recover or self.cluster in self.me.node.own(Members).forming):
                 return False
-        process.sleep(min(NO_LEADER_PAUSE, max(0.0, self.deadline - self.clock.now())))
+        # An attempt without time for its answer would turn ``NotDone`` into ``MaybeDone``.
+        left = max(0.0, self.deadline - self.clock.now())
+        process.sleep(NO_LEADER_PAUSE if left > NO_LEADER_PAUSE + MIN_ATTEMPT_TIME else left)
         answering = [one for one in self.targets if not self._is_silent(one.node)]
         self.queue = connected_first(answering or self.targets)
         return True

@@ -11,19 +11,27 @@ from otpy.testing import eventually
 from tests.ra.machines import Counter, Register, value
 
 
-def fill(disk):
+def fill(node, disk):
     """Write commands until the disk is full, and then take what is left."""
     while True:
         try:
             ra.process_command("large", os.urandom(100_000), timeout=1.0)
-        except ra.MaybeDone:
-            break
+        except ra.RaftError:
+            if "raft_disk_full" in [kind for kind, _ in node.problems.open]:
+                break  # a timeout alone may come from a busy machine
     try:
         with (disk / "other").open("wb", buffering=0) as file:
             while file.write(bytes(512)):
                 pass
     except OSError:
         pass
+
+
+def refusal():
+    """Return why a command is surely not done; None if its time ended during an attempt."""
+    with pytest.raises(ra.RaftError) as raised:
+        ra.process_command("small", 1, timeout=0.5)
+    return str(raised.value) if raised.type is ra.NotDone else None
 
 
 def main(disk):
@@ -33,13 +41,12 @@ def main(disk):
         for cluster, machine in (("large", Register), ("small", Counter)):
             ra.start_cluster(cluster, machine, [node.name])
         ra.process_command("small", 5)
-        fill(disk)
+        fill(node, disk)
         # Queries and members work, and a command is refused.
         assert len(ra.consistent_query("large", value).value) == 100_000
         assert ra.local_query("small", value).value == 5
         assert ra.members("small") == ([node.name], node.name)
-        with pytest.raises(ra.NotDone, match="disk_full"):
-            ra.process_command("small", 1, timeout=0.5)
+        assert "disk_full" in eventually(refusal, 60.0)
         # A cluster can be deleted, and the other one goes on in its space.
         assert ra.delete_cluster("large") == []
         eventually(lambda: ra.process_command("small", 0).reply == 5)

@@ -5,6 +5,9 @@ import sys
 
 import pytest
 
+from otpy import GenServer, Reply, process, ra
+from otpy.testing import Simulation
+
 OWN_DISKS = ["unshare", "--user", "--map-root-user", "--mount", "sh", "-c"]
 SIZE = "40m"  # several times what a node keeps in reserve
 
@@ -36,3 +39,21 @@ def test_rbet_06_and_rlog_09_a_full_disk_is_read_freed_and_used_again(tmp_path):
 @pytest.mark.long
 def test_rlog_09_histories_are_linearizable_while_disks_are_full(tmp_path):
     run("tests.ra.histories", tmp_path, [tmp_path / name for name in "abc"], "1", "fill")
+
+
+class Refusing(GenServer, name="counter"):
+    """It answers as a leader with a full disk does."""
+
+    def handle_call(self, request, from_, state):
+        process.sleep(0.02)
+        return Reply(("not_leader", process.self_pid().node))
+
+
+def test_a_refused_command_is_surely_not_done_wherever_its_timeout_falls():
+    def body():
+        Refusing.start_link(None)
+        for milliseconds in range(100, 140):
+            with pytest.raises(ra.NotDone, match="disk_full"):
+                ra.process_command("counter", 1, timeout=milliseconds / 1000)
+
+    Simulation(0).run(body)
