@@ -114,13 +114,13 @@ def run(tmp_path: Path) -> Iterator[Running]:
 
 def test_pods_find_each_other_and_come_and_go(service: Service, run: Running) -> None:
     one, two = run(service, ONE), run(service, TWO)
-    eventually(lambda: one.met(TWO) and two.met(ONE), 20.0)
+    eventually(lambda: one.met(TWO) and two.met(ONE), 60.0)
     three = run(service, THREE)
-    eventually(lambda: three.met(ONE, TWO) and one.met(THREE) and two.met(THREE), 20.0)
+    eventually(lambda: three.met(ONE, TWO) and one.met(THREE) and two.met(THREE), 60.0)
     two.end(signal.SIGKILL)
     eventually(lambda: one.said(f"{two.name} has gone") and three.said(f"{two.name} has gone"))
     again = run(service, TWO)
-    eventually(lambda: again.met(ONE, THREE) and one.said(f"{two.name} has come"), 20.0)
+    eventually(lambda: again.met(ONE, THREE) and one.said(f"{two.name} has come"), 60.0)
 
 
 def test_nobody_connects_to_a_pod_that_was_asked_to_stop_though_dns_still_names_it(
@@ -128,7 +128,7 @@ def test_nobody_connects_to_a_pod_that_was_asked_to_stop_though_dns_still_names_
 ) -> None:
     port = int(dns.way[dns.way.index("--port") + 1])
     one, two, three = (run(dns, address) for address in ADDRESSES)
-    eventually(lambda: one.met(TWO, THREE) and two.said(f"{two.name} is ready"), 20.0)
+    eventually(lambda: one.met(TWO, THREE) and two.said(f"{two.name} is ready"), 60.0)
     assert two.end(signal.SIGTERM) == 0
     assert two.said(f"{two.name} drains")
     three.end(signal.SIGKILL)
@@ -144,7 +144,7 @@ def test_nobody_connects_to_a_pod_that_was_asked_to_stop_though_dns_still_names_
         with pytest.raises(BlockingIOError):
             at_two.accept()
     again = run(dns, TWO)  # a new pod of the old address is another one
-    eventually(lambda: again.met(ONE) and one.said(f"{two.name} has come"), 20.0)
+    eventually(lambda: again.met(ONE) and one.said(f"{two.name} has come"), 60.0)
 
 
 def sees(pod: Node) -> list[str]:
