@@ -24,6 +24,7 @@ from otpy.tools.run import options
 # The public modules that ``import otpy`` does not list, because they need an extra or pytest.
 EXTRAS = ("django", "metrics", "observer", "testing", "testing.aio", "testing.faults", "tracing")
 EXTRAS += ("testing.simulation", "testing.suites")
+ONLY_IN_AIO = ("attached", "blocking", "sending")  # no other module describes these
 QUALIFIER = re.compile(r"\b(?:otpy|collections|typing|pathlib|datetime|contextlib)(?:\.\w+)*\.")
 LONGEST_ANNOTATION = 70  # characters; a longer one is an alias written out, and helps nobody
 PORTS = (Database, Dispatcher, StoreElection, Machine)  # only otpy calls their subclasses' methods
@@ -59,6 +60,9 @@ def api_page(path: str, module: ModuleType) -> Iterator[str]:
     yield f"# {path}\n\n```{{py:module}} {path}\n```\n\n{text_of(module)}\n"
     if path == "otpy.aio":
         yield from awaitables(module)
+        yield ""
+        for name in ONLY_IN_AIO:
+            yield from described(name, getattr(module, name), ":" * 5)
         return
     found = {name: getattr(module, name) for name in getattr(module, "__all__", ())}
     found = {name: one for name, one in found.items() if not isinstance(one, ModuleType)}

@@ -202,7 +202,8 @@ async def sending(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T
     """Call a function that sends, and wait where it would raise ``Busy`` in a coroutine.
 
     ``await aio.sending(gen_server.cast, server, request)`` waits while the server's mailbox is full
-    or its node is busy. So do ``process.send``, ``send_request`` and ``pubsub.broadcast``.
+    or its node is busy. So do ``process.send``, ``send_request``, ``horde.cast`` and
+    ``pubsub.broadcast``. If the wait is cancelled just as it ends, the message may still be sent.
     """
     check_function("aio.sending", fn)
     me = persistent_process()

@@ -79,7 +79,7 @@ class Targets:
 
     def _wait(self, me: Process, key: Key, child: KeyedChild, body: bytes) -> None:
         """Wait until the cast is in the backlog."""
-        check_can_wait(described(key[0], child))
+        check_can_wait(described(key[0], child), "await aio.sending(horde.cast, ...)")
         token = object()
 
         def ask(done: Callable[[], None]) -> None:

@@ -38,6 +38,7 @@ from otpy.terms.values import is_whole, type_of
 LOG = logger("otpy.process")
 Overflow = Literal["wait", "refuse", "drop_oldest", "exit"]
 REPORT_INTERVAL = 5.0  # seconds without a lost message after which the problem has ended
+AWAITED_SEND = "await aio.sending(gen_server.cast, server, request), or the same with process.send"
 UNBOUNDED = 1 << 62
 BYPASSING = (System, *NOTICES)
 Waiter = Callable[[int], None]  # gets the number of places that it may use
@@ -97,12 +98,11 @@ def must_wait(me: Process) -> bool:
     return not own and THREAD.pending_signals is None
 
 
-def check_can_wait(receiver: str) -> None:
+def check_can_wait(receiver: str, remedy: str = AWAITED_SEND) -> None:
     """Raise ``Busy`` where a wait for room would block an event loop."""
     if not may_wait():
         raise Busy(
-            f"the mailbox of {receiver} is full, and a coroutine cannot wait here; use "
-            "await aio.sending(gen_server.cast, server, request), or the same with process.send"
+            f"the mailbox of {receiver} is full, and a coroutine cannot wait here; use {remedy}"
         )
 
 
@@ -300,10 +300,10 @@ class Limit:
         with self.lock:
             first, self._ended = not self._ended, True
         if first:
-            text = (
-                "Process %s ends, because its mailbox is full (max_queue=%d); the commonest is %s"
-            )
-            LOG.error(text, described(proc), self.size, commonest(proc, *arriving))
+            # Nothing arrives if the messages wait elsewhere, as the casts to a key do.
+            kind = f"; the commonest is {commonest(proc, *arriving)}" if arriving else ""
+            text = "Process %s ends, because its mailbox is full (max_queue=%d)%s"
+            LOG.error(text, described(proc), self.size, kind)
             note_crash(proc, reason, None, None)
             proc.submit(Overflowed(proc.pid, reason))
 

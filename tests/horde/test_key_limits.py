@@ -156,7 +156,7 @@ def test_an_overflow_ends_the_process_and_its_successor_begins_without_the_casts
     s.cast(node, "too many")
     s.sim.let_pass(0.1)
     assert processes(s.sim) == []
-    assert "ends, because its mailbox is full (max_queue=5)" in errors(caplog)[0]
+    assert errors(caplog)[0].endswith("ends, because its mailbox is full (max_queue=5)")
     s.cast(node, 1)
     assert s.call(node, 2) == [1, 2]
 
@@ -227,7 +227,7 @@ def test_a_coroutine_awaits_room_or_learns_how_to(shop):
     async def send():
         for number in range(LIMIT):
             aio.horde.cast("carts", (Waits, "ann"), number)
-        with pytest.raises(Busy, match=r"'ann' of the horde carts is full.*aio\.sending"):
+        with pytest.raises(Busy, match=r"'ann' of the horde carts is full.*aio\.sending\(horde\."):
             aio.horde.cast("carts", (Waits, "ann"), "busy")
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(0.1):
