@@ -29,6 +29,7 @@ PROGRAM = "otpy.testing._cluster_node"
 START_TIMEOUT = 30.0  # seconds that a node may take to start
 NOT_RUNNING = (b"T", b"t", b"Z", b"X")  # states of a thread that is stopped or has ended
 ANSWER_MARGIN = 10.0  # seconds that an answer may take beyond the wait
+NOTICE_TIMEOUT = 5.0  # seconds that the other nodes may take to notice that one has ended
 
 
 class ClusterFailed(AssertionError):
@@ -212,6 +213,11 @@ class Expected:
     present: list[str]
     absent: list[str]
 
+    def ask(self, timeout: float) -> int | None:
+        """Ask the node to answer when it has this view, or after ``timeout`` seconds."""
+        arguments = encode((self.present, self.absent, timeout))
+        return self.program.ask("call", *named(there.see), False, arguments)
+
 
 def await_views(expected: list[Expected], timeout: float) -> None:
     """Wait until every node sees the nodes that it should. Raises ``ClusterFailed``."""
@@ -225,14 +231,17 @@ def await_views(expected: list[Expected], timeout: float) -> None:
             raise ClusterFailed("\n".join([f"not so within {timeout} s:", *wrong]))
 
 
+def await_noticed(ended: str, programs: list[Program]) -> None:
+    """Wait until these nodes have lost the node ``ended``. One that hangs is no error."""
+    until = time.monotonic() + NOTICE_TIMEOUT
+    asked = [Expected(program, [], [ended]).ask(NOTICE_TIMEOUT) for program in programs]
+    for program, number in zip(programs, asked, strict=True):
+        program.answer(number, max(0.0, until - time.monotonic()))
+
+
 def _views(expected: list[Expected], timeout: float) -> list[str]:
     """Wait until every view is as expected, or ``timeout`` has passed; return the wrong ones."""
-    asked = [
-        one.program.ask(
-            "call", *named(there.see), False, encode((one.present, one.absent, timeout))
-        )
-        for one in expected
-    ]
+    asked = [one.ask(timeout) for one in expected]
     wrong: list[str] = []
     for one, number in zip(expected, asked, strict=True):
         how, nodes = one.program.answer(number, timeout + ANSWER_MARGIN)

@@ -32,7 +32,14 @@ from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds, is_whole
 from otpy.testing import _cluster_node as there
 from otpy.testing._cluster_process import ClusterFailed as ClusterFailed
-from otpy.testing._cluster_process import Expected, Program, await_views, named, named_module
+from otpy.testing._cluster_process import (
+    Expected,
+    Program,
+    await_noticed,
+    await_views,
+    named,
+    named_module,
+)
 from otpy.testing._fork_server import ForkServer
 from otpy.testing._namespaces import APART, MAX_NODES, Namespaces, check_possible, host
 from otpy.testing._node_options import classes_in, packed
@@ -485,18 +492,24 @@ class Cluster:
         self._running(node).resume(CLUSTER_TIMEOUT)
 
     def kill(self, node: str) -> None:
-        """End a node at once with SIGKILL, even a paused one. Raises ``BadArgument``."""
+        """End a node at once with SIGKILL, even a paused one.
+
+        The method returns when the other nodes have noticed, except those that are paused or cut
+        off from it. It waits up to five seconds for that. Raises ``BadArgument``.
+        """
         self._running(node).kill()
+        self._await_noticed(node)
         self._gone(node)
 
     def stop(self, node: str, timeout: Seconds = CALL_TIMEOUT) -> None:
         """Stop a node gracefully: first the supervisors of ``start``, then the node itself.
 
-        Raises ``ClusterFailed`` if the node still runs after ``timeout`` seconds, and
-        ``BadArgument``.
+        Like ``kill``, it then waits until the other nodes have noticed. Raises ``ClusterFailed`` if
+        the node still runs after ``timeout`` seconds, and ``BadArgument``.
         """
         timeout = in_seconds(timeout)
         self._running(node).stop(timeout)
+        self._await_noticed(node)
         self._gone(node)
 
     def restart(self, *nodes: str) -> None:
@@ -514,6 +527,11 @@ class Cluster:
                 program.reap()
                 self._gone(name)
         self._start(names)
+
+    def _await_noticed(self, node: str) -> None:
+        name = self.name(node)
+        awake = [program for program in self._alive() if not program.paused]
+        await_noticed(name, [one for one in awake if (name, one.name) not in self._cuts])
 
     def _gone(self, node: str) -> None:
         if self._namespaces is not None:

@@ -2,7 +2,9 @@
 
 import asyncio
 import os
+import signal
 import threading
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -290,6 +292,36 @@ def test_a_leader_moves_when_its_node_is_killed(cluster: Make) -> None:
     second = c.call(rest[0], where_it_leads)
     c.restart(first)
     c.wait_for(lambda: c.call(first, where_it_leads) == second)
+
+
+def stall_the_mesh(seconds):
+    """Keep the I/O thread from its sockets, as a busy machine does."""
+    began = threading.Event()
+
+    def stall():
+        began.set()
+        time.sleep(seconds)
+
+    current().node.router.wire.soon(stall)
+    began.wait()
+
+
+@pytest.mark.parametrize("end", [Cluster.kill, Cluster.stop])
+def test_the_other_nodes_know_of_an_end_when_it_returns(cluster, end):
+    c = cluster(3)
+    c.pause("c")
+    c.call("b", stall_the_mesh, 2.0)
+    end(c, "a")
+    assert A not in c.call("b", node.list_)
+
+
+def test_a_kill_returns_although_another_node_hangs(cluster, monkeypatch):
+    monkeypatch.setattr("otpy.testing._cluster_process.NOTICE_TIMEOUT", 0.1)
+    c = cluster(2)
+    os.kill(c.pid("b"), signal.SIGSTOP)
+    c.kill("a")
+    os.kill(c.pid("b"), signal.SIGCONT)
+    c.wait_for(lambda: c.call("b", node.list_) == [])
 
 
 # The network.
