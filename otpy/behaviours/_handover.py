@@ -79,10 +79,14 @@ def call_waiting(
     while True:
         try:
             dest = find()
-            if dest is None or (has_successors and not _is_connected(me, dest)):
-                raise NotHandled(NOPROC if dest is None else ("nodedown", dest.node))
+            if dest is None:
+                raise NotHandled(NOPROC)
+            connected = _is_connected(me, dest)
+            if has_successors and not connected:
+                raise NotHandled(("nodedown", dest.node))
             left = None if timeout is None else max(0.0, deadline - now())
-            return _attempt(me, attempt, dest, request, left, proof)
+            # A pid has only one attempt. As a plain call, that one waits for the connection.
+            return _attempt(me, attempt, dest, request, left, proof if connected else 0)
         except NotHandled as error:
             if error.final or not has_successors:
                 raise with_request(error, called) from None
@@ -109,7 +113,7 @@ def _is_connected(me: Process, dest: Pid | At) -> bool:
 
 
 def _attempt(
-    me: Process, attempt: Attempt, dest: Pid | At, request: Any, timeout: float | None, proof: Proof
+    me: Process, attempt: Attempt, dest: Pid | At, request: Any, timeout: float | None, proof: int
 ) -> Any:
     node = me.node
     departures = ticket = None

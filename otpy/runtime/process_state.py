@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol, TypeGuard
 import msgspec
 
 from otpy.runtime.traces import TRACING, Trace
-from otpy.terms.errors import ProcessExit
+from otpy.terms.errors import NotHandled, ProcessExit
 from otpy.terms.handover import PROVES, tag_with, unhandled
 from otpy.terms.messages import Down, Exit, Response, SpawnReply
 from otpy.terms.names import At
@@ -503,13 +503,18 @@ class Process:
         raise NotImplementedError
 
     def tag_for(self, dest: Pid | At, proof: int) -> int:
-        """Return the tag of a new call that asks for a ``Proof``, if its node can give one."""
+        """Return the tag of a new call that asks for a ``Proof``, if its node can give one.
+
+        Raises ``NotHandled`` if that node is not connected. The caller's information is then out of
+        date, and the call would fail without a proof although it never left this node.
+        """
         node = self.node
         number, router = next(node.numbers), node.router
-        proves = node.is_here(dest) or (
-            router is not None and router.understands(dest.node, PROVES)
-        )
-        return tag_with(number, proof) if proves else number
+        if node.is_here(dest) or (router is not None and router.understands(dest.node, PROVES)):
+            return tag_with(number, proof)
+        if router is None or dest.node not in router.nodes("all"):
+            raise NotHandled(("nodedown", dest.node))
+        return number
 
     def ask(
         self,
