@@ -123,8 +123,9 @@ def start_node(
     each other; ``cluster_ready`` waits for them.
 
     ``hidden`` (``-hidden``) makes all connections of the node hidden. It connects to a node only
-    when something is sent there or by ``node.connect``, and discovery does not make other nodes
-    connect to it. Names, locks, leases and groups are not shared over hidden connections.
+    when something is sent there or by ``node.connect``. Discovery makes another node connect to it
+    only once, when that node starts. Names, locks, leases and groups are not shared over hidden
+    connections.
 
     ``prevent_overlapping_partitions`` (``kernel``'s): if two nodes cannot see each other for half
     of ``net_ticktime``, the nodes that see both disconnect from the one that started later, until
