@@ -13,7 +13,7 @@ import msgspec
 from otpy import gen_server, process
 from otpy.behaviours import isolation
 from otpy.behaviours._children import KEPT_ENDS, ChildCount, child_info
-from otpy.behaviours._internal_server import InternalServer, as_request, reply
+from otpy.behaviours._internal_server import InternalServer, as_request, refuse, reply
 from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours._start import begin_start
 from otpy.behaviours.child_spec import ChildSpec
@@ -24,7 +24,7 @@ from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
 from otpy.runtime.interrupt import shown_stack
 from otpy.runtime.logger import logger
-from otpy.runtime.mailbox import Sealed
+from otpy.runtime.mailbox import Sealed, queue_length
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import CallRequest, Cast, From
 from otpy.runtime.reports import called, reason_of
@@ -99,6 +99,7 @@ class Pool(InternalServer[Dispatcher], green=False):
     def init(self, arg: Options, /) -> Any:
         process.flag(trap_exit=True)
         self.me, self.options = current(), arg
+        self.cancelled = self.me.cancelled = set[Ref]()
         module, node = arg.module, self.me.node
         chosen = module._otpy_child_options
         self.shutdown = _seconds(chosen.get("shutdown"))
@@ -140,6 +141,8 @@ class Pool(InternalServer[Dispatcher], green=False):
             case ("count_children",):
                 size = len(self.workers)
                 return Reply(ChildCount(size, len(self.by_pid), 0, size))
+            case _ if self._was_given_up(from_):
+                return refuse(from_, "timeout")
             case _:
                 self._submit(request, from_)
                 return NoReply()
@@ -159,6 +162,10 @@ class Pool(InternalServer[Dispatcher], green=False):
             super().handle_info(message, state)
 
     def terminate(self, reason: Any, state: Dispatcher, /) -> None:
+        if casts := sum(job.from_ is None for job in state.waiting):
+            LOG.warning(
+                "The pool %s stops, and drops its waiting casts: %d", called(self.me), casts
+            )
         while state.waiting:
             job = state.waiting.popleft()
             if job.from_ is not None:
@@ -191,16 +198,28 @@ class Pool(InternalServer[Dispatcher], green=False):
             return
         self._carry_out(self.dispatcher.submit(Job(request, from_)))
 
+    def _was_given_up(self, from_: From) -> bool:
+        """Return whether a caller gave up while its call was in the mailbox, as during ``init``."""
+        with self.me.owned:
+            cancelled = from_.ref in self.cancelled
+            if not queue_length(self.me):
+                self.cancelled.clear()  # a call arrives before its cancellation
+        return cancelled or not self._may_wait(from_)
+
+    def _may_wait(self, from_: From) -> bool:
+        """Return whether a caller of this node waits, or the node of another one is connected."""
+        node = self.me.node
+        if not node.is_here(from_.pid):
+            return from_.pid.node in node.connections.peers
+        caller = node.procs.get(from_.pid)
+        return caller is not None and caller.awaits(from_.tag)
+
     def _is_wanted(self, job: Job) -> bool:
         """Return whether a request's caller still waits. If not, forget that a reply is owed."""
         from_, node, owed = job.from_, self.me.node, self.me.deferred or {}
         if from_ is None:
             return True
-        if node.is_here(from_.pid):
-            caller = node.procs.get(from_.pid)
-            waits = caller is not None and caller.awaits(from_.tag)
-        else:
-            waits = from_.ref in owed and from_.pid.node in node.connections.peers
+        waits = self._may_wait(from_) and (node.is_here(from_.pid) or from_.ref in owed)
         if not waits:
             owed.pop(from_.ref, None)
         return waits

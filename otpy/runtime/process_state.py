@@ -362,6 +362,7 @@ class Process:
         "call_tag",
         "call_to",
         "callers",
+        "cancelled",
         "cause",
         "counted",
         "deadline",
@@ -441,6 +442,7 @@ class Process:
         self.taken = 0  # counts selective receives, because each shifts positions in the mailbox
         self.handling: From | None = None
         self.deferred: dict[Ref, From] | None = None
+        self.cancelled: set[Ref] | None = None  # calls given up before it took them, if it cares
         self.links: dict[Pid, None] | None = None
         self.unlinking: dict[Pid, int] | None = None  # unlinks not yet acknowledged
         self.monitors: dict[Ref, Monitor] | None = None
@@ -851,8 +853,9 @@ class Process:
                     return True
 
     def _on_cancel(self, signal: CancelCallSignal) -> Effects:
-        if self.deferred is not None:
-            self.deferred.pop(signal.ref, None)
+        owed = None if self.deferred is None else self.deferred.pop(signal.ref, None)
+        if owed is None and self.cancelled is not None:
+            self.cancelled.add(signal.ref)
         return None
 
     def _on_node_gone(self, signal: NodeGone) -> Effects:

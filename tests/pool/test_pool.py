@@ -102,6 +102,39 @@ def test_the_waiting_request_of_a_caller_on_another_node_is_dropped(tmp_path, en
         eventually(lambda: not here.procs[pid].deferred)
 
 
+@pytest.mark.parametrize("caller", ["a@127.0.0.1", "b@127.0.0.1"])
+def test_a_call_that_is_given_up_while_the_workers_start_is_never_handled(tmp_path, caller):
+    options = {"cookie": "x" * 40, "directory": tmp_path, "sync_nodes_timeout": 60}
+
+    def serve(test):
+        pool.start_link(Plain, (block, test), name="ocr", size=1)
+        process.receive()
+
+    with start_node("a@127.0.0.1", **options) as here, here.attached():
+        process.spawn(serve, self_pid())
+        _, worker = process.receive(tuple, timeout=60)
+        pid, request = process.whereis("ocr"), (process.send, self_pid(), "handled")
+        with start_node("b@127.0.0.1", **options):
+            with pytest.raises(RemoteError, match="timeout"):
+                erpc.call(caller, gen_server.call, pid, request, 0.1, timeout=60)
+            process.send(worker, "go")
+            assert ask(pid, self_pid) == worker
+        assert process.info(self_pid(), "messages") == {"messages": []}
+
+
+def test_a_pool_that_stops_counts_the_casts_that_it_drops(node, caplog):
+    pool.start_link(Plain, name="ocr", size=1)
+    occupied = (block, self_pid())
+    for request in (occupied, "second", "third"):
+        gen_server.cast("ocr", request)
+    _, worker = process.receive(tuple, timeout=60)
+    await_status("ocr", waiting=2)
+    stopping = task.async_(pool.stop, "ocr")
+    eventually(lambda: "drops its waiting casts: 2" in caplog.text)
+    process.send(worker, "go")
+    task.await_(stopping, 60)
+
+
 @pytest.mark.parametrize("kind", [Plain, Server])
 def test_a_walk_down_the_tree_lists_the_workers_and_asks_none_of_them(forks, kind):
     boss = supervisor.start_link([pool.child_spec(kind, size=2)])
