@@ -9,8 +9,7 @@ from otpy import gen_server, process
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Child, Dynamic, Restarts, is_demotion
 from otpy.behaviours._start import await_end
-from otpy.behaviours._sys_protocol import HIDDEN
-from otpy.behaviours.child_spec import ChildSpec, Modules
+from otpy.behaviours.child_spec import ChildSpec, Modules, hides_arguments
 from otpy.behaviours.results import Ignore
 from otpy.process import Dest
 from otpy.runtime._current import current, current_for_blocking, ends_caller
@@ -51,6 +50,7 @@ from otpy.terms.reasons import (
     is_word,
     start_failure,
 )
+from otpy.terms.secrets import HIDDEN_STATE
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple
 
@@ -102,8 +102,8 @@ def _log(
         me = current()
         spec: ChildSpec = child.spec
         function, args = spec.start
-        hides = getattr(getattr(function, "__self__", None), "_otpy_hides_state", False) is True
-        start = f"{function_name(function)}({HIDDEN if hides else arguments((*extra, *args))})"
+        given = HIDDEN_STATE if hides_arguments((spec.start, extra)) else arguments((*extra, *args))
+        start = f"{function_name(function)}({given})"
         pid: Any = ("restarting", child.pid) if child.pid and child.restarting else child.pid
         lines = [f"Child {shown(child.id)} of Supervisor {_shown_name(me)} {what}", *more]
         if pid is not None:

@@ -21,7 +21,7 @@ from otpy.runtime.reports import reason_of
 from otpy.runtime.scheduler import TimedOut
 from otpy.terms.errors import NotSendable, ProcessExit
 from otpy.terms.messages import Timeout
-from otpy.terms.secrets import redacted
+from otpy.terms.secrets import HIDDEN_STATE, redacted
 from otpy.terms.texts import text_of
 from otpy.terms.values import is_tuple, is_whole
 
@@ -281,15 +281,12 @@ def status(loop: "BehaviourLoop") -> dict[str, Any]:
     }
 
 
-HIDDEN = "<hidden>"  # in place of the state of a class with ``hide_state``
-
-
 def formatted(loop: "BehaviourLoop", why: str, status: dict[str, Any]) -> dict[str, Any]:
     """Return ``status`` and the state as the module's ``format_status`` shows them."""
     own = loop.shown()
     whole = {**own, **status}
     if loop.module._otpy_hides_state:
-        whole |= {key: HIDDEN for key in own if key == loop.secret} | {"log": []}
+        whole |= {key: HIDDEN_STATE for key in own if key == loop.secret} | {"log": []}
     try:
         return {**whole, **loop.module.format_status(why, dict(whole))}
     except BaseException as error:  # noqa: BLE001 - a broken format_status must hide neither a crash nor the status

@@ -1,7 +1,8 @@
 """Child specifications: how a supervisor starts, restarts and stops a child."""
 
 from collections.abc import Callable, Mapping
-from types import FunctionType
+from itertools import islice
+from types import FunctionType, MethodType
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -21,6 +22,7 @@ from otpy.runtime._current import check_may_wait
 from otpy.terms.backoff import BackoffOption, backoff_of
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument, BadChildSpec
+from otpy.terms.secrets import HIDDEN_STATE
 from otpy.terms.texts import shown, suggestion
 from otpy.terms.values import (
     Seconds,
@@ -30,6 +32,7 @@ from otpy.terms.values import (
     is_mapping,
     is_seconds,
     is_tuple,
+    type_of,
 )
 
 if TYPE_CHECKING:
@@ -41,6 +44,7 @@ OLD_FORM = ("id", "start", "restart", "shutdown", "type", "modules")  # OTP's ol
 SHUTDOWNS = ("brutal_kill", "infinity")
 Modules = tuple[Any, ...] | Literal["dynamic"]
 FORMS = "a class, (class, arg), a ChildSpec, or a dict with its keys"
+MAX_SEARCHED = 1_000  # parts of a start call that are searched for a class with ``hide_state``
 
 
 class UnknownKeyOrWrongValue:
@@ -114,6 +118,13 @@ class ChildSpec(DataClass, frozen=True):
             )
             force_setattr(self, "backoff", pauses)
 
+    def __repr__(self) -> str:
+        fields = {name: getattr(self, name) for name in self.__struct_fields__}
+        if hides_arguments(self.start) and is_tuple(self.start):
+            fields["start"] = (self.start[0], HIDDEN_STATE)
+        text = ", ".join(f"{name}={value!r}" for name, value in fields.items())
+        return f"{type(self).__name__}({text})"
+
     @property
     def shutdown_timeout(self) -> float | None:
         """Seconds to wait for the child to stop; None forever, 0 for brutal_kill."""
@@ -133,6 +144,24 @@ class ChildSpec(DataClass, frozen=True):
         function = self.start[0]
         owner = getattr(function, "__self__", None)
         return (owner if isinstance(owner, type) else getattr(function, "__module__", None),)
+
+
+def hides_arguments(start: Any) -> bool:
+    """Return whether a start call involves a class with ``hide_state``.
+
+    The class may own the function, or be among the arguments, as for a pool or in the children of
+    a further supervisor.
+    """
+    parts = [start]
+    for part in parts:  # it grows
+        kind, room = type_of(part), MAX_SEARCHED - len(parts)
+        if kind is MethodType:
+            parts.append(part.__self__)
+        elif kind is tuple or kind is list or kind is dict:
+            parts += islice(part.values() if kind is dict else part, max(0, room))
+        elif issubclass(kind, type) and getattr(part, "_otpy_hides_state", False) is True:
+            return True
+    return False
 
 
 def check(spec: ChildSpec) -> ChildSpec:

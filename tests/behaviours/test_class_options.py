@@ -9,6 +9,7 @@ from otpy import (
     Agent,
     BadArgument,
     CallExit,
+    ChildSpec,
     Cron,
     DynamicSupervisor,
     GenServer,
@@ -24,12 +25,16 @@ from otpy import (
     election,
     gen_server,
     gen_statem,
+    horde,
+    pool,
     process,
     supervisor,
     sys,
 )
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.simulation.scheduler import Simulation
+from otpy.terms.texts import shown
+from otpy.testing import eventually
 
 
 class Counter(GenServer, name="counter"):
@@ -262,3 +267,29 @@ def test_reports_show_neither_a_hidden_state_nor_its_argument(node, caplog, chil
     ]
     variables = [dict(frame.f_locals) for frame in frames]  # which error trackers send
     assert PASSWORD not in f"{status} {caplog.text} {reports} {failed.value} {variables}"
+
+
+@pytest.mark.parametrize(
+    "child",
+    [
+        (Vault, PASSWORD),
+        pool.child_spec(Vault, PASSWORD, size=1),
+        ChildSpec("vault", (gen_server.start_link, (Vault, PASSWORD))),
+        ChildSpec("tree", (supervisor.start_link, ([(Vault, PASSWORD)],)), type="supervisor"),
+    ],
+    ids=["class", "pool", "function", "supervisor"],
+)
+@pytest.mark.parametrize("kind", [supervisor, dynamic_supervisor, horde.dynamic_supervisor])
+def test_no_supervisor_shows_a_hidden_argument(node, caplog, kind, child):
+    if kind is supervisor:
+        tree = supervisor.start_link([child], name="tree")
+    else:
+        tree = kind.start_link(name="tree")
+        kind.start_child("tree", child)
+    pid = kind.which_children("tree")[0].pid
+    status = [sys.get_status(one) for one in (tree, pid)]
+    texts = [repr(status), shown(status), shown(status, 100_000)]
+    process.exit(pid, "kill")
+    eventually(lambda: "killed" in caplog.text)
+    kind.stop("tree")
+    assert PASSWORD not in f"{texts} {caplog.text}"
