@@ -6,6 +6,8 @@ A further thread waits for the conversations of guests, and starts a thread for 
 
 import atexit
 import faulthandler
+import gc
+import importlib
 import os
 import signal
 import socket
@@ -28,6 +30,14 @@ from otpy.terms.pid import Pid
 
 if TYPE_CHECKING:
     from otpy.peer._coroutines import Coroutines
+
+
+def prepare(plan: dict[str, Any]) -> None:
+    """Load the large parts of otpy that the program uses in the fork server, not in each child."""
+    for name in plan["subjects"] - sys.modules.keys():
+        with suppress(Exception):  # a child that needs it reports the error
+            importlib.import_module(name)
+        gc.freeze()  # as after the server's first imports
 
 
 def main(fds: Sequence[int], plan: dict[str, Any]) -> None:

@@ -95,7 +95,7 @@ HANDLERS: dict[str, Handler] = {"otpy": _call, "await_mail": _await_mail}
 
 def install(child: "Child") -> None:
     """Replace otpy's functions by stubs, also in the modules that are imported later."""
-    for name in MODULES.keys() & sys.modules.keys():
+    for name in [name for name in sys.modules if name in MODULES]:  # in the order of their imports
         _replace(child, sys.modules[name])
     for name, value in list(vars(otpy).items()):
         if isinstance(value, FunctionType) and name in otpy.__all__:
@@ -146,7 +146,7 @@ class _Finder:
 def _replace(child: "Child", module: ModuleType) -> None:
     own = _process_functions(child) if module.__name__ == "otpy.process" else {}
     for name in (*module.__all__, *INTERNAL.get(module.__name__, ())):
-        original = getattr(module, name)
+        original = vars(module).get(name)  # ``getattr`` would import the classes that load lazily
         if isinstance(original, FunctionType) and name not in LOCAL:
             instead = own.get(name) or partial(forward, child, module.__name__, name, original)
             stub, home = _stub(name, original, instead), sys.modules[original.__module__]

@@ -44,6 +44,7 @@ from otpy.terms.secrets import redacted
 LOG = logger("otpy.peer")
 CHILD = "otpy.peer._child"
 PRELOAD = (CHILD, "otpy.peer._callbacks", "otpy.supervisor", "otpy.task", "ctypes")
+LARGE_SUBJECTS = ("otpy.cron", "otpy.election", "otpy.horde", "otpy.ra")  # preloaded if in use
 EXIT_TIMEOUT = 5.0  # seconds for a child's ``atexit`` functions, and then for its end
 MAX_POLL_TIME = 86_400.0  # seconds of one wait; ``poll`` refuses more than 24 days
 MAX_FAULT_BYTES = 1 << 20  # bytes that are read of what ``faulthandler`` has written
@@ -157,6 +158,7 @@ class Program(Side):
                 "levels": _output.levels(),
                 "max_memory": self.max_memory,
                 "forwards": forwards,
+                "subjects": sys.modules.keys() & LARGE_SUBJECTS,
             }
             self._forked: Forked = server.fork(CHILD, fds, plan, self.max_memory)
             ours.callback(self._forked.close)

@@ -109,3 +109,23 @@ def test_a_hanging_child_and_its_programs_end_after_kill_9_of_the_parent():
             eventually(lambda: not any(map(runs, others)))
         finally:
             os.kill(heir, signal.SIGKILL)
+
+
+IMPORTS = """
+import sys
+
+INHERITED = "otpy.cron" in sys.modules
+
+from otpy import cron, task
+
+def loaded():
+    return INHERITED, "otpy.beam" in sys.modules
+
+if __name__ == "__main__":
+    print(task.await_(task.async_(loaded, isolated=True), 60))
+"""
+
+
+def test_a_child_inherits_the_large_subjects_of_its_program_and_loads_no_others(tmp_path):
+    (script := tmp_path / "imports.py").write_text(IMPORTS)
+    assert subprocess.check_output([sys.executable, script], text=True) == "(True, False)\n"
