@@ -83,7 +83,7 @@ class Entry:
 
     - ``expression``: a cron expression, a ``timedelta`` for an interval, or a ``datetime`` for one
       run. ``every=timedelta(...)`` may stand in its place.
-    - ``name``: its identity in the ledger; by default that of the job.
+    - ``name``: its identity in the ledger, without "@" and "!"; by default that of the job.
     - ``zone``: the time zone of the expression, such as "Europe/Berlin".
     - ``days``: "both" if both day fields must match, as in Oban and Quantum.
     - ``promise``: "at_most_once" or "at_least_once", if the node dies while the job runs.
@@ -98,7 +98,8 @@ class Entry:
     - ``timeout``: the seconds after which the job is killed, and has failed.
     - ``queue``: jobs of one queue share a limit on how many run at once on a node.
     - ``isolated``: the job runs in an OS process of its own, which ``timeout`` really ends, and
-      which may have ``max_memory`` bytes resident. It has no ``slot.transaction()``.
+      which may have ``max_memory`` bytes resident. Its imports do not count towards ``timeout``.
+      It has no ``slot.transaction()``.
 
     **Jobs.** A job is a function, a coroutine function, a ``cron.Call``, or a class with
     ``start_link``, which is called with the slot; the slot then ends with that process. A job

@@ -452,11 +452,10 @@ class Jobs:
         elif left > 0:
             self.check_in(job, left)
         else:
-            self.problems.hangs(
-                claim,
-                f"still runs, as {job.pid!r}, and keeps later slots of its entry from running. If "
-                "it hangs, give the entry a timeout",
-            )
+            text = f"still runs, as {job.pid!r}, and keeps later slots of its entry from running"
+            if job.planned.entry.timeout is None:
+                text += ". If it hangs, give the entry a timeout"
+            self.problems.hangs(claim, text)
 
     def seconds_until_next_slot(self, job: Running) -> float | None:
         """Return the seconds until the first slot that a job keeps from running, if any."""

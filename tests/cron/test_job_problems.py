@@ -133,6 +133,14 @@ def test_a_job_is_reported_while_it_keeps_later_slots_from_running(overlap, capl
     assert not problems(world)
 
 
+@pytest.mark.parametrize("timeout", [None, 2 * HOUR])
+def test_a_timeout_is_suggested_only_for_an_entry_without_one(timeout):
+    world = World()
+    world.start([("1,31 0 * * *", Ran(HOUR), {"name": "export", "timeout": timeout})])
+    world.until("2026-01-01T00:40:00")
+    assert ("a timeout" in problems(world)["cron_job_hanging", "export"]) == (timeout is None)
+
+
 def test_a_long_job_that_holds_up_nothing_is_no_problem():
     world = World()
     crontab = [("1 0 * * *", Ran(HOUR)), (MINUTELY, Ran(90.0), {"name": "b", "overlap": "allow"})]
