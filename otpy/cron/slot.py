@@ -9,6 +9,7 @@ from typing import Any, NoReturn, TypeVar
 
 from otpy.cron.ledger import Claim, End, Ledger, Turn
 from otpy.runtime._current import current_or_none
+from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument, OtpyError, StoreError, StoreRefused
 
 T = TypeVar("T")
@@ -114,6 +115,8 @@ class SlotTransaction:
             # A renewal that is under way must end before this transaction takes its snapshot.
             with self.of_cron.renewing if self.database.has_snapshots else nullcontext():
                 inside[self.database] = self.claim, None if me is None else me.pid
+            if (framework := JOINED.framework) is not None:
+                cleanup.enter_context(framework.beside_transaction(self.database, self.claim.name))
             self._patiently(self._begin)
             self._cleanup = cleanup.pop_all()
         return self._made.connection

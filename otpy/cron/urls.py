@@ -30,7 +30,11 @@ def ledger_of(options: Mapping[str, Any], crontab: Mapping[str, Planned]) -> Dat
     if ledger is None and JOINED.framework is not None:
         ledger = JOINED.framework.default_ledger()
     database = DefaultDatabase(crontab.values()) if ledger is None else open_database(ledger)
-    return database if schema is None else database.in_schema(schema)
+    if schema is not None:
+        database = database.in_schema(schema)
+    if JOINED.framework is not None and not isinstance(ledger, Database):
+        database = JOINED.framework.instead_of(database)
+    return database
 
 
 def open_database(ledger: object) -> Database:

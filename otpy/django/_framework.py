@@ -1,7 +1,8 @@
 """Django as the framework of this program (``runtime/framework.py``)."""
 
-from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager
+import re
+from collections.abc import AsyncGenerator, Generator
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from typing import Any
 
@@ -9,13 +10,20 @@ from asgiref.sync import SyncToAsync, ThreadSensitiveContext, sync_to_async
 from django import db
 from django.db.backends.signals import connection_created
 
+from otpy.cron.database import Database
 from otpy.cron.scheduler import NAME
 from otpy.cron.trees import crons_in
-from otpy.django._ledger import DatabaseLedger
-from otpy.django._settings import Settings, read_settings
+from otpy.django._ledger import DatabaseLedger, StandInLedger
+from otpy.django._settings import Settings, is_testing, read_settings
 from otpy.runtime.logger import logger
 
 LOG = logger("otpy.django")
+WRITE = re.compile(r"\s*(INSERT|UPDATE|DELETE)\b", re.IGNORECASE)
+NOT_COVERED = (
+    "the cron entry %r writes to DATABASES[%r] inside slot.transaction(), which covers only the "
+    "ledger's own connection. These writes are not rolled back with it, and another attempt "
+    'repeats them. Give Cron the option {"ledger": DatabaseLedger(%r)}'
+)
 # The connections that the async ORM has opened for a scope. Its thread inherits the variable.
 _OPENED: ContextVar[list[object] | None] = ContextVar("otpy_django_opened", default=None)
 
@@ -64,6 +72,29 @@ class Django:
     def default_ledger(self) -> DatabaseLedger:
         """Return the ledger in the default database."""
         return self._ledger
+
+    def instead_of(self, ledger: Database) -> Database:
+        """Return a ledger in the test database during tests, and otherwise ``ledger``."""
+        return StandInLedger(ledger) if is_testing() and not ledger.needs_node else ledger
+
+    @contextmanager
+    def beside_transaction(self, ledger: object, entry: str) -> Generator[None, None, None]:
+        """Warn once for each database that this thread writes to, other than the ledger's."""
+        known = set[str]()
+        if isinstance(ledger, DatabaseLedger) and not isinstance(ledger, StandInLedger):
+            known.add(ledger.using)
+
+        def watch(execute: Any, sql: Any, params: Any, many: bool, context: Any) -> Any:
+            alias = context["connection"].alias
+            if alias not in known and isinstance(sql, str) and WRITE.match(sql):
+                known.add(alias)
+                LOG.warning(NOT_COVERED, entry, alias, alias)
+            return execute(sql, params, many, context)
+
+        with ExitStack() as stack:
+            for connection in db.connections.all():
+                stack.enter_context(connection.execute_wrapper(watch))
+            yield
 
     def cron_options(self, name: object) -> dict[str, Any] | None:
         """Return the ledger and the schema of the ``Cron`` that the settings' tree has."""

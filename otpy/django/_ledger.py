@@ -13,6 +13,8 @@ from django.db import transaction
 from otpy.cron import mysql, postgres
 from otpy.cron.database import TABLES, Database, Row, Transaction
 from otpy.cron.mysql_dialect import translated
+from otpy.cron.redis import RedisDatabase
+from otpy.cron.row_copy import no_tables_of_jobs
 from otpy.cron.sqlite import MemoryDatabase, SqliteDatabase
 from otpy.django._databases import address_of
 from otpy.django._settings import is_testing
@@ -172,6 +174,28 @@ class DatabaseLedger(Database):
     def close(self) -> None:
         if self._own is not None:
             self._own.close()
+
+
+class StandInLedger(DatabaseLedger):
+    """The ledger that a test gets in place of the one that a URL names.
+
+    It is in the test database. ``slot.transaction()`` behaves as with the real one, so that a job
+    does not pass its test and fail in production.
+    """
+
+    def __init__(self, real: Database) -> None:
+        super().__init__()
+        self._real = real
+
+    def transaction(self, exclusive: bool = True) -> AbstractContextManager[Transaction]:
+        if not exclusive and isinstance(self._real, RedisDatabase):
+            raise no_tables_of_jobs("Redis")
+        return self._briefly(self._inner.transaction(exclusive))
+
+    def again(self) -> "StandInLedger":
+        other = StandInLedger(self._real)
+        other._origin = self
+        return other
 
 
 class JobTransaction:

@@ -7,7 +7,7 @@ program. Without one this costs a comparison when a process begins or ends, and 
 """
 
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 if TYPE_CHECKING:
@@ -32,6 +32,13 @@ class Framework(Protocol):
 
     def default_ledger(self) -> object:
         """Return the ledger of a ``Cron`` that names none."""
+
+    def instead_of(self, ledger: Any) -> Any:
+        """Return the ledger to use for one that a URL names. A test must not get the real one."""
+
+    def beside_transaction(self, ledger: object, entry: str) -> AbstractContextManager[object]:
+        """Return a context that reports the writes which a job's transaction does not cover."""
+        ...
 
     def cron_options(self, name: object) -> dict[str, Any] | None:
         """Return the ledger and the schema of the project's ``Cron`` with this name, or None."""

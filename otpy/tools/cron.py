@@ -31,6 +31,7 @@ from otpy.cron.timetable import missed_slots, next_runs
 from otpy.cron.trees import crons_in
 from otpy.cron.urls import ledger_of
 from otpy.cron.zones import read_zone
+from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.names import At
 from otpy.terms.secrets import redacted
@@ -189,7 +190,8 @@ def _ledger_with(target: str, name: str, node: str | None) -> Generator[Requests
                 yield requests
                 return
     shown = redacted(target)
-    raise NoTarget(f"{shown} has no entry {name!r}; see: otpy cron list {shown}")
+    listing = f"otpy cron list {shown}" if JOINED.framework is None else "the command cron list"
+    raise NoTarget(f"{shown} has no entry {name!r}; see: {listing}")
 
 
 def _exists(requests: Requests) -> bool:

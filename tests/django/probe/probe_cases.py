@@ -157,10 +157,10 @@ def test_a_transaction_or_conn_max_age_keeps_a_connection_until_the_end(opened, 
 def run(start_supervised):
     """Run a job to its end; return its row."""
 
-    def run_job(job, **options):
+    def run_job(job, ledger=None, **options):
         name = f"cron{id(job)}"
         crontab = [(RARELY, job, {"name": name, **options})]
-        start_supervised((cron.Cron, {"crontab": crontab, "name": name}))
+        start_supervised((cron.Cron, {"crontab": crontab, "name": name, "ledger": ledger}))
         cron.run_now(name, cron=name)
         return eventually(lambda: (row := cron.last_run(name, cron=name)).finished and row)
 
@@ -235,6 +235,30 @@ def test_models_are_committed_with_the_end_of_the_slot_or_not_at_all(run, caplog
     late = assert_receive(type(me))
     eventually(lambda: not process.alive(late))
     assert {one.customer for one in Subscription.objects.all()} == {"good", "hook"}
+    assert "inside slot.transaction()" not in caplog.text
+
+
+def write_two(slot):
+    with slot.transaction():
+        query()
+        for customer in ("ada", "bob"):
+            Subscription.objects.create(customer=customer)
+
+
+@commits
+@pytest.mark.parametrize("by_url", [False, True])
+def test_models_that_the_slot_does_not_cover_are_warned_of(run, caplog, tmp_path, by_url):
+    if by_url and connection.vendor == "sqlite":
+        pytest.skip("the stand-in has the lock of the file")
+    ledger = f"sqlite:///{tmp_path}/real.db" if by_url else cron.MemoryLedger()
+    assert run(write_two, ledger).state == "done"
+    eventually(lambda: caplog.text.count("""{"ledger": DatabaseLedger('default')}""") == 1)
+    assert not (tmp_path / "real.db").exists()
+
+
+@commits
+def test_the_stand_in_for_redis_has_no_transaction_either(run, tmp_path):
+    assert "a Redis ledger has no tables" in run(write_two, f"unix://{tmp_path}/none").reason
 
 
 @commits
@@ -329,10 +353,16 @@ def stored():
         pytest.param("committed", marks=commits),
     ],
 )
-def test_stored_entries_do_not_outlast_their_test(name):
+@pytest.mark.parametrize("by_url", [False, True])
+def test_stored_entries_do_not_outlast_their_test(name, by_url, settings, tmp_path_factory):
+    real = tmp_path_factory.getbasetemp() / "real.db"
+    if by_url:
+        settings.OTPY = {
+            "CHILDREN": [(cron.Cron, {"jobs": [query], "ledger": f"sqlite:///{real}"})]
+        }
     Subscription.objects.create(customer=name)  # SQLite is locked until the rollback
     cron.add(name, query, RARELY)
-    assert stored() == [name]
+    assert (stored(), real.exists()) == ([name], False)
 
 
 class TestWithDataOfTheClass(TestCase):
