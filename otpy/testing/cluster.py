@@ -188,6 +188,7 @@ class Cluster:
             if self._folder is None:
                 self._temporary = tempfile.TemporaryDirectory(prefix="otpy-cluster-")
                 self._folder = Path(self._temporary.name)
+            self._folder.mkdir(parents=True, exist_ok=True)
             self._start(list(self._programs))
         except BaseException as error:
             error.add_note(self.story())

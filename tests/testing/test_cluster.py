@@ -411,6 +411,11 @@ def test_logs_hold_all_incarnations_of_a_node(cluster: Make) -> None:
     assert c.logs("a").index("first incarnation") < c.logs("a").index("second incarnation")
 
 
+def test_a_missing_folder_for_the_logs_is_created(cluster, tmp_path):
+    cluster(1, folder=tmp_path / "new" / "logs").call("a", say, "hello")
+    assert "hello" in (tmp_path / "new" / "logs" / f"{A}.log").read_text()
+
+
 def test_a_cluster_alone_leaves_neither_process_nor_file() -> None:
     with Cluster(2, modules=[__name__]) as c:
         pids, folder = [c.pid(name) for name in c.nodes], c.folder
