@@ -137,8 +137,9 @@ def _hook(event: str, args: tuple[Any, ...]) -> None:
 
 def _finalizes(frame: FrameType | None) -> bool:
     """Return whether a finalizer runs. Its object may be the garbage of an earlier test."""
+    finalize = vars(weakref.finalize)["__call__"].__code__
     while frame is not None and not runs_processes.is_on(frame):
-        if frame.f_code.co_name == "__del__" or frame.f_code is weakref.finalize.__call__.__code__:
+        if frame.f_code.co_name == "__del__" or frame.f_code is finalize:
             return True
         frame = frame.f_back
     return False
