@@ -411,6 +411,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     "horde_children_unplaced": ("the horde", "No node has room for some children"),
     "horde_requests_wait": ("the horde", "Requests have waited 10 s for the process of a key"),
     "horde_store": ("the horde", "`load_state` or `save_state` raises"),
+    "horde_store_slow": ("the horde", "`load_state` or `save_state` has not returned for 5 s"),
     "stage_events_unreadable": ("the consumer's class", "It cannot read some events"),
     "stage_events_wait": ("the producer's class", "Events wait for a consumer that can read them"),
     "raft_not_joined": ("the cluster", "The node has waited 10 s to found or join it"),

@@ -135,7 +135,7 @@ class KeyLoop(Loop):
         """Set up a new loop, and return it."""
         self.horde, self.child, self.key_text = horde, child, key_text(child[1])
         self.supervisor, self.identity = found, identity
-        self.saving = Saving(child[1]) if hasattr(child[0], "save_state") else None
+        self.saving = Saving(child, found.store_calls) if hasattr(child[0], "save_state") else None
         self.inherited: tuple[Any, ...] = ()  # the state to begin with, if there is one
         self.init_asks = False  # for that state
         self.is_blank = True  # it has neither inherited a state nor had a request
@@ -390,6 +390,22 @@ class KeyLoop(Loop):
         Its supervisor calls this. A long queue would otherwise use up the time to shut down.
         """
         self.refuses_from, self.is_quick = self.now() + LAST_REQUESTS_TIME, False
+
+    def hand_off_during_save(self) -> bytes | None:
+        """Return a hand-off with the state that is being saved, or None if no save is under way.
+
+        The supervisor calls this, on its own thread, if the process is slow to stop. The successor
+        treats the save as one that has failed and may have succeeded after all.
+        """
+        saving = self.saving
+        if saving is None or (under_way := saving.under_way) is None:
+            return None
+        state, version, attempts = under_way
+        try:
+            data = encode_stored((HAND_OFF, state, (version, attempts, True)))
+        except Exception:  # noqa: BLE001 - the supervisor logs the loss
+            return None
+        return data if saving.under_way is under_way else None  # else the state may have changed
 
     def overflow(self) -> None:
         """End the process, because a node has too many casts for it. The locator calls this.

@@ -4,12 +4,13 @@ Each save has the next version, and the store must refuse it unless it has the v
 a process that has been replaced, for example during a split, learns of that at its next save.
 """
 
-from collections.abc import Callable
 from hashlib import blake2b
-from typing import Any
+from typing import Any, NamedTuple
 
 from otpy import process
 from otpy.distribution.codec import encode_stored
+from otpy.horde._key_values import KeyedChild
+from otpy.runtime._current import current
 from otpy.terms.awaitables import is_coroutine, is_coroutine_function
 from otpy.terms.errors import NotSendable, OtpyError
 from otpy.terms.texts import text_of
@@ -26,13 +27,26 @@ class Superseded(OtpyError):
     """The store has a version that another process has saved."""
 
 
+class StoreCall(NamedTuple):
+    """A callback that has not returned yet."""
+
+    callback: str
+    child: KeyedChild
+    since: float
+
+
+StoreCalls = dict["Saving", StoreCall]  # of one horde on one node, the oldest first
+
+
 class Saving:
     """The version of one key in the store. The methods wait for the callbacks."""
 
-    __slots__ = ("attempts", "digest", "key", "version")
+    __slots__ = ("attempts", "calls", "child", "digest", "under_way", "version")
 
-    def __init__(self, key: Any) -> None:
-        self.key = key
+    def __init__(self, child: KeyedChild, calls: StoreCalls) -> None:
+        self.child, self.calls = child, calls
+        # During a save: the state, and ``version`` and ``attempts`` as they are if that save fails.
+        self.under_way: tuple[Any, int, list[bytes | None]] | None = None
         self.version = 0  # that the store has; 0 if it has none
         self.digest: bytes | None = None  # of the state that needs no saving, if that is known
         self.attempts: list[bytes | None] = []  # the digests of the saves that raised since
@@ -50,11 +64,14 @@ class Saving:
         digest = digest_of(state)
         if digest is not None and digest == self.digest and not self.attempts:
             return
-        while not self._write(module, state, digest):
-            found = self._read(module) if self.attempts else None
-            if found is None or found[1] != self.version + 1 or not self._attempted(found[0]):
-                raise Superseded(f"the store has refused version {self.version + 1}")
-            self.version, self.attempts = found[1], []  # only the answer to that save was lost
+        try:
+            while not self._write(module, state, digest):
+                found = self._read(module) if self.attempts else None
+                if found is None or found[1] != self.version + 1 or not self._attempted(found[0]):
+                    raise Superseded(f"the store has refused version {self.version + 1}")
+                self.version, self.attempts = found[1], []  # only the answer to that save was lost
+        finally:
+            self.under_way = None
         self.version, self.digest, self.attempts = self.version + 1, digest, []
 
     def _attempted(self, state: Any) -> bool:
@@ -62,7 +79,7 @@ class Saving:
         return digest is not None and digest in self.attempts
 
     def _read(self, module: Any) -> tuple[Any, int] | None:
-        found = _run(module.load_state, self.key)
+        found = self._run(module, "load_state")
         if found is not None and not (
             is_tuple(found) and len(found) == 2 and is_whole(found[1], 1)
         ):
@@ -73,8 +90,9 @@ class Saving:
         return None if found is None else (found[0], found[1])
 
     def _write(self, module: Any, state: Any, digest: bytes | None) -> bool:
+        self.under_way = state, self.version, [*self.attempts, digest]
         try:
-            saved = _run(module.save_state, self.key, state, self.version + 1)
+            saved = self._run(module, "save_state", state, self.version + 1)
         except StoreFailed:
             if digest not in self.attempts and len(self.attempts) < MAX_ATTEMPTS:
                 self.attempts.append(digest)
@@ -87,6 +105,19 @@ class Saving:
             )
         return saved
 
+    def _run(self, module: Any, name: str, *more: Any) -> Any:
+        """Run a callback where it blocks neither a scheduler nor an event loop."""
+        callback, args = getattr(module, name), (self.child[1], *more)
+        try:
+            self.calls[self] = StoreCall(name, self.child, current().node.clock.now())
+            is_async = is_coroutine_function(callback)
+            result = callback(*args) if is_async else process.blocking(callback, *args)
+            return process.await_coroutine(result) if is_coroutine(result) else result
+        except Exception as error:
+            raise StoreFailed(f"{name} raised {type(error).__name__}: {text_of(error)}") from error
+        finally:
+            self.calls.pop(self, None)
+
 
 def digest_of(state: Any) -> bytes | None:
     """Return bytes that differ for different states; None for a state that cannot be encoded."""
@@ -94,14 +125,3 @@ def digest_of(state: Any) -> bytes | None:
         return blake2b(encode_stored(state), digest_size=16).digest()
     except NotSendable:
         return None
-
-
-def _run(callback: Callable[..., Any], *args: Any) -> Any:
-    """Run a callback where it blocks neither a scheduler nor an event loop."""
-    try:
-        is_async = is_coroutine_function(callback)
-        result = callback(*args) if is_async else process.blocking(callback, *args)
-        return process.await_coroutine(result) if is_coroutine(result) else result
-    except Exception as error:
-        name = getattr(callback, "__name__", "a callback")
-        raise StoreFailed(f"{name} raised {type(error).__name__}: {text_of(error)}") from error

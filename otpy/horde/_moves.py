@@ -36,6 +36,7 @@ from otpy.terms.reasons import KILL, SHUTDOWN, is_word
 
 AT_ONCE = 200  # children that move at a time
 SLOW = 0.1  # seconds after which a child counts as slow
+SLOW_SAVE = 1.0  # seconds after which the state that a key is still saving is sent ahead
 CHECK_INTERVAL = 0.02  # seconds between two checks while children wait for their turn
 MAX_COLLECTORS = 256  # threads that call ``hand_off``
 HAND_OFF_TIMEOUT = 5.0  # seconds for a hand-off, unless the child's ``shutdown`` is longer
@@ -58,6 +59,7 @@ class Move:
     collected: bytes | None = None
     collector: Pid | None = None  # while that calls ``hand_off``
     secured: bool = False  # True if the entry has the hand-off already
+    save_secured: bool = False  # True once a key was asked for the state that it is saving
     killed: bool = False
     finished: bool = False  # True if the child has ended by itself, and is not restarted
 
@@ -192,13 +194,19 @@ class Moves:
             self._add_collectors(more)
 
     def _check_stopping(self, move: Move, waited: float, limit: float) -> None:
-        key = move.tenure.key
+        key, is_key = move.tenure.key, hasattr(move.loop, "handed_off")
         if waited >= SLOW and not move.secured and (data := move.data) is not None:
             move.secured = True
             if move.why != "no_quorum":
                 self.children.secure(key, data)
+        elif is_key and move.data is None and waited >= SLOW_SAVE and not move.save_secured:
+            move.save_secured = True
+            if move.why != "no_quorum" and (data := move.loop.hand_off_during_save()) is not None:
+                self.children.secure(key, data)
         if waited >= limit > 0:
-            if hasattr(move.loop, "handed_off") and move.data is None:
+            if is_key and move.data is None:
+                move.collected = move.loop.hand_off_during_save()
+            if is_key and move.data is None:
                 self.reports.lost(key, BUSY)
             else:
                 self.reports.killed(key)

@@ -9,6 +9,8 @@ from collections.abc import Callable
 
 from otpy.crdt._machines.replicated_map import Key
 from otpy.horde._events import child_text
+from otpy.horde._key_saving import StoreCalls
+from otpy.horde._key_values import described
 from otpy.horde._machines.supervisor import Children
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -19,6 +21,7 @@ from otpy.terms.pid import Pid
 LOG = logger("otpy.supervisor")
 PROBLEM_DELAY = 2.0  # seconds for which children may fail or wait before that is a problem
 RECOVERY_TIME = 3.0  # seconds without a failing child after which that problem ends
+SLOW_STORE = 5.0  # seconds that loading or saving a key may take before that is a problem
 NO_PLACE = "no member within reach has room for it"
 
 
@@ -30,9 +33,9 @@ def counted(number: int) -> str:
 class Reports:
     """The reports of one server, whose process calls all methods."""
 
-    def __init__(self, name: str, children: Children) -> None:
+    def __init__(self, name: str, children: Children, store_calls: StoreCalls) -> None:
         node = current().node
-        self.children = children
+        self.name, self.children, self.store_calls = name, children, store_calls
         self.title = f"the horde {name}"
         text = f"{self.title} has children that do not run, because no node can read them"
         self.unread: Unread[Key] = Unread(
@@ -40,6 +43,7 @@ class Reports:
         )
         self.failing = Problem(node, LOG, "horde_children_fail", name)
         self.unplaced = Problem(node, LOG, "horde_children_unplaced", name)
+        self.slow_store = Problem(node, LOG, "horde_store_slow", name)
         self.not_chosen: dict[Key, str] = {}  # why the user's distribution has named no node
         self.failing_since = self.failed_at = float("-inf")
         self.lines: dict[tuple[int, str], tuple[int, str]] = {}  # the count and an example
@@ -74,6 +78,18 @@ class Reports:
         self._check_unread(cause)
         self._check_unplaced(members)
         self._check_failing(members, now)
+        self._check_store(now)
+
+    def _check_store(self, now: float) -> None:
+        slow = [one for one in self.store_calls.copy().values() if now - one.since >= SLOW_STORE]
+        if not slow:
+            self.slow_store.clear(f"{self.title} no longer waits for its store")
+            return
+        callback, child, since = slow[0]
+        self.slow_store.report(
+            f"{callback} has not returned for {now - since:.0f} s for {described(self.name, child)}"
+            f", and the store holds up {counted(len(slow))} in all. Give its requests a timeout"
+        )
 
     def _check_unread(self, cause: Callable[[Key], str | None]) -> None:
         """Report the children that this node has declined, and accept those it can read by now."""

@@ -30,6 +30,7 @@ from otpy.horde import _events, _listing, _moves
 from otpy.horde._child_names import ChildNames
 from otpy.horde._choosing import Choosing, Function, Question
 from otpy.horde._farewell import Farewell
+from otpy.horde._key_saving import StoreCalls
 from otpy.horde._machines.entries import FINAL, Entry, name_epoch
 from otpy.horde._machines.liveness import CHILDREN_TIMEOUT, Liveness
 from otpy.horde._machines.supervisor import (
@@ -108,6 +109,7 @@ class Horde:
             self.replica.exchange, options.takeover_after, options.quorum, options.net_ticktime
         )
         self.watched: dict[Key, Pid] = {}  # children, each with a process that awaits its changes
+        self.store_calls: StoreCalls = {}
 
     def members(self) -> list[Pid]:
         """Return the servers within reach, this one included."""
@@ -190,7 +192,7 @@ class HordeServer(InternalServer[State]):
         longest_stop = None if arg.quorum is None else CHILDREN_TIMEOUT
         name = local_key(arg.name)
         rules = Rules(arg.max_restarts, arg.max_seconds, arg.backoff, longest_stop, name)
-        reports = Reports(name, children)
+        reports = Reports(name, children, horde.store_calls)
         moves = Moves(children, reports)
         return Ok(State(horde, rules, reports, moves, ChildNames(me.node, children)))
 

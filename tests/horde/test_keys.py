@@ -626,6 +626,77 @@ def test_a_call_that_waits_for_its_save_during_a_move_is_not_sent_again(shop, cl
     assert s.call(other, 2) == Store.rows["ann"][0] == [1, 2]
 
 
+class Hanging(Store):
+    """While the store is away, its requests hang. A save hangs before or after its commit."""
+
+    commits_first = False
+
+    async def load_state(self, key):
+        await self.back()
+        return super().load_state(key)
+
+    async def save_state(self, key, items, version):
+        if self.commits_first and Store.is_away and Store.rows[key][1] == version - 1:
+            Store.rows[key] = (list(items), version)
+            await self.back()
+            return True
+        await self.back()
+        return super().save_state(key, items, version)
+
+    async def back(self):
+        while Store.is_away:
+            await asyncio.sleep(0.1)
+
+
+class HangingCart(Hanging, Cart):
+    pass
+
+
+class HangingAsyncCart(Hanging, AsyncCart):
+    pass
+
+
+class CommittingCart(HangingCart):
+    commits_first = True
+
+
+class PatientCart(HangingCart, shutdown="infinity"):
+    """Its node runs out of time first."""
+
+
+@pytest.mark.parametrize("cls", [HangingCart, HangingAsyncCart, CommittingCart, PatientCart])
+@pytest.mark.parametrize("interval", [None, 60.0])
+@pytest.mark.parametrize("outage", [2.0, 20.0])
+def test_unsaved_changes_move_while_a_save_hangs(shop, caplog, cls, interval, outage):
+    s = shop(cls, save_interval=interval)
+    Store.rows["ann"] = ([1], 1)
+    home, other, _ = s.places()
+    Store.is_away = True
+    s.cast(other, 2)
+    s.sim.let_pass(0.5)
+    s.stop_node(home)
+    s.sim.let_pass(outage)
+    Store.is_away = False
+    assert s.call(other, 3) == [1, 2, 3]
+    s.sim.let_pass(1.0 + (interval or 0.0))
+    assert (Store.rows["ann"][0], "lost the state" in caplog.text) == ([1, 2, 3], False)
+
+
+@pytest.mark.parametrize(("key", "callback"), [("ann", "save_state"), ("bob", "load_state")])
+def test_a_store_that_hangs_is_a_problem_until_it_answers(shop, caplog, key, callback):
+    s = shop(HangingCart)
+    s.call(A, "pid")
+    Store.is_away = True
+    begun = s.begin(A, 1, key)
+    s.sim.let_pass(8.0)
+    assert s.problems() == ["horde_store_slow"]
+    assert f"{callback} has not returned" in caplog.text
+    Store.is_away = False
+    assert s.outcome(begun) == [1]
+    s.sim.let_pass(2.0)
+    assert s.problems() == []
+
+
 class RolledBack(SavedCart):
     """Its end is a rollback to a release whose items have no color."""
 
