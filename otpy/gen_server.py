@@ -74,7 +74,7 @@ from otpy.terms.errors import (
     BadArgument,
     NotRegistered,
 )
-from otpy.terms.handover import Proof
+from otpy.terms.handover import Proof, tag_with
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NOPROC, NORMAL
@@ -376,7 +376,9 @@ def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool =
     target = node.procs.get(pid)  # type: ignore[arg-type]  # an At is simply not found
     if target is me:
         raise unsent("calling_self", server, request, timeout, wait)
-    tag = me.tag_for(pid, wait) if wait else next(node.numbers)
+    tag = next(node.numbers)
+    if wait:
+        tag = me.tag_for(pid, wait) if target is None else tag_with(tag, wait)
     me.reply = NO_REPLY
     me.call_tag = tag
     deadline = None
