@@ -95,6 +95,20 @@ def test_a_monitor_without_a_frame_behind_it_is_taken_later(link):
     assert not link.watched
 
 
+@pytest.mark.parametrize("is_refused", [True, False])
+def test_a_call_finds_its_monitor_that_came_in_an_earlier_read(link, is_refused):
+    link.inward((MONITOR, CALLER, SERVER, REF), None)
+    link.take_held()
+    (call,), _ = link.inward(*to_server((CALL, (CALLER, ImproperList((ALIAS,), REF)), 1)))
+    if is_refused:
+        refusal = ReplySignal(CALLER, call.ref, False, "full")
+        assert link.outward(refusal) == [((MONITOR_EXIT, SERVER, CALLER, REF, "full"),)]
+    else:
+        signals, _ = link.inward((DEMONITOR, CALLER, SERVER, REF), None)
+        assert [type(signal) for signal in signals] == [CancelCallSignal, DemonitorSignal]
+    assert not link.asked
+
+
 def test_bgs_05_a_late_answer_is_no_answer(link):
     ref = ME.request(3)
     call = CallSignal(ME, At("server", THERE), ref, "call", 1)

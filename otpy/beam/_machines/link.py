@@ -455,6 +455,8 @@ class BeamLink:
             held = self.held
             if held is not None and held.ref == ref and held.dest == dest:
                 self.held, self.asked[ref] = None, dest
+            elif self.watched.get(ref) == dest:  # its monitor came in an earlier read
+                self.asked[ref] = dest
         else:
             number = (next(self.numbers) << _KIND | place) << 2 | _OTHER
             self.tags[number] = tag
