@@ -7,6 +7,7 @@ import json
 import shutil
 import threading
 import time
+from datetime import UTC, datetime
 
 import pytest
 
@@ -506,14 +507,14 @@ class ClientGo:
         self.observed, self.since = None, 0.0
 
     def try_acquire_or_renew(self):
-        time_now = time.strftime("%Y-%m-%dT%H:%M:%S.000000Z", time.gmtime())
+        time_now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         record = {"holderIdentity": self.identity, "leaseDurationSeconds": 1}
         record |= {"acquireTime": time_now, "renewTime": time_now, "leaseTransitions": 0}
         status, old = self.server.ask("GET", f"/{self.name}")
         if status == 404:
             return self.server.ask("POST", "", lease(self.name, **record))[0] == 201
         spec = old["spec"]
-        seen = {**spec, "renewTime": spec["renewTime"][:19]}  # its times have whole seconds
+        seen = {**spec, "renewTime": spec["renewTime"][:19]}  # it compares whole seconds
         if seen != self.observed:
             self.observed, self.since = seen, time.monotonic()
         duration = spec.get("leaseDurationSeconds", 1)
