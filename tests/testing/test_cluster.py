@@ -315,8 +315,7 @@ def test_the_other_nodes_know_of_an_end_when_it_returns(cluster, end):
     assert A not in c.call("b", node.list_)
 
 
-def test_a_kill_returns_although_another_node_hangs(cluster, monkeypatch):
-    monkeypatch.setattr("otpy.testing._cluster_process.NOTICE_TIMEOUT", 0.1)
+def test_a_kill_returns_although_another_node_hangs(cluster):
     c = cluster(2)
     os.kill(c.pid("b"), signal.SIGSTOP)
     c.kill("a")
