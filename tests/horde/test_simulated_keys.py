@@ -133,6 +133,7 @@ def short_splits_lose_nothing(sim):
     for number in range(4):
         clients.let_pass(2.0)
         alone = clients.draw.choice(sim.names)
+        clients.cast_on_all_nodes(0)  # so that casts are on their way at the split
         sim.partition([alone], [name for name in sim.names if name != alone])
         clients.let_pass(clients.draw.uniform(0.0, 0.002))
         clients.cast_on_all_nodes(-1 - number)  # a new key
