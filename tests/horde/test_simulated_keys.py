@@ -33,6 +33,7 @@ class Clients:
         self.numbers = count()
         self.nodes = {}
         self.sending = {}  # the clients that go on, by their nodes
+        self.running = set()  # the nodes whose clients have not ended
         self.keys = set()
         self.outcomes = {}  # "answered", "cast", "maybe" or "not", by item
         self.errors = []
@@ -43,6 +44,7 @@ class Clients:
             if self.nodes.get(name) is not node and node.state == "running":
                 self.nodes[name] = node
                 self.sending[name] = client = next(self.numbers)
+                self.running.add(name)
                 node.make("green", self.send, (name, client)).start()
         self.sim.let_pass(seconds)
 
@@ -67,6 +69,7 @@ class Clients:
             except OtpyError as error:
                 self.errors.append(error)
             process.sleep(self.draw.uniform(0.0, self.pause))
+        self.running.discard(name)
 
     def cast_on_all_nodes(self, key):
         self.keys.add(key)
@@ -115,7 +118,8 @@ def deploys_lose_and_fail_nothing(sim):
     clients.let_pass(0.2)
     for name in sim.names * 2:
         del clients.sending[name]
-        sim.let_pass(0.03)  # as behind a load balancer, its requests end first
+        # As behind a load balancer, its requests end first.
+        sim.wait(lambda name=name: name not in clients.running)
         node = sim.nodes[name]
         node.halt("normal", 8.0)
         sim.wait(lambda node=node: node.state == "stopped")
