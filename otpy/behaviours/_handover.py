@@ -85,7 +85,7 @@ def call_waiting(
             if has_successors and not connected:
                 raise NotHandled(("nodedown", dest.node))
             left = None if timeout is None else max(0.0, deadline - now())
-            # A pid has only one attempt. As a plain call, that one waits for the connection.
+            # A pid gets only one attempt, so make a plain call, which waits for the connection.
             return _attempt(me, attempt, dest, request, left, proof if connected else 0)
         except NotHandled as error:
             if error.final or not has_successors:

@@ -153,7 +153,7 @@ def hides_arguments(start: Any) -> bool:
     a further supervisor.
     """
     parts = [start]
-    for part in parts:  # it grows
+    for part in parts:  # breadth first: the loop appends to this list
         kind, room = type_of(part), MAX_SEARCHED - len(parts)
         if kind is MethodType:
             parts.append(part.__self__)

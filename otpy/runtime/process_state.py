@@ -442,7 +442,8 @@ class Process:
         self.taken = 0  # counts selective receives, because each shifts positions in the mailbox
         self.handling: From | None = None
         self.deferred: dict[Ref, From] | None = None
-        self.cancelled: set[Ref] | None = None  # calls given up before it took them, if it cares
+        # Calls that were given up while they were in the mailbox. Only a pool records them.
+        self.cancelled: set[Ref] | None = None
         self.links: dict[Pid, None] | None = None
         self.unlinking: dict[Pid, int] | None = None  # unlinks not yet acknowledged
         self.monitors: dict[Ref, Monitor] | None = None
