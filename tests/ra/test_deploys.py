@@ -4,7 +4,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.ra.programs import programs  # noqa: F401 - a fixture
-from tests.released.released import LATEST
+from tests.released.released import SECOND
 
 # ruff: noqa: F811
 
@@ -250,10 +250,10 @@ def test_a_cluster_of_the_last_release_is_upgraded_under_traffic(programs):
         before = programs.ask("d", "len(shop.ANSWERED)")
         eventually(lambda: programs.ask("d", "len(shop.ANSWERED)") > before + 25)
 
-    programs.start("abcd", ORDERS, LATEST, OFTEN)
+    programs.start("abcd", ORDERS, SECOND, OFTEN)
     programs.found(config=FIRST)
     programs.ask("d", "shop.start_client()")
-    for name, otpy in (("a", "current"), ("b", "current"), ("a", LATEST), ("a", "current")):
+    for name, otpy in (("a", "current"), ("b", "current"), ("a", SECOND), ("a", "current")):
         traffic()
         programs.deploy(name, ORDERS, otpy=otpy, prelude=OFTEN)
         programs.lead(name)
@@ -271,12 +271,12 @@ def test_a_cluster_of_the_last_release_is_upgraded_under_traffic(programs):
         assert "differs" not in programs.log(name)
     programs.deploy("c", SWAPPED, kill=True)
     programs.awaits("c", orders, "shop.plain(state)")
-    programs.deploy("c", ORDERS, otpy=LATEST)
+    programs.deploy("c", ORDERS, otpy=SECOND)
     eventually(lambda: "newer_otpy:raft_format_2" in programs.log("c"))
 
 
 def test_entries_by_position_are_replaced_before_the_fields_can_change_places(programs):
-    programs.start("a", ORDERS, LATEST)
+    programs.start("a", ORDERS, SECOND)
     programs.found("a", FIRST)
     programs.ask("a", ORDER.format(""))
     programs.command("a", "'refuse'")

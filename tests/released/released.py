@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-FIRST, LATEST = RELEASES = ("26b2935", "f66ed9f3")
+FIRST, SECOND, LATEST = RELEASES = ("26b2935", "f66ed9f3", "3b507f0f")  # 0.1, 0.2 and 0.3
 REPOSITORY = Path(__file__).parents[2]
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.released.members import Member, Start, Version, ask_all
-from tests.released.released import FIRST, LATEST, RELEASES
+from tests.released.released import FIRST, RELEASES, SECOND
 
 BOTH_WAYS = pytest.mark.parametrize(
     ("near", "far"), [("released", "current"), ("current", "released")]
@@ -153,7 +153,7 @@ def test_in_a_rolling_upgrade_one_node_leads_all_the_time(
     start_members: Callable[[], Start],
 ) -> None:
     start = start_members()
-    members = start(a=FIRST, b=LATEST, c=FIRST, witness=LATEST)
+    members = start(a=FIRST, b=SECOND, c=FIRST, witness=SECOND)
     witness, names = members[-1], [member.name for member in members]
     ask_all(members, "sees", names)
     ask_all(members[:-1], "lead", "leader")
@@ -200,12 +200,12 @@ def test_nodes_meet_though_one_of_them_says_more_than_the_other_knows(
     b.ask("sees", [a.name])
 
 
-@pytest.mark.parametrize("middle", ["current", LATEST])
+@pytest.mark.parametrize("middle", ["current", SECOND])
 def test_an_overlapping_partition_is_ended_among_nodes_of_both_versions(
     start_members: Callable[[], Start], middle: Version
 ) -> None:
     start = start_members()
-    versions = {"a": "current", "b": middle, "c": LATEST if middle == "current" else "current"}
+    versions = {"a": "current", "b": middle, "c": SECOND if middle == "current" else "current"}
     a, b, c = (start({"net_ticktime": 3.0}, **{name: one})[0] for name, one in versions.items())
     b.ask("sees", [a.name, c.name])
     a.ask("cut", [c.name])

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 import otpy
-from tests.released.released import FIRST, LATEST, RELEASES, unpack_for_tests
+from tests.released.released import FIRST, RELEASES, SECOND, unpack_for_tests
 
 # It checks the release's own tests and examples, not otpy.
-LEFT_OUT = {LATEST: ["test_core_ids.py::test_every_core_behaviour_has_a_test_or_is_a_departure"]}
+LEFT_OUT = {SECOND: ["test_core_ids.py::test_every_core_behaviour_has_a_test_or_is_a_departure"]}
 LEFT_OUT[FIRST] = [
     # Reads ``Node.node_watchers``.
     "test_between_nodes.py::test_proc_25_a_nodes_messages_come_before_its_nodedown",

@@ -14,7 +14,7 @@ from otpy.cron import Cron
 from otpy.testing import eventually
 from tests.cron.ledgers import ledger, postgres  # noqa: F401 - fixtures
 from tests.released.members import home_of
-from tests.released.released import LATEST
+from tests.released.released import SECOND
 
 RARELY, DAILY = "0 0 29 2 *", "0 9 * * *"
 PROGRAM = f"""
@@ -72,7 +72,7 @@ def test_a_canary_doubles_no_slot_and_leaves_no_schedule_behind(
 
     times = {"tick": "* * * * * *", "boot": "@reboot", "report": DAILY}
     crontab = [(expression, job, {"name": name}) for name, expression in times.items()]
-    with released_node(home_of(LATEST, tmp_path_factory), ledger, effects) as expression:
+    with released_node(home_of(SECOND, tmp_path_factory), ledger, effects) as expression:
         assert expression() == RARELY
         eventually(lambda: "boot!start 1" in slots())
         start_supervised((Cron, {"crontab": crontab, "ledger": ledger}), id="canary")
@@ -101,7 +101,7 @@ def test_stored_entries_run_beside_a_release_and_outlast_a_roll_back(
         return effects.read_text().count("tick@")
 
     cron.add("before", "note", at=datetime.now(UTC), args=["before"], ledger=ledger)
-    with released_node(home_of(LATEST, tmp_path_factory), ledger, effects) as expression:
+    with released_node(home_of(SECOND, tmp_path_factory), ledger, effects) as expression:
         assert expression() == RARELY
         start_supervised((Cron, options), id="canary")
         eventually(lambda: runs == ["before"])

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable
 
 from tests.released.members import Member, Start, Version, ask_all
-from tests.released.released import LATEST
+from tests.released.released import SECOND
 
 HARM = re.compile(
     r"Traceback|unreadable|cannot (be )?read|malformed|fields here|not loaded|differs"
@@ -87,9 +87,9 @@ def test_a_rolling_upgrade_in_which_a_node_is_rolled_back_loses_nothing(
     start_members: Callable[[], Start],
 ) -> None:
     deploy = Deploy(start_members(), "abc", with_raft="abc")
-    deploy.join(a="current", b=LATEST, c=LATEST)
+    deploy.join(a="current", b=SECOND, c=SECOND)
     deploy.replace("b", "current")
-    deploy.replace("a", LATEST)
+    deploy.replace("a", SECOND)
     deploy.replace("a", "current")
     deploy.replace("c", "current")
     deploy.finish()
@@ -100,7 +100,7 @@ def test_a_released_node_that_joins_later_reads_what_new_nodes_have_made(
 ) -> None:
     deploy = Deploy(start_members(), "abc", with_raft="a")
     deploy.join(a="current", b="current")
-    deploy.join(c=LATEST)
+    deploy.join(c=SECOND)
     deploy.leave("b")
     deploy.stop_requests("a")
     deploy.running["a"].ask("mixed_shop:close_shop")  # all carts move to the released node
@@ -113,7 +113,7 @@ def test_new_kinds_of_values_and_the_names_of_fields_pass_through_a_released_nod
     start_members: Callable[[], Start],
 ) -> None:
     start = start_members()
-    first, old = both = start({"imports": "mixed_shop"}, a="current", b=LATEST)
+    first, old = both = start({"imports": "mixed_shop"}, a="current", b=SECOND)
     ask_all(both, "mixed_shop:open_horde")
     ask_all(both, "mixed_shop:in_horde", [first.name, old.name])
     first.ask("mixed_shop:put_transfer")
@@ -133,7 +133,7 @@ def test_carts_that_are_started_on_first_use_keep_their_state_between_the_versio
     start_members: Callable[[], Start],
 ) -> None:
     start = start_members()
-    nodes = start({"imports": "first_use"}, a=LATEST, b=LATEST, c="current", d="current")
+    nodes = start({"imports": "first_use"}, a=SECOND, b=SECOND, c="current", d="current")
     first, second, third, web = nodes
     ask_all(nodes, "sees", [one.name for one in nodes])
     ask_all(nodes, "first_use:open_shop")

@@ -11,7 +11,7 @@ import pytest
 from otpy.testing import eventually
 from tests.election.fixtures import STORES, servers  # noqa: F401 - a fixture
 from tests.released.members import home_of
-from tests.released.released import LATEST
+from tests.released.released import SECOND
 
 # It stops gracefully at the end of its input.
 CANDIDATE = """
@@ -82,7 +82,7 @@ def test_the_versions_take_turns_after_a_stop_and_after_a_kill(
     with ExitStack() as stack:
         leader = start("current", "n0")  # in PostgreSQL it creates the table
         leads("n0")
-        for number, version in enumerate([LATEST, "current", LATEST, "current"], 1):
+        for number, version in enumerate([SECOND, "current", SECOND, "current"], 1):
             follower = start(version, f"n{number}")
             if number <= 2:
                 leader.stdin.close()

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.released.members import ask_all
-from tests.released.released import LATEST, RELEASES
+from tests.released.released import RELEASES, SECOND
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -42,7 +42,7 @@ def test_a_released_supervisor_starts_a_child_that_has_a_backoff(pair):
 
 
 def test_a_consumer_drains_with_a_released_producer(start_members):
-    old, new = members = start_members()({"imports": "mixed_stages"}, old=LATEST, new="current")
+    old, new = members = start_members()({"imports": "mixed_stages"}, old=SECOND, new="current")
     ask_all(members, "sees", [member.name for member in members])
     old.ask("mixed_stages:start_producer")
     assert new.ask("mixed_stages:consume_and_stop", old.name) == [[0, 1], [2]]

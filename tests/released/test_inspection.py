@@ -9,7 +9,7 @@ import pytest
 from otpy.inspection.cluster import Cluster, inspecting
 from tests.released.inspected import NEW, OLD, folder_of
 from tests.released.members import Start
-from tests.released.released import FIRST, LATEST
+from tests.released.released import FIRST, SECOND
 
 
 @pytest.fixture(scope="module")
@@ -88,7 +88,7 @@ def test_cli_02_its_global_names_are_listed(looked: Cluster) -> None:
 def test_cli_02_the_latest_release_answers_every_question(
     start_members: Callable[[], Start],
 ) -> None:
-    old, new = start_members()(a=LATEST, b="current")
+    old, new = start_members()(a=SECOND, b="current")
     new.ask("sees", [old.name])
     old.ask("lead", "warmer")
     with inspecting(cookie="the cookie of both versions", directory=folder_of(old)) as cluster:

@@ -4,7 +4,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.released.members import ask_all
-from tests.released.released import LATEST, RELEASES
+from tests.released.released import RELEASES, SECOND
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -44,7 +44,7 @@ def test_a_message_that_waits_for_the_session_gets_the_form_of_its_node(
     start_members, what, reason
 ):
     start = start_members()
-    (old,) = start({"hidden": True}, old=LATEST)  # so that nothing connects again by itself
+    (old,) = start({"hidden": True}, old=SECOND)  # so that nothing connects again by itself
     (new,) = start(new="current")
     ask_all([old, new], "mixed_values:same", None)
     new.ask("otpy.node:connect", old.name)

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.released.members import CURRENT, HERE, home_of
-from tests.released.released import LATEST
+from tests.released.released import SECOND
 from tests.released.signatures import RECORD, Parameters, read
 
 
@@ -55,7 +55,7 @@ def test_the_current_version_reads_and_sends_each_name_as_it_was_released() -> N
 
 
 def test_the_record_is_what_the_release_has(tmp_path_factory: pytest.TempPathFactory) -> None:
-    assert run(home_of(LATEST, tmp_path_factory)) == RECORD
+    assert run(home_of(SECOND, tmp_path_factory)) == RECORD
 
 
 @pytest.mark.parametrize(
