@@ -114,6 +114,11 @@ class Mesh:
         connection = self.connected.get(node)
         return connection is not None and word in connection.understood
 
+    def lacks(self, node: str, word: str) -> bool:
+        """Return whether a node is connected and has not announced a feature."""
+        connection = self.connected.get(node)
+        return connection is not None and word not in connection.understood
+
     def connect(self, node: str, timeout: float | None = None) -> bool:
         """Connect to a known node and return whether it is connected. Blocks the thread."""
         seconds = self.timings.connect_timeout if timeout is None else timeout
