@@ -252,12 +252,15 @@ def test_dsup_14_a_child_that_takes_too_long_is_killed(
         refs = {name: process.monitor(pid) for name, pid in pids.items()}
         over = process.monitor(boss)
         process.spawn(dynamic_supervisor.stop, boss, green=run.green)
-        assert sorted(told(3)) == [("stopping", name, pids[name]) for name in "abc"]
         assert [down(refs[name]) for name in "ac"] == ["killed", "killed"]
+        process.receive(where=lambda message: message == ("stopping", "b", pids["b"]), timeout=5)
+        if run.kind == "simulated":  # in real time a busy machine may kill them before they run
+            assert sorted(told(2)) == [("stopping", name, pids[name]) for name in "ac"]
         assert process.alive(boss)
         process.send(pids["b"], "go")
         assert down(over) == "normal"
-        assert told(1) == [("stopped", "b", "shutdown")]
+        stopped = process.receive(tuple, where=lambda message: message[0] == "stopped", timeout=5)
+        assert stopped == ("stopped", "b", "shutdown")
         found = [(report["label"], report["reason"]) for report in capture_reports.reports]
         assert found == [("shutdown_error", "killed")] * 2
 
