@@ -21,16 +21,19 @@ NEEDED = (
 
 
 class ForkServer(_fork_client.ForkServer):
-    """Forks the nodes of clusters. ``prefix`` runs the server, such as ``("unshare", "-n")``."""
+    """Forks the nodes of clusters. ``prefix`` runs the server, such as ``("unshare", "-n")``.
 
-    def __init__(self, prefix: Sequence[str] = ()) -> None:
+    The server also imports the modules ``preload``, so that its nodes need not.
+    """
+
+    def __init__(self, prefix: Sequence[str] = (), preload: Sequence[str] = ()) -> None:
         if not pidfds_work():
             raise NodeError(
                 "clusters of OS processes run on Linux only; elsewhere start several nodes in the "
                 "test's own process, with start_node, or simulate them"
             )
         loaded = ["pytest"] if "pytest" in sys.modules else []  # else each node would load it
-        super().__init__([*NEEDED, *loaded], prefix)
+        super().__init__([*NEEDED, *loaded, *preload], prefix)
 
 
 def leave_network() -> None:

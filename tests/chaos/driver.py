@@ -10,7 +10,6 @@ import random
 import secrets
 import signal
 import subprocess
-import sys
 import threading
 import time
 from collections import Counter
@@ -20,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.chaos.checker import AWARE, BLIND
+from tests.forking import Forked
 from tests.stopping import stop
 
 ROOT = Path(__file__).parents[2]
@@ -43,7 +43,7 @@ class Incarnation:
     """One OS process of a node and what it last told."""
 
     name: str
-    child: "subprocess.Popen[str]"
+    child: Forked
     errors: Path
     number: int = 0
     killed: bool = False
@@ -87,14 +87,13 @@ class Chaos:
         """Start a node's OS process."""
         errors = self.folder / f"{name}-{len(self.over)}.stderr"
         peers = [other for other in NAMES if other != name]
-        command = [sys.executable, "-m", "tests.chaos.node", name, str(self.folder / "nodes")]
+        command = ["-m", "tests.chaos.node", name, str(self.folder / "nodes")]
         with errors.open("w") as stderr:
-            child = subprocess.Popen(
+            child = Forked(
                 [*command, str(TICKTIME), *peers],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=stderr,
-                text=True,
                 cwd=ROOT,
                 env={
                     **os.environ,
@@ -261,7 +260,7 @@ class Chaos:
         self._later(seconds, f"{name} comes back", lambda: self.start(name))
 
 
-def _end(child: "subprocess.Popen[str]") -> None:
+def _end(child: Forked) -> None:
     """Kill a node's OS process, and close its input."""
     child.kill()
     child.wait()  # a zombie would hold its name

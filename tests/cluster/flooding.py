@@ -1,7 +1,6 @@
 """A node in another program that tests freeze and flood."""
 
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -12,6 +11,7 @@ from otpy import At, GenServer, NoReply, Ok, Reply, gen_server, process
 from otpy import node as nodes
 from otpy.testing import eventually
 from tests.cluster.nodes import Cluster
+from tests.forking import Forked
 from tests.stopping import stop
 
 ROOT = Path(__file__).parents[2]
@@ -19,7 +19,7 @@ FAR = "far@127.0.0.1"
 SINK = At("sink", FAR)
 BODY = b"x" * 10_000
 ENOUGH = 4000  # times BODY: more than the sockets and the busy limit hold together
-Program = subprocess.Popen[str]
+Program = Forked
 
 
 class Sink(GenServer[int]):
@@ -44,12 +44,11 @@ def open_sink() -> None:
 def far(cluster: Cluster) -> Iterator[Program]:
     """Another program with a node and a sink; the test is a process of node a."""
     cluster.start("a")
-    program = subprocess.Popen(
-        [sys.executable, "-m", "tests.cluster.busy_node", FAR, str(cluster.directory)],
+    program = Forked(
+        ["-m", "tests.cluster.busy_node", FAR, str(cluster.directory)],
         cwd=ROOT,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
-        text=True,
     )
     with program:
         try:

@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 
 from otpy.testing import eventually
+from tests import forking
 
 ROOT = Path(__file__).parents[2]
 PAGES = [
@@ -38,10 +39,7 @@ def blocks(kind: str) -> list[Any]:
 
 @pytest.mark.parametrize("text", blocks("run"))
 def test_an_example_of_the_documentation_runs(text: str, own_cluster: dict[str, str]) -> None:
-    program = [sys.executable, "-c", text]
-    done = subprocess.run(
-        program, env=own_cluster, capture_output=True, text=True, timeout=30, check=False
-    )
+    done = forking.run(["-c", text], env=own_cluster, timeout=30)
     assert done.returncode == 0, done.stderr
 
 

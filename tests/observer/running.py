@@ -5,14 +5,15 @@ import json
 import os
 import re
 import subprocess
-import sys
 import time
 from pathlib import Path
 from urllib.parse import urlencode, urlsplit
 
 import otpy
+from tests.forking import NODE, Forked
 from tests.observer import shop
 
+PRELOAD = (*NODE, "otpy.observer.serving", "otpy.tools.observer")
 TIMEOUT = 60.0  # seconds; a busy machine needs them
 
 
@@ -21,11 +22,11 @@ class Running:
 
     def __init__(self, cluster, folder, *words, port=0, cookie=None):
         places = [f"{name}:{cluster.call(name, shop.port)}" for name in cluster.nodes]
-        self.process = subprocess.Popen(
-            [sys.executable, "-m", "otpy.tools.cli", "observer", "--port", str(port), *words],
+        self.process = Forked(
+            ["-m", "otpy.tools.cli", "observer", "--port", str(port), *words],
+            PRELOAD,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            text=True,
             env={
                 **os.environ,
                 "PYTHONPATH": str(Path(otpy.__file__).parents[1]),

@@ -3,8 +3,7 @@
 import pytest
 
 from otpy.testing import eventually
-from tests.tools.looking import Shop, Terminal, environment_in
-from tests.tools.prepared import Prepared
+from tests.tools.looking import Shop, Terminal
 from tests.tools.running import Running
 
 
@@ -22,17 +21,9 @@ def run(tmp_path):
         one.close()
 
 
-@pytest.fixture(scope="session")
-def prepared(tmp_path_factory):
-    """A process that runs commands without a new interpreter for each."""
-    one = Prepared(environment_in(tmp_path_factory.mktemp("commands")))
-    yield one
-    one.close()
-
-
 @pytest.fixture(scope="module")
-def shared_shop(tmp_path_factory, prepared):
-    found = Shop(tmp_path_factory.mktemp("shop"), prepared)
+def shared_shop(tmp_path_factory):
+    found = Shop(tmp_path_factory.mktemp("shop"))
     try:
         found.start("a", "b", "c")
         yield found
@@ -52,9 +43,9 @@ def shop(shared_shop):
 
 
 @pytest.fixture
-def alone(tmp_path, prepared):
+def alone(tmp_path):
     """A shop without nodes, for a test that harms them."""
-    found = Shop(tmp_path, prepared)
+    found = Shop(tmp_path)
     yield found
     found.close()
 

@@ -17,12 +17,13 @@ from pathlib import Path
 
 import otpy
 from otpy.testing import eventually
-from tests.tools.prepared import Prepared
+from tests import forking
 from tests.tools.running import Running
 
 COOKIE = "the cookie of this test only"
 NOT_TOLD = ("OTPY_", "COLUMNS", "LINES", "NO_COLOR")  # variables of the one who runs the tests
 HOME = str(Path(otpy.__file__).parents[1])
+LOOK = (*forking.NODE, "otpy.tools.look.command", "otpy.tools.look.connecting")
 CAST = "otpy.gen_server.cast"
 CALL = "otpy.gen_server.call"
 STORE = '''
@@ -138,9 +139,8 @@ def environment_in(folder):
 class Shop:
     """Some nodes of the shop, each an OS process, and a place for commands to look from."""
 
-    def __init__(self, folder: Path, prepared: Prepared) -> None:
+    def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.prepared = prepared
         self.nodes = {}
         self.programs = {}  # the ids of the OS processes
         (folder / "store.py").write_text(STORE)
@@ -172,19 +172,19 @@ class Shop:
         return environment_in(self.folder)
 
     def begin(self, *words, environment=None, **more):
-        """Begin a command that goes on."""
-        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
-        return subprocess.Popen(
-            [sys.executable, "-m", "otpy.tools.cli", *words],
-            env=self.environment | (environment or {}),
-            **(pipes | more),
-        )
+        """Begin a command that goes on. With options of ``Popen`` it is a new interpreter."""
+        command = ["-m", "otpy.tools.cli", *words]
+        env = self.environment | (environment or {})
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+        if more:
+            return subprocess.Popen([sys.executable, *command], env=env, text=True, **pipes | more)
+        return forking.Forked(command, LOOK, env=env, **pipes)
 
     def run(self, *words, code=0, **environment):
         """Run a command, check its exit code, and return its output and its errors."""
-        ended, out, err = self.prepared.run(words, self.environment | environment)
-        assert ended == code, f"{ended}: {out}{err}"
-        return out, err
+        done = forking.run(["-m", "otpy", *words], LOOK, env=self.environment | environment)
+        assert done.returncode == code, f"{done.returncode}: {done.stdout}{done.stderr}"
+        return done.stdout, done.stderr
 
     def look(self, *words, code=0, **environment):
         """Run a command, check its exit code, and return all that it prints."""

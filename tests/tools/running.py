@@ -4,10 +4,13 @@ import os
 import signal
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import otpy
+from tests.forking import NODE, Forked
 
+PRELOAD = (*NODE, "otpy.tools.run.command", "otpy.tools.run.guardian")
 MODULE = '''
 from otpy import application
 import multiprocessing, os, re, signal, subprocess, sys, threading, time
@@ -238,7 +241,10 @@ def needs(arg):
 
 
 class Running:
-    """One run. Its lines, of stdout and stderr together, are read as they are waited for."""
+    """One run. Its lines, of stdout and stderr together, are read as they are waited for.
+
+    It is forked, unless it has a ``prefix``, options for ``python``, or is to be ``fresh``.
+    """
 
     def __init__(
         self,
@@ -246,16 +252,21 @@ class Running:
         *words: str,
         prefix: tuple[str, ...] = (),
         python: tuple[str, ...] = (),
+        fresh: bool = False,
         **environment: str,
     ) -> None:
         (folder / "shop.py").write_text(MODULE)
         self.lines: list[str] = []
-        self.child = subprocess.Popen(
-            [*prefix, sys.executable, *python, "-m", "otpy.tools.cli", "run", *words],
+        command = ["-m", "otpy.tools.cli", "run", *words]
+        if fresh or prefix or python:
+            command = [*prefix, sys.executable, *python, *command]
+            start = partial(subprocess.Popen, command, text=True)
+        else:
+            start = partial(Forked, command, PRELOAD)
+        self.child = start(
             cwd=folder,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            text=True,
             env={
                 **os.environ,
                 "PYTHONPATH": str(Path(otpy.__file__).parents[1]),

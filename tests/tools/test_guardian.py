@@ -60,14 +60,14 @@ def test_run_08_as_first_process_it_ends_c_code_that_locks_the_interpreter(run):
 
 
 def test_run_08_a_signal_before_the_program_is_loaded_is_logged(run):
-    program = run("shop:one")
+    program = run("shop:one", fresh=True)
     eventually(lambda: children_of(program.child.pid))
     assert program.end(signal.SIGTERM) == 0
     assert "SIGTERM: stop" in program.text
 
 
 def test_run_12_sigusr1_before_the_program_is_loaded_does_no_harm(run):
-    program = run("shop:one")
+    program = run("shop:one", fresh=True)
     eventually(lambda: children_of(program.child.pid))
     program.tell(signal.SIGUSR1)
     program.until(UP)

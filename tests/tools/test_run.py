@@ -42,7 +42,7 @@ def get(port, page):
     ],
 )
 def test_run_01_each_kind_of_target_runs_and_stops(run, name, child):
-    program = run(f"shop:{name}")
+    program = run(f"shop:{name}", fresh=True)
     program.until(f"begins {child}")
     program.until(UP)
     assert program.end(signal.SIGTERM) == 0, program.text

@@ -1,0 +1,17 @@
+"""What the drills share."""
+
+from contextlib import closing
+from importlib.util import find_spec
+
+import pytest
+
+from otpy.testing._fork_server import ForkServer
+
+# The drills start hundreds of nodes, which would spend most of their time on these imports.
+PRELOAD = ("otpy.cron", "otpy.election", "otpy.horde", "otpy.ra", "psycopg", "pymysql", "redis")
+
+
+@pytest.fixture(scope="session")
+def otpy_fork_server():
+    with closing(ForkServer(preload=list(filter(find_spec, PRELOAD)))) as server:
+        yield server

@@ -1,0 +1,89 @@
+"""The program behind ``tests/forking.py``: it imports some modules, and forks on each request.
+
+It needs only the standard library, so that it also serves the releases of otpy.
+"""
+
+import functools
+import gc
+import hashlib
+import importlib
+import json
+import os
+import runpy
+import socket
+import sys
+import types
+
+
+def serve(control):
+    """Fork for each request, until the tests end. Only a forked program returns, with its words."""
+    while descriptors := socket.recv_fds(control, 1, 4)[1]:
+        *streams, status = descriptors
+        with open(status, closefd=False) as lines:
+            request = json.loads(lines.readline())
+        if request["cookie"]:
+            importlib.import_module("otpy.distribution.cookie").secret_key(request["cookie"])
+        gc.freeze()  # a collection in the program would copy the memory that it shares
+        if os.fork() == 0:
+            control.close()
+            if pid := os.fork():
+                watch(pid, streams, status)
+            os.close(status)
+            adopt(request, streams)
+            return request["words"]
+        for descriptor in descriptors:
+            os.close(descriptor)
+        reap()
+    os._exit(0)
+
+
+def reap():
+    """Collect the watching processes that have ended."""
+    try:
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
+    except ChildProcessError:
+        pass
+
+
+def watch(pid, streams, status):
+    """Be the parent of a program: report its pid and its exit code, and end."""
+    try:
+        for descriptor in streams:
+            os.close(descriptor)
+        os.write(status, pid.to_bytes(4))
+        code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+        os.write(status, code.to_bytes(4, signed=True))
+    finally:
+        os._exit(0)
+
+
+def adopt(request, streams):
+    """Take the standard streams, working directory and environment of a request."""
+    for number, descriptor in enumerate(streams):
+        os.dup2(descriptor, number)
+        os.close(descriptor)
+    os.chdir(request["cwd"])
+    os.environ.clear()
+    os.environ.update(request["env"])
+
+
+def run(option, target, *arguments):
+    """Do what Python does for ``-c TARGET`` or ``-m TARGET``."""
+    sys.argv[:] = [option, *arguments]
+    sys.orig_argv[1:] = [option, target, *arguments]
+    if not os.environ.get("PYTHONSAFEPATH"):
+        sys.path.insert(0, os.getcwd())
+    if option == "-m":
+        runpy.run_module(target, run_name="__main__", alter_sys=True)
+    else:
+        assert option == "-c", f"{option} needs a new interpreter"
+        main = sys.modules["__main__"] = types.ModuleType("__main__")
+        exec(compile(target, "<string>", "exec"), vars(main))
+
+
+if __name__ == "__main__":
+    hashlib.scrypt = functools.cache(hashlib.scrypt)
+    for module in sys.argv[2:]:
+        importlib.import_module(module)
+    run(*serve(socket.socket(fileno=int(sys.argv[1]))))
