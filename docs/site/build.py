@@ -5,6 +5,7 @@ files of the repository lead to pages, adds the reference, and runs Sphinx. ``do
 the navigation: each heading is a section, and the first link of each row below it is a page.
 """
 
+import gc
 import posixpath
 import re
 import shutil
@@ -108,4 +109,5 @@ def main(folder: Path) -> int:
 
 
 if __name__ == "__main__":
+    gc.set_threshold(200_000)  # with the default, collections take a third of the time
     sys.exit(main(ROOT / "build" / "site"))
