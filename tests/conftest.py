@@ -10,6 +10,10 @@ from hypothesis import settings
 
 from otpy.distribution import cookie
 from otpy.runtime.switch_interval import Lateness
+from tests.tiers import Tier
+
+YOUNG_OBJECTS = 20_000  # between two garbage collections; Python's default costs a tenth of a run
+UNUSED_PLUGINS = ("django", "huggingface_hub", "hypothesispytest", "randomly", "xdist")
 
 # No deadline for one example: on a busy machine any of them may take long.
 settings.register_profile("otpy", deadline=None)
@@ -17,7 +21,24 @@ settings.load_profile("otpy")
 pytest.register_assert_rewrite("tests.cron.stored_suite", "tests.election.leader_suite")
 
 
-def pytest_configure():
+def pytest_addoption(parser):
+    parser.addoption("--tier", choices=("first", "second"), help="run one tier: see tests/tiers.py")
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_auto_num_workers(config):
+    """Give ``-n auto`` more workers than a small machine has cores, because many tests wait."""
+    return {"first": 4, "second": 8}.get(config.getoption("tier"))
+
+
+def pytest_configure(config):
+    if tier := config.getoption("tier", None):
+        config.pluginmanager.register(Tier(tier))
+    gc.set_threshold(YOUNG_OBJECTS)
+    handle_ignored_signals()
+
+
+def handle_ignored_signals():
     """Let the programs that tests start be ended by signals, also under ``nohup`` or after ``&``.
 
     A program inherits which signals are ignored, but not their handlers.
@@ -51,6 +72,18 @@ def pytest_runtest_makereport():
     return report
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    """Let one worker compile a module and its imports, while the others wait for the bytecode."""
+    if os.name != "posix" or not isinstance(collector, pytest.Module):
+        return (yield)
+    import fcntl
+
+    with collector.path.open() as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
+
+
 def pytest_collection_finish():
     """Spare later garbage collections what the collection of the tests has left in memory."""
     gc.collect()
@@ -60,6 +93,13 @@ def pytest_collection_finish():
 def is_search(item):
     """Tell whether a test only computes: it needs no sockets, threads or other programs."""
     return item.path.parent.name == "pure" or item.path.name.startswith("test_simulated_")
+
+
+@pytest.fixture
+def pytester(pytester, monkeypatch):
+    """Pytest's own, but its runs leave out plugins that take longer to load than the run."""
+    monkeypatch.setenv("PYTEST_ADDOPTS", " ".join(f"-p no:{name}" for name in UNUSED_PLUGINS))
+    return pytester
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -10,6 +10,7 @@ from otpy.beam._machines.pg import BeamGroups, GroupName, read, term_of
 from otpy.pg._machine import Send
 from otpy.terms.atom import Atom
 from otpy.terms.pid import Pid
+from tests.tiers import batches
 
 GROUPS = [Atom("users"), "users", (Atom("room"), 1), (Atom("room"), 1.0), [1, {"a": 2}]]
 KEYS = [*map(GroupName, GROUPS)]
@@ -123,7 +124,7 @@ class Pair:
             self.deliver(1)
 
 
-@pytest.mark.parametrize("batch", range(4))
+@pytest.mark.parametrize("batch", batches(4))
 def test_bpg_05_pg_survives_every_order_of_events_and_both_sides_agree(batch):
     for seed in range(batch * 250, batch * 250 + 250):
         pair = Pair(seed)

@@ -21,6 +21,7 @@ from otpy.simulation.faults import Busy, Crash, OneWay, Partition, Pause
 from otpy.terms.errors import CallExit, NotRegistered
 from tests.horde.children import Worker, running, start
 from tests.testing.searches import Search, breaks_within
+from tests.tiers import batches
 
 pytestmark = [pytest.mark.usefixtures("quiet_log"), pytest.mark.search]
 SEEDS = int(os.environ.get("OTPY_HORDE_SEEDS", "10"))
@@ -184,7 +185,7 @@ def test_a_seeded_mistake_is_found(monkeypatch, mistake, first):
     assert breaks_within(60, SEARCH, first)
 
 
-@pytest.mark.parametrize("batch", range(BATCHES))
+@pytest.mark.parametrize("batch", batches(BATCHES))
 def test_hbet_05_each_child_runs_once_after_all_faults(batch):
     size = SEEDS // BATCHES
     assert SEARCH.run(range(batch * size, (batch + 1) * size)) == size

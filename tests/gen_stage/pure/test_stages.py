@@ -7,6 +7,7 @@ import pytest
 from otpy.gen_stage._machine import Dispatcher
 from tests.gen_stage.pure.stage_mistakes import MISTAKES
 from tests.gen_stage.pure.stages import play
+from tests.tiers import batches
 
 pytestmark = pytest.mark.search
 
@@ -14,7 +15,7 @@ HISTORIES = int(os.environ.get("OTPY_STAGES_SEEDS", "10000"))
 BATCHES = 8
 
 
-@pytest.mark.parametrize("batch", range(BATCHES))
+@pytest.mark.parametrize("batch", batches(BATCHES))
 def test_exb_13_no_history_stalls_a_pipeline(batch: int) -> None:
     for seed in range(batch, HISTORIES, BATCHES):
         try:

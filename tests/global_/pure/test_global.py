@@ -22,6 +22,7 @@ from tests.global_.pure.global_mistakes import (
     TellsNoWatcher,
 )
 from tests.global_.pure.network import NODES, Network
+from tests.tiers import batches
 
 WAITS = Ref(0, "a", 0, 1, 1)
 
@@ -34,7 +35,7 @@ def play(seed: int, machine: type[g.Names] = g.Names) -> None:
     network.check()
 
 
-@pytest.mark.parametrize("batch", range(8))
+@pytest.mark.parametrize("batch", batches(8))
 def test_all_nodes_agree_at_rest_whatever_happened(batch: int) -> None:
     for seed in range(batch * 100, batch * 100 + 100):
         try:

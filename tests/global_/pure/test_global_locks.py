@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 
 from otpy.global_._machines import locks as g
 from otpy.terms.pid import Pid
+from tests.tiers import batches
 
 NODES = ("a", "b", "c")
 PIDS = [Pid(0, node, 0, number) for node in NODES for number in (1, 2)]
@@ -335,7 +336,7 @@ def play(
     network.end()
 
 
-@pytest.mark.parametrize("batch", range(4))
+@pytest.mark.parametrize("batch", batches(4))
 def test_no_node_has_two_requesters_and_nothing_stays_locked(batch: int) -> None:
     for seed in range(batch * 200, batch * 200 + 200):
         try:

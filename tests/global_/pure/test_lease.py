@@ -38,6 +38,7 @@ from otpy.global_._machines.lease_messages import (
 from otpy.terms.pid import Pid
 from tests.global_.pure import lease_mistakes as mistakes
 from tests.global_.pure.leases import CHANGES, LEASE, OFTEN, RESTARTS, TORN, World, play
+from tests.tiers import batches
 
 pytestmark = pytest.mark.search
 
@@ -49,7 +50,7 @@ LENGTH = (1 + EPSILON) / (1 - EPSILON)  # of a promise, for a lease of 1
 PAUSES: dict[str, Any] = {"kinds": [*OFTEN, "pause_holder", "resume"], "slow": (0.0001,)}
 
 
-@pytest.mark.parametrize("batch", range(BATCHES))
+@pytest.mark.parametrize("batch", batches(BATCHES))
 def test_never_two_valid_leases_whatever_happened(batch: int) -> None:
     terms = changes = carried = drops = 0
     for seed in range(batch, SEEDS, BATCHES):

@@ -10,6 +10,7 @@ import pytest
 
 from tests.ra.pure import raft_mistakes as mistakes
 from tests.ra.pure.rafts import World
+from tests.tiers import batches
 
 pytestmark = pytest.mark.search
 
@@ -44,7 +45,7 @@ FOUND = [
 ]
 
 
-@pytest.mark.parametrize("batch", range(BATCHES))
+@pytest.mark.parametrize("batch", batches(BATCHES))
 def test_every_promise_holds_in_every_world(batch):
     size = SEEDS // BATCHES
     for seed in range(batch * size, (batch + 1) * size):

@@ -1,0 +1,72 @@
+"""Each test is in one tier, and a run of one tier says what it has left out."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.tiers import EXAMPLES, Tier
+
+ROOT = Path(__file__).parents[1]
+PLAIN = """
+import pytest
+from tests.tiers import batches
+
+@pytest.fixture
+def postgres(): ...
+@pytest.fixture
+def database(postgres): ...
+
+def test_small(): ...
+def test_server(database): ...
+@pytest.mark.parametrize("batch", batches(2))
+def test_search(batch): ...
+@pytest.mark.long
+def test_long(): ...
+"""
+MARKED = """
+import pytest
+pytestmark = pytest.mark.second_tier
+
+def test_slow(): ...
+@pytest.mark.first_tier
+@pytest.mark.parametrize("store", ["sqlite", "redis"])
+def test_sample(store): ...
+"""
+
+
+@pytest.fixture
+def run(pytester, monkeypatch):
+    monkeypatch.delenv("OTPY_LONG", raising=False)
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    pytester.makeini("[pytest]\nmarkers =\n first_tier\n second_tier\n long")
+    return lambda tier: pytester.runpytest_inprocess("-v", plugins=[Tier(tier)])
+
+
+@pytest.mark.parametrize(
+    ("tier", "expected", "others"),
+    [
+        ("first", {"small", "search[0]", "sample[sqlite]"}, "4 tests *tox -- --tier second"),
+        ("second", {"server", "search[1]", "slow", "sample[redis]"}, "3 tests of the first*tox"),
+    ],
+)
+def test_a_tier_runs_its_tests_and_names_the_others(pytester, run, tier, expected, others):
+    pytester.makepyfile(test_plain=PLAIN, test_marked=MARKED)
+    done = run(tier)
+    passed = {line.split()[0].partition("::test_")[2] for line in done.outlines if "PASSED" in line}
+    assert passed == expected
+    done.stdout.fnmatch_lines([others, "1 tests *tox -e search", "*.ci/run"])
+
+
+def test_a_test_of_the_first_tier_may_start_no_server(pytester, run):
+    pytester.makepyfile("import subprocess\ndef test_it(): subprocess.run(['/nowhere/etcd'])")
+    run("first").stdout.fnmatch_lines(["*this test starts etcd; mark it with*"])
+
+
+def test_the_examples_that_have_a_tier_exist():
+    assert [path for path in EXAMPLES if not (ROOT / path).is_file()] == []
+
+
+def test_ci_runs_the_test_command_of_the_readme():
+    lines = (ROOT / "README.md").read_text().splitlines()
+    (command,) = (line for line in lines if line.endswith(".venv/bin/tox"))
+    assert f"\n{command} || failed" in (ROOT / ".ci/run").read_text()
