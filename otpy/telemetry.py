@@ -420,6 +420,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
         "the cluster",
         "A member does not answer the leader, or has lost its data",
     ),
+    "raft_member_outdated": ("the cluster", "Another member runs otpy 0.2, and is ignored"),
     "raft_member_down": ("the cluster", "The member cannot run, for example with damaged data"),
     "raft_stopped": (
         "the cluster",
@@ -429,7 +430,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     "raft_unstorable": ("the cluster", "The state cannot be encoded, so the log grows"),
     "raft_shared_objects": (
         "the cluster",
-        "The state holds one object in several places while a member runs otpy 0.2",
+        "The state holds one object in several places, and has the format of otpy 0.2",
     ),
     "raft_disk_full": ("`ra`", "The node's members cannot write"),
     "raft_state_too_large": ("the cluster", "The state does not fit into a snapshot"),

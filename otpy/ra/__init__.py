@@ -29,7 +29,7 @@ from typing import Any, NamedTuple, get_args
 
 from otpy import gen_server
 from otpy.behaviours.child_spec import ChildSpec
-from otpy.distribution.codec import as_released, encode_stored
+from otpy.distribution.codec import encode_stored
 from otpy.ra._addresses import SERVER
 from otpy.ra._answers import Applied, Rejected
 from otpy.ra._applier_messages import AuxCommand, FailCommand
@@ -37,7 +37,7 @@ from otpy.ra._changes import Changes
 from otpy.ra._effects import MachineEvent
 from otpy.ra._election import Elections, Raft
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError, RaftStoreError
-from otpy.ra._formats import for_earlier_release, is_current, write_origin
+from otpy.ra._formats import write_origin
 from otpy.ra._founding import ClusterSpec, Joining, check_cluster, check_nodes, found_cluster
 from otpy.ra._machines.membership import Vote
 from otpy.ra._machines.messages import NEVER, pack
@@ -65,12 +65,12 @@ from otpy.ra._member import (
     Ask,
     GoOnAlone,
     ListMembers,
-    Pipeline,
     Piping,
     ReadIndex,
     Stand,
     Transfer,
 )
+from otpy.ra._peers import check_version, is_connected, why_unavailable
 from otpy.ra._requests import Server, ask, call_member, encoded_command, members_of, propose, query
 from otpy.ra._sqlite import SqliteStore
 from otpy.ra._store import MemoryStore, Store
@@ -334,14 +334,13 @@ def pipeline_command(server: Server, command: Any, correlation: Any = None) -> N
     member = _member_of(server)
     me = current()
     body, tag = encoded_command(command), encode_stored(correlation, "correlation")
-    if is_current(me.node, member.node):
-        request = Piping(b"", me.pid, tag, body)
-    else:  # the node runs an earlier release, or is not connected yet
-        request = Piping(for_earlier_release(body), me.pid, as_released(tag), body)
-    if me.node.renamed:
-        gen_server.cast(member, Pipeline(request.body or body, me.pid, request.correlation))
+    check_version(member.node)
+    if is_connected(member.node) and not me.node.renamed:
+        gen_server.cast(member, pack(Piping(b"", me.pid, tag, body)))
     else:
-        gen_server.cast(member, pack(request))
+        # A node that turns out to run otpy 0.2 lacks this class and drops the message. From the
+        # bytes it would put an empty command into its log.
+        gen_server.cast(member, Piping(body, me.pid, tag))
 
 
 def fail_command(server: Server, index: int, *, timeout: Seconds = 5.0) -> None:
@@ -419,6 +418,8 @@ def aux_command(server: Server, command: Any, *, timeout: Seconds = 5.0) -> Any:
     timeout = in_seconds(timeout)
     check_may_wait("ra.aux_command")
     member = _member_of(server)
+    if why := why_unavailable(member.node, timeout):
+        raise NotDone({member.node: why})
     request: Any = AuxCommand(command)
     try:
         answer: Any = gen_server.call(member, request, timeout=timeout)
@@ -435,6 +436,7 @@ def aux_command(server: Server, command: Any, *, timeout: Seconds = 5.0) -> Any:
 def cast_aux_command(server: Server, command: Any) -> None:
     """Give a command to ``handle_aux`` of one member without waiting for it."""
     member = _member_of(server)
+    check_version(member.node)
     gen_server.cast(member, AuxCommand(command))
 
 
@@ -512,6 +514,7 @@ def leave_and_delete_server(
     timeout = in_seconds(timeout)
     check_may_wait("ra.leave_and_delete_server")
     check_flag("force", force)
+    check_version(node)
     changes = Changes(members_of(server), timeout)
     changes.remove(changes.view(), node, force)
     changes.delete(changes.await_removal(node), node)
@@ -525,6 +528,7 @@ def transfer_leadership(server: Server, node: str, *, timeout: Seconds = 5.0) ->
     """
     timeout = in_seconds(timeout)
     check_may_wait("ra.transfer_leadership")
+    check_version(node)
     Changes(members_of(server), timeout).request(Transfer(node))
 
 
@@ -605,7 +609,8 @@ def key_metrics(server: Server) -> dict[str, Any]:
 
     ``busy`` names the command or query that its machine runs now, and for how many seconds.
     ``slow`` names the latest one that took longer than 0.1 s. ``stopped`` says why the member
-    applies no commands, or is None. ``format`` is 1 until no member runs otpy 0.2 any more, then 2.
+    applies no commands, or is None. ``format`` is 2, or 1 in a cluster from otpy 0.2 until all its
+    members have run a later version together.
 
     Raises ``NotDone`` if the member does not run.
     """

@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from otpy import gen_server, process
+from otpy.distribution._outdated import is_outdated
 from otpy.ra._alarm import Alarm
 from otpy.ra._applier_messages import HandOver
-from otpy.ra._formats import is_current
 from otpy.ra._machines.commands import marked
 from otpy.ra._machines.comparison import Digest
 from otpy.ra._machines.messages import pack
@@ -158,16 +158,14 @@ class Agreement:
         awaited = 0 if status.digest is None else status.digest.index  # the member must not gather
         message = ("ra_status", applying.uid, awaited, pack(status))
         for name in applying.nodes if to is None else (to,):
-            if name != me and is_current(self.node, name):
+            if name != me:
                 process.send(At(applying.cluster, name), message, nosuspend=True, noconnect=True)
 
     def hear(self, message: Sequence[Any]) -> None:
-        """Handle a message of another member; the first two are those of earlier releases."""
+        """Handle a message of another member."""
         match message:
-            case ("ra_version", _, str(member), int(version)):
-                self.note_status(Status(member, version))
             case ("ra_digest", _, str(member), int(index), int(checksum)):
-                if self.applying.replicated.format == 1:
+                if self.applying.replicated.format == 1 and not is_outdated(self.node, member):
                     self.applying.checks.comparison.add(member, Digest(index, checksum))
                     self.applying.checks.judge_state(complete=False)
             case ("ra_status", _, _, bytes(data)):
@@ -220,13 +218,8 @@ class Agreement:
             self.wanted.clear()
             self.proposed.clear()
             self.applying.checks.start_over()
-        if term or leader is None:
-            return
-        if is_current(self.node, leader):
+        if not term and leader is not None:
             self.send(leader, wants=0)
-        else:
-            about = ("ra_version", applying.uid, self.node.name, self.version)
-            process.send(At(applying.cluster, leader), about, nosuspend=True)
 
     def seal(self) -> bool:
         """Tell the others where this leader ends; return False if the member does not lead."""
@@ -265,7 +258,7 @@ class Agreement:
             return
         names = applying.nodes
         others = [status for name, status in self.statuses.items() if name in names]
-        if replicated.format == 1 and all(status.format >= 2 for status in others):
+        if replicated.format == 1:
             self.propose_once("format", 2, marked(self.code))
         version = min([self.version, *(status.version for status in others)])
         if version > replicated.version:

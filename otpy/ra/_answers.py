@@ -9,7 +9,6 @@ import msgspec
 from otpy import gen_server, process
 from otpy.distribution.codec import PLAIN, DecodeError, decode, encode_released, encode_stored
 from otpy.ra._backlog import Backlog
-from otpy.ra._formats import for_earlier_release, is_current
 from otpy.ra._machines.messages import pack
 from otpy.ra._machines.user_machine import Failure, Outcome
 from otpy.runtime._current import current
@@ -106,10 +105,10 @@ def answer_of(reply: Any) -> tuple[str, Any]:
 class Answering:
     """The part of an applier that sends answers. ``leader`` goes with each of them."""
 
-    __slots__ = ("backlog", "cluster", "leader", "node")
+    __slots__ = ("backlog", "cluster", "leader")
 
     def __init__(self, cluster: str, backlog: Backlog) -> None:
-        self.cluster, self.backlog, self.node = cluster, backlog, current().node
+        self.cluster, self.backlog = cluster, backlog
         self.leader: str | None = None
 
     def answer_command(
@@ -127,8 +126,6 @@ class Answering:
                 posted[caller.batcher].append((caller.tag, what, encode_released(value)))
         elif isinstance(caller, From):
             if data := outcome.data:
-                if not is_current(self.node, caller.pid.node):
-                    data = for_earlier_release(data)
                 self.reply(caller, pack((self.leader, data)))
             else:
                 self.answer(caller, outcome.reply)
@@ -141,8 +138,6 @@ class Answering:
     def post(self, posted: dict[Pid, Answers]) -> None:
         """Send batchers the answers that leave together."""
         for batcher, answers in posted.items():
-            if not is_current(self.node, batcher.node):
-                answers = [(tag, what, for_earlier_release(data)) for tag, what, data in answers]
             self.backlog.send(
                 batcher.node, send_if_connected, batcher, pack((self.leader, answers))
             )

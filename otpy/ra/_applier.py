@@ -58,7 +58,7 @@ from otpy.ra._checkpoints import Checkpoints
 from otpy.ra._copies import Copies
 from otpy.ra._effects import Effects
 from otpy.ra._effects import MachineEvent as MachineEvent  # where old pickles look for it
-from otpy.ra._formats import Origin, is_current
+from otpy.ra._formats import Origin
 from otpy.ra._machines.commands import BOOKKEEPING, Command, read_verdict
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.messages import MEMBERS, pack, read_membership
@@ -625,7 +625,7 @@ class Applying:
     def query(self, query: Query) -> None:
         """Answer a query now, or when its index is applied."""
         if self.agreement.stopped:
-            self.refuse(query.caller)
+            self.answering.reply(query.caller, ("stopped", self.agreement.stopped))
             return
         if query.index > self.replicated.index:
             self.waiting.append(query)
@@ -648,13 +648,6 @@ class Applying:
         activity.what, seconds = None, clock.now() - activity.began
         if seconds > SLOW_COMMAND:
             activity.note(query.function, seconds)
-
-    def refuse(self, caller: From) -> None:
-        """Answer that the member has stopped, or with what an earlier release understands."""
-        known = is_current(self.node, caller.pid.node)
-        self.answering.reply(
-            caller, ("stopped", self.agreement.stopped) if known else ("not_member",)
-        )
 
     def answer_waiting(self) -> None:
         """Answer the queries whose index is applied now."""

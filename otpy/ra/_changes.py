@@ -3,9 +3,6 @@
 The leader decides on each change (``ra/_machines/membership.py``). The caller sees to the data on
 the member's node, and keeps two rules: data is deleted, and an empty member is made, only after a
 committed entry at which the cluster has no member of that name.
-
-A node of an earlier release answers a request that is a tuple with ``UNKNOWN``, and then gets the
-one that it knows.
 """
 
 from dataclasses import dataclass
@@ -16,13 +13,13 @@ from otpy.ra._errors import MaybeDone, NotDone
 from otpy.ra._machines.membership import Vote
 from otpy.ra._machines.messages import Membership
 from otpy.ra._member import Change, ForcedChange, ListMembers, ReadIndex
+from otpy.ra._peers import check_version
 from otpy.ra._requests import ask
 from otpy.ra._store import MemberConfig
-from otpy.ra._system import UNKNOWN, Create, call_system, manage
+from otpy.ra._system import call_system, manage
 from otpy.runtime._current import current
 from otpy.runtime.arguments import check_seconds
 from otpy.terms.names import At
-from otpy.terms.values import is_mapping
 
 POLL_INTERVAL = 0.01  # seconds until a leader is asked again what it has committed
 
@@ -36,7 +33,6 @@ class View:
     index: int
     names: dict[str, str]  # of the members, by their nodes
     silent: tuple[str, ...]  # the nodes of those that the leader does not hear
-    checks: bool  # the leader refuses a removal that costs the majority; older releases do not
 
 
 class Changes:
@@ -69,11 +65,10 @@ class Changes:
             found = self._metrics(leader)
             if found is not None and found["role"] == "leader":
                 nodes = found["members"]
-                names = dict(zip(nodes, found.get("identities", nodes), strict=True))
+                names = dict(zip(nodes, found["identities"], strict=True))
                 # The member that was asked may be the one that leaves.
                 self.targets = [At(self.cluster, node) for node in dict.fromkeys((leader, *nodes))]
-                silent, checks = found.get("silent", ()), "identities" in found
-                return View(leader, found["term"], found["last_index"], names, silent, checks)
+                return View(leader, found["term"], found["last_index"], names, found["silent"])
             self._pause()
 
     def committed(self) -> View:
@@ -98,12 +93,10 @@ class Changes:
         if not there or not isinstance(config, MemberConfig):
             raise NotDone(config)
         name = node
-        if (unique and view.checks) or node in view.names.values():
+        if unique or node in view.names.values():
             name = node.replace("@", f"-{current().node.entropy.getrandbits(32):08x}@")
         config = MemberConfig(self.cluster, config.uid, config.machine, Membership(()))
         answer = call_system(node, ("create", config, name, view.term, view.index))[1]
-        if answer == UNKNOWN and name == node:
-            answer = call_system(node, Create(config))[1]
         if answer != "ok":
             raise NotDone(why_not_created(node, self.cluster, answer))
         return self.request(Change(name, vote))
@@ -112,21 +105,7 @@ class Changes:
         """Remove a member. Unless that is forced, return when it is committed."""
         if node not in view.names:
             raise NotDone("not_member")
-        if view.checks:
-            return self.request((ForcedChange if force else Change)(view.names[node], None))
-        if not force:
-            self._check_majority(node)
-        done = self.request(Change(node, None))
-        if not force:
-            self.await_removal(node)
-        return done
-
-    def _check_majority(self, node: str) -> None:
-        """Refuse a removal in place of a leader that cannot."""
-        voters = [one for one in ask(self.targets, ListMembers(), self.left)[1] if one != node]
-        silent = tuple(one for one in voters if self._metrics(one) is None)
-        if silent and len(silent) * 2 >= len(voters):
-            raise no_majority(silent)
+        return self.request((ForcedChange if force else Change)(view.names[node], None))
 
     def await_removal(self, node: str) -> View:
         """Return a committed view without the member that is being removed."""
@@ -140,8 +119,7 @@ class Changes:
 
     def delete(self, view: View, node: str) -> Any:
         """Delete the data on a node that has no member in a committed view; return its answer."""
-        answer = call_system(node, ("delete_removed", self.cluster, view.index))[1]
-        return manage(node, "delete", self.cluster)[1] if answer == UNKNOWN else answer
+        return call_system(node, ("delete_removed", self.cluster, view.index))[1]
 
     def replace(self, node: str, force: bool) -> tuple[int, int]:
         """Remove the member of a node, delete its data, and add an empty one."""
@@ -149,12 +127,13 @@ class Changes:
         # A member that cannot start has not announced its present address.
         there, about = call_system(node, ("about", self.cluster))
         if not there:
+            check_version(node)
             raise NotDone(
                 about,
                 f"ra does not answer on {node}, so nothing was changed. Start it there, or call "
                 "ra.remove_member if the node is gone for good",
             )
-        own = about["name"] if is_mapping(about) else None
+        own = about["name"]
         listed = next((one for one, name in view.names.items() if name == own), node)
         if listed in view.names:
             self.remove(view, listed, force)

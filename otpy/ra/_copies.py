@@ -88,9 +88,9 @@ class Copies:
         if self.replicated.format == 1 and shares_objects(self.replicated.state):
             problem.report(
                 f"The state of the Raft cluster {self.cluster!r} holds one object in several "
-                "places. As long as a member runs otpy 0.2, a restart makes separate objects of "
-                "it, so the members' states may come to differ. Upgrade all members, and then "
-                "call ra.replace_member for each that stops"
+                "places. In the format of otpy 0.2, a restart makes separate objects of "
+                "it, so the members' states may come to differ. Upgrade and start all members, "
+                "and then call ra.replace_member for each that stops"
             )
         else:
             problem.clear()

@@ -1,11 +1,11 @@
-"""Values in the two formats of a cluster, and for nodes of earlier releases.
+"""Values in the two formats of a cluster.
 
 ``ra/_machines/user_machine.py`` compares the formats. A client does not know the format of a
-cluster. It encodes a command as the member's node can read it, and the leader converts it.
+cluster. It encodes a command with its fields by name, and the leader converts it if need be.
 """
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 import msgspec
@@ -17,12 +17,9 @@ from otpy.distribution.codec import (
     encode_released,
     encode_stored,
 )
-from otpy.distribution.handshake import NAMED_FIELDS
 from otpy.ra._machines.commands import marked, unmarked
 from otpy.ra._machines.messages import pack
 from otpy.ra._machines.user_machine import Machine
-from otpy.runtime._current import current
-from otpy.runtime.node import Node
 from otpy.terms.errors import NotSendable
 
 REFUSED = "the leader cannot "  # begins the error of a command that has not entered the log
@@ -48,30 +45,11 @@ class Unfit(Exception):
     """A command cannot enter the log."""
 
 
-def is_current(node: Node, name: str) -> bool:
-    """Return whether a node is known to read format 2: it is this one, or has said so."""
-    router = node.router
-    if name == node.name or router is None or router.understands(name, NAMED_FIELDS):
-        return True
-    return name == node.original_identity.node
-
-
 def write_origin(machine: type[Machine[Any]], config: Any) -> bytes:
     """Return the origin of a new cluster in format 2. Raises ``NotSendable``."""
     encode_stored(machine().init(config), "state")
     parts = (encode_stored(machine, "machine"), encode_stored(config, "config"))
     return marked(pack((*parts, machine.version)))
-
-
-def origin_for(nodes: Iterable[str], data: bytes) -> bytes:
-    """Return an origin in format 1 if a node needs that. Raises ``NotSendable``."""
-    here = current().node
-    if all(is_current(here, name) for name in nodes):
-        return data
-    machine, encoded, version, _ = read_origin(data)
-    config = decode(encoded)
-    encode_released(machine().init(config), "state")
-    return encode_released((machine, config, version), "config")
 
 
 def read_origin(data: bytes) -> Origin:
@@ -82,17 +60,6 @@ def read_origin(data: bytes) -> Origin:
     except ValueError as error:
         raise DecodeError(f"the machine of the cluster cannot be read: {error}") from None
     return Origin(decode(bytes(machine)), bytes(config), version, 1 if content is None else 2)
-
-
-def for_earlier_release(data: bytes) -> bytes:
-    """Return an encoded value with fields by position.
-
-    A value that has no such form gets the mark of format 2, so that its reader refuses it.
-    """
-    try:
-        return _converted(data, encode_released)
-    except (DecodeError, NotSendable):
-        return marked(b"")
 
 
 def admitted(body: bytes, by_name: bool, named: bool) -> bytes:

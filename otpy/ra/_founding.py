@@ -24,13 +24,13 @@ from otpy import gen_server, process
 from otpy.ra._addresses import SERVER
 from otpy.ra._changes import Changes, View, why_not_created
 from otpy.ra._errors import NotDone, RaftError
-from otpy.ra._formats import origin_for
 from otpy.ra._machines.messages import Membership
 from otpy.ra._machines.user_machine import Machine
 from otpy.ra._member import ReadIndex, Stand
+from otpy.ra._peers import refusals
 from otpy.ra._requests import ask, call_member
 from otpy.ra._store import MemberConfig
-from otpy.ra._system import UNKNOWN, Create, Members, call_system, manage
+from otpy.ra._system import Create, Members, call_system, manage
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
@@ -108,7 +108,7 @@ def check_nodes(nodes: Sequence[Any]) -> None:
 
 def _new_config(cluster: str, setup: bytes, nodes: Sequence[str]) -> MemberConfig:
     uid = f"{current().node.entropy.getrandbits(64):016x}"
-    return MemberConfig(cluster, uid, origin_for(nodes, setup), Membership(tuple(nodes)))
+    return MemberConfig(cluster, uid, setup, Membership(tuple(nodes)))
 
 
 # By one call.
@@ -167,10 +167,8 @@ def _create_all(config: MemberConfig) -> bool:
 
 def _is_stopped(node: str, cluster: str) -> bool:
     """Return whether a node has the data of a member that does not run."""
-    about = call_system(node, ("about", cluster))[1]
-    if is_mapping(about):
-        return about["birth"] is not None and about["term"] is None
-    return manage(node, "metrics", cluster)[1] is None
+    there, about = call_system(node, ("about", cluster))
+    return there and about["birth"] is not None and about["term"] is None
 
 
 def _elect(cluster: str, nodes: Sequence[str], deadline: float) -> None:
@@ -292,15 +290,15 @@ class Joining:
         for node, about in replies:
             if is_mapping(about):
                 answers[node] = About(*(about[key] for key in About.__match_args__))
-            elif about == UNKNOWN:  # an earlier release
-                config = manage(node, "birth", self.cluster)[1]
-                if isinstance(config, MemberConfig):
-                    answers[node] = About(False, config)
+            else:  # the node runs otpy 0.2
+                answers[node] = About(False, None)
         return answers
 
     def found(self, nodes: dict[str, About]) -> str:
         """Take a step towards a new cluster."""
         me = self.node.name
+        if outdated := refusals(self.node, nodes):  # such a node may have the cluster already
+            return f"an upgrade, because {min(outdated.values())}"
         ready = sorted(node for node, one in nodes.items() if one.declared)
         if missing := [node for node in self.listed if node not in ready]:
             return f"{', '.join(missing)}, because a new cluster needs all its nodes"

@@ -25,6 +25,7 @@ import msgspec
 
 from otpy import gen_server, process
 from otpy.behaviours.results import NoReply, Ok, Stop
+from otpy.distribution._outdated import is_outdated
 from otpy.distribution.codec import DecodeError, decode, encode_released
 from otpy.gen_server import GenServer
 from otpy.ra import _events, _health
@@ -47,7 +48,7 @@ from otpy.ra._applier_messages import (
 )
 from otpy.ra._code_digest import code_digest
 from otpy.ra._disk import Disk, StoreFailed, WriteRequest
-from otpy.ra._formats import Origin, Unfit, admitted, for_earlier_release, is_current
+from otpy.ra._formats import Origin, Unfit, admitted
 from otpy.ra._machines import user_machine as replicated
 from otpy.ra._machines.commands import Command, write_command
 from otpy.ra._machines.log import Snapshot
@@ -70,6 +71,7 @@ from otpy.ra._machines.state import (
     Timings,
     Write,
 )
+from otpy.ra._peers import refuse_call, why_refused
 from otpy.ra._store import MemberConfig
 from otpy.ra._transfers import Transfers
 from otpy.runtime._current import current
@@ -133,7 +135,7 @@ class Pipeline(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Piping(Pipeline, frozen=True, tag=2):
-    """A ``Pipeline`` with its command in ``named``, and in ``body`` for otpy 0.2 if need be."""
+    """A ``Pipeline`` with its command in ``named``, or in ``body`` for the leader to convert."""
 
     named: bytes = b""
 
@@ -262,7 +264,10 @@ class Member(GenServer["MemberState"]):
                 request = _propose(request)
             except ValueError:
                 pass  # answered as an unknown request
-        state.request(request, from_)
+        if is_outdated(state.node, from_.pid.node):
+            state.refuse_outdated(request, from_)
+        else:
+            state.request(request, from_)
         return NoReply()
 
     def handle_cast(self, request: Any, state: "MemberState") -> Any:
@@ -293,14 +298,15 @@ class Member(GenServer["MemberState"]):
             case bytes():
                 state.receive(message)
             case (str("ra_piece"), *_):
-                if (whole := state.transfers.take(message)) is not None:
+                whole = state.transfers.take(message)
+                if whole is not None and state.accepts(whole):
                     state.do("receive", whole)
             case (str("ra_status"), state.uid, int(awaited), *_):
                 gen_server.cast(state.applier, message)
                 if awaited > state.applied:
                     state.awaited = max(state.awaited, awaited)
                     state.catch_up()
-            case (str("ra_copy" | "ra_version" | "ra_digest"), state.uid, *_):
+            case (str("ra_copy" | "ra_digest"), state.uid, *_):
                 state.send_to_applier(message)
             case (str("ra_here"), state.uid, str(name), str(node), (int(at), float(time)), asks):
                 if not state.locate(name, node, (at, time), asks):
@@ -320,6 +326,7 @@ class Member(GenServer["MemberState"]):
                 state.do("peer_up", state.addresses.name_of(node))
             case NodeDown(node):
                 state.do("peer_down", state.addresses.name_of(node))
+                _health.check_versions(state.raft, state.addresses)  # a removed member has no tick
             case StoreFailed(why):
                 return Stop(("store_failed", why))
             case Exit(pid, reason) if pid == state.applier and state.node.state == "running":
@@ -508,10 +515,14 @@ class MemberState:
         if self.waits:
             self.node.delivery.put_message(self.me.pid, Written(number))
 
+    def accepts(self, message: Message) -> bool:
+        """Return False for a message of a member that runs otpy 0.2."""
+        return not is_outdated(self.node, self.addresses.node_of(message.sender))
+
     def receive(self, data: bytes) -> None:
         """Handle a message of another member."""
         found = read(data)
-        if found is not None and found[0] in self.addresses.tags:
+        if found is not None and found[0] in self.addresses.tags and self.accepts(found[1]):
             message = found[1]
             self.do("receive", message)
             if self.gathered and not (isinstance(message, Append) and message.entries):
@@ -691,6 +702,15 @@ class MemberState:
         else:
             self.hold(request, from_)
 
+    def refuse_outdated(self, request: Any, from_: From) -> None:
+        """Refuse a caller on otpy 0.2, which then tries the next member unless this one leads."""
+        if self.raft.role == "leader" and isinstance(request, TO_LEADER):
+            # The caller may have sent the same request to an earlier leader.
+            what = "unknown" if isinstance(request, (Propose, Change, Transfer)) else "failed"
+            gen_server.reply(from_, (what, why_refused(from_.pid.node), None))
+        else:
+            refuse_call(from_)
+
     def hold(self, request: Any, from_: From) -> None:
         """Keep a request until somebody leads, unless nobody has for long."""
         timings = self.raft.timings
@@ -719,7 +739,7 @@ class MemberState:
                     gen_server.reply(from_, ("not_leader", self.node.name))
                     return
                 try:
-                    body = self.admit(body, is_current(self.node, from_.pid.node))
+                    body = self.admit(body)
                 except Unfit as error:
                     gen_server.reply(from_, ("failed", str(error), self.node.name))
                     return
@@ -746,7 +766,7 @@ class MemberState:
             case _:
                 self.answer_members(from_)
 
-    def admit(self, body: bytes, named: bool) -> bytes:
+    def admit(self, body: bytes, named: bool = True) -> bytes:
         """Return a command as it enters the log. Raises ``Unfit``."""
         if (why := why_too_large(body)) is not None:
             raise Unfit(why)
@@ -823,41 +843,45 @@ class MemberState:
             except DecodeError as error:
                 LOG.error("%s: the correlation of a command is unreadable: %s", self.cluster, error)
                 return
-        if raft.takes_commands and self.disk.full and caller is not None:
+        if is_outdated(self.node, request.sender.node):
+            self.drop(caller, why_refused(request.sender.node))
+        elif raft.takes_commands and self.disk.full and caller is not None:
             self.refuse(caller, "disk_full")
         elif raft.takes_commands:
             try:
                 body = self.admit(request.named or request.body, bool(request.named))
             except Unfit as error:
-                if caller is None:
-                    LOG.error("%s: a pipelined command is dropped: %s", self.cluster, error)
-                self.refuse(caller, str(error))
+                self.drop(caller, str(error))
                 return
             command = Command(self.node.clock.wall(), body, settled=self.activity.settled)
             self.put((caller, write_command(command)))
         elif caller is not None:
             self.refuse(caller, "not_leader")
         elif raft.leader is not None and raft.role == "follower":
-            leader = self.addresses.route(raft.leader)[0]
-            if not is_current(self.node, leader.node):
-                body = for_earlier_release(request.named or request.body)
-                request = Piping(body, request.sender, correlation, request.named)
-            gen_server.cast(leader, pack(request))
+            gen_server.cast(self.addresses.route(raft.leader)[0], pack(request))
+
+    def drop(self, caller: Piped | None, why: str) -> None:
+        """Reject a pipelined command, or log its loss if the sender wants no answer."""
+        if caller is None:
+            LOG.error("%s: a pipelined command is dropped: %s", self.cluster, why)
+        self.refuse(caller, why)
 
     def take_batch(self, request: CommandBatch) -> None:
         """Take the commands that a batcher has sent."""
         batcher, raft = request.batcher, self.raft
-        if not raft.takes_commands or self.disk.full:
-            leader = None if raft.role == "removed" else self.leader  # a call says so
+        outdated = is_outdated(self.node, batcher.node)
+        if outdated or not raft.takes_commands or self.disk.full:
+            # Without a leader each sender repeats its command by a call, whose answer says why.
+            leader = None if outdated or raft.role == "removed" else self.leader
             answers = [(one.tag, "not_leader", NOTHING) for one in request.commands]
             answer_batcher(batcher, leader, answers)
             return
         now = self.node.clock.wall()
         taken: list[tuple[Caller | None, bytes]] = []
-        named, settled = is_current(self.node, batcher.node), self.activity.settled
+        settled = self.activity.settled
         for one in request.commands:
             try:
-                body = self.admit(one.body, named)
+                body = self.admit(one.body)
             except Unfit as error:
                 answer_batcher(batcher, self.node.name, [(one.tag, "failed", pack(str(error)))])
             else:

@@ -11,23 +11,22 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import Any
 
-import msgspec
-
-from otpy import gen_server, node, process
+from otpy import gen_server, process
+from otpy.distribution._outdated import is_outdated
 from otpy.distribution.codec import MIN_SEPARATE_BYTES, DecodeError, decode, encode_stored
 from otpy.ra._answers import read_reply
 from otpy.ra._batcher import Batchers
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError
-from otpy.ra._formats import REFUSED, for_earlier_release, is_current
+from otpy.ra._formats import REFUSED
 from otpy.ra._machines.messages import pack
 from otpy.ra._member import Ask, Change, ListMembers, Propose, ReadIndex, Transfer, why_too_large
+from otpy.ra._peers import connect, is_connected, refusals, why_refused, why_unavailable
 from otpy.ra._system import Members
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_seconds
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.terms.errors import BadArgument, CallExit, CallTimeout, ReceiveTimeout, StoreError
-from otpy.terms.messages import Down
 from otpy.terms.names import At, pid_to_stored
 from otpy.terms.texts import shown
 from otpy.terms.values import is_list, is_mapping, is_tuple
@@ -76,34 +75,6 @@ def checked_once(once: object) -> tuple[str, int]:
             raise BadArgument(f"once={shown(once)}; expected (client, number), as in ('me', 1)")
 
 
-def is_connected(name: str) -> bool:
-    """Return whether a node is this one, or is connected."""
-    here = current().node
-    return (
-        name in (here.name, here.original_identity.node)
-        or name in here.peers
-        or name in here.hidden
-    )
-
-
-def connect(name: str, seconds: float) -> None:
-    """Connect to a node, so that a failure is known before a command is sent.
-
-    Raises ``CallExit`` if the node is out of reach, and ``ReceiveTimeout`` if that is not known in
-    time: a connection to a program that hangs takes several seconds to fail.
-    """
-    if is_connected(name):
-        return
-    if current().node.router is not None:
-        _, ref = process.spawn(node.connect, name, monitor=True, green=True)
-        try:
-            process.receive(Down, where=lambda down: down.ref == ref, timeout=seconds)
-        finally:
-            process.demonitor(ref, flush=True)
-    if not is_connected(name):
-        raise CallExit("nodedown")
-
-
 def connected_first(members: list[At]) -> list[At]:
     """Return members in the order in which they are asked."""
     if len(members) == 1:
@@ -125,6 +96,8 @@ def repeated(request: Any) -> Any:
 
 def call_member(member: At, request: Any) -> None:
     """Call one member. Raises ``NotDone``."""
+    if why := why_unavailable(member.node):
+        raise NotDone({member.node: why})
     try:
         gen_server.call(member, request)
     except CallExit as gone:
@@ -207,6 +180,9 @@ class _Attempts:
         try:
             if target.node not in self.me.node.peers:
                 connect(target.node, timeout)
+            if is_outdated(self.me.node, target.node):
+                self.errors[target.node] = why_refused(target.node)
+                return "gone", None
             answer = self._call(target, timeout)
             if type(answer) is bytes:
                 leader, data = read_reply(answer)
@@ -227,11 +203,9 @@ class _Attempts:
             return "gone", None
 
     def _call(self, target: At, timeout: float) -> Any:
-        """Send the request in the form that suits its size and the member's release."""
-        me, request = self.me, self.request
-        sent: Any = request
-        if type(request) is Propose and not is_current(me.node, target.node):
-            sent = msgspec.structs.replace(request, body=for_earlier_release(request.body))
+        """Send the request in the form that suits its size."""
+        me = self.me
+        sent: Any = self.request
         if self.batchers is not None and self.batchers.takes(me, target, sent):
             return self.batchers.call(me, target, sent, timeout)
         if type(sent) is not Propose:
@@ -287,6 +261,9 @@ class _Attempts:
     def _failure(self) -> RaftError:
         """Return the error for a request that is given up."""
         here, cluster = self.me.node, self.cluster
+        member = here.own(Members).table.get(str(cluster))
+        if member is not None and member.leader is None:  # outdated members may be the cause
+            self.errors |= refusals(here, member.nodes)
         reason: Any = self.errors or "timeout"
         if self.unsure and isinstance(self.request, (Propose, Change, Transfer)):
             return MaybeDone(reason)
@@ -365,7 +342,9 @@ def store_errors(cluster: str) -> Generator[None, None, None]:
         text = f"the Raft cluster {cluster!r}: {error}"
         reason: Any = getattr(error, "reason", None)
         reasons = list(reason.values()) if is_mapping(reason) else [reason]
-        if "noproc" in reasons:
+        if is_mapping(reason) and any(why == why_refused(name) for name, why in reason.items()):
+            pass  # the error says what to do
+        elif "noproc" in reasons:
             text = (
                 f"the Raft cluster {cluster!r}: noproc; this node has no member: "
                 "see ra.start_cluster and ra.add_member"

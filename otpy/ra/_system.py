@@ -3,8 +3,7 @@
 It opens the store, starts the members that are there, and restarts one that crashes, up to three
 times in five seconds. The others notice nothing.
 
-Earlier releases know the requests ``Create`` and ``Manage``. Later ones are tuples, which those
-releases can read and refuse:
+It takes the requests ``Create`` and ``Manage``, and these tuples:
 
 | request                                | effect                                                  |
 |----------------------------------------|---------------------------------------------------------|
@@ -24,7 +23,8 @@ from random import Random
 from typing import Any
 
 from otpy import gen_server, process
-from otpy.behaviours.results import Ok, Reply, Stop
+from otpy.behaviours.results import NoReply, Ok, Reply, Stop
+from otpy.distribution._outdated import is_outdated
 from otpy.distribution.codec import DecodeError
 from otpy.gen_server import GenServer
 from otpy.ra import _listing
@@ -37,6 +37,7 @@ from otpy.ra._formats import read_origin
 from otpy.ra._health import silent_members
 from otpy.ra._machines.state import Identity, Timings
 from otpy.ra._member import Member, MemberState, Start
+from otpy.ra._peers import refuse_call, why_unavailable
 from otpy.ra._store import Found, MemberConfig, Store
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -151,6 +152,9 @@ class System(GenServer["SystemState"]):
             return Stop(str(error))
 
     def handle_call(self, request: Any, from_: Any, state: "SystemState") -> Any:
+        if is_outdated(state.node, from_.pid.node) and not _reads_metrics(request):
+            refuse_call(from_)
+            return NoReply()
         match request:
             case Create(config):
                 return Reply(state.create(config))
@@ -188,8 +192,15 @@ class System(GenServer["SystemState"]):
         state.members.end()
 
 
+def _reads_metrics(request: object) -> bool:
+    """Return whether a request is the one that outdated nodes share: see ``_peers.py``."""
+    return isinstance(request, Manage) and request.what == "metrics"
+
+
 def call_system(node: str, request: Any) -> tuple[bool, Any]:
     """Return whether the process on a node answered, and its answer or the reason."""
+    if not _reads_metrics(request) and (why := why_unavailable(node)):
+        return False, why
     try:
         return True, gen_server.call(At(SERVER, node), request)
     except CallExit as gone:
@@ -207,7 +218,8 @@ def ask_if_deleted(system: Pid, cluster: str, uid: str, others: list[str]) -> No
     answer: Any = Manage("delete_cluster", cluster)
     for node in others:
         try:
-            if gen_server.call(At(SERVER, node), question) is True:
+            deleted = gen_server.call(At(SERVER, node), question) is True
+            if deleted and not is_outdated(current().node, node):
                 LOG.warning("the cluster %r was deleted while this node was down", cluster)
                 gen_server.call(system, answer)
                 return

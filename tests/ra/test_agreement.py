@@ -9,8 +9,8 @@ from dataclasses import make_dataclass
 import pytest
 
 from otpy import At, node, process, ra, sys
-from otpy.distribution.codec import common_fingerprint
-from otpy.ra import _agreement, _applier, _formats, _member, _state_checks
+from otpy.distribution.codec import common_fingerprint, encode_released
+from otpy.ra import _agreement, _applier, _member, _state_checks
 from otpy.ra._system import Members
 from otpy.testing import eventually
 from tests.ra.machines import value
@@ -315,7 +315,7 @@ def test_an_object_that_format_1_splits_is_reported_and_named_as_the_cause(nodes
         return "raft_shared_objects" in [one["kind"] for one in nodes[short].problems.current()]
 
     with monkeypatch.context() as patch:
-        patch.setattr(_formats, "is_current", lambda node, name: False)
+        patch.setattr(ra, "write_origin", lambda *given: encode_released((*given, 0)))  # format 1
         patch.setattr(_agreement.Agreement, "upgrade", lambda self: None)
         nodes.run("a", ra.start_cluster, "counter", Shared, nodes.names())
         eventually(lambda: all(map(warned, "abc")))
@@ -403,12 +403,3 @@ def test_a_snapshot_is_read_again_when_its_module_has_been_imported(nodes, monke
     nodes.run("a", ra.restart_server, "counter")
     monkeypatch.setitem(python.modules, late.__name__, late)
     has(nodes, "a", [late.Order(1)])
-
-
-def test_a_pipelined_command_for_a_node_that_is_not_connected_has_both_forms(nodes, monkeypatch):
-    bank(nodes)
-    monkeypatch.setattr(ra, "is_current", lambda node, name: False)
-    nodes.run("b", ra.pipeline_command, "counter", deque([1]))
-    has(nodes, "a", [deque([1])])
-    with pytest.raises(_formats.Unfit, match="newer_otpy"):
-        _formats.admitted(_formats.for_earlier_release(ra.encode_stored(deque())), False, False)

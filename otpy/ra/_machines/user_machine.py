@@ -9,7 +9,7 @@ place before it raised, it is built again from the last copy and the commands si
 
 A cluster has one of two formats, and changes from the first to the second by an entry in its log:
 
-|                      | format 1, as long as a member runs otpy 0.2      | format 2              |
+|                      | format 1, of a cluster from otpy 0.2             | format 2              |
 |----------------------|--------------------------------------------------|-----------------------|
 | fields of classes    | by position                                      | by name               |
 | an object held twice | is copied as two objects                         | stays one object      |
@@ -17,7 +17,8 @@ A cluster has one of two formats, and changes from the first to the second by an
 | a failed conversion  | puts the version in force                        | changes nothing       |
 | kept replies         | are limited in number                            | and in bytes          |
 
-Snapshots in format 1 are byte for byte those of otpy 0.2, which compares their checksums.
+The leader writes that entry when it hears all members, so format 1 lasts while one of them is away.
+Its snapshots are byte for byte those of otpy 0.3, because the members compare their checksums.
 """
 
 import math
