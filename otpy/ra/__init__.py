@@ -71,7 +71,16 @@ from otpy.ra._member import (
     Transfer,
 )
 from otpy.ra._peers import check_version, is_connected, why_unavailable
-from otpy.ra._requests import Server, ask, call_member, encoded_command, members_of, propose, query
+from otpy.ra._requests import (
+    MAX_COMMAND_BYTES,
+    Server,
+    ask,
+    call_member,
+    encoded_command,
+    members_of,
+    propose,
+    query,
+)
 from otpy.ra._sqlite import SqliteStore
 from otpy.ra._store import MemoryStore, Store
 from otpy.ra._system import Members, Options, System, manage
@@ -294,6 +303,7 @@ def process_command(
     timeout: Seconds = 5.0,
     once: tuple[str, int] | None = None,
     reply_from: str | None = None,
+    max_bytes: int | None = MAX_COMMAND_BYTES,
 ) -> Replied:
     """Apply a command on all members; return the machine's reply when it is applied.
 
@@ -310,8 +320,12 @@ def process_command(
     ``local_query`` there sees the command. The leader answers if that node has no member. If the
     member is down, the command is applied, and the call raises ``MaybeDone``.
 
+    ``max_bytes`` limits the encoded command, by default to 16 MiB. With None it may have the 990 MB
+    that a store can take. A member sends no heartbeat while it copies a command, so very large ones
+    need longer ``Timings``. A leader on otpy 0.3 refuses more than 16 MiB in any case.
+
     Raises ``CommandFailed`` if ``apply`` raised, which changes nothing; ``NotDone`` if the command
-    was certainly not applied, as with "too_large" for more than 16 MiB; ``MaybeDone`` if the
+    was certainly not applied, as with "too_large" for more than ``max_bytes``; ``MaybeDone`` if the
     outcome is unknown; and ``NotSendable``.
     """
     timeout = in_seconds(timeout)
@@ -321,19 +335,25 @@ def process_command(
         raise BadArgument(
             f"reply_from={shown(reply_from)}; expected the name of a node, or 'local'"
         )
-    return Replied(*propose(server, command, timeout, once, reply_from or ""))
+    return Replied(*propose(server, command, timeout, once, reply_from or "", max_bytes))
 
 
-def pipeline_command(server: Server, command: Any, correlation: Any = None) -> None:
+def pipeline_command(
+    server: Server,
+    command: Any,
+    correlation: Any = None,
+    *,
+    max_bytes: int | None = MAX_COMMAND_BYTES,
+) -> None:
     """Send a command without waiting for it.
 
     With a correlation, the process gets ``Applied(leader, ((correlation, reply), ...))``, or
     ``Rejected`` if the member does not lead. Without one it gets no answer. Raises ``NotDone``
-    for a command of more than 16 MiB.
+    for a command of more than ``max_bytes``, which is as for ``process_command``.
     """
     member = _member_of(server)
     me = current()
-    body, tag = encoded_command(command), encode_stored(correlation, "correlation")
+    body, tag = encoded_command(command, max_bytes), encode_stored(correlation, "correlation")
     check_version(member.node)
     if is_connected(member.node) and not me.node.renamed:
         gen_server.cast(member, pack(Piping(b"", me.pid, tag, body)))
@@ -505,19 +525,25 @@ def replace_member(
 
 
 def leave_and_delete_server(
-    server: Server, node: str, *, force: bool = False, timeout: Seconds = 10.0
+    server: Server, node: str, *, force: bool = False, wait: bool = True, timeout: Seconds = 10.0
 ) -> None:
     """Remove a member as ``remove_member`` does, and delete its data if its node answers.
 
     The data is deleted only when the removal is committed, with ``force`` as well.
+
+    ``wait=False`` forces the removal, and deletes the data as soon as the change is in the leader's
+    log, as otpy 0.2 did. The leader may then have the only copy of the latest commands, and a new
+    leader may undo the removal.
     """
     timeout = in_seconds(timeout)
     check_may_wait("ra.leave_and_delete_server")
     check_flag("force", force)
+    check_flag("wait", wait)
     check_version(node)
     changes = Changes(members_of(server), timeout)
-    changes.remove(changes.view(), node, force)
-    changes.delete(changes.await_removal(node), node)
+    view = changes.view()
+    changes.remove(view, node, force or not wait)
+    changes.delete(changes.await_removal(node) if wait else view, node)
 
 
 def transfer_leadership(server: Server, node: str, *, timeout: Seconds = 5.0) -> None:

@@ -2,7 +2,8 @@
 
 The leader decides on each change (``ra/_machines/membership.py``). The caller sees to the data on
 the member's node, and keeps two rules: data is deleted, and an empty member is made, only after a
-committed entry at which the cluster has no member of that name.
+committed entry at which the cluster has no member of that name. Only the rule for deleting can be
+waived, with ``wait=False``, because to the others that is a member which never returns.
 """
 
 from dataclasses import dataclass
@@ -118,7 +119,7 @@ class Changes:
         return view
 
     def delete(self, view: View, node: str) -> Any:
-        """Delete the data on a node that has no member in a committed view; return its answer."""
+        """Delete the data of a member unless it was added after a view; return the answer."""
         return call_system(node, ("delete_removed", self.cluster, view.index))[1]
 
     def replace(self, node: str, force: bool) -> tuple[int, int]:

@@ -88,7 +88,6 @@ MAX_COMMANDS_PER_STEP = 1000  # that enter the log while the member does nothing
 KNOCK_INTERVAL = 1.0  # seconds between messages to a node that is not connected
 BURST_COMMANDS = 128  # commands after which a leader checks whether a heartbeat is due
 LONG_COMMAND_BYTES = 4096  # of a command after which it checks that, too
-MAX_COMMAND_BYTES = 16 << 20  # of an encoded command; a member copies it in one step
 MAX_GATHERED_ENTRIES = 256  # committed entries that a follower gathers, unless a query waits
 
 
@@ -228,16 +227,6 @@ class Start:
     rng: Random  # of all members, because one takes 2.5 kB
     system: Pid  # the member ends with it, and is no child of it, so that it ends quietly
     checkpoint: Snapshot | None = None
-
-
-def why_too_large(body: bytes) -> str | None:
-    """Return why an encoded command is refused for its size, or None."""
-    if len(body) <= MAX_COMMAND_BYTES:
-        return None
-    return (
-        f"the command has {len(body):,} bytes, and the limit is {MAX_COMMAND_BYTES:,}. Split it, "
-        "or store the data elsewhere"
-    )
 
 
 def answer_batcher(batcher: Pid, leader: str | None, answers: Answers) -> None:
@@ -768,8 +757,6 @@ class MemberState:
 
     def admit(self, body: bytes, named: bool = True) -> bytes:
         """Return a command as it enters the log. Raises ``Unfit``."""
-        if (why := why_too_large(body)) is not None:
-            raise Unfit(why)
         return admitted(body, self.activity.settled >= 0, named)
 
     def takes_over(self, client: str, number: int, from_: From, reply_from: str) -> bool:

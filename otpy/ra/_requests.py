@@ -19,8 +19,9 @@ from otpy.ra._batcher import Batchers
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError
 from otpy.ra._formats import REFUSED
 from otpy.ra._machines.messages import pack
-from otpy.ra._member import Ask, Change, ListMembers, Propose, ReadIndex, Transfer, why_too_large
+from otpy.ra._member import Ask, Change, ListMembers, Propose, ReadIndex, Transfer
 from otpy.ra._peers import connect, is_connected, refusals, why_refused, why_unavailable
+from otpy.ra._store import Store
 from otpy.ra._system import Members
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_seconds
@@ -29,13 +30,15 @@ from otpy.runtime.process_state import Process
 from otpy.terms.errors import BadArgument, CallExit, CallTimeout, ReceiveTimeout, StoreError
 from otpy.terms.names import At, pid_to_stored
 from otpy.terms.texts import shown
-from otpy.terms.values import is_list, is_mapping, is_tuple
+from otpy.terms.values import is_list, is_mapping, is_tuple, is_whole
 
 Server = str | At | Sequence[str | At]
 FIRST_TRY = 0.6  # seconds until another member is asked; each try is twice as long
 MIN_ATTEMPT_TIME = 0.05  # seconds that must be left for the members to be asked again
 NO_LEADER_PAUSE = 0.01  # seconds before members are asked again that know no living leader
 SILENT_MEMBER_PAUSE = 0.5  # seconds for which it is left alone, if there are others
+MAX_COMMAND_BYTES = 16 << 20  # of an encoded command, by default; a member copies it in one step
+TOO_LARGE = "the command has "  # begins the error of a leader on otpy 0.3, which has a fixed limit
 
 
 def members_of(server: Server) -> list[At]:
@@ -221,7 +224,7 @@ class _Attempts:
             self.batchers = None  # because a call waits for a leader
         match answer:
             case ("failed", error, _):
-                if self.unsure and str(error).startswith(REFUSED):
+                if self.unsure and str(error).startswith((REFUSED, TOO_LARGE)):
                     raise MaybeDone(error)  # an earlier leader may have taken it
                 raise CommandFailed(error)
             case ("unknown", error, _):
@@ -290,11 +293,19 @@ def _why_no_member(here: Node, cluster: str) -> str:
     return ", because the cluster has removed it" if cluster in here.own(Members).removed else ""
 
 
-def encoded_command(command: Any) -> bytes:
+def encoded_command(command: Any, max_bytes: int | None) -> bytes:
     """Return a command as it is sent. Raises ``NotSendable``, and ``NotDone`` for its size."""
-    body = encode_stored(command, "command")
-    if (why := why_too_large(body)) is not None:
-        raise NotDone("too_large", why)
+    if not (max_bytes is None or is_whole(max_bytes, 1)):
+        raise BadArgument(f"max_bytes={shown(max_bytes)}; expected an int of at least 1, or None")
+    body, storable = encode_stored(command, "command"), Store.max_snapshot_bytes
+    limit = storable if max_bytes is None else min(max_bytes, storable)
+    if len(body) > limit:
+        remedy = "raise max_bytes" if len(body) <= storable else "store the data elsewhere"
+        raise NotDone(
+            "too_large",
+            f"the command has {len(body):,} bytes, and the limit is {limit:,}. Split it, "
+            f"or {remedy}",
+        )
     return body
 
 
@@ -304,11 +315,12 @@ def propose(
     timeout: float,
     once: tuple[str, int] | None = None,
     reply_from: str = "",
+    max_bytes: int | None = MAX_COMMAND_BYTES,
 ) -> tuple[Any, str | None]:
     """Apply a command; return the machine's reply and the leader. See ``ra.process_command``."""
     me = current_for_blocking("ra.process_command")
     client, number = next_number(me) if once is None else checked_once(once)
-    request = Propose(encoded_command(command), client, number, reply_from)
+    request = Propose(encoded_command(command, max_bytes), client, number, reply_from)
     targets = members_of(server)
     if len(request.body) >= MIN_SEPARATE_BYTES:
         check_seconds("timeout", timeout)

@@ -7,12 +7,13 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from otpy import ra, start_node
+from otpy import At, BadArgument, GenServer, Reply, process, ra, start_node
 from otpy.discovery import Static
-from otpy.ra._member import MAX_COMMAND_BYTES
-from otpy.testing import eventually
+from otpy.ra._requests import MAX_COMMAND_BYTES
+from otpy.ra._store import Store
+from otpy.testing import Simulation, eventually
 from tests.ra.clusters import RaNodes
-from tests.ra.machines import Counter
+from tests.ra.machines import Counter, value
 from tests.ra.slow_store import SlowStore
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
@@ -83,6 +84,47 @@ def test_a_command_above_the_limit_is_refused_before_it_is_sent(nodes):
         with pytest.raises(ra.NotDone, match=r"too_large.* the limit is 16,777,216"):
             nodes.run("a", send, "counter", bytes(MAX_COMMAND_BYTES))
     assert nodes.raft("a").log.last == 1
+
+
+def test_without_the_limit_a_larger_command_commits_on_all_members(nodes):
+    nodes.cluster.start("d")  # a client, on which ra does not run
+    nodes.run("a", ra.start_cluster, "sizes", Sizes, nodes.names())
+    large = bytes(MAX_COMMAND_BYTES + 1)
+    with nodes["d"].attached():
+        reply, leader = ra.process_command(At("sizes", B), large, max_bytes=None, timeout=60.0)
+        assert reply == len(large)
+        ra.pipeline_command(At("sizes", leader), large, "second", max_bytes=2 * len(large))
+        assert process.receive(ra.Applied, timeout=60.0).replies == (("second", 2 * len(large)),)
+    for short in "abc":
+        assert (
+            nodes.run(short, ra.consistent_query, "sizes", value, timeout=60.0).value == 2 * reply
+        )
+
+
+def test_no_option_admits_a_command_that_a_store_cannot_take(nodes, monkeypatch):
+    monkeypatch.setattr(Store, "max_snapshot_bytes", 100)
+    for max_bytes in (None, 1000):
+        with pytest.raises(ra.NotDone, match=r"the limit is 100\. .* elsewhere"):
+            nodes.add(bytes(100), max_bytes=max_bytes)
+    with pytest.raises(BadArgument, match="max_bytes=0"):
+        nodes.add(1, max_bytes=0)
+
+
+class LateLeader(GenServer, name="sizes"):
+    """It loses a command, and refuses the repetition as a leader on otpy 0.3 does."""
+
+    def handle_call(self, request, from_, state):
+        refusal = ("failed", "the command has 16,777,222 bytes, and the limit is 16,777,216", None)
+        return Reply(refusal if state else ("lost", None), True)
+
+
+def test_a_command_that_an_earlier_leader_may_have_taken_is_not_reported_as_failed():
+    def body():
+        LateLeader.start_link(False)
+        with pytest.raises(ra.MaybeDone, match="the limit"):
+            ra.process_command("sizes", b"")
+
+    Simulation(0).run(body)
 
 
 @pytest.mark.parametrize("size", [1, 100_000])

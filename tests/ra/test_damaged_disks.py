@@ -168,3 +168,14 @@ def test_stored_files_with_identities_and_progress_open_for_ever(tmp_path):
     (found,) = store.open("a@h")
     store.close()
     assert (found.identity, len(found.stored.entries)) == (Identity("a@first", 1, 7), WRITES)
+
+
+def test_an_operator_can_start_afresh_in_a_folder_whose_database_was_deleted(killed):
+    for name in (FILE, WAL):
+        (killed / name).unlink()
+    (killed / ACCEPT_LOSS).touch()
+    store = SqliteStore(killed, ROUND)
+    assert store.open("a@h") == []
+    store.create(CONFIG)
+    store.close()
+    assert count_entries(killed) == 0

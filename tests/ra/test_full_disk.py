@@ -57,3 +57,19 @@ def test_a_refused_command_is_surely_not_done_wherever_its_timeout_falls():
                 ra.process_command("counter", 1, timeout=milliseconds / 1000)
 
     Simulation(0).run(body)
+
+
+class Recovering(GenServer, name="counter"):
+    """It answers as a leader whose disk has space again after some refusals."""
+
+    def handle_call(self, request, from_, state):
+        leader = process.self_pid().node
+        return Reply(("not_leader", leader) if state else ("ok", "done", leader), state - 1)
+
+
+def test_a_command_waits_for_space_within_its_timeout():
+    def body():
+        Recovering.start_link(20)
+        assert ra.process_command("counter", 1).reply == "done"
+
+    Simulation(0).run(body)

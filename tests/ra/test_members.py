@@ -2,6 +2,7 @@
 
 import shutil
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -143,6 +144,41 @@ def test_a_forced_removal_deletes_no_data_before_it_is_committed(nodes):
     nodes.run("b", ra.restart_server, "counter")
     assert nodes.add(1, timeout=30.0).reply == 6
     assert nodes.run("a", ra.members, "counter")[0] == nodes.names("ab")
+
+
+@pytest.mark.parametrize(
+    ("change", "option", "keeps_data"),
+    [
+        (ra.remove_member, {"force": True}, True),
+        (ra.leave_and_delete_server, {"wait": False}, False),
+    ],
+)
+def test_one_option_removes_a_member_without_a_majority_or_a_wait(
+    nodes, change, option, keeps_data
+):
+    nodes.counter()
+    nodes.run("b", ra.stop_server, "counter")
+    nodes.add(5)
+    nodes.run("a", change, "counter", nodes.name("c"), **option)
+    assert nodes.raft("a").commit < nodes.raft("a").log.last
+    assert ("counter" in nodes.run("c", sys.get_state, "ra").known) == keeps_data
+    nodes.run("b", ra.restart_server, "counter")
+    assert nodes.add(1, timeout=30.0).reply == 6
+    assert nodes.run("a", ra.members, "counter")[0] == nodes.names("ab")
+
+
+def test_a_forced_replacement_begins_without_a_majority_and_ends_when_that_is_back(nodes):
+    nodes.counter()
+    nodes.run("b", ra.stop_server, "counter")
+    nodes.add(5)
+    with ThreadPoolExecutor() as pool:
+        replaced = pool.submit(
+            nodes.run, "a", ra.replace_member, "counter", nodes.name("c"), force=True, timeout=30.0
+        )
+        eventually(lambda: nodes.name("c") not in nodes.raft("a").members.names)
+        nodes.run("b", ra.restart_server, "counter")
+        replaced.result()
+    eventually(lambda: nodes.run("c", ra.local_query, "counter", value).value == 5)
 
 
 def test_members_are_replaced_while_commands_arrive(nodes):
