@@ -4,7 +4,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.ra.programs import programs  # noqa: F401 - a fixture
-from tests.released.released import SECOND
+from tests.released.released import LATEST, SECOND
 
 # ruff: noqa: F811
 
@@ -157,7 +157,6 @@ def test_ra_39_an_old_log_begins_with_its_own_init_and_a_failed_conversion_costs
 
 ORDERS = """
 import itertools
-from collections import deque
 from dataclasses import dataclass
 from otpy import At, process, ra
 
@@ -244,35 +243,41 @@ ra.Timings = type("Timings", (ra.Timings,), {"__annotations__": {"snapshot_entri
 
 
 def test_a_cluster_of_the_last_release_is_upgraded_under_traffic(programs):
-    """The members compare checksums every ten entries, and one is rolled back on the way."""
+    """The members take a snapshot every ten entries, and one is rolled back on the way."""
 
     def traffic():
         before = programs.ask("d", "len(shop.ANSWERED)")
         eventually(lambda: programs.ask("d", "len(shop.ANSWERED)") > before + 25)
 
-    programs.start("abcd", ORDERS, SECOND, OFTEN)
+    programs.start("abcd", ORDERS, LATEST, OFTEN)
     programs.found(config=FIRST)
     programs.ask("d", "shop.start_client()")
-    for name, otpy in (("a", "current"), ("b", "current"), ("a", SECOND), ("a", "current")):
+    for name, otpy in (("a", "current"), ("b", "current"), ("a", LATEST), ("c", "current")):
         traffic()
         programs.deploy(name, ORDERS, otpy=otpy, prelude=OFTEN)
         programs.lead(name)
     traffic()
-    assert "until all members" in programs.command("a", "shop.deque()")["text"]
-    assert [programs.metrics(name)["format"] for name in "ab"] == [1, 1]
     assert all(programs.metrics(name)["snapshot_index"] for name in "abc")
-    programs.deploy("c", ORDERS, prelude=OFTEN)
+    programs.deploy("a", ORDERS, prelude=OFTEN)
     traffic()
     answered = programs.ask("d", "shop.stop_client()")
     orders = [[number, 995] for number in (0, *answered)]
     for name in "abc":
         programs.awaits(name, orders, "shop.plain(state)")
-        assert programs.metrics(name)["format"] == 2
         assert "differs" not in programs.log(name)
-    programs.deploy("c", SWAPPED, kill=True)
-    programs.awaits("c", orders, "shop.plain(state)")
-    programs.deploy("c", ORDERS, otpy=SECOND)
-    eventually(lambda: "newer_otpy:raft_format_2" in programs.log("c"))
+
+
+def test_a_member_of_the_last_release_stores_a_command_above_its_limit_but_admits_none(programs):
+    sizes = COUNTER.replace("state + command", "state + len(command)")
+    patient = OFTEN.replace("snapshot_entries", "election").replace("10", "3")
+    programs.start("a", sizes, prelude=patient)
+    programs.start("b", sizes, LATEST, patient)
+    programs.found("ab")
+    large = "bytes(17 << 20), max_bytes=None"
+    assert programs.command("a", large) is None
+    programs.lead("b")
+    assert "the command has 17," in programs.command("a", large)["text"]
+    programs.awaits("b", 17 << 20)
 
 
 def test_entries_by_position_are_replaced_before_the_fields_can_change_places(programs):
@@ -285,3 +290,5 @@ def test_entries_by_position_are_replaced_before_the_fields_can_change_places(pr
     assert programs.ask("a", ORDER.format("")) == 5
     programs.deploy("a", WITH_NOTE, kill=True)
     programs.awaits("a", [[0, 995], [2, 5], [2, 5]], "shop.plain(state)")
+    programs.deploy("a", ORDERS, otpy=SECOND)
+    eventually(lambda: "newer_otpy:raft_format_2" in programs.log("a"))

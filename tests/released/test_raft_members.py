@@ -2,7 +2,7 @@
 
 import shutil
 
-from tests.released.released import SECOND
+from tests.released.released import LATEST, SECOND
 
 NAMES = [f"{short}@127.0.0.1" for short in "abc"]
 
@@ -15,7 +15,7 @@ def boot(start, short, version, nodes=None):
 
 def test_members_are_changed_safely_whichever_version_leads_or_asks(start_members):
     start = start_members()
-    a, b, c = boot(start, "a", SECOND), boot(start, "b", "current"), boot(start, "c", SECOND)
+    a, b, c = boot(start, "a", LATEST), boot(start, "b", "current"), boot(start, "c", LATEST)
     for member in (a, b, c):
         member.ask("sees", [name for name in NAMES if name != member.name])
     a.ask("mixed_members:found", NAMES)
@@ -33,15 +33,15 @@ def test_members_are_changed_safely_whichever_version_leads_or_asks(start_member
 def test_a_rolling_deploy_to_a_specification_and_its_roll_back(start_members):
     """Nodes are stopped and killed in turn, so each version opens both kinds of folders."""
     start = start_members()
-    members = {short: boot(start, short, SECOND) for short in "abc"}
+    members = {short: boot(start, short, LATEST) for short in "abc"}
     members["a"].ask("sees", NAMES[1:])
     members["a"].ask("mixed_members:found", NAMES)
     steps = [
         ("a", "kill", "current"),
         ("b", "stop", "current"),
         ("b", "wipe", "current"),
-        ("a", "kill", SECOND),
-        ("b", "stop", SECOND),
+        ("a", "kill", LATEST),
+        ("b", "stop", LATEST),
         ("a", "stop", "current"),
     ]
     for total, (short, end, version) in enumerate(steps, 1):
