@@ -434,7 +434,10 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     ),
     "raft_disk_full": ("`ra`", "The node's members cannot write"),
     "raft_state_too_large": ("the cluster", "The state does not fit into a snapshot"),
-    "cron_ledger": ("the `Cron`", "Its ledger is unreachable or refuses it, so no job starts"),
+    "cron_ledger": (
+        "the `Cron`",
+        "Its ledger is unreachable, locked or refuses it, so no job starts",
+    ),
     "cron_pruning": ("the `Cron`", "Deleting old rows has failed for a minute"),
     "cron_ledgers_differ": ("the `Cron`", "A connected node runs the same entry on another ledger"),
     "cron_schedules_differ": (

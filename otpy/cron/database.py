@@ -90,7 +90,7 @@ class Database(ABC):
     has_snapshots: ClassVar[bool] = False  # whether a job's transaction runs beside the ledger's
     is_lost = False  # whether the connection broke in the latest transaction of a job
     request_timeout = 5.0  # seconds for a request to a store that may be out of reach
-    idle_limit = 15.0  # seconds for which a job's transaction may be silent
+    idle_limit = 15.0  # seconds for which a server keeps the transaction of a silent program
 
     @abstractmethod
     def open(self) -> None:
@@ -123,8 +123,13 @@ class Database(ABC):
         """True while a job's transaction might fail if another one changed the row of its slot."""
         return False
 
+    @property
+    def locked_since(self) -> float | None:
+        """The monotonic time since which a job's transaction keeps all others out, if it does."""
+        return None
+
     def enforce_limit(self, is_abandoned: bool) -> None:  # noqa: B027 - a server does so itself
-        """Roll back a job's transaction, from another thread, if it is idle or its job is dead."""
+        """Roll back a job's transaction, from another thread, if its job is dead."""
 
     def in_schema(self, schema: object) -> "Database":
         """Return this database with its tables in a schema. Raises ``BadArgument``."""

@@ -135,6 +135,11 @@ class Jobs:
         """Return the claims that this node must keep."""
         return [claim for claim, job in self.running.items() if not job.is_recorded]
 
+    def has_ended(self, claim: Claim) -> bool:
+        """Return whether an attempt has its outcome, although its code may run on."""
+        job = self.running.get(claim)
+        return job is None or job.outcome is not None
+
     def room(self) -> dict[str, int]:
         """Return how many more jobs of each queue may run on this node."""
         taken = Counter(job.planned.entry.queue for job in self.running.values())

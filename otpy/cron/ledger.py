@@ -189,6 +189,11 @@ class Ledger:
         self.backlog = None
         return True
 
+    def abandon_job_transactions(self) -> None:
+        """Roll back the transactions that jobs still have open when their ``Cron`` has ended."""
+        for database in list(self.job_transactions):
+            database.enforce_limit(is_abandoned=True)
+
     @property
     def is_unsure(self) -> bool:
         """True if a failed transaction may have claimed slots for this node."""

@@ -14,7 +14,7 @@ import selectors
 import threading
 import time
 from collections.abc import Generator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
@@ -61,6 +61,7 @@ PROTOCOL_VIOLATION = "08P01"  # of every error that PgBouncer raises itself
 
 RIGHTS = ("SELECT", "INSERT", "UPDATE", "DELETE")
 GRANT = f"GRANT {', '.join(RIGHTS)} ON {', '.join(TABLES)} TO ..."
+IDLE_SETTING = "idle_in_transaction_session_timeout"
 CLOCK: Final = "SELECT extract(epoch FROM clock_timestamp())::float8"
 # Nodes of otpy 0.2 set no limit, so a silent one would keep the lock for hours.
 END_SILENT_HOLDER: Final = """
@@ -117,7 +118,7 @@ class PostgresTransaction:
     def limit(self, **seconds: float) -> None:
         """Set time limits of the server for this transaction."""
         for name, limit in seconds.items():
-            self.write(f"SET LOCAL {name} = {min(round(limit * 1000), LONGEST_TIMEOUT)}")
+            self.write(_set_limit(name, limit))
 
 
 class PostgresDatabase(Database):
@@ -332,7 +333,7 @@ class PostgresDatabase(Database):
                 # What the ledger writes here locks the row of the slot, for which others wait.
                 made.limit(idle_in_transaction_session_timeout=IDLE_TIMEOUT)
                 made.limit(lock_timeout=LOCK_TIMEOUT)
-                self._heartbeat = _Heartbeat(connection)
+                self._heartbeat = _Heartbeat(connection, self.idle_limit)
                 try:
                     yield made
                 finally:
@@ -375,33 +376,63 @@ class PostgresDatabase(Database):
 class _Heartbeat:
     """Keeps the transaction of a job from counting as idle while its program runs.
 
-    ``SHOW`` takes no snapshot, so the job can still choose its isolation level.
+    ``SHOW`` and ``SET`` take no snapshot, so the job can still choose its isolation level.
     """
 
-    def __init__(self, connection: "Connection") -> None:
+    def __init__(self, connection: "Connection", idle_limit: float) -> None:
         self.connection = connection
         self.isolation: str | None = None
+        self._idle_limit = idle_limit
+        self._statements = "SHOW transaction_isolation"
+        self._suspensions: list[None] = []  # one item for each; a destructor may remove it
+        self._beating = threading.Lock()
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._run, name="otpy-cron-heartbeat", daemon=True)
         self._thread.start()
+        connection.occupied = self._suspended
+
+    @contextmanager
+    def _suspended(self) -> Generator[None, None, None]:
+        """Lift the server's limit while no heartbeat can pass. Later heartbeats set it again."""
+        with self._beating:
+            if self._is_free():
+                self.connection.execute(f"SET LOCAL {IDLE_SETTING} TO DEFAULT".encode())
+                limit = _set_limit(IDLE_SETTING, self._idle_limit)
+                self._statements = f"SHOW transaction_isolation; {limit}"
+            self._suspensions.append(None)
+        try:
+            yield
+        finally:
+            self._suspensions.pop()
+
+    def _is_free(self) -> bool:
+        """Return whether the transaction can take a statement now."""
+        from psycopg.pq import PipelineStatus, TransactionStatus
+
+        info, idle = self.connection.info, (TransactionStatus.INTRANS, TransactionStatus.INERROR)
+        is_idle = info.transaction_status in idle and info.pipeline_status == PipelineStatus.OFF
+        return is_idle and not self._suspensions
 
     def _run(self) -> None:
         import psycopg
-        from psycopg.pq import PipelineStatus, TransactionStatus
         from psycopg.rows import tuple_row
 
-        connection, idle = self.connection, (TransactionStatus.INTRANS, TransactionStatus.INERROR)
-        while not self._stopped.wait(HEARTBEAT_INTERVAL) and not connection.closed:
-            with suppress(psycopg.Error, TimeoutError):  # the job's next statement fails too
-                info = connection.info
-                if info.transaction_status in idle and info.pipeline_status == PipelineStatus.OFF:
-                    cursor = psycopg.ClientCursor(connection, row_factory=tuple_row)
-                    ((self.isolation,),) = cursor.execute("SHOW transaction_isolation").fetchall()
+        while not self._stopped.wait(HEARTBEAT_INTERVAL) and not self.connection.closed:
+            # After an error here the job's next statement fails too.
+            with self._beating, suppress(psycopg.Error, TimeoutError):
+                if self._is_free():
+                    cursor = psycopg.ClientCursor(self.connection, row_factory=tuple_row)
+                    ((self.isolation,),) = cursor.execute(self._statements.encode()).fetchall()
 
     def stop(self) -> None:
         """End the heartbeat, and wait until it has left the connection."""
+        self.connection.occupied = nullcontext
         self._stopped.set()
         self._thread.join()
+
+
+def _set_limit(name: str, seconds: float) -> str:
+    return f"SET LOCAL {name} = {min(round(seconds * 1000), LONGEST_TIMEOUT)}"
 
 
 def _has_news(connection: "Connection") -> bool:

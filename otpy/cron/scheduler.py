@@ -6,6 +6,7 @@ Every node may run it. When a slot is due, each node tries to claim it in the le
 succeeds. So no leader is needed, and a slot that all nodes were down for is found afterwards.
 """
 
+import time
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from logging import ERROR, WARNING
@@ -32,6 +33,7 @@ from otpy.cron.stored_entries import StoredEntries
 from otpy.cron.timetable import Timetable
 from otpy.cron.urls import ledger_of
 from otpy.gen_server import GenServer
+from otpy.runtime import resources
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
@@ -200,6 +202,7 @@ class Scheduler:
 
     def begin(self) -> None:
         """Begin to work. Raises ``StoreRefused`` if the ledger can never be used."""
+        resources.own(self.ledger, self.ledger.abandon_job_transactions)  # a kill skips ``end``
         try:
             self.enter()
         except StoreRefused:
@@ -216,8 +219,8 @@ class Scheduler:
         self.gather_ends(self.gathering_time)
         self.woken, self.gathering_time = False, 0.0
         began = self.node.clock.now()
-        self.limit_job_transactions()
         try:
+            self.check_job_transactions()
             self.enter()
             self.turn()
         except StoreError as error:
@@ -247,10 +250,20 @@ class Scheduler:
         text = f"{self.node.name}: cron cannot use its ledger, so no job starts: {error}"
         self.problem.report(text, ERROR if isinstance(error, StoreRefused) else WARNING)
 
-    def limit_job_transactions(self) -> None:
-        """End the transactions of jobs that keep the ledger locked without need."""
-        for database, (_, pid) in list(self.ledger.job_transactions.items()):
-            database.enforce_limit(pid is not None and pid not in self.node.procs)
+    def check_job_transactions(self) -> None:
+        """Roll back the transactions of dead jobs. Raises ``StoreError`` if a job keeps the lock.
+
+        This process does not wait for such a job, because it must stay free to kill it in time.
+        """
+        for database, (claim, pid) in list(self.ledger.job_transactions.items()):
+            is_dead = pid is not None and pid not in self.node.procs
+            database.enforce_limit(is_dead or self.jobs.has_ended(claim))
+            since = database.locked_since
+            if since is not None and time.monotonic() - since >= self.database.request_timeout:
+                raise StoreError(
+                    f"the job {claim.id} keeps it locked inside slot.transaction(). Do slow work "
+                    "before that block; if the job may hang, give its entry a timeout"
+                )
 
     def wake(self) -> None:
         """Have a tick after the messages that have arrived already."""
@@ -458,8 +471,8 @@ class Scheduler:
 
     def write_down(self, leave: bool = False) -> bool:
         """Record ends, and keep the claims of the jobs that go on while this process stops."""
-        self.limit_job_transactions()
         try:
+            self.check_job_transactions()
             with self.ledger.turn() as turn:
                 turn.finish_all(self.ends)
                 turn.renew(self.jobs.claims(), self.roster.has_old_nodes)

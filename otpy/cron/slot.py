@@ -49,10 +49,14 @@ class Slot:
         If the connection is lost, let the driver's error end the job. An "at_least_once" slot then
         runs again unless its commit went through, up to 20 times beyond ``max_attempts``.
 
-        The block waits for an unreachable ledger for ``claim_time``, and at least 6 s. After the
-        same time PostgreSQL rolls it back if the job's program is silent, or pauses in psycopg's
-        ``stream``, ``copy`` or ``pipeline``. With SQLite it is rolled back if the job runs no
-        statement for that long or is killed, and raises ``StoreError``.
+        A living job may pause inside the block for any time. The transaction of a killed job is
+        rolled back; on Django's connection to a server, only when the job's thread leaves the block.
+
+        The block waits for a ledger that is unreachable or locked for ``claim_time``, and at least
+        6 s. After the same time a server rolls it back if the whole program is frozen or cut off.
+        PostgreSQL does not notice a freeze within psycopg's ``stream``, ``copy``, ``executemany``
+        or ``pipeline``. MySQL takes a job for frozen that leaves results unread for so long, such
+        as those of an ``SSCursor`` or of a procedure.
         """
         return self._transaction()
 

@@ -3,7 +3,7 @@
 The file may be the application's own, so its header and its journal mode are left alone.
 
 No server stands between the programs, so nobody can take the lock from one that is frozen. Within
-a program, ``Cron`` rolls back the transaction of a job that is idle or dead.
+a program, ``Cron`` rolls back the transaction of a job that was killed.
 
 ``MemoryDatabase`` is the twin in memory, for simulations.
 """
@@ -11,7 +11,6 @@ a program, ``Cron`` rolls back the transaction of a job that is idle or dead.
 import os
 import re
 import sqlite3
-import threading
 import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
@@ -19,6 +18,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from otpy.cron._sqlite_lock import JobLock
 from otpy.cron.database import SCHEMA, STATE_FORMAT, Database, Row, check_format, stored_format
 from otpy.runtime import resources
 from otpy.runtime._current import current_or_none
@@ -37,9 +37,7 @@ LASTING = (  # errors that do not pass by themselves
 LOCKED = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
 LOCK_PAUSE = 0.002  # seconds until a transaction tries again to begin
 CREATION_TIME = 10.0  # seconds for which an empty file may be one that another program creates
-RUNNING_TIME = 0.5  # seconds after its last sign for which a statement may still be running
 MAX_CHECKED_BYTES = 8 << 20  # of a file that is checked at the start, which keeps it locked
-PROGRESS_STEPS = 100_000  # of SQLite's virtual machine, between two signs of a running statement
 
 
 class SqliteTransaction:
@@ -68,9 +66,7 @@ class SqliteDatabase(Database):
         self.path = path
         self._connection: sqlite3.Connection | None = None
         self._file: tuple[int, int] | None = None  # the device and the inode of the connection's
-        self._active_at: float | None = None  # of a job's open transaction; by the monotonic clock
-        self._ended: str | None = None  # why that was rolled back
-        self._ending = threading.Lock()
+        self._job_lock = JobLock()
 
     def open(self) -> None:
         folder = os.path.dirname(os.path.abspath(self.path))
@@ -163,7 +159,7 @@ class SqliteDatabase(Database):
             if exclusive:
                 yield SqliteTransaction(connection)
             else:
-                with self._watched(connection):
+                with self._job_lock.held(connection):
                     yield SqliteTransaction(connection)
             connection.execute("COMMIT")
         except BaseException as error:
@@ -195,48 +191,13 @@ class SqliteDatabase(Database):
     def _wait_for_locks(self, connection: sqlite3.Connection, seconds: float) -> None:
         connection.execute(f"PRAGMA busy_timeout = {round(seconds * 1000)}")
 
-    @contextmanager
-    def _watched(self, connection: sqlite3.Connection) -> Generator[None, None, None]:
-        """Let ``enforce_limit`` end the transaction of a job. Raises ``StoreError`` if it has."""
-
-        def is_active(*_: object) -> None:
-            self._active_at = time.monotonic()
-
-        is_active()
-        connection.set_trace_callback(is_active)
-        connection.set_progress_handler(is_active, PROGRESS_STEPS)
-        try:
-            yield
-        except sqlite3.Error:
-            if self._ended is None:
-                raise
-        finally:
-            with self._ending, suppress(sqlite3.ProgrammingError):  # the job may have closed it
-                self._active_at = None
-                connection.set_trace_callback(None)
-                connection.set_progress_handler(None, 0)
-        if self._ended is not None:
-            raise StoreError(f"{self.path}: slot.transaction() was rolled back: {self._ended}")
+    @property
+    def locked_since(self) -> float | None:
+        return self._job_lock.since
 
     def enforce_limit(self, is_abandoned: bool) -> None:
-        with self._ending:
-            connection, active_at = self._connection, self._active_at
-            if connection is None or active_at is None or self._ended is not None:
-                return
-            if is_abandoned:
-                self._ended = "its job was killed"
-            elif time.monotonic() - active_at > self.idle_limit:
-                self._ended = f"it kept the ledger locked, idle, for over {self.idle_limit:g} s"
-            else:
-                return
-            try:
-                if time.monotonic() - active_at < RUNNING_TIME:
-                    connection.interrupt()
-                # Outside a transaction the job's next statements would commit one by one.
-                connection.execute("PRAGMA query_only = ON")
-                connection.rollback()
-            except sqlite3.Error:  # the interrupted statement has not ended yet
-                self._ended = None
+        if is_abandoned:
+            self._job_lock.revoke()
 
     def _error(self, error: sqlite3.Error) -> StoreError:
         code = _code(error)
@@ -244,8 +205,8 @@ class SqliteDatabase(Database):
             holders = " or ".join(map(str, self._lock_holders()))
             who = f"the OS process {holders}" if holders else "another connection"
             return StoreError(
-                f"{self.path}: {error}: {who} does not end its transaction. If that program is "
-                "frozen, let it continue or kill it"
+                f"{self.path}: {error}: {who} does not end its transaction. A job may be inside "
+                "slot.transaction(). If that program is frozen, let it continue or kill it"
             )
         return (StoreRefused if code in LASTING else StoreError)(f"{self.path}: {error}")
 

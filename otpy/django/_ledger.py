@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Generator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from datetime import datetime
 from typing import Any
 
@@ -11,6 +11,7 @@ from django.apps import apps
 from django.db import transaction
 
 from otpy.cron import mysql, postgres
+from otpy.cron._sqlite_lock import JobLock
 from otpy.cron.database import TABLES, Database, Row, Transaction
 from otpy.cron.mysql_dialect import translated
 from otpy.cron.redis import RedisDatabase
@@ -49,6 +50,7 @@ class DatabaseLedger(Database):
         self._address: tuple[str, str] | None = None  # of that
         self._origin: DatabaseLedger | None = None  # whose clock serves until this one connects
         self._in_memory: MemoryDatabase | None = None  # what stands in for the database in a test
+        self._job_lock = JobLock()
 
     def __repr__(self) -> str:
         return f"DatabaseLedger({self.using!r})"
@@ -133,7 +135,10 @@ class DatabaseLedger(Database):
                 made.begin()
                 has_begun, driver = True, connection.connection
                 transaction.on_commit(lambda: committed.append(None), self.using)
-                yield made
+                with (
+                    self._job_lock.held(driver) if connection.vendor == "sqlite" else nullcontext()
+                ):
+                    yield made
         except Exception as error:
             if committed:
                 LOG.exception("a function of on_commit has failed after slot.transaction()")
@@ -151,6 +156,14 @@ class DatabaseLedger(Database):
     @property
     def may_conflict(self) -> bool:
         return True  # the settings may ask for repeatable read
+
+    @property
+    def locked_since(self) -> float | None:
+        return self._job_lock.since
+
+    def enforce_limit(self, is_abandoned: bool) -> None:
+        if is_abandoned:
+            self._job_lock.revoke()
 
     def in_schema(self, schema: object) -> "DatabaseLedger":
         other = self.again()

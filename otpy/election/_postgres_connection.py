@@ -11,8 +11,9 @@ import os
 import selectors
 import socket
 import time
-from collections.abc import Mapping
-from typing import Any, LiteralString, TypeVar
+from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from typing import Any, LiteralString, TypeVar, cast
 
 import psycopg
 from psycopg import errors, pq
@@ -34,11 +35,33 @@ LASTING = (psycopg.ProgrammingError, psycopg.DataError, psycopg.NotSupportedErro
 READ_ONLY = (b"default_transaction_read_only", b"in_hot_standby")  # reported since PostgreSQL 14
 
 
+class _Cursor(psycopg.Cursor[Row]):
+    """psycopg's cursor, whose long operations run inside ``Connection.occupied``."""
+
+    def _occupied(self) -> AbstractContextManager[None]:
+        return cast("Connection", self.connection).occupied()
+
+    def executemany(self, *args: Any, **kwargs: Any) -> None:
+        with self._occupied():
+            super().executemany(*args, **kwargs)
+
+    def stream(self, *args: Any, **kwargs: Any) -> Iterator[Row]:
+        with self._occupied():
+            yield from super().stream(*args, **kwargs)
+
+    @contextmanager
+    def copy(self, *args: Any, **kwargs: Any) -> Generator[psycopg.Copy, None, None]:
+        with self._occupied(), super().copy(*args, **kwargs) as copy:
+            yield copy
+
+
 class Connection(psycopg.Connection[Row]):
     """A connection that belongs to the current process. ``until`` limits whatever it waits for."""
 
     until = INFINITE  # by the monotonic clock
     guard: socket.socket  # libpq's socket once more: shutting it down wakes a thread in libpq
+    # This surrounds the calls that keep the connection occupied while their caller's code runs.
+    occupied: Callable[[], AbstractContextManager[None]] = nullcontext
 
     @classmethod
     def to(cls, params: Params, until: float) -> "Connection":
@@ -48,6 +71,7 @@ class Connection(psycopg.Connection[Row]):
         resources.own(connection.guard, connection.close)
         connection.autocommit = True
         connection.prepare_threshold = None
+        connection.cursor_factory = _Cursor
         return connection
 
     @property
@@ -59,6 +83,12 @@ class Connection(psycopg.Connection[Row]):
         """Close the connection."""
         self.guard.close()
         super().close()
+
+    @contextmanager
+    def pipeline(self) -> Generator[psycopg.Pipeline, None, None]:
+        """Do what psycopg's method does, inside ``occupied``."""
+        with self.occupied(), super().pipeline() as pipeline:
+            yield pipeline
 
     def wait(self, gen: PQGen[T], *args: Any, **kwargs: Any) -> T:
         """Do what psycopg's method does, but raise ``TimeoutError`` at ``until``."""

@@ -1,6 +1,6 @@
 """A ledger that is out of reach, leaves a commit unanswered or loses its rows, in virtual time."""
 
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import pytest
 
@@ -320,18 +320,43 @@ def test_a_ledger_that_is_set_back_repeats_no_slot_that_a_node_remembers():
     assert job.slots == [f"01-01T00:0{minute}:00Z" for minute in (1, 2, 3)]
 
 
-def test_a_job_that_idles_in_its_transaction_does_not_keep_the_ledger_locked():
-    other, world = Ran(), World()
+def pauses(slot):
+    with slot.transaction() as connection:
+        connection.execute("INSERT INTO effect VALUES (?)", (slot.attempt,))
+        process.sleep(MINUTE)
+        connection.execute("INSERT INTO effect VALUES (?)", (slot.attempt,))
 
-    def hangs(slot):
-        with slot.transaction() as connection:
-            connection.execute("CREATE TABLE effect (slot TEXT)")
-            process.sleep(2 * MINUTE)
-            connection.execute("CREATE TABLE late (slot TEXT)")
 
-    world.start([(ONCE, hangs, {"name": "hangs"}), ("25 1 0 * * *", other)])
-    world.until("2026-01-01T00:01:26")
-    assert len(other.runs) == 1
-    world.let_pass(2 * MINUTE)
-    assert "idle, for over 15 s" in world.ask("last_run", "hangs").reason
-    change(world, "CREATE TABLE effect (slot TEXT)", "CREATE TABLE late (slot TEXT)")
+def effects(world):
+    with closing(world.ledger.again()) as database, database.transaction() as made:
+        return made.rows("SELECT * FROM effect")
+
+
+@pytest.mark.parametrize("promise", PROMISES)
+def test_a_job_that_pauses_in_its_transaction_commits_once_and_costs_no_node_its_claims(
+    promise, monkeypatch
+):
+    monkeypatch.setattr("otpy.cron.sqlite.LOCK_PAUSE", 0.25)  # fewer steps to simulate
+    beside, world = Ran(2 * MINUTE), World()
+    change(world, "CREATE TABLE effect (attempt INT)")
+    other = ("40 0 0 * * *", beside, {"promise": promise})
+    crontab = [(ONCE, pauses, {"name": "pauses", "promise": promise}), other]
+    world.start([other], "b@sim")
+    world.until("2026-01-01T00:00:45")
+    job_on_a(world, crontab, ["c@sim"])
+    assert "the job pauses@2026-01-01T00:01:00Z keeps it locked" in world.problems()["cron_ledger"]
+    assert "slot.transaction()" in world.problems("b@sim")["cron_ledger"]
+    world.until("2026-01-01T00:03:00")
+    assert (effects(world), len(beside.runs)) == ([(1,), (1,)], 1)
+    assert states(world) == [("done", 1)] * 2
+    assert not any(map(world.problems, world.sim.nodes))
+
+
+def test_a_node_whose_job_keeps_the_ledger_locked_stops_in_time_and_records_its_jobs():
+    world = World()
+    change(world, "CREATE TABLE effect (attempt INT)")
+    world.start([("59 0 0 * * *", Ran(5.0)), (ONCE, pauses)], shutdown=10.0)
+    world.until("2026-01-01T00:01:12")
+    world.stop()
+    world.start([])
+    assert (states(world), effects(world)) == ([("done", 1), ("interrupted", 1)], [])

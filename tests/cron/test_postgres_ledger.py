@@ -143,6 +143,39 @@ def test_the_transaction_of_a_slot_lasts_while_its_program_runs_and_no_longer(pl
     assert place.sql("SELECT balance FROM account") == [(3,)]
 
 
+def in_stream(connection, pause):
+    for _ in connection.cursor().stream("SELECT 1"):
+        pause()
+
+
+def in_copy(connection, pause):
+    with connection.cursor().copy("COPY (SELECT 1) TO STDOUT") as copy:
+        for _ in copy:
+            pause()
+
+
+def in_executemany(connection, pause):
+    connection.cursor().executemany("SELECT %s", ([pause()] for _ in range(1)))
+
+
+def in_pipeline(connection, pause):
+    with connection.pipeline():
+        pause()
+
+
+@pytest.mark.parametrize("occupy", [in_stream, in_copy, in_executemany, in_pipeline])
+def test_a_job_may_pause_where_no_heartbeat_passes(place, opened, monkeypatch, occupy):
+    monkeypatch.setattr("otpy.cron.postgres.HEARTBEAT_INTERVAL", 0.05)
+    ledger = opened(place.url(), "one")
+    transaction = SlotTransaction(ledger, claim_in(ledger))
+    transaction.database.idle_limit = 1.0
+    with transaction as connection:
+        occupy(connection, lambda: threading.Event().wait(1.3))
+        limit = "SHOW idle_in_transaction_session_timeout"
+        eventually(lambda: connection.execute(limit).fetchone() == ("1s",))
+    assert place.sql("SELECT state FROM otpy_cron_slot") == [("done",)]
+
+
 @pytest.mark.parametrize("by_default", [True, False])
 def test_the_transaction_of_a_slot_keeps_its_isolation_across_a_renewal(place, start, by_default):  # noqa: F811
     if by_default:

@@ -1,5 +1,6 @@
 """A ledger in an SQLite file that is the application's own, is deleted, or stays locked."""
 
+import asyncio
 import os
 import sqlite3
 import subprocess
@@ -10,6 +11,7 @@ from contextlib import closing
 import pytest
 
 from otpy import cron, process
+from otpy.cron.sqlite import SqliteDatabase
 from otpy.cron.urls import open_database
 from otpy.terms.errors import StoreError
 from otpy.testing import eventually
@@ -83,24 +85,54 @@ def test_the_program_that_keeps_the_file_locked_is_named(file, ledger):
                 database.open()
 
 
-def test_a_killed_job_whose_thread_hangs_does_not_keep_the_lock(file, start, quiet_log):  # noqa: F811
-    inside, may_go_on = [], threading.Event()
+@pytest.mark.parametrize(
+    "how", ["kill", "timeout", "timeout of a coroutine", "stop", "kill of Cron"]
+)
+def test_a_killed_job_whose_thread_hangs_does_not_keep_the_lock(
+    file,
+    start,  # noqa: F811
+    stop_supervised,
+    monkeypatch,
+    quiet_log,
+    how,
+):
+    monkeypatch.setattr(SqliteDatabase, "request_timeout", 0.5)
+    jobs, is_inside, has_left, blocker = [], threading.Event(), threading.Event(), threading.Lock()
 
     def hangs(slot):
-        with slot.transaction() as connection:
-            connection.execute("CREATE TABLE effect (slot TEXT)")
-            inside.append(process.self_pid())
-            may_go_on.wait(60.0)
-            connection.execute("CREATE TABLE late (slot TEXT)")
+        try:
+            with slot.transaction() as connection:
+                connection.execute("CREATE TABLE effect (slot TEXT)")
+                is_inside.set()
+                try:
+                    blocker.acquire(timeout=60.0)
+                finally:
+                    connection.execute("CREATE TABLE late (slot TEXT)")
+        finally:
+            has_left.set()
 
-    other = (RARELY, notify(process.self_pid()), {"name": "other"})
-    start((RARELY, hangs, {"name": "hangs"}), other, claim_time=60.0)
-    cron.run_now("hangs")
-    process.exit(eventually(lambda: inside)[0], "kill")
-    eventually(lambda: cron.entries() and not file.with_name("shop.db-journal").exists(), 20.0)
-    assert cron.run_now("other") == next_slot().id
-    may_go_on.set()
-    ended("hangs", "failed")
+    def plain(slot):
+        jobs.append(process.self_pid())
+        hangs(slot)
+
+    async def coroutine(slot):
+        await asyncio.get_running_loop().run_in_executor(None, hangs, slot)
+
+    options = {"name": "hangs", "timeout": 2.0 if "timeout" in how else None}
+    pid = start((RARELY, coroutine if "coroutine" in how else plain, options), shutdown=1.5)
+    with blocker:
+        cron.run_now("hangs")
+        assert is_inside.wait(30.0)
+        if how == "stop":
+            stop_supervised(("cron", "otpy_cron"))
+        elif "kill" in how:
+            process.exit(jobs[0] if how == "kill" else pid, "kill")
+        with closing(sqlite3.connect(file, timeout=20.0)) as other:
+            other.execute("BEGIN IMMEDIATE")
+        assert not has_left.is_set()
+    assert has_left.wait(30.0)
+    if how == "kill":
+        ended("hangs", "failed")
     assert sql(file, "SELECT name FROM sqlite_master WHERE name IN ('effect', 'late')") == []
 
 
