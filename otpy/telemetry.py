@@ -438,6 +438,10 @@ PROBLEMS: dict[str, tuple[str, str]] = {
         "the `Cron`",
         "Its ledger is unreachable, locked or refuses it, so no job starts",
     ),
+    "cron_outdated_node": (
+        "the `Cron`",
+        "A node of otpy 0.2 uses its ledger, so it starts no jobs",
+    ),
     "cron_pruning": ("the `Cron`", "Deleting old rows has failed for a minute"),
     "cron_ledgers_differ": ("the `Cron`", "A connected node runs the same entry on another ledger"),
     "cron_schedules_differ": (

@@ -222,23 +222,15 @@ class Deployment:
         return bool(due or self.pending)
 
     def write_pending(self, turn: Turn, most: int) -> None:
-        """Write some pending entries. ``follow`` takes them up in the next transaction."""
-        self._write(turn, {name: self.wanted(name) for name in [*self.pending][:most]}, most)
+        """Write pending entries, until about ``most`` entries or slots have been recorded.
 
-    def leave(self, turn: Turn) -> None:
-        """Remove this node, and give nodes of otpy 0.2 the schedules back that it has displaced."""
-        schedules = self.roster.leave(turn)
-        if schedules and self.is_same_ledger(turn):
-            self._take(turn.entries(self.seen), instant(turn.now))
-            self._write(turn, schedules, len(schedules) * 2 * MAX_ROWS)
-
-    def _write(self, turn: Turn, schedules: Mapping[str, str], most: int) -> None:
-        """Give entries these schedules, until about ``most`` slots have been recorded."""
+        ``follow`` takes them up in the next transaction.
+        """
         now = instant(turn.now)
         rows: list[EntryRow] = []
         due: list[Due] = []
-        for name, schedule in schedules.items():
-            row = self.stored.get(name)
+        for name in [*self.pending][:most]:
+            row, schedule = self.stored.get(name), self.wanted(name)
             if row is None:
                 rows.append(self._new(name, schedule, now))
             elif row.given and _has_same_times(self.timetable.planned[name], row.given, schedule):
@@ -254,8 +246,6 @@ class Deployment:
                 due += [] if row.paused else self._slots_at_change(row, schedule, now)
             if len(due) >= most:
                 break
-        before = {row.name: self.stored[row.name].given for row in rows if row.name in self.stored}
-        self.roster.displace(turn, before)
         turn.put_entries(rows)
         turn.add_slots(due)
 

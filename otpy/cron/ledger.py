@@ -412,13 +412,13 @@ class Turn:
         self.made.write(f"UPDATE otpy_cron_slot SET state = state {which}", *values)
         return self.made.rows(f"SELECT state FROM otpy_cron_slot {which}", *values) == [("done",)]
 
-    def renew(self, claims: Collection[Claim], every_row: bool = False) -> None:
+    def renew(self, claims: Collection[Claim]) -> None:
         """Keep the slots that this node runs.
 
         At repeatable read a job could not commit its transaction after a renewal. The row of such a
-        job is left alone, unless ``every_row`` is set; the node's own row vouches for it.
+        job is left alone; the node's own row vouches for it.
         """
-        if claims and self.ledger.database.has_snapshots and not every_row:
+        if claims and self.ledger.database.has_snapshots:
             self.held.enter_context(self.ledger.renewing)
             inside = list(self.ledger.job_transactions.items())
             claims = {*claims} - {claim for database, (claim, _) in inside if database.may_conflict}
@@ -592,16 +592,11 @@ class Turn:
 
     def nodes(self) -> list[str]:
         """Return the nodes that live."""
-        rows = self.made.rows("SELECT holder FROM otpy_cron_node WHERE alive_until > ?", self.now)
-        return sorted(row[0].partition("/")[0] for row in rows)
+        return sorted(holder.partition("/")[0] for holder in self.living_holders())
 
-    def reliable_holders(self) -> set[str]:
-        """Return the living holders that never forget a claim, as those of otpy 0.2 may."""
-        rows = self.made.rows(
-            "SELECT holder FROM otpy_cron_node JOIN otpy_cron_number ON name = 'node ' || holder "
-            "WHERE alive_until > ?",
-            self.now,
-        )
+    def living_holders(self) -> set[str]:
+        """Return the holders that have given a sign of life in time."""
+        rows = self.made.rows("SELECT holder FROM otpy_cron_node WHERE alive_until > ?", self.now)
         return {holder for (holder,) in rows}
 
 

@@ -201,7 +201,7 @@ class Settlement:
         if not expired:
             return found
         # A node does not renew the row of a job that is inside ``slot.transaction()``.
-        alive, own = self.turn.reliable_holders() - {self.holder}, set(claims)
+        alive, own = self.turn.living_holders() - {self.holder}, set(claims)
         expired = [
             row
             for row in expired

@@ -1,7 +1,7 @@
 """Notice connected nodes that run the same entries on another ledger, and so run each slot again.
 
 A node that is connected but not in this node's ledger is asked for its entries, as
-``otpy names`` would. Nodes of otpy 0.2 answer that too.
+``otpy names`` would.
 """
 
 from collections.abc import Collection

@@ -63,7 +63,7 @@ RIGHTS = ("SELECT", "INSERT", "UPDATE", "DELETE")
 GRANT = f"GRANT {', '.join(RIGHTS)} ON {', '.join(TABLES)} TO ..."
 IDLE_SETTING = "idle_in_transaction_session_timeout"
 CLOCK: Final = "SELECT extract(epoch FROM clock_timestamp())::float8"
-# Nodes of otpy 0.2 set no limit, so a silent one would keep the lock for hours.
+# otpy 0.2 set no limit, so a session whose host vanished before the upgrade has the lock for hours.
 END_SILENT_HOLDER: Final = """
 SELECT pg_terminate_backend(pid) FROM pg_locks JOIN pg_stat_activity USING (pid)
 WHERE locktype = 'advisory' AND granted AND (classid, objid, objsubid) = (0, %(lock)s, 1)

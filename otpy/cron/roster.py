@@ -6,8 +6,7 @@
 | number "node HOLDER"                 | the id of its crontab; a node of otpy 0.2 has no such row |
 | number "crontab ID"                  | when a node last ran that crontab                         |
 | number "nodes"                       | counts the nodes that have come and gone                  |
-| entry "@crontab ID", with change 0   | JSON: ``given`` has the schedules, ``schedule`` those of  |
-|                                      | otpy 0.2 that they displaced; ``last`` is the arrival     |
+| entry "@crontab ID", with change 0   | ``given`` has the schedules as JSON, ``last`` the arrival |
 
 The JSON of a crontab has a key "@job NAME" for each job that it declares for stored entries.
 
@@ -20,6 +19,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
 from otpy.cron._machines.deploy import MEMORY, Crontab, in_force, removed
+from otpy.cron._outdated import PROBE, OutdatedNodes
 from otpy.cron.database import select_all, span, update_all
 from otpy.cron.ledger import Turn
 from otpy.terms.errors import StoreRefused
@@ -53,13 +53,9 @@ class Roster:
         self.version = -1  # the counter "nodes" when the rows were read
         self.start: int | None = None  # the number of the cluster's start, once it is known
         self.was_set_back = False  # whether the clock had gone back when this node joined
+        self.outdated = OutdatedNodes()
         self._first_seen: dict[str, int] | None = None  # until when others lived, at the beginning
         self._overrides: tuple[list[tuple[int, int]], dict[str, str]] = ([], {})
-
-    @property
-    def has_old_nodes(self) -> bool:
-        """True while nodes of otpy 0.2 use the ledger."""
-        return not self.nodes.keys() <= self.links.keys()
 
     @property
     def overrides(self) -> dict[str, str]:
@@ -150,9 +146,10 @@ class Roster:
             self.start = self.nodes.get(self.holder, (0, None))[1]
         self.nodes[self.holder] = (turn.until, self.start)
         if turn.ledger.trusts_at <= turn.now:
-            for holder in sorted({*self.nodes, *self.links}):
+            for holder in sorted({*self.nodes, *self.links} - {PROBE}):
                 if self.nodes.get(holder, (0,))[0] <= turn.now:
                     self._remove(turn, holder)
+        self._find_outdated(turn)
         self._forget(turn)
         if self.start is None:
             self.start = self._find_start(turn)
@@ -162,43 +159,12 @@ class Roster:
 
     def stay(self, turn: Turn) -> None:
         """Mark this node as alive."""
-        turn.made.write(
-            "INSERT INTO otpy_cron_node (holder, alive_until, start) VALUES (?, ?, ?) "
-            "ON CONFLICT (holder) DO UPDATE SET alive_until = excluded.alive_until, "
-            "start = excluded.start",
-            self.holder,
-            turn.until,
-            self.start,
-        )
+        _put_node(turn, self.holder, turn.until, self.start)
 
-    def leave(self, turn: Turn) -> dict[str, str]:
-        """Remove this node. Return the schedules that nodes of otpy 0.2 must get back."""
-        self.read(turn)
+    def leave(self, turn: Turn) -> None:
+        """Remove this node."""
         turn.set_number(f"{CRONTAB}{self.id}", turn.now)
         self._remove(turn, self.holder)
-        if not self.has_old_nodes:
-            return {}
-        known = self.known_entries()
-        return {name: one for name, one in self._displaced(turn).items() if name not in known}
-
-    def displace(self, turn: Turn, schedules: Mapping[str, str]) -> None:
-        """Remember overwritten schedules for nodes of otpy 0.2, which state theirs only once."""
-        if not self.has_old_nodes:
-            return
-        theirs = {
-            name: schedule
-            for name, schedule in schedules.items()
-            if schedule and all(one.schedules.get(name) != schedule for one in self.others())
-        }
-        if theirs:
-            text = json.dumps(self._displaced(turn) | theirs)
-            sql = "UPDATE otpy_cron_entry SET schedule = ? WHERE name = ?"
-            turn.made.write(sql, text, f"{STORED}{self.id}")
-
-    def _displaced(self, turn: Turn) -> dict[str, str]:
-        sql = "SELECT schedule FROM otpy_cron_entry WHERE name = ?"
-        rows = turn.made.rows(sql, f"{STORED}{self.id}")
-        return _schedules(rows[0][0]) if rows else {}
 
     def read(self, turn: Turn) -> None:
         """Read the nodes and their crontabs."""
@@ -232,6 +198,17 @@ class Roster:
         self.nodes.pop(holder, None)
         self.links.pop(holder, None)
 
+    def _find_outdated(self, turn: Turn) -> None:
+        """Update ``outdated``, and keep a probe in the ledger while a node has no crontab."""
+        unlinked = {one: until for one, (until, _) in self.nodes.items() if one not in self.links}
+        has_probe = PROBE in self.links
+        self.outdated.update(unlinked, is_probe_split=has_probe and PROBE not in self.nodes)
+        if unlinked and not has_probe:
+            _put_node(turn, PROBE, 0, None)
+            turn.set_number(f"{NODE}{PROBE}", 0)
+        elif has_probe and not unlinked:
+            self._remove(turn, PROBE)
+
     def _forget(self, turn: Turn) -> None:
         """Remove crontabs that nobody has run for long, and mark the entries that went with them.
 
@@ -246,7 +223,7 @@ class Roster:
             del self.crontabs[id_]
             turn.made.write("DELETE FROM otpy_cron_entry WHERE name = ?", f"{STORED}{id_}")
             turn.made.write("DELETE FROM otpy_cron_number WHERE name = ?", f"{CRONTAB}{id_}")
-            names = [] if self.has_old_nodes else removed(old, self.crontabs.values())
+            names = removed(old, self.crontabs.values())
             sql = "UPDATE otpy_cron_entry SET given = '' WHERE name IN ({})"
             update_all(turn.made, sql, [(name,) for name in names])
 
@@ -279,6 +256,17 @@ class Roster:
             return turn.count("start")
         spoken = [one for one in alike or related if self._first_seen.get(one) != others[one][0]]
         return max((others[one][1] for one in spoken), default=None)
+
+
+def _put_node(turn: Turn, holder: str, alive_until: int, start: int | None) -> None:
+    turn.made.write(
+        "INSERT INTO otpy_cron_node (holder, alive_until, start) VALUES (?, ?, ?) "
+        "ON CONFLICT (holder) DO UPDATE SET alive_until = excluded.alive_until, "
+        "start = excluded.start",
+        holder,
+        alive_until,
+        start,
+    )
 
 
 def _crontab(text: str) -> Crontab:

@@ -188,6 +188,7 @@ class Scheduler:
         paused = self.timetable.paused
         self.jobs = Jobs(self.node, options, planned, paused, self.stored, self.ledger, self.record)
         self.problem = Problem(self.node, LOG, "cron_ledger", name)
+        self.refusal = Problem(self.node, LOG, "cron_outdated_node", name)
         self.is_open = False
         self.step = MAX_STEP  # smaller after a failure, which too much work may have caused
         self.ends: list[End] = []  # not in the ledger yet
@@ -298,6 +299,8 @@ class Scheduler:
 
     def next_due(self) -> datetime | None:
         """Return when the next slot is due, or may run, by the ledger's clock."""
+        if self.roster.outdated:
+            return None
         times = (self.timetable.next_due(), self.stored.next_due(), self.next_delayed)
         return min((at for at in times if at is not None), default=None)
 
@@ -369,12 +372,15 @@ class Scheduler:
         """Write the ends of jobs. From time to time, renew the others and update the problems."""
         turn.finish_all(agenda.ends)
         if agenda.renews:
-            turn.renew(agenda.claims, self.roster.has_old_nodes)
+            turn.renew(agenda.claims)
             self.jobs.review(turn)
             self.stored.review(turn, self.roster)
 
     def claim_slots(self, turn: Turn, agenda: Agenda) -> Verdicts | None:
         """Record the slots that are due, and decide about the open ones if anything has changed."""
+        if self.roster.outdated:
+            self.deployment.write_pending(turn, self.step)
+            return turn.settle(agenda.claims, {}, {})  # without entries it only finds lost claims
         added = [one.add_due(turn, self.step) for one in (self.deployment, self.stored)]
         if not (agenda.settles or any(added)):
             return None
@@ -395,6 +401,7 @@ class Scheduler:
             self.step = min(2 * self.step, MAX_STEP)
         self.silent = False
         self.problem.clear(f"{self.node.name}: the ledger of cron answers again")
+        self.roster.outdated.report(self.refusal)
 
     def plan_next_decision(self, turn: Turn, agenda: Agenda, verdicts: Verdicts) -> None:
         """Note when the open slots need the next transaction."""
@@ -475,9 +482,9 @@ class Scheduler:
             self.check_job_transactions()
             with self.ledger.turn() as turn:
                 turn.finish_all(self.ends)
-                turn.renew(self.jobs.claims(), self.roster.has_old_nodes)
+                turn.renew(self.jobs.claims())
                 if leave:
-                    self.deployment.leave(turn)
+                    self.roster.leave(turn)
                 else:
                     self.roster.stay(turn)
         except StoreError as error:

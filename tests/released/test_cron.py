@@ -1,4 +1,4 @@
-"""A node of the latest release and a current one on one ledger of cron."""
+"""A current node shares a ledger of cron with the latest release, and refuses to with 0.2."""
 
 import os
 import subprocess
@@ -9,14 +9,15 @@ from datetime import UTC, datetime
 
 import pytest
 
-from otpy import cron
+from otpy import cron, process
 from otpy.cron import Cron
 from otpy.testing import eventually
 from tests.cron.ledgers import ledger, postgres  # noqa: F401 - fixtures
 from tests.released.members import home_of
-from tests.released.released import SECOND
+from tests.released.released import LATEST, SECOND
 
 RARELY, DAILY = "0 0 29 2 *", "0 9 * * *"
+WAIT = 30.0  # seconds; a busy machine needs them
 PROGRAM = f"""
 import sys
 from otpy import cron, supervisor
@@ -27,7 +28,9 @@ def job(slot):
 
 times = {{"tick": "* * * * * *", "boot": "@reboot", "report": "{RARELY}"}}
 crontab = [(expression, job, {{"name": name}}) for name, expression in times.items()]
-options = {{"crontab": crontab, "ledger": sys.argv[1], "poll": 0.1, "claim_time": 6.0}}
+options = {{"crontab": crontab, "ledger": sys.argv[1], "poll": 0.1, "claim_time": 3.0}}
+if hasattr(cron, "add"):
+    options["jobs"] = {{"theirs": job}}
 supervisor.start_link([(cron.Cron, options)], strategy="one_for_one")
 for line in sys.stdin:
     print(cron.entries()["report"], flush=True)
@@ -52,65 +55,99 @@ def released_node(home, *arguments):
             program.kill()
 
 
-@pytest.mark.usefixtures("node")
-def test_a_canary_doubles_no_slot_and_leaves_no_schedule_behind(
-    ledger,  # noqa: F811
-    tmp_path,
-    tmp_path_factory,
-    start_supervised,
-    stop_supervised,
-):
-    effects = tmp_path / "effects"
-    effects.touch()
+class Effects:
+    """The file in which the jobs of both nodes note their slots."""
 
-    def job(slot):
-        with effects.open("a") as file:
+    def __init__(self, folder):
+        self.path = folder / "effects"
+        self.path.touch()
+        self.here = []  # the slots that the current version has run
+
+    def job(self, slot):
+        self.here.append(slot.id)
+        with self.path.open("a") as file:
             file.write(f"{slot.id}\n")
 
-    def slots():
-        return Counter(effects.read_text().splitlines())
+    def slots(self, prefix=""):
+        return Counter(one for one in self.path.read_text().splitlines() if one.startswith(prefix))
 
+    def wait_for_ticks(self, count):
+        seen = len(self.slots("tick"))
+        eventually(lambda: len(self.slots("tick")) >= seen + count, WAIT)
+
+
+@pytest.fixture
+def effects(tmp_path):
+    effects = Effects(tmp_path)
+    yield effects
+    assert set(effects.slots().values()) == {1}
+    assert list(effects.slots("boot")) == ["boot!start 1"]
+
+
+@pytest.fixture
+def canary(ledger, effects):  # noqa: F811
+    """The child that runs the current version, with another schedule and a job of its own."""
     times = {"tick": "* * * * * *", "boot": "@reboot", "report": DAILY}
-    crontab = [(expression, job, {"name": name}) for name, expression in times.items()]
-    with released_node(home_of(SECOND, tmp_path_factory), ledger, effects) as expression:
-        assert expression() == RARELY
-        eventually(lambda: "boot!start 1" in slots())
-        start_supervised((Cron, {"crontab": crontab, "ledger": ledger}), id="canary")
-        eventually(lambda: expression() == DAILY)
-        requested = [cron.run_now("report") for _ in range(5)]
-        eventually(lambda: slots().keys() >= {*requested} and slots().total() >= 11)
-        stop_supervised("canary")
-        eventually(lambda: expression() == RARELY)
-    assert set(slots().values()) == {1}
-    assert [slot for slot in slots() if slot.startswith("boot")] == ["boot!start 1"]
+    crontab = [(expression, effects.job, {"name": name}) for name, expression in times.items()]
+    options = {"crontab": crontab, "jobs": {"ours": effects.job}, "ledger": ledger}
+    return Cron, {**options, "poll": 0.1, "claim_time": 3.0}
+
+
+def refusals(node):
+    return [one["text"] for one in node.problems.current() if one["kind"] == "cron_outdated_node"]
 
 
 @pytest.mark.usefixtures("node")
-def test_stored_entries_run_beside_a_release_and_outlast_a_roll_back(
+def test_a_canary_shares_slots_and_stored_entries_and_leaves_no_schedule_behind(
     ledger,  # noqa: F811
-    tmp_path,
+    effects,
+    canary,
     tmp_path_factory,
     start_supervised,
     stop_supervised,
+    caplog,
 ):
-    effects, runs = tmp_path / "effects", []
-    effects.touch()
-    options = {"jobs": {"note": lambda text: runs.append(text)}, "ledger": ledger, "poll": 0.1}
-
-    def ticks():
-        return effects.read_text().count("tick@")
-
-    cron.add("before", "note", at=datetime.now(UTC), args=["before"], ledger=ledger)
-    with released_node(home_of(SECOND, tmp_path_factory), ledger, effects) as expression:
+    with released_node(home_of(LATEST, tmp_path_factory), ledger, effects.path) as expression:
         assert expression() == RARELY
-        start_supervised((Cron, options), id="canary")
-        eventually(lambda: runs == ["before"])
+        eventually(lambda: effects.slots("boot"), WAIT)
+        start_supervised(canary, id="canary")
+        eventually(lambda: expression() == DAILY, WAIT)
+        for job in ("ours", "theirs"):
+            cron.add(f"stored {job}", job, at=datetime.now(UTC), ledger=ledger)
+        requested = {cron.run_now("report") for _ in range(5)}
+        effects.wait_for_ticks(3)
+        eventually(lambda: effects.slots().keys() >= requested, WAIT)
+        eventually(lambda: len(effects.slots("stored")) == 2, WAIT)
         stop_supervised("canary")
-        cron.add("meanwhile", "note", at=datetime.now(UTC), args=["meanwhile"], ledger=ledger)
-        cron.run_now("before", ledger=ledger)
-        seen = ticks()
-        eventually(lambda: ticks() >= seen + 2)
+        cron.add("meanwhile", "ours", at=datetime.now(UTC), ledger=ledger)
+        eventually(lambda: expression() == RARELY, WAIT)
+        effects.wait_for_ticks(1)
         assert cron.get("meanwhile", ledger=ledger).health == "no job"
-        start_supervised((Cron, options), id="again")
-        eventually(lambda: sorted(runs) == ["before", "before", "meanwhile"])
-        assert expression() == RARELY
+        start_supervised(canary, id="again")
+        eventually(lambda: effects.slots("meanwhile"), WAIT)
+    assert "otpy 0.2" not in caplog.text
+
+
+def test_no_job_starts_beside_a_node_of_0_2_until_that_is_killed(
+    node,
+    ledger,  # noqa: F811
+    effects,
+    canary,
+    tmp_path_factory,
+    start_supervised,
+):
+    pid = start_supervised(canary)
+    with released_node(home_of(SECOND, tmp_path_factory), ledger, effects.path):
+        (text,) = eventually(lambda: refusals(node), WAIT)
+        cron.add("meanwhile", "ours", at=datetime.now(UTC))
+        effects.wait_for_ticks(1)
+        effects.here.clear()
+        effects.wait_for_ticks(2)
+        old = next(row.holder for row in cron.runs("tick") if row.attempt).partition("/")[0]
+        assert f"because {old} runs otpy 0.2 or earlier" in text
+        assert text.endswith("Upgrade all nodes to otpy 0.3 first")
+        assert not effects.here
+        assert not effects.slots("meanwhile")
+    eventually(lambda: effects.slots("meanwhile"), WAIT)
+    effects.wait_for_ticks(1)
+    assert (refusals(node), process.whereis("otpy_cron")) == ([], pid)

@@ -325,7 +325,7 @@ def parse(text: str, days: Days = "either") -> Expression:
 def classic_spelling(text: str) -> str:
     """Return an expression without ``?`` and without ranges that end on Sunday as day 0.
 
-    The ledger stores this spelling, because nodes of earlier versions read no other.
+    The ledger stores this spelling, and nodes of all versions compare it with their own.
     """
     parts = text.split()
     if len(parts) not in (5, 6):
