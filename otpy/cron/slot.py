@@ -50,7 +50,7 @@ class Slot:
         runs again unless its commit went through, up to 20 times beyond ``max_attempts``.
 
         A living job may pause inside the block for any time. The transaction of a killed job is
-        rolled back; on Django's connection to a server, only when the job's thread leaves the block.
+        rolled back; on Django's connection to a server, only when its thread leaves the block.
 
         The block waits for a ledger that is unreachable or locked for ``claim_time``, and at least
         6 s. After the same time a server rolls it back if the whole program is frozen or cut off.

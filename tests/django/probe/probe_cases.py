@@ -238,6 +238,26 @@ def test_models_are_committed_with_the_end_of_the_slot_or_not_at_all(run, caplog
     assert "inside slot.transaction()" not in caplog.text
 
 
+@commits
+@pytest.mark.skipif(connection.vendor != "sqlite", reason="only a file is locked as a whole")
+def test_a_killed_job_whose_thread_hangs_does_not_keep_the_lock(start_supervised):
+    me, blocker = process.self_pid(), threading.Lock()
+
+    def hangs(slot):
+        with slot.transaction():
+            Subscription.objects.create(customer="killed")
+            process.send(me, process.self_pid())
+            blocker.acquire(timeout=60.0)
+
+    start_supervised((cron.Cron, {"crontab": [("@reboot", hangs, {"name": "hangs"})]}))
+    with blocker:
+        process.exit(assert_receive(type(me), timeout=30.0), "kill")
+        connection.cursor().execute("PRAGMA busy_timeout = 20000")
+        Subscription.objects.create(customer="other")
+    eventually(lambda: cron.last_run("hangs").state == "failed")
+    assert [one.customer for one in Subscription.objects.all()] == ["other"]
+
+
 def write_two(slot):
     with slot.transaction():
         query()
