@@ -120,6 +120,7 @@ class Jobs:
         self.database = ledger.database
         self.record = record
         self.around = options.get("around")
+        self.waits_for_killed = options.get("wait_for_killed", True)
         limits = options.get("queues", {})
         queues = {one.entry.queue for one in planned.values()}
         queues |= {one.queue for one in stored.jobs.values()}
@@ -235,7 +236,8 @@ class Jobs:
             return
         assert ref is not None
         self.monitors[ref] = job
-        self.code.add(job.code)
+        if self.waits_for_killed:
+            self.code.add(job.code)
         job.body, job.pid, job.began = body, proc.pid, self.node.clock.now()
         if claim.at is not None and claim.attempt == 1:
             job.late = (self.database.now() - claim.at).total_seconds()
@@ -295,12 +297,16 @@ class Jobs:
         self.emit(outcome.state, job.claim.name, job.claim.id, outcome.reason, job)
         self.count_single_run(job, outcome)
         # What a job that has succeeded leaves running, it leaves on purpose.
-        if outcome.state == "done" or not job.code.notify(self.me):
+        if outcome.state == "done" or not self.waits_for_code(job):
             self.release(job)
             return
         if not job.is_in_the_way:
             self.record_outcome(job, outcome)
         self.check_in(job, HANG_TIME)
+
+    def waits_for_code(self, job: Running) -> bool:
+        """Return whether a job that has ended still counts as running, and subscribe to its end."""
+        return self.waits_for_killed and job.code.notify(self.me)
 
     def count_single_run(self, job: Running, outcome: Outcome) -> None:
         """Note the outcome of a stored entry with one run, for the problem of its job."""
@@ -417,7 +423,7 @@ class Jobs:
                 process.exit(job.pid, KILL)
                 self.emit("interrupted", job.claim.name, job.claim.id, STOPPED, job)
         for job in list(self.running.values()):
-            if not (job.is_in_the_way and job.code.notify(self.me)):
+            if not (job.is_in_the_way and self.waits_for_code(job)):
                 self.release(job)
         until = self.node.clock.now() + UNWIND_TIME
         while self.running and (left := until - self.node.clock.now()) > 0:

@@ -27,6 +27,7 @@ class CronOptions(TypedDict, total=False):
     claim_time: Seconds
     keep: Seconds
     shutdown: Seconds
+    wait_for_killed: bool
 
 
 class QuietOptions(dict[str, Any]):
@@ -76,6 +77,8 @@ def check_options(arg: object) -> CronOptions:
         value: object = arg.get(what, least)
         if not is_seconds(value) or not least <= value <= YEAR:
             raise BadArgument(f"{what}={shown(value)}; expected seconds from {least:g} to a year")
+    if not isinstance(waits := arg.get("wait_for_killed", True), bool):
+        raise BadArgument(f"wait_for_killed={shown(waits)}; expected True or False")
     queues: Any = arg.get("queues", {})
     if not is_mapping(queues) or not all(is_whole(limit, 1) for limit in queues.values()):
         raise BadArgument(f'queues={shown(queues)}; expected a dict such as {{"reports": 2}}')

@@ -81,6 +81,8 @@ class Cron(GenServer["Scheduler"]):
     - ``keep``: the seconds for which the ledger keeps finished slots; 30 days by default. The last
       slot of each entry is always kept.
     - ``shutdown``: the seconds for which jobs may continue when ``Cron`` stops; 30 by default.
+    - ``wait_for_killed``: whether a killed job counts as running until its thread has ended; True
+      by default. With False, its next attempt and later slots may run beside that thread.
 
     The hook ``around`` runs on the job's thread, which for a coroutine function is that of the
     event loop. An async context manager works for both kinds of job, and runs on the event loop. If

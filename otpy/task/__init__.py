@@ -10,7 +10,8 @@ takes. A GenServer may take it in ``handle_info``, where a ``Down`` follows.
 raise ``WouldBlockLoop`` in a coroutine; use ``await aio.task.await_(...)`` there.
 
 - A task is linked and monitored before it runs. It begins with a copy of its starter's context
-  variables, unless it runs on another node.
+  variables, unless it runs on another node. To run a plain function without them, start it as
+  ``task.async_(contextvars.Context().run, fn, *args)``.
 - Nothing from a task arrives after ``await_`` has timed out, or after ``shutdown`` or ``ignore``.
 - If the owner ends, its tasks end. Those of ``task_supervisor.async_nolink`` and
   ``task_supervisor.async_stream_nolink`` are not linked, and go on.

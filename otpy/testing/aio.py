@@ -43,7 +43,7 @@ async def assert_receive(
     """
     timeout = in_seconds(timeout)
     expected = Expected(what, where)
-    timeout = TIMEOUTS.assert_receive if timeout is CONFIGURED else timeout
+    timeout = TIMEOUTS.assert_receive if TIMEOUTS.is_default(timeout) else timeout
     try:
         return await aio.receive(where=expected.matches, timeout=timeout)
     except ReceiveTimeout:
@@ -63,7 +63,7 @@ async def refute_receive(
     """
     timeout = in_seconds(timeout)
     expected = Expected(what, where)
-    timeout = TIMEOUTS.refute_receive if timeout is CONFIGURED else timeout
+    timeout = TIMEOUTS.refute_receive if TIMEOUTS.is_default(timeout) else timeout
     try:
         found = await aio.receive(where=expected.matches, timeout=timeout)
     except ReceiveTimeout:

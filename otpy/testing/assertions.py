@@ -71,6 +71,11 @@ class Timeouts:
     assert_receive = 0.1  # as ExUnit's
     refute_receive = 0.1
     eventually = 5.0
+    none_is_default = False  # whether ``timeout=None`` means these times, as in otpy 0.2
+
+    def is_default(self, timeout: object) -> bool:
+        """Return whether the ``timeout`` of an assertion about messages asks for the default."""
+        return timeout is CONFIGURED or (timeout is None and self.none_is_default)
 
 
 TIMEOUTS = Timeouts()
@@ -158,7 +163,8 @@ def assert_receive(
     """Wait up to ``timeout`` seconds for a message and take it out: ExUnit's ``assert_receive``.
 
     The default is the ini option ``otpy_assert_receive_timeout``, or 0.1 seconds, as in ExUnit.
-    ``timeout=None`` waits without a limit.
+    ``timeout=None`` waits without a limit. With the ini option ``otpy_timeout_none_is_default`` it
+    means the default instead, as in otpy 0.2, also for ``refute_receive``.
 
     ``assert_receive(Down, where=lambda down: down.ref == ref)``, ``assert_receive("pong")``. Raises
     ``AssertionError`` with ``message``, or with what is in the mailbox. In a coroutine use
@@ -166,7 +172,7 @@ def assert_receive(
     """
     timeout = in_seconds(timeout)
     expected = Expected(what, where)
-    timeout = TIMEOUTS.assert_receive if timeout is CONFIGURED else timeout
+    timeout = TIMEOUTS.assert_receive if TIMEOUTS.is_default(timeout) else timeout
     _check_may_wait("assert_receive", timeout)
     try:
         return process.receive(where=expected.matches, timeout=timeout)
@@ -216,7 +222,7 @@ def refute_receive(
     """
     timeout = in_seconds(timeout)
     expected = Expected(what, where)
-    timeout = TIMEOUTS.refute_receive if timeout is CONFIGURED else timeout
+    timeout = TIMEOUTS.refute_receive if TIMEOUTS.is_default(timeout) else timeout
     _check_may_wait("refute_receive", timeout)
     try:
         found = process.receive(where=expected.matches, timeout=timeout)

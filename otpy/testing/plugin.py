@@ -61,6 +61,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     for name in WAITS:
         parser.addini(f"otpy_{name}_timeout", f"seconds for which {name} waits by default")
     parser.addini(
+        "otpy_timeout_none_is_default",
+        "whether assert_receive and refute_receive take timeout=None for their default time",
+        type="bool",
+        default=False,
+    )
+    parser.addini(
         MARKER,
         "whether processes that a test leaves running on its node are no failure",
         type="bool",
@@ -79,6 +85,10 @@ def pytest_configure(config: pytest.Config) -> None:
             from otpy.testing.assertions import TIMEOUTS
 
             setattr(TIMEOUTS, name, _seconds(name, seconds))
+    if config.getini("otpy_timeout_none_is_default"):
+        from otpy.testing.assertions import TIMEOUTS
+
+        TIMEOUTS.none_is_default = True
 
 
 def _seconds(name: str, text: str) -> float:

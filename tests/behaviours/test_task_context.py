@@ -1,6 +1,6 @@
 """A task begins with a copy of its starter's context variables, whatever its kind."""
 
-from contextvars import ContextVar, copy_context
+from contextvars import Context, ContextVar, copy_context
 
 import pytest
 
@@ -47,6 +47,20 @@ def test_a_task_sees_the_variables_of_its_starter_and_changes_only_its_own(node,
     copy_context().run(starter)
     process.spawn(plain, self_pid(), green=True)
     assert process.receive(list, timeout=10) == ["user", None]
+
+
+@pytest.mark.parametrize("green", [False, True])
+def test_a_task_in_an_empty_context_sees_no_variables_as_in_0_2(node, green):
+    def work():
+        process.sleep(0)
+        return self_pid(), USER.get()
+
+    def starter():
+        USER.set("ann")
+        started = task.async_(Context().run, work, green=green)
+        assert task.await_(started) == (started.pid, None)
+
+    copy_context().run(starter)
 
 
 @pytest.mark.asyncio

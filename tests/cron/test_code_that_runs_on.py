@@ -176,3 +176,14 @@ def test_a_job_that_computes_past_its_timeout_is_interrupted(options):
         supervisor.start_link([(Cron, given)], strategy="one_for_one")
         cron.run_now("job")
         eventually(lambda: cron.last_run("job").state == "failed", PATIENCE)
+
+
+def test_without_wait_for_killed_the_next_attempt_and_slot_run_beside_the_code_as_in_0_2(
+    driver, options, start_supervised, quiet_log
+):
+    entry, more = {"timeout": 0.5, "max_attempts": 2}, {"queues": {"default": 1}}
+    start_supervised((Cron, options(RARELY, driver.query, entry, wait_for_killed=False, **more)))
+    for _ in range(2):
+        cron.run_now("job")
+    eventually(lambda: [row.state for row in cron.runs()] == ["failed"] * 2, PATIENCE)
+    assert driver.most > 1

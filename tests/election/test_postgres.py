@@ -268,6 +268,12 @@ def test_two_roles_share_the_schema_that_they_are_given(server, database, roles)
     assert isinstance(green.acquire(None, 5.0), Taken)
 
 
+def test_roles_that_name_their_own_schemas_get_a_table_each_as_in_0_2(roles):
+    for role, url in roles.items():
+        (store,) = stores(Postgres("job", url, schema=role), role)
+        assert isinstance(store.acquire(None, 5.0), Acquired)
+
+
 def test_the_schema_is_part_of_the_value():
     given = Postgres("job", "host=db", schema="shop")
     assert given == copy.copy(given) == replace(Postgres("job", "host=db"), schema="shop")

@@ -20,6 +20,8 @@ TESTS = """
         (lambda: assert_receive("x"), 0.2),
         (lambda: refute_receive("x"), 0.3),
         (lambda: eventually(lambda: False), 0.4),
+        (lambda: assert_receive("x", timeout=None), 0.2),
+        (lambda: refute_receive("x", timeout=None), 0.3),
     ])
     def test_default(node, wait, seconds):
         began = time.monotonic()
@@ -35,6 +37,9 @@ TESTS = """
             await aio.assert_receive("x")
         with pytest.raises(AssertionError, match="0.4 s"):
             await aio.eventually(lambda: False)
+        with pytest.raises(AssertionError, match="0.2 s"):
+            await aio.assert_receive("x", timeout=None)
+        await aio.refute_receive("x", timeout=None)
 """
 INI = """
     [pytest]
@@ -42,13 +47,14 @@ INI = """
     otpy_assert_receive_timeout = 0.2
     otpy_refute_receive_timeout = 0.3
     otpy_eventually_timeout = 0.4
+    otpy_timeout_none_is_default = true
 """
 
 
-def test_ini_options_set_the_defaults(pytester):
+def test_ini_options_set_the_defaults_and_the_meaning_of_none(pytester):
     pytester.makeini(INI)
     pytester.makepyfile(TESTS)
-    pytester.runpytest_subprocess("-p", "no:randomly").assert_outcomes(passed=4)
+    pytester.runpytest_subprocess("-p", "no:randomly", timeout=60).assert_outcomes(passed=6)
 
 
 def test_without_options_they_wait_as_in_the_released_version():

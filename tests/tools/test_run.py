@@ -519,3 +519,22 @@ def test_an_application_gets_its_configuration_from_pyproject_toml(run, tmp_path
     program = run(target)
     program.until("currency eur", f" runs {target}")
     assert program.end(signal.SIGTERM) == 0
+
+
+def test_options_give_the_application_the_switch_interval_and_the_log_of_0_2(run, tmp_path):
+    table = '[tool.otpy.applications.web_shop]\nmod = "old:Shop"\nenv.currency = "eur"\n'
+    (tmp_path / "pyproject.toml").write_text(table)
+    (tmp_path / "old.py").write_text("""
+import logging, sys
+from otpy import Application, application, supervisor
+
+class Shop(Application):
+    def start(self, how, arg):
+        found = application.spec("Shop").name, application.get_env("web_shop", "currency")
+        logging.warning("the first line\\n%s %s %.4f", *found, sys.getswitchinterval())
+        return supervisor.start_link([])
+""")
+    program = run("old:Shop", "--no-pyproject", "--switch-interval", "0.005", "--log-format", "raw")
+    program.until(" runs old:Shop")
+    assert program.end(signal.SIGTERM) == 0
+    assert "Shop None 0.0050" in program.lines

@@ -83,6 +83,7 @@ VALUES = {
     "--log-level": "error",
     "--log-format": "json",
     "--auto-connect": "once",
+    "--pyproject": "no",
     **dict.fromkeys(("--hidden", "--watchdog", "--prevent-overlapping-partitions"), "yes"),
 }
 AROUND = ["{}\n", "{}\r", "\ufeff{}\r\n", " {}\t"]

@@ -1,7 +1,7 @@
 """The formats of the log: text, or one JSON object in each line.
 
 An exception or a ``repr`` may quote data from outside. In neither format can that data begin a line
-of its own or send an escape sequence to a terminal.
+of its own or send an escape sequence to a terminal. The format "raw" lacks this protection.
 """
 
 import json
@@ -14,6 +14,7 @@ from typing import Any
 from otpy.terms.secrets import HIDDEN, is_secret_name, redacted_value
 from otpy.terms.texts import shown, text_of, traceback_of
 
+TEXT_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 MAX_TEXT = 2_000  # characters of a value that is no JSON
 MAX_LEVELS = 4  # of nested lists and dicts; deeper ones become text
 MAX_ITEMS = 1_000  # of a list or dict; a longer one becomes text
@@ -35,7 +36,7 @@ class TextFormatter(logging.Formatter):
     """Writes a record as text. Only its first line begins at the left margin."""
 
     def __init__(self) -> None:
-        super().__init__("%(asctime)s %(levelname)s %(name)s: %(message)s")
+        super().__init__(TEXT_FORMAT)
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the lines of the record."""
@@ -65,6 +66,13 @@ class JsonFormatter(logging.Formatter):
             fields[key if key not in fields else f"extra_{key}"] = value
         line = json.dumps(fields, ensure_ascii=False)
         return UNSAFE.sub(lambda found: f"\\u{ord(found[0]):04x}", line)
+
+
+def formatter_of(log_format: str) -> logging.Formatter:
+    """Return the formatter for a value of ``--log-format``."""
+    if log_format == "raw":
+        return logging.Formatter(TEXT_FORMAT)
+    return JsonFormatter() if log_format == "json" else TextFormatter()
 
 
 def _is_scalar(value: Any) -> bool:

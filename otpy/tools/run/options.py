@@ -47,7 +47,7 @@ LOOPBACK = "127.0.0.1"
 LEVELS = ("debug", "info", "warning", "error", "critical")
 SYNONYMS = {"warn": "warning", "fatal": "critical"}  # as in ``logging``
 YES, NO = ("true", "yes", "on", "1"), ("false", "no", "off", "0")
-FORMATS = ("text", "json")
+FORMATS = ("text", "json", "raw")
 HELP = "'otpy run --help' lists the options"
 EPILOG = """\
 exit codes: 0 stopped by a signal or finished, 1 the tree gave up, 2 usage error,
@@ -91,6 +91,7 @@ class Options(argparse.Namespace):
     log_level: str
     log_format: str
     nodes: int
+    pyproject: bool
 
 
 # The values. Each function raises ``ValueError`` with what it expected.
@@ -322,7 +323,13 @@ OWN_OPTIONS = (
     Option(
         "--log-level", "LEVEL", "debug, info (the default), warning, error", one_of(LEVELS), "info"
     ),
-    Option("--log-format", "FORMAT", "text (the default) or json", one_of(FORMATS), "text"),
+    Option(
+        "--log-format",
+        "FORMAT",
+        "text (the default), json, or raw: text that is neither indented nor escaped",
+        one_of(FORMATS),
+        "text",
+    ),
     Option("--nodes", "N", "run this many OS processes as nodes of one cluster (1)", whole(1), 1),
 )
 # An abbreviation that was unique among these keeps its meaning when flags are added.
@@ -351,6 +358,13 @@ OPTIONS = (
         "S",
         f"how long a computing thread keeps the GIL ({SWITCH_INTERVAL:g})",
         period_of,
+    ),
+    Option(
+        "--pyproject",
+        "true|false",
+        "take the name and environment of an Application class from pyproject.toml (true)",
+        truth_of,
+        True,
     ),
     *node_options(),
 )

@@ -46,7 +46,7 @@ from otpy.tools.run.exit_report import (
     user_processes,
 )
 from otpy.tools.run.health import Health, serve
-from otpy.tools.run.log_formats import JsonFormatter, TextFormatter, escaped
+from otpy.tools.run.log_formats import escaped, formatter_of
 from otpy.tools.run.options import Options, level_of, misspelt, node_arguments, unusual_paths
 from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, Pipe
 from otpy.tools.run.target import NoTarget, find, find_beam, start
@@ -133,8 +133,7 @@ class Program:
         return self._wait()
 
     def _log(self) -> None:
-        json = self.options.log_format == "json"
-        self.handler.setFormatter(JsonFormatter() if json else TextFormatter())
+        self.handler.setFormatter(formatter_of(self.options.log_format))
         level = level_of(self.options)
         self.handler.setLevel(level)
         if level > logging.DEBUG:
@@ -209,7 +208,7 @@ class Program:
                     for flag in ("strategy", "max_restarts", "max_seconds")
                     if (value := getattr(options, flag)) is not None
                 }
-                top = start(target, options.target, flags)
+                top = start(target, options.target, flags, options.pyproject)
                 if isinstance(top, str):
                     self.app = top
                 else:

@@ -137,11 +137,13 @@ def _is_maker(value: Any) -> bool:
     return not inspect.iscoroutinefunction(value)
 
 
-def start(target: Any, name: str, flags: dict[str, Any]) -> Pid | str:
+def start(target: Any, name: str, flags: dict[str, Any], pyproject: bool = True) -> Pid | str:
     """Start the tree, linked to the current process; return the pid of its supervisor.
 
     ``target`` comes from ``find``; ``flags`` are those of a list of children. An application has a
     master process of its own, so the result is its name; if it ends by itself, the node stops.
+    Without ``pyproject`` an application class is not looked up in ``pyproject.toml``.
+
     Raises what the start raises, and ``NoTarget`` if the function returned something else.
     """
     if isinstance(target, ApplicationSpec):
@@ -152,16 +154,16 @@ def start(target: Any, name: str, flags: dict[str, Any]) -> Pid | str:
         raise NoTarget(f"{name}() returned {shown(tree, 60)}; {EXPECTED}")
     if isinstance(tree, type) and issubclass(tree, Application):
         _refuse(flags, tree.__name__)
-        return _start_application(_spec_of(tree))
+        return _start_application(_spec_of(tree, pyproject))
     if isinstance(tree, type):
         _refuse(flags, tree.__name__)
         return supervisor.start_link(tree)
     return supervisor.start_link(list(tree), **flags)
 
 
-def _spec_of(module: type[Application]) -> ApplicationSpec:
+def _spec_of(module: type[Application], pyproject: bool) -> ApplicationSpec:
     """Return the specification of an application class, from ``pyproject.toml`` if it is there."""
-    name = name_of_class(module)
+    name = name_of_class(module) if pyproject else None
     if name is None:
         return ApplicationSpec(module.__name__, mod=(module, None))
     return find_application(name, [])
