@@ -1,4 +1,9 @@
-"""Connections to the MySQL or MariaDB server that takes writes, whose every wait has a deadline."""
+"""Connections to the MySQL or MariaDB server that takes writes, whose every wait has a deadline.
+
+PyMySQL has no public way to change a time limit, to learn whether a statement is under way, or to
+say how secure a given socket is. So this module uses private names, and ``pyproject.toml`` gives
+the package an upper bound.
+"""
 
 import socket
 import ssl
@@ -53,6 +58,7 @@ class Connection(pymysql.Connection):  # type: ignore[type-arg,unused-ignore]
     def __init__(self, **options: Any) -> None:
         self._busy = threading.RLock()
         self._is_answered = True
+        self._was_closed = False
         self._result: Any = None
         base: Any = super()
         base.__init__(defer_connect=True, **options)
@@ -60,7 +66,7 @@ class Connection(pymysql.Connection):  # type: ignore[type-arg,unused-ignore]
     @property
     def is_lost(self) -> bool:
         """True if the connection has ended without ``close``."""
-        return not self.open and not vars(self).get("_closed")
+        return not self.open and not self._was_closed
 
     def limit(self, until: float | None) -> None:
         """Set the deadline of what follows."""
@@ -121,6 +127,7 @@ class Connection(pymysql.Connection):  # type: ignore[type-arg,unused-ignore]
 
     def close(self) -> None:
         """Close the connection, also if it is closed already."""
+        self._was_closed = True
         self.limit(0.0)
         with suppress(pymysql.Error):
             super().close()

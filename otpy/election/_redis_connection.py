@@ -67,7 +67,11 @@ class Connection:
 
 
 class _OverSocket(redis.Connection):
-    """redis-py's connection over a socket that is open already. It never connects again."""
+    """redis-py's connection over a socket that is open already. It never connects again.
+
+    redis-py has no public way to take a socket, or to leave out its own greeting, so
+    ``pyproject.toml`` gives the package an upper bound.
+    """
 
     def __init__(self, connected: socket.socket) -> None:
         base: Any = super()
