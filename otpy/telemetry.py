@@ -409,6 +409,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     ),
     "horde_children_fail": ("the horde", "Children pause, wait for their names, or were given up"),
     "horde_children_unplaced": ("the horde", "No node has room for some children"),
+    "horde_outdated_node": ("the horde or registry", "A connected node runs it on otpy 0.2"),
     "horde_requests_wait": ("the horde", "Requests have waited 10 s for the process of a key"),
     "horde_store": ("the horde", "`load_state` or `save_state` raises"),
     "horde_store_slow": ("the horde", "`load_state` or `save_state` has not returned for 5 s"),

@@ -1,16 +1,12 @@
 """A replica's part of a server: it carries out the effects of ``crdt/_machines/exchange.py``."""
 
 import threading
-from collections.abc import Callable
 from typing import Any
-
-import msgspec
 
 from otpy import process
 from otpy.crdt._machines.exchange import Discover, Effects, Exchange, Send, SendChanges
-from otpy.crdt._machines.messages import Message, Update, in_steps, packing, reading
+from otpy.crdt._machines.messages import Message, Received, in_steps, packing, reading
 from otpy.crdt._machines.replicated_map import Key
-from otpy.distribution.handshake import NAMED_FIELDS
 from otpy.runtime.process_state import Process
 from otpy.terms.messages import Down, NodeDown, NodeUp
 from otpy.terms.names import At
@@ -26,13 +22,10 @@ class Replica:
     """The replicated map of a server, and its peers on other nodes.
 
     The peers have the same local name. The map is changed only under the lock, because other
-    processes of the node write it, too. ``as_released`` converts a value for a peer of otpy 0.2.
+    processes of the node write it, too.
     """
 
-    def __init__(
-        self, me: Process, name: str, as_released: Callable[[Any], Any] | None = None
-    ) -> None:
-        self.as_released = as_released
+    def __init__(self, me: Process, name: str) -> None:
         self.me = me
         self.name = name
         self.exchange = Exchange(me.pid)
@@ -95,6 +88,9 @@ class Replica:
         if message is None or message.pid.node in connections.hidden:
             return []
         connected = connections.peers.get(message.pid.node) == message.pid.creation
+        return self._apply(message, connected, now)
+
+    def _apply(self, message: Received, connected: bool, now: float) -> list[Key]:
         with self.lock:
             changed, effects = self.exchange.message(message, now, connected)
         self.do(effects)
@@ -123,10 +119,7 @@ class Replica:
                     steps = packing(self.me.pid, changes, True)
                     self._send(pid, in_steps(steps, yield_between_steps))
                 case Discover(node):
-                    with self.lock:
-                        greeting = self.exchange.greeting()
-                    self._send(At(self.name, node), greeting)
-                    self._expect(node)
+                    self._greet(node)
                 case Watch(pid):
                     self._demonitor(pid.node)
                     self.watched[process.monitor(pid)] = pid
@@ -135,7 +128,10 @@ class Replica:
                         del self.watched[ref]
                         process.demonitor(ref, flush=True)
 
-    def _expect(self, node: str) -> None:
+    def _greet(self, node: str) -> None:
+        with self.lock:
+            greeting = self.exchange.greeting()
+        self._send(At(self.name, node), greeting)
         if self.expects and node not in self.exchange.peers:
             self._demonitor(node)
             self.greeted[node] = process.monitor(At(self.name, node))
@@ -146,17 +142,6 @@ class Replica:
             process.demonitor(ref, flush=True)
 
     def _send(self, to: Pid | At, message: Message) -> None:
-        convert, router = self.as_released, self.me.node.router
-        if (
-            convert
-            and router
-            and isinstance(message, Update)
-            and not router.understands(to.node, NAMED_FIELDS)
-        ):
-            entries = [
-                (key, events, [*map(convert, values)]) for key, events, values in message.entries
-            ]
-            message = msgspec.structs.replace(message, entries=entries)
         process.send(to, (TAG, message.to_tuple()))
 
 

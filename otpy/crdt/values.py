@@ -1,7 +1,7 @@
 """The forms in which keys and values stand in a replicated map.
 
-A replica passes on what it cannot read, so a value that is not a scalar is encoded. Replicas of
-otpy 0.2 read fields by position, and may join at any time or pass entries on to newer ones.
+A replica passes on what it cannot read, so a value that is not a scalar is encoded. A presence of
+otpy 0.2 reads fields by position, and may join at any time or pass entries on to newer ones.
 
 | what | stored as | otpy 0.2 |
 |---|---|---|
@@ -41,7 +41,7 @@ def stored(value: Any) -> Any:
     named = encode(value, "value")
     try:
         released = encode_released(value, "value")
-    except NotSendable as error:  # a registry of otpy 0.2 crashes on a value that it cannot read
+    except NotSendable as error:  # a replica of otpy 0.2 may crash on a value that it cannot read
         released = encode_released(("unreadable", str(error)))
     return (named,) if named == released else (released, named)
 

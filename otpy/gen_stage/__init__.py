@@ -84,8 +84,7 @@ class GenStage(GenServer[S], Generic[S]):
 
     An event that a consumer's node cannot read is not confirmed, and does not count as a delivery.
     If the producer keeps it, that reports ``stage_events_wait``. When 10,000 such events wait, the
-    consumer gets no more in their place. With a producer on otpy 0.2, no later event is confirmed
-    until this consumer can read the event or ends. A producer that cannot read the ``selector`` or
+    consumer gets no more in their place. A producer that cannot read the ``selector`` or
     ``partition`` of a subscription ends it with ``("unreadable", why)``.
     """
 

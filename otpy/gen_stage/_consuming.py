@@ -12,7 +12,7 @@ from otpy.behaviours.results import UNSET, NoReply
 from otpy.gen_stage._items import MORE, Again, Due, Ending, Handling, SubscribeTo, Subscribing
 from otpy.gen_stage._machine import Dispatcher
 from otpy.gen_stage._messages import Ask, Closed, Events, Leave, Subscribe, Subscription
-from otpy.gen_stage._subscriptions import Upstream, announce_stop_to, located
+from otpy.gen_stage._subscriptions import Upstream, located, subscribe
 from otpy.gen_stage._unreadable import Keeps, ReadAgain, read_message
 from otpy.runtime.delivery import send_from
 from otpy.runtime.logger import logger
@@ -73,8 +73,7 @@ class ConsumingLoop(Loop):
         upstream = Upstream(Subscription(producer, ref), request, self._now())
         self.upstreams[ref] = upstream
         if producer is not None:
-            announce_stop_to(self.proc.node, producer)
-            process.send(producer, Subscribe(ref, self.proc.pid, request.options))
+            subscribe(self.proc.node, producer, Subscribe(ref, self.proc.pid, request.options))
         return upstream
 
     def _subscribed(self, kind: str, upstream: Upstream) -> Any:
@@ -134,7 +133,7 @@ class ConsumingLoop(Loop):
         upstream = self.upstreams.get(item.ref)
         if upstream is None:
             return None
-        upstream.unreadable.read_again(self._unconfirmed(upstream))
+        upstream.unreadable.read_again()
         self._read_later(upstream)
         return self._take()
 
@@ -217,7 +216,7 @@ class ConsumingLoop(Loop):
             self.inputs.append((self.number, upstream, count))
             held = count
         elif intake.confirms:
-            confirmed = intake.confirm(count)
+            confirmed = count
         if demand or confirmed or held:
             intake.open += demand
             subscription = upstream.subscription
@@ -245,8 +244,8 @@ class ConsumingLoop(Loop):
             if (left := self.urgent.pop(ref, 0) - count) > 0:
                 self.urgent[ref] = left
             source = self.upstreams.get(ref)
-            if source is not None and (confirmed := source.intake.confirm(count)):
-                process.send(source.subscription.pid, Ask(ref, 0, confirmed))
+            if source is not None:
+                process.send(source.subscription.pid, Ask(ref, 0, count))
 
     def _closed(self, item: Closed) -> Any:
         return self._end(self.upstreams.get(item.ref), ("cancel", item.reason))

@@ -22,7 +22,7 @@ from otpy.gen_stage._items import DrainCheck
 from otpy.gen_stage._machine import NO_LIMIT
 from otpy.gen_stage._messages import Cancel, Drain, Flush
 from otpy.gen_stage._producing import ProducingLoop
-from otpy.gen_stage._subscriptions import Upstream, knows_drain
+from otpy.gen_stage._subscriptions import Upstream
 from otpy.runtime import process_state
 from otpy.runtime.process_state import LEAVE, Effects, System
 from otpy.terms.errors import ProcessExit
@@ -58,7 +58,7 @@ class DrainingLoop(ProducingLoop):
         return [
             Message(proc.pid, upstream.subscription.pid, self._drain_of(upstream))
             for upstream in list(self.upstreams.values())
-            if knows_drain(proc.node, upstream.subscription.pid)
+            if upstream.subscription.pid is not None
         ]
 
     def _waits_for_its_source(self) -> bool:
@@ -101,8 +101,7 @@ class DrainingLoop(ProducingLoop):
             process.send_after(self.proc.pid, DrainCheck(-1), self.stop_by, abs=True)
         self._flush()
         for downstream in self.downstreams.values():
-            if knows_drain(self.proc.node, downstream.address):
-                process.send(downstream.address, Drain(downstream.subscription.ref))
+            process.send(downstream.address, Drain(downstream.subscription.ref))
         self._later()
         return None
 
@@ -113,13 +112,11 @@ class DrainingLoop(ProducingLoop):
         self.flushing = True
         if self.dispatcher is not None:
             self._set_demand("forward")
-        for ref, upstream in self.upstreams.items():
+        for upstream in self.upstreams.values():
             producer = upstream.subscription.pid
             upstream.intake.ended = True  # no batch waits for more events
-            if knows_drain(self.proc.node, producer):
+            if producer is not None:
                 process.send(producer, self._drain_of(upstream))
-            elif producer is not None:
-                process.send(producer, Cancel(ref, "shutdown"))
 
     def _on_drain(self, item: Drain) -> Any:
         """Handle the notice that a producer or a consumer of this stage is being shut down."""

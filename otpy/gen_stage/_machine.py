@@ -751,8 +751,6 @@ class Intake:
         "size",
         "step",
         "unread",
-        "unsettled",
-        "withheld",
     )
 
     def __init__(
@@ -777,8 +775,6 @@ class Intake:
         self.due: float | None = None  # when ``take`` may return events, if it returned none
         self.ended = False  # no more events will come
         self.unread = 0  # events that the consumer keeps until it can read them
-        self.withheld = 0  # handled events that are not confirmed, because they follow unread ones
-        self.unsettled = 0  # events to handle before those that were read late are handled
         self._lists: deque[tuple[list[Any], bool]] = deque()
         self._arrived: deque[tuple[float, int]] = deque()  # for batches: when, and how many
         self._recent: deque[tuple[float, int]] = deque()  # for rates: handled when, and how many
@@ -864,30 +860,16 @@ class Intake:
                 arrived.appendleft((when, size - count))
             count -= min(size, count)
 
-    def keep_unread(self, count: int, unconfirmed: int = 0) -> int:
+    def keep_unread(self, count: int) -> int:
         """Note that ``count`` events are kept unread now; return the change of demand.
 
         Other events are asked for in their place, and that demand is taken back when they have been
-        read and put. ``unconfirmed`` events are handled by then, and not yet passed to ``confirm``.
+        read and put.
         """
         demand = min(count, MAX_UNREAD) - min(self.unread, MAX_UNREAD)
-        self.unread, self.unsettled = count, self.size + unconfirmed
+        self.unread = count
         self.open += demand
         return demand
-
-    def confirm(self, count: int) -> int:
-        """Return how many events to confirm now that ``count`` more are done.
-
-        A confirmation is a number of events from the front, so none may pass an unread event.
-        """
-        if not (self.unread or self.unsettled):
-            return count
-        self.withheld += count
-        self.unsettled = max(0, self.unsettled - count)
-        if self.unread or self.unsettled:
-            return 0
-        count, self.withheld = self.withheld, 0
-        return count
 
     def handled(self, count: int) -> int:
         """Note that ``count`` events were handled; return how many to ask for."""

@@ -114,7 +114,7 @@ class Leave(msgspec.Struct, Notice, frozen=True):
 
 
 class Drain(msgspec.Struct, Notice, frozen=True):
-    """The sender is being shut down. Only nodes with ``DRAINS`` in their hello get this.
+    """The sender is being shut down.
 
     A producer answers with ``Closed``: at once, or with ``more`` after its last event if it stops,
     too. A consumer handles its incomplete batch.
@@ -127,8 +127,7 @@ class Drain(msgspec.Struct, Notice, frozen=True):
 class Flush(msgspec.Struct, Notice, frozen=True):
     """An earlier stage is being shut down, and waits for the events that were sent so far.
 
-    The consumer handles its incomplete batch, and collects later events as usual. Only nodes with
-    ``DRAINS`` in their hello get this.
+    The consumer handles its incomplete batch, and collects later events as usual.
     """
 
     ref: Ref

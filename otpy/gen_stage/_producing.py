@@ -10,6 +10,7 @@ from typing import Any
 from otpy import process
 from otpy.behaviours._loop import OwnItem
 from otpy.behaviours.results import UNSET
+from otpy.distribution._outdated import is_outdated
 from otpy.gen_stage._consuming import LOG, ConsumingLoop
 from otpy.gen_stage._items import Asking, Done, Ending, Failing, Subscribing
 from otpy.gen_stage._machine import NO_LIMIT, PartitionDispatcher, Send
@@ -23,12 +24,13 @@ from otpy.gen_stage._messages import (
     Subscribe,
     Subscription,
 )
+from otpy.gen_stage._outdated import refuse
 from otpy.gen_stage._results import Emit
-from otpy.gen_stage._subscriptions import Downstream, knows_drain
+from otpy.gen_stage._subscriptions import Downstream
 from otpy.gen_stage._unreadable import GiveBack, Keeps, OfferAgain
 from otpy.runtime.delivery import send_from
 from otpy.runtime.problems import Problem
-from otpy.runtime.unreadable import READS_GAPS, RETRY_INTERVAL
+from otpy.runtime.unreadable import RETRY_INTERVAL
 from otpy.terms.messages import Down
 from otpy.terms.pid import Ref
 from otpy.terms.plain import pid_text
@@ -63,6 +65,10 @@ class ProducingLoop(ConsumingLoop):
 
     def _subscribe_consumer(self, item: Subscribe) -> Any:
         dispatcher, options = self.dispatcher, item.options
+        node, peer = self.proc.node, item.consumer.node
+        if is_outdated(node, peer):
+            process.send(item.consumer, Closed(item.ref, refuse(node, peer)))
+            return None
         if dispatcher is None:
             process.send(item.consumer, Closed(item.ref, "not_a_producer"))
             return None
@@ -84,11 +90,10 @@ class ProducingLoop(ConsumingLoop):
         subscription = Subscription(item.consumer, item.ref)
         address = item.ref if item.alias else item.consumer
         self.downstreams[item.ref] = Downstream(subscription, monitor, options, address)
-        self.downstreams[item.ref].proc = self.proc.node.procs.get(item.consumer)
+        self.downstreams[item.ref].proc = node.procs.get(item.consumer)
         self.monitors[monitor] = item.ref
-        router = self.proc.node.router
         keeps = dispatcher.subscribers[item.ref].flight is not None
-        if keeps and router is not None and router.understands(item.consumer.node, READS_GAPS):
+        if keeps and not node.is_here(item.consumer):
             process.send(address, Keeps(item.ref))
 
         def callback(_: Any, state: Any) -> Any:
@@ -225,9 +230,7 @@ class ProducingLoop(ConsumingLoop):
     def _send_flush(self, refs: list[Ref]) -> None:
         """Tell these consumers to handle the events that they have, even in incomplete batches."""
         for ref in dict.fromkeys(refs):
-            address = self.downstreams[ref].address
-            if knows_drain(self.proc.node, address):
-                process.send(address, Flush(ref))
+            process.send(self.downstreams[ref].address, Flush(ref))
 
     def _report(self) -> None:
         """Hand on what the dispatcher has noted besides events to send."""

@@ -20,7 +20,7 @@ from otpy.gen_stage._messages import (
     Subscribe,
     Subscription,
 )
-from otpy.gen_stage._subscriptions import Upstream, announce_stop_to, located
+from otpy.gen_stage._subscriptions import Upstream, located, subscribe
 from otpy.gen_stage._unreadable import Keeps, read_message
 from otpy.runtime import waiting
 from otpy.runtime._current import (
@@ -103,7 +103,7 @@ class Stream(ClosingIterator, Generic[T]):
             return  # a dead process has no subscriptions
         mine = current_or_none() is me
         for ref, upstream in upstreams.items():
-            taken = upstream.intake.confirm(self._size - left if upstream is self._from else 0)
+            taken = self._size - left if upstream is self._from else 0
             upstream.unreadable.forget()
             producer, leave = upstream.subscription.pid, Leave(ref, NORMAL, taken)
             if mine:
@@ -167,8 +167,7 @@ class Stream(ClosingIterator, Generic[T]):
         self._upstreams[ref] = Upstream(Subscription(producer, ref), request, now)
         accept_unread(me.node, ref, self._upstreams[ref])
         if producer is not None:
-            announce_stop_to(me.node, producer)
-            process.send(producer, Subscribe(ref, me.pid, options, alias=True))
+            subscribe(me.node, producer, Subscribe(ref, me.pid, options, alias=True))
             process.send(producer, Ask(ref, options.max_demand))
 
     def _retry_absent(self, me: Process) -> list[float]:
@@ -190,9 +189,7 @@ class Stream(ClosingIterator, Generic[T]):
         demand = upstream.intake.handled(count)
         if demand and upstream.end is None:
             ref = upstream.subscription.ref
-            process.send(
-                upstream.subscription.pid, Ask(ref, demand, upstream.intake.confirm(demand))
-            )
+            process.send(upstream.subscription.pid, Ask(ref, demand, demand))
 
     def _wait(self, timeout: float | None) -> None:
         mine = self._upstreams

@@ -2,15 +2,16 @@
 
 from typing import Any
 
+from otpy import process
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._machines.supervision import is_demotion
 from otpy.gen_stage._items import FIRST_PAUSE, LAST_PAUSE, Again, SubscribeTo
-from otpy.gen_stage._messages import Drain, Options, Subscription
+from otpy.gen_stage._messages import Drain, Options, Subscribe, Subscription
+from otpy.gen_stage._outdated import cancel_if_outdated
 from otpy.gen_stage._unreadable import UnreadableEvents
 from otpy.runtime.names import where
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
-from otpy.terms.handover import DRAINS
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILLED, NOCONNECTION, NORMAL, is_shutdown, is_word
@@ -21,19 +22,13 @@ def located(me: Process, producer: Any) -> Pid | At | None:
     return producer if isinstance(producer, At) else where(me, producer)
 
 
-def knows_drain(node: Node, dest: Pid | At | Ref | None) -> bool:
-    """Return whether the stage at ``dest`` knows the message ``Drain``."""
-    if dest is None:
-        return False
-    return node.is_here(dest) or (
-        node.router is not None and node.router.understands(dest.node, DRAINS)
-    )
-
-
-def announce_stop_to(node: Node, producer: Pid | At) -> None:
-    """Let the node of a producer learn of a graceful stop of this one, so it blames no event."""
+def subscribe(node: Node, producer: Pid | At, request: Subscribe) -> None:
+    """Send a subscription to a producer."""
+    process.send(producer, request)
     if not node.is_here(producer):
+        # The producer's node must learn of a graceful stop of this one, so it blames no event.
         node.own(Departures).hook(node)
+        cancel_if_outdated(node, producer, request.ref)
 
 
 class Upstream:

@@ -1,9 +1,8 @@
 """The events of a subscription that the consumer's node cannot read.
 
-Three messages concern them, and only pass between nodes that know them. ``Keeps`` tells a new
-consumer that the producer keeps the events in flight. The consumer then sends ``GiveBack`` for
-those that it cannot read, and ``OfferAgain`` once it can. Any other consumer keeps them itself, and
-confirms nothing that follows them.
+``Keeps`` tells a new consumer on another node that the producer keeps the events in flight. The
+consumer then sends ``GiveBack`` for those that it cannot read, and ``OfferAgain`` once it can. Any
+other consumer keeps them itself.
 """
 
 import logging
@@ -118,7 +117,7 @@ class UnreadableEvents:
         else:
             self._send(Ask(item.ref, intake.keep_unread(len(self.unread))))
 
-    def read_again(self, unconfirmed: int = 0) -> None:
+    def read_again(self) -> None:
         """Take the events that can be read by now, or ask the producer for them."""
         assert self.unread is not None
         intake, ref, now = self.intake, self.subscription.ref, current().node.clock.now()
@@ -129,7 +128,7 @@ class UnreadableEvents:
             self._send(OfferAgain(ref))
         elif read:
             intake.put([one.event for one in read], False, now)
-            self._send(Ask(ref, intake.keep_unread(len(self.unread), unconfirmed)))
+            self._send(Ask(ref, intake.keep_unread(len(self.unread))))
 
     def forget(self) -> None:
         """Give up the events that cannot be read, because the subscription is over."""

@@ -1,8 +1,8 @@
 """Keeps the names in the entries of running children equal to those in the registries.
 
 An entry has the names that its child took when it started, and they stay reserved while the child
-is away. A running child may give one up. The entries of otpy 0.2 have no names at all, so each
-newer node looks them up for itself.
+is away. A running child may give one up. An entry that remains from otpy 0.2 has no names, so each
+node looks them up for itself.
 """
 
 from collections.abc import Iterable
@@ -23,8 +23,7 @@ class ChildNames:
         self.node = node
         self.children = children
         self.registries = node.own(Registries)
-        self.unregistered = 0  # the counts of the registries at the last check
-        self.writes: int = 0
+        self.unregistered = 0  # the count of the registries at the last check
         self.suspects: dict[Key, None] = {}  # children that lacked a name at the last check
 
     def learn(self, keys: Iterable[Key]) -> None:
@@ -43,18 +42,14 @@ class ChildNames:
             names += [claim(name, key) for key in keys]
         return tuple(names)
 
-    def check(self, tenures: dict[Key, Tenure], members: list[Pid]) -> None:
+    def check(self, tenures: dict[Key, Tenure]) -> None:
         """Update the names, once per second. A name counts as given up at the second check."""
         tables = list(self.registries.table.values())
         unregistered = sum(one.names.unregistered for one in tables)
-        writes = sum(sum(list(one.replica.map.vector.values())) for one in tables)
         before, self.suspects = self.suspects, {}
         if before or unregistered != self.unregistered:
             self._check_own(tenures, before)
-        if before or writes != self.writes:
-            for owner in filter(self.children.is_released, members):
-                self._check_released(owner, before)
-        self.unregistered, self.writes = unregistered, writes
+        self.unregistered = unregistered
 
     def _check_own(self, tenures: dict[Key, Tenure], suspects: dict[Key, None]) -> None:
         children, node = self.children, self.node
@@ -67,16 +62,5 @@ class ChildNames:
             if key in suspects:
                 tenure.names = tuple(held)
                 children.started(key, pid, tuple(one.claim for one in held))
-            else:
-                self.suspects[key] = None
-
-    def _check_released(self, owner: Pid, suspects: dict[Key, None]) -> None:
-        children = self.children
-        for key in list(children.owned.get(owner, ())):
-            entry = children.entries[key][1]
-            if entry.pid is None or (names := self._held_by(entry.pid)) == entry.facts.names:
-                continue
-            if names or key in suspects:
-                children.learn_names(key, names)
             else:
                 self.suspects[key] = None

@@ -14,14 +14,15 @@ from weakref import WeakValueDictionary
 from otpy import gen_server, process
 from otpy.behaviours._ended import Ended
 from otpy.behaviours._internal_server import InternalServer
-from otpy.behaviours.results import Ok, Reply
+from otpy.behaviours.results import Ok, Reply, Stop
 from otpy.crdt._machines.messages import BLOCK_ROWS
 from otpy.crdt._machines.replicated_map import Key
-from otpy.crdt.replica import Replica, yield_between_steps
+from otpy.crdt.replica import yield_between_steps
 from otpy.crdt.values import cause_of, loaded, loaded_or_cause
 from otpy.distribution.codec import DecodeError
 from otpy.horde import _listing
 from otpy.horde._machines.registry import Conflict, Names, Registered, Undecided, Unregistered
+from otpy.horde._outdated import HordeReplica
 from otpy.runtime._current import current
 from otpy.runtime.dead_pids import DeadPids
 from otpy.runtime.logger import logger
@@ -59,10 +60,10 @@ class Registry:
         self.all = me.node.own(Registries)
         self.name = name
         self.pid = me.pid
-        self.replica = Replica(me, local_key(name))
+        title = f"horde.registry {local_key(name)}"
+        self.replica = HordeReplica(me, local_key(name), title)
         self.names = Names(self.replica.map, me.node.is_here, reports, asks)
         self.ended = Ended(me.pid, CHANGED)
-        title = f"horde.registry {local_key(name)}"
         problem = Problem(me.node, LOG, "unreadable_values", title)
         # The keys of entries that a reader has left out, or that the listeners do not know yet.
         self.unread: Unread[Key] = Unread(problem, f"{title} has entries that cannot be read")
@@ -147,6 +148,8 @@ class RegistryServer(InternalServer[State]):
         me = current()
         listeners, resolve = arg["listeners"], arg["resolve"]
         registry = Registry(arg["name"], me, bool(listeners), resolve is not None)
+        if (refusal := registry.replica.start_refusal()) is not None:
+            return Stop(("outdated_node", refusal))
         registries = me.node.own(Registries)
         me.node.delivery.death_listeners["horde"] = registries.deaths.mark_dead
         me.node.end_listeners["horde"] = registries.ended

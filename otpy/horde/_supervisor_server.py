@@ -17,6 +17,7 @@ from typing import Any, Literal
 from weakref import WeakValueDictionary
 
 from otpy import gen_server, process
+from otpy.behaviours import results
 from otpy.behaviours._children import Trees
 from otpy.behaviours._internal_server import InternalServer, as_request, reply
 from otpy.behaviours._machines.supervision import Child
@@ -24,7 +25,7 @@ from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import NoReply, Ok, Reply
 from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT
 from otpy.crdt._machines.replicated_map import Key
-from otpy.crdt.replica import TICK_MESSAGE, Replica
+from otpy.crdt.replica import TICK_MESSAGE
 from otpy.distribution.codec import DecodeError, decode, decode_exact, encode
 from otpy.horde import _events, _listing, _moves
 from otpy.horde._child_names import ChildNames
@@ -44,11 +45,12 @@ from otpy.horde._machines.supervisor import (
     Stop,
 )
 from otpy.horde._moves import Move, Moves
+from otpy.horde._outdated import HordeReplica
 from otpy.horde._registry_server import Registries
 from otpy.horde._reports import Reports
 from otpy.horde._runner import Report, Rules, Runner
 from otpy.horde._tenure import ChildName, Tenure
-from otpy.horde._values import named_spec, released_entry
+from otpy.horde._values import named_spec
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import queue_length
@@ -101,7 +103,8 @@ class Horde:
     def __init__(self, options: Options, me: Process) -> None:
         self.options = options
         self.pid = me.pid
-        self.replica = Replica(me, local_key(options.name), released_entry)
+        name = local_key(options.name)
+        self.replica = HordeReplica(me, name, f"the horde {name}")
         given = options.distribution
         distribution: Distribution = "function" if callable(given) else given
         self.children = Children(self.replica.map, me.pid, distribution, options.max_children)
@@ -183,6 +186,8 @@ class HordeServer(InternalServer[State]):
         me = current()
         me.node.own(Trees).hook(me.node)
         horde = Horde(arg, me)
+        if (refusal := horde.replica.start_refusal()) is not None:
+            return results.Stop(("outdated_node", refusal))
         children = horde.children
         me.node.own(Hordes).table[local_key(arg.name)] = horde
         me.node.listings["horde"] = partial(_listing.hordes, me.node, me.node.own(Hordes))
@@ -249,11 +254,15 @@ class HordeServer(InternalServer[State]):
         if not horde.replica.exchange.is_synced():
             return
         early, state.early = state.early, {}
+        # An empty horde stands by beside one of otpy 0.2, which may run any child except a key.
+        refusal = None if horde.children.owned else horde.replica.refusal()
         for (_, key, spec, node, named), from_ in early.values():
             able = [one for one in horde.able() if node in (None, one.node)]
-            owner = horde.children.first_owner(spec, able)
+            owner = horde.children.best(spec, able)
             old = horde.children.entry(key)  # the key of ``horde.call`` may have been used before
-            if not horde.liveness.has_quorum():
+            if refusal is not None and type(key) is not bytes:
+                reply(from_, (False, ("start", ("outdated_node", refusal))))
+            elif not horde.liveness.has_quorum():
                 reply(from_, (False, "quorum_not_met"))
             elif old is not None and old.state not in ("given_up", "ended"):
                 reply(from_, (False, "already_present"))
@@ -343,7 +352,7 @@ class HordeServer(InternalServer[State]):
                 children.forget_supervisor(pid)
         children.forget(now, members, max(losses, default=None))
         children.join()
-        state.names.check(state.tenures, members)
+        state.names.check(state.tenures)
         if horde.options.redistribution == "active":
             self._redistribute(state, MOVES_AT_ONCE)
         state.compare_all = True

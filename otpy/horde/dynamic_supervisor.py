@@ -138,8 +138,8 @@ def start_link(
     request for ``idle_timeout``. With ``save_interval`` a changed state is saved within that time
     instead of before each reply; with ``float("inf")`` only when the process stops.
 
-    Raises ``BadArgument``, ``BadFlags``, ``NotAName`` and ``AlreadyStarted``; in a coroutine
-    ``WouldBlockLoop``.
+    Raises ``BadArgument``, ``BadFlags``, ``NotAName`` and ``AlreadyStarted``; ``StartError`` if a
+    connected node runs this horde on otpy 0.2; in a coroutine ``WouldBlockLoop``.
     """
     max_seconds = in_seconds(max_seconds)
     takeover_after = in_seconds(takeover_after)

@@ -107,8 +107,9 @@ def start_link(
     once, in a process of its own on one of the two nodes. If it fails or takes more than 5 s, the
     first process keeps the key, as it does without ``resolve``.
 
-    Raises ``BadArgument``, ``NotAName``, ``NotSendable`` and ``AlreadyStarted``; in a coroutine
-    ``WouldBlockLoop``. ``Horde.Registry.start_link/1``.
+    Raises ``BadArgument``, ``NotAName``, ``NotSendable`` and ``AlreadyStarted``; ``StartError`` if
+    a connected node runs this registry on otpy 0.2; in a coroutine ``WouldBlockLoop``.
+    ``Horde.Registry.start_link/1``.
     """
     current_for_blocking("horde.registry.start_link")
     given = _options(name, keys, listeners, meta, resolve)

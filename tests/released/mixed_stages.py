@@ -1,6 +1,8 @@
-"""What ``test_hand_over.py`` has its nodes do with stages."""
+"""Stages on a node of ``mixed_node``."""
 
-from otpy import At, GenStage, gen_stage, process, self_pid, supervisor
+from itertools import islice
+
+from otpy import At, CallExit, Exit, GenStage, gen_stage, process, self_pid, supervisor
 from otpy.gen_stage import Consumer, Emit, Producer
 
 
@@ -14,8 +16,8 @@ class Source(GenStage):
 
 class Sink(GenStage):
     def init(self, arg):
-        test, producer = arg
-        options = {"batch": (2, 600.0), "max_deliveries": 1, "own": "option"}
+        test, producer, own = arg
+        options = {"batch": (2, 600.0), "max_deliveries": 1, **own}
         return Consumer(test, subscribe_to=[(producer, options)])
 
     def handle_events(self, events, from_, test):
@@ -27,7 +29,24 @@ def start_producer():
 
 
 def consume_and_stop(to):
-    top = supervisor.start_link([(Sink, (self_pid(), At("source", to)))])
+    top = supervisor.start_link([(Sink, (self_pid(), At("source", to), {"own": "option"}))])
     first = process.receive(list, timeout=30.0)
     supervisor.stop(top)
     return [first, process.receive(list, timeout=0)]
+
+
+def stop_producer():
+    gen_stage.stop("source")
+
+
+def end_of_consumer(to):
+    pid = gen_stage.start_link(Sink, (self_pid(), At("source", to), {}))
+    return process.receive(Exit, where=lambda one: one.pid == pid, timeout=30.0).reason
+
+
+def streamed(to):
+    """Return the three events of a producer, or the reason why the stream has failed."""
+    try:
+        return [*islice(gen_stage.stream(At("source", to)), 3)]
+    except CallExit as error:
+        return error.reason

@@ -1,9 +1,9 @@
-"""A released node gives no proof that a request was not handled, and knows no backoff or drain."""
+"""Calls, limits of mailboxes, back-off and draining between this version and a release."""
 
 import pytest
 
 from tests.released.members import ask_all
-from tests.released.released import RELEASES, SECOND
+from tests.released.released import LATEST, RELEASES
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -42,7 +42,7 @@ def test_a_released_supervisor_starts_a_child_that_has_a_backoff(pair):
 
 
 def test_a_consumer_drains_with_a_released_producer(start_members):
-    old, new = members = start_members()({"imports": "mixed_stages"}, old=SECOND, new="current")
+    old, new = members = start_members()({"imports": "mixed_stages"}, old=LATEST, new="current")
     ask_all(members, "sees", [member.name for member in members])
     old.ask("mixed_stages:start_producer")
     assert new.ask("mixed_stages:consume_and_stop", old.name) == [[0, 1], [2]]

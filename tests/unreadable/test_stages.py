@@ -3,7 +3,6 @@
 import pytest
 
 from otpy import At, GenStage, gen_stage, process
-from otpy.distribution import handshake
 from otpy.gen_stage import BroadcastDispatcher, Consumer, Emit, Producer, ProducerConsumer
 from otpy.runtime._current import current
 from tests.unreadable.two_releases import (
@@ -61,9 +60,7 @@ def name_of(event):
     return name_of(event["of"][0]) if isinstance(event, dict) else getattr(event, "name", event)
 
 
-def start_orders(broadcast=False, as_released=False):
-    if as_released:  # a producer of otpy 0.2 takes no events back
-        current().node.router.understands = lambda node, word: word == handshake.NAMED_FIELDS
+def start_orders(broadcast=False):
     gen_stage.start(Orders, broadcast, name="orders")
 
 
@@ -89,10 +86,10 @@ def unconfirmed():
     return dispatcher.buffered() + sum(flights)
 
 
-def started(cluster, how="stage", options=KEPT, broadcast=False, as_released=False):
+def started(cluster, how="stage", options=KEPT, broadcast=False):
     """The new release produces on a, and the old one consumes on b."""
     c = deploying(cluster, __name__, NEW, OLD)
-    c.call("a", start_orders, broadcast, as_released)
+    c.call("a", start_orders, broadcast)
     consumer = c.call("b", consume, how, c.name("a"), options)
     c.wait_for(lambda: c.call("a", seen) == ["subscribed"])
     return c, consumer
@@ -107,23 +104,18 @@ COUPONS = [f"c{number}" for number in range(10)]
 
 
 @pytest.mark.parametrize(
-    ("how", "options", "broadcast", "as_released"),
+    ("how", "options", "broadcast"),
     [
-        ("stage", KEPT, False, False),
-        ("stage", KEPT, False, True),
-        ("stage", KEPT, True, False),
-        ("stage", {"max_demand": 4}, False, False),
-        ("stage", {**KEPT, "batch": (2, 0.05)}, False, False),
-        ("relay", KEPT, False, False),
-        ("relay", KEPT, False, True),
-        ("stream", KEPT, False, False),
-        ("stream", KEPT, False, True),
+        ("stage", KEPT, False),
+        ("stage", KEPT, True),
+        ("stage", {"max_demand": 4}, False),
+        ("stage", {**KEPT, "batch": (2, 0.05)}, False),
+        ("relay", KEPT, False),
+        ("stream", KEPT, False),
     ],
 )
-def test_the_other_events_go_on_and_the_rest_follows_the_import(
-    cluster, how, options, broadcast, as_released
-):
-    c, _ = started(cluster, how, options, broadcast, as_released)
+def test_the_other_events_go_on_and_the_rest_follows_the_import(cluster, how, options, broadcast):
+    c, _ = started(cluster, how, options, broadcast)
     c.call("a", emit, MIXED)
     c.wait_for(lambda: c.call("b", seen) == READABLE)
     assert "shop:Coupon is not loaded" in c.call("b", problems)["stage_events_unreadable"]
@@ -149,9 +141,8 @@ def test_a_consumer_that_can_read_them_gets_the_events_while_the_other_one_runs(
     c.wait_for(lambda: c.call("a", unconfirmed) == 0 and not c.call("a", problems))
 
 
-@pytest.mark.parametrize("as_released", [False, True])
-def test_events_that_were_not_read_go_to_the_successor_of_their_consumer(cluster, as_released):
-    c, _ = started(cluster, as_released=as_released)
+def test_events_that_were_not_read_go_to_the_successor_of_their_consumer(cluster):
+    c, _ = started(cluster)
     c.call("a", emit, MIXED)
     c.wait_for(lambda: c.call("b", seen) == READABLE)
     c.kill("b")

@@ -91,6 +91,7 @@ class Exchange:
         self.me = me
         self.map = ReplicatedMap(me)
         self.peers: dict[str, Peer] = {}
+        self.refused: dict[str, Pid] = {}  # replicas within reach that are no peers, by node
         self.away: dict[Pid, tuple[Vector, float]] = {}  # what lost peers had seen, and since when
         self.ended: dict[Pid, float] = {}
         self.unmet: dict[Pid, float] = {}  # other absent replicas, and since when
@@ -119,6 +120,12 @@ class Exchange:
             self.ended[pid] = now
         else:
             self.away[pid] = (peer.seen, now)
+
+    def refuse(self, replicas: Iterable[Pid]) -> None:
+        """Set the replicas that get no messages, but run and so do not count as absent."""
+        self.refused = {pid.node: pid for pid in replicas}
+        for pid in self.refused.values():
+            self.unmet.pop(pid, None)
 
     def flush(self, ask: bool = False) -> Effects:
         """Send the own events that the peers were not sent yet.
@@ -292,7 +299,7 @@ class Exchange:
         if node == self.me.node:
             return self.me
         peer = self.peers.get(node)
-        return None if peer is None else peer.pid
+        return self.refused.get(node) if peer is None else peer.pid
 
     def tick(self, now: float) -> Effects:
         """Exchange vectors and forget what nobody needs. Called about once per second."""

@@ -9,8 +9,9 @@
 | ending   | the owner is to stop the child                                     | yes   |
 | ended    | the child does not run, and will not run again                     | yes   |
 
-An entry travels as a tuple. otpy 0.2 reads and writes only its first ``ENTRY_FIELDS`` fields. The
-specification with the names of its fields (``horde/_values.py``) and the ``Facts`` follow them.
+An entry travels as a tuple. After its first ``ENTRY_FIELDS`` fields come the specification with the
+names of its fields (``horde/_values.py``) and the ``Facts``. An entry that otpy 0.2 has written or
+passed on lacks these two. It may outlive that node by any number of rolling deploys.
 """
 
 from collections.abc import Iterable

@@ -10,15 +10,13 @@ reach a majority all the same, or this one may have been the one that was cut of
    need to notice that and to follow rule 1.
 3. A supervisor is gone when a majority within reach says so. It cannot have had a majority in that
    time, because two majorities have a node in common.
-4. A supervisor of otpy 0.2 announces nothing. It is taken to have lost what this one has, but only
-   for the time for which the two have been connected.
 """
 
 from collections.abc import Iterable
 
 from otpy.crdt._machines.exchange import LAST_CHANGES_TIMEOUT, Exchange
 from otpy.horde._machines.supervisor import May
-from otpy.horde._machines.table import LEAVING, LOST
+from otpy.horde._machines.table import LOST
 from otpy.terms.pid import Pid
 from otpy.terms.values import is_tuple
 
@@ -118,8 +116,6 @@ class Liveness:
             return False
         voters = [exchange.me]
         for peer in exchange.peers.values():
-            released = any(one.value is False for one in exchange.map.versions((LEAVING, peer.pid)))
-            implied = released and now - peer.met_at >= self.timeout
-            if implied or pid in (self._announced(peer.pid) or ()):
+            if pid in (self._announced(peer.pid) or ()):
                 voters.append(peer.pid)
         return self._is_majority(voters)

@@ -16,9 +16,6 @@ supervisor owns the child, and in which state it is. Rules:
    it owns the child. Two majorities have a node in common, so of two supervisors that both believe
    to own a child, the later one learns of the other in time. It then leaves the child to the other.
 7. Of two children that need the same name, one is ended permanently.
-
-A supervisor of otpy 0.2 takes each child without an owner in whose order it is the first. So the
-others leave these children to it.
 """
 
 from collections.abc import Callable, Iterable
@@ -291,7 +288,7 @@ class Children(Table):
     def _spare(self, supervisor: Pid) -> float:
         room = self.joined.get(supervisor)
         if type(room) is not int:
-            room = self.room  # otpy 0.2 does not announce it
+            room = self.room  # its announcement has not arrived yet
         return float("inf") if room == UNLIMITED else room - self.load(supervisor)
 
     def best(self, spec: bytes, supervisors: list[Pid]) -> Pid | None:
@@ -301,18 +298,6 @@ class Children(Table):
         return max(
             supervisors, key=lambda one: (-self.load(one), score(spec, one.node)), default=None
         )
-
-    def first_owner(self, spec: bytes, able: list[Pid]) -> Pid | None:
-        """Return the supervisor for a new child, or None if there is none.
-
-        otpy 0.2 keeps no name for a child that is away, so it gets no twin of a named child.
-        """
-        owner = self.best(spec, able)
-        if owner is not None and self.is_released(owner):
-            entries = (entry for _, entry in self.entries.values() if entry.spec == spec)
-            if any(entry.facts.names and entry.state not in FINAL for entry in entries):
-                return self.best(spec, [one for one in able if not self.is_released(one)]) or owner
-        return owner
 
     def _pass_on(self, key: Key, entry: Entry, able: list[Pid], node: str | None = None) -> None:
         """Give a child to the best supervisor, or to the one on ``node``; else leave it free."""
@@ -418,29 +403,26 @@ class Children(Table):
 
     def _view(self, members: Iterable[Pid], gone: Gone) -> View:
         present = list(members)
-        away = [one for one in self.joined if one not in present and not gone(one)]
+        # A supervisor of otpy 0.2 is no member, so nobody may wait for its choice.
+        joined = [one for one, room in self.joined.items() if room is not False]
+        away = [one for one in joined if one not in present and not gone(one)]
         return View(self.able(present), self.able([*present, *away]), gone)
 
     def _decides(self, key: Key, entry: Entry, view: View) -> bool:
         """Return whether this supervisor chooses the next owner of a child that has none."""
         known = [one for one in view.known if one not in entry.declined]
-        if any(map(self.is_released, known)):
-            first = place(entry.spec, known)
-            if first is not None and self.is_released(first):
-                return False
         author = self.entries[key][0].replica
         asks = self.distribution == "function" and author in entry.declined
         if entry.owner is None and not (asks or self.lacks_facts(key) or view.gone(author)):
             return author == self.me
-        return self.me == min((one for one in known if not self.is_released(one)), default=None)
+        return self.me == min(known, default=None)
 
     def _with_origin(self, key: Key, entry: Entry) -> Entry:
         """Return a free entry with the node that has let it go, which otpy 0.2 does not note."""
         author = self.entries[key][0].replica
         if entry.facts.moved is not None or not self.lacks_facts(key) or author in entry.declined:
             return entry
-        why = "redistributed" if self.is_released(author) else "stopped"
-        return replace(entry, facts=replace(entry.facts, moved=(author.node, why)))
+        return replace(entry, facts=replace(entry.facts, moved=(author.node, "stopped")))
 
     def _place(self, key: Key, entry: Entry, view: View, effects: list[Effect]) -> Pid | None:
         """Find an owner for a child that has none; return the lost one if a majority must agree."""

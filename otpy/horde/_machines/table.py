@@ -86,10 +86,6 @@ class Table:
         others = [one for one in self.map.versions(key) if one != self.entries[key][0]]
         return [entry for one in others if (entry := read(one.value))]
 
-    def is_released(self, supervisor: Pid) -> bool:
-        """Return whether a supervisor that does not stop runs otpy 0.2."""
-        return self.joined.get(supervisor) is False
-
     def able(self, members: Iterable[Pid]) -> list[Pid]:
         """Return those of the supervisors that take children."""
         listed = self.listed
@@ -128,7 +124,7 @@ class Table:
         return not has_facts(self.entries[key][0].value)
 
     def learn_names(self, key: Key, names: tuple[bytes, ...]) -> None:
-        """Note the names of a child whose owner runs otpy 0.2, and does not announce them."""
+        """Note the names of a child whose entry lacks the facts."""
         version, entry = self.entries[key]
         self._set(key, (version, replace(entry, facts=replace(entry.facts, names=names))))
 
@@ -254,7 +250,7 @@ class Table:
             expired.append(key)
         for key in expired:
             del self.tombstones[key]
-        if any(one < self.me and not self.is_released(one) for one in members):
+        if any(one < self.me for one in members):
             return
         due: list[Key] = []
         for key, since in self.ended_at.items():

@@ -89,10 +89,7 @@ def test_an_event_that_was_given_back_stays_in_its_partition():
     assert sent(dispatcher) == [("successor", 4)]
 
 
-def test_nothing_is_confirmed_until_the_events_that_were_read_late_are_handled():
-    intake = Intake(10, 5, confirms=True)
+def test_other_events_are_asked_for_until_the_unread_ones_have_been_read():
+    intake = Intake(10, 5)
     assert intake.keep_unread(2) == 2
-    assert intake.confirm(3) == 0
-    intake.put(["late", "late"], False, 0.0)
     assert intake.keep_unread(0) == -2
-    assert [intake.confirm(1) for _ in range(3)] == [0, 5, 1]

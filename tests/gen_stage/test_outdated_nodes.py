@@ -1,0 +1,34 @@
+"""A producer's node turns out to be outdated. ``tests/released`` has the cases with a real one."""
+
+from contextlib import closing
+from itertools import count
+
+import pytest
+
+from otpy import At, CallExit, gen_stage, node, process
+from otpy.testing import ClusterSimulation, capture_log
+
+A, B = NODES = ("a@sim", "b@sim")
+
+
+def test_a_subscription_that_opens_the_connection_is_cancelled_and_loses_no_event():
+    def produce():
+        process.unlink(gen_stage.from_enumerable(count(), name="numbers"))
+
+    def consume():
+        node.disconnect(A)
+        assert A not in router.connected
+        events = []
+        with pytest.raises(CallExit, match="outdated_node"):
+            events.extend(gen_stage.stream(At("numbers", A), max_demand=4))
+        return events
+
+    with closing(ClusterSimulation(1, NODES)) as sim, capture_log():
+        sim.wait(sim.meshed)
+        router = sim.nodes[B].router
+        router.lacks = lambda peer, word: peer in router.connected
+        sim.call(A, produce)
+        events = sim.call(B, consume)
+        sim.let_pass(1.0)
+        events.append(sim.call(A, lambda: next(gen_stage.stream("numbers"))))
+        assert events == [*range(len(events))]
