@@ -6,12 +6,12 @@ as children end, so the children need no queue. This is Elixir's ``ConsumerSuper
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any, Literal, Unpack
 
 from msgspec.structs import replace
 
 from otpy import dynamic_supervisor, gen_server, process
-from otpy.behaviours._callback_module import SupervisorClass, name_of
+from otpy.behaviours._callback_module import ClassOptions, SupervisorClass, name_of
 from otpy.behaviours._children import (
     LOG,
     ChildCount,
@@ -34,6 +34,7 @@ from otpy.gen_stage._options import subscriptions
 from otpy.gen_stage._results import Consumer, Manual
 from otpy.process import Dest
 from otpy.runtime._current import current_for_blocking
+from otpy.runtime.arguments import check_flag
 from otpy.supervisor import _flags_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS
 from otpy.terms.errors import BadArgument, BadChildSpec, BadFlags
@@ -91,7 +92,22 @@ def init(
 
 
 class ConsumerSupervisor(SupervisorClass, kernel=True):
-    """Base class of supervisors that start a child for each event."""
+    """Base class of supervisors that start a child for each event.
+
+    With the class option ``drain=False`` a supervisor that stops shuts its children down at once,
+    instead of waiting for them to finish their events.
+    """
+
+    _otpy_drains = True
+    _otpy_own_options = (*SupervisorClass._otpy_own_options, "drain")
+
+    def __init_subclass__(
+        cls, *, drain: bool | None = None, **options: Unpack[ClassOptions]
+    ) -> None:
+        super().__init_subclass__(**options)
+        if drain is not None:
+            check_flag(f"class {cls.__name__}: drain", drain)
+            cls._otpy_drains = drain
 
     def init(self, arg: Any, /) -> Flags | Ignore:
         """Return ``consumer_supervisor.init(...)`` or ``IGNORE``."""
@@ -135,7 +151,8 @@ class _ConsumerDriver(Driver, GenStage[Dynamic]):
 
     def init(self, arg: Any) -> Any:
         become_supervisor()
-        self.callback, given = arg
+        module, given = arg
+        self.callback, self._otpy_drains = module, module._otpy_drains
         flags = _flags_of(self.callback, given, Flags)
         if not isinstance(flags, Flags):
             return flags

@@ -10,6 +10,7 @@ from itertools import islice
 from typing import Any, Generic, NamedTuple, TypedDict, TypeVar, Unpack, overload
 
 from otpy import gen_server, process
+from otpy.behaviours._callback_module import ClassOptions
 from otpy.behaviours._requests import waits_as
 from otpy.behaviours.results import UNSET, Next, NoReply
 from otpy.gen_server import GenServer, cast, reply
@@ -70,7 +71,7 @@ class SubscriptionOptions(TypedDict, total=False):
 
 
 class GenStage(GenServer[S], Generic[S]):
-    """Base class of stages; its class options are those of ``GenServer``.
+    """Base class of stages; its class options are those of ``GenServer``, and ``drain``.
 
     ``init`` returns ``Producer(state)``, ``Consumer(state)`` or ``ProducerConsumer(state)``, or
     ``IGNORE`` or ``Stop(reason)``. The other callbacks return what those of a ``GenServer`` do, or
@@ -81,6 +82,7 @@ class GenStage(GenServer[S], Generic[S]):
     "infinity", as for a ``ConsumerSupervisor``, it drains until nothing has happened for two
     seconds. A consumer that is stopped alone handles what it has received, and its producer keeps
     the rest. A producer that drains refuses calls with ``wait=True``, so these go to its successor.
+    A class with ``drain=False`` does not drain, and stops as a ``GenServer`` does.
 
     An event that a consumer's node cannot read is not confirmed, and does not count as a delivery.
     If the producer keeps it, that reports ``stage_events_wait``. When 10,000 such events wait, the
@@ -89,6 +91,20 @@ class GenStage(GenServer[S], Generic[S]):
     """
 
     _otpy_loop = StageLoop
+    _otpy_drains = True
+    _otpy_own_options = (*GenServer._otpy_own_options, "drain")
+
+    def __init_subclass__(
+        cls,
+        *,
+        drain: bool | None = None,
+        every: Seconds | None = UNSET,
+        **options: Unpack[ClassOptions],
+    ) -> None:
+        super().__init_subclass__(every=every, **options)
+        if drain is not None:
+            check_flag(f"class {cls.__name__}: drain", drain)
+            cls._otpy_drains = drain
 
     @classmethod
     def _otpy_callbacks(cls) -> Iterable[str]:

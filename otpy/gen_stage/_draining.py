@@ -49,6 +49,8 @@ class DrainingLoop(ProducingLoop):
     def prepare_leave(self, signal: process_state.Leave) -> Effects:
         """Notify the producers at once, because a callback may run until the stage is killed."""
         proc = self.proc
+        if not self._may_drain():
+            return None
         if self.starter is not None or self.standby is not None or self.suspended:
             return None
         if (proc.trap_exit and signal.sender != self.parent) or self._waits_for_its_source():
@@ -60,6 +62,10 @@ class DrainingLoop(ProducingLoop):
             for upstream in list(self.upstreams.values())
             if upstream.subscription.pid is not None
         ]
+
+    def _may_drain(self) -> bool:
+        """Return the class option ``drain``. After a change of code, the class may not have it."""
+        return getattr(self.module, "_otpy_drains", True)
 
     def _waits_for_its_source(self) -> bool:
         """Return whether this is a producer without events that waits, maybe forever."""
@@ -75,6 +81,8 @@ class DrainingLoop(ProducingLoop):
 
     def _drains_on(self, item: System) -> bool:
         """Return whether the stage drains before it ends as a system message asks."""
+        if not self._may_drain():
+            return False
         if item.kind == LEAVE:
             return True
         stops = item.kind == "terminate" and is_shutdown(item.request)
@@ -127,7 +135,8 @@ class DrainingLoop(ProducingLoop):
         if downstream is None or downstream.drain is not None:
             return None
         downstream.drain = item
-        if item.more and (self.flushing or self.stop_by is not None or self._is_about_to_stop()):
+        stops = self.flushing or self.stop_by is not None or self._is_about_to_stop()
+        if item.more and stops and self._may_drain():
             self._flush()
             self._later()
             return None

@@ -10,6 +10,9 @@ for each of thousands of runners takes too long. A move has these phases:
 | asked | it is suspended, and a *collector* has called its ``hand_off`` | ``shutdown`` |
 | stopping | it has ended. If that is slow, its hand-off is sent ahead | ``shutdown`` |
 
+A child that exceeds a limit is killed. The horde's ``hand_off_timeout`` replaces the limit of
+"asked", and a child that exceeds that one goes on to "stopping".
+
 Only ``AT_ONCE`` children move at a time, so that the first ones are done early and keep their state
 if the node runs out of time. Slow ones do not count, and get more collectors.
 """
@@ -73,10 +76,13 @@ class Move:
 class Moves:
     """The moves of one server, whose process calls all methods."""
 
-    def __init__(self, children: Children, reports: Reports) -> None:
+    def __init__(
+        self, children: Children, reports: Reports, hand_off_timeout: float | None
+    ) -> None:
         self.node = current().node
         self.children = children
         self.reports = reports
+        self.hand_off_timeout = hand_off_timeout
         self.all: dict[Key, Move] = {}
         self.waiting: dict[Key, Move] = {}
         self.begun: dict[Move, float] = {}  # and when
@@ -129,7 +135,9 @@ class Moves:
         if move is None:
             return False
         if isinstance(message, Response):
-            if message.ok:
+            if message.ok and move.phase == "asked":
+                if self.hand_off_timeout is not None:
+                    move.since = self.node.clock.now()  # ``hand_off`` has that time again
                 self.suspended.append(move)
             return True
         if _has_ended_by_itself(move, message.reason):
@@ -184,14 +192,25 @@ class Moves:
                     self._take(move)
                 if tenure.starting and waited >= INIT_TIMEOUT:
                     self.kill(move)
-            elif move.phase == "asked" and waited >= max(limit, HAND_OFF_TIMEOUT):
-                self.reports.lost(tenure.key, BUSY)
-                self.kill(move)
+            elif move.phase == "asked":
+                self._check_asked(move, waited, limit)
             elif move.phase == "stopping":
                 self._check_stopping(move, waited, limit)
         if self.suspended and collecting == len(self.collectors):
             more = min(collecting, len(self.suspended), MAX_COLLECTORS - collecting)
             self._add_collectors(more)
+
+    def _check_asked(self, move: Move, waited: float, limit: float) -> None:
+        if self.hand_off_timeout is None:
+            if waited >= max(limit, HAND_OFF_TIMEOUT):
+                self.reports.lost(move.tenure.key, BUSY)
+                self.kill(move)
+        elif waited >= self.hand_off_timeout:
+            self.reports.lost(move.tenure.key, "it was still busy after hand_off_timeout")
+            collector, move.collector = move.collector, None
+            if collector is not None:
+                process.exit(collector, KILL)
+            _stop(move)
 
     def _check_stopping(self, move: Move, waited: float, limit: float) -> None:
         key, is_key = move.tenure.key, hasattr(move.loop, "handed_off")

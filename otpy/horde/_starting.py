@@ -74,7 +74,7 @@ def _chosen(found: Horde, spec: ChildSpec, encoded: bytes, unable: list[str]) ->
     distribution = found.options.distribution
     able = [one for one in found.able() if one.node not in unable]
     if isinstance(distribution, str):
-        chosen = found.children.best(encoded, able) if unable else None
+        chosen = found.first_owner(encoded, able) if unable else None
         return None if chosen is None else chosen.node
     nodes = [one.node for one in able]
     node: Any = distribution(spec, nodes)

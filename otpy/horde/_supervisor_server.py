@@ -95,6 +95,9 @@ class Options:
     backoff: Any = None
     idle_timeout: float | None = None
     save_interval: float | None = None
+    limit_moves: bool = True
+    distribute_moves: bool = True
+    hand_off_timeout: float | None = None
 
 
 class Horde:
@@ -105,9 +108,10 @@ class Horde:
         self.pid = me.pid
         name = local_key(options.name)
         self.replica = HordeReplica(me, name, f"the horde {name}")
-        given = options.distribution
+        given = options.distribution if options.distribute_moves else "hash"
         distribution: Distribution = "function" if callable(given) else given
-        self.children = Children(self.replica.map, me.pid, distribution, options.max_children)
+        room = options.max_children if options.limit_moves else None
+        self.children = Children(self.replica.map, me.pid, distribution, room)
         self.liveness = Liveness(
             self.replica.exchange, options.takeover_after, options.quorum, options.net_ticktime
         )
@@ -121,6 +125,10 @@ class Horde:
     def able(self) -> list[Pid]:
         """Return the servers that take children."""
         return self.children.able(self.members())
+
+    def first_owner(self, spec: bytes, able: list[Pid]) -> Pid | None:
+        """Return the server that a built-in distribution chooses for a new child."""
+        return self.children.best(spec, able, self.options.distribution == "least_loaded")
 
     def away(self, now: float) -> list[str]:
         """Return the nodes whose servers are out of reach, and may still count as running."""
@@ -198,7 +206,7 @@ class HordeServer(InternalServer[State]):
         name = local_key(arg.name)
         rules = Rules(arg.max_restarts, arg.max_seconds, arg.backoff, longest_stop, name)
         reports = Reports(name, children, horde.store_calls)
-        moves = Moves(children, reports)
+        moves = Moves(children, reports, arg.hand_off_timeout)
         return Ok(State(horde, rules, reports, moves, ChildNames(me.node, children)))
 
     # Requests.
@@ -258,7 +266,7 @@ class HordeServer(InternalServer[State]):
         refusal = None if horde.children.owned else horde.replica.refusal()
         for (_, key, spec, node, named), from_ in early.values():
             able = [one for one in horde.able() if node in (None, one.node)]
-            owner = horde.children.best(spec, able)
+            owner = horde.first_owner(spec, able)
             old = horde.children.entry(key)  # the key of ``horde.call`` may have been used before
             if refusal is not None and type(key) is not bytes:
                 reply(from_, (False, ("start", ("outdated_node", refusal))))

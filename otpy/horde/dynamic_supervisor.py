@@ -48,7 +48,7 @@ from otpy.horde._supervisor_server import (
     find,
 )
 from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.arguments import check_timeout
+from otpy.runtime.arguments import check_flag, check_timeout
 from otpy.runtime.node import Node
 from otpy.terms.backoff import BackoffOption, backoff_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS, NET_TICKTIME
@@ -86,6 +86,9 @@ class HordeOptions(TypedDict, total=False):
     backoff: BackoffOption
     idle_timeout: Seconds | None
     save_interval: Seconds | None
+    limit_moves: bool
+    distribute_moves: bool
+    hand_off_timeout: Seconds | None
 
 
 class DynamicSupervisor:
@@ -113,6 +116,9 @@ def start_link(
     backoff: BackoffOption = None,
     idle_timeout: Seconds | None = None,
     save_interval: Seconds | None = None,
+    limit_moves: bool = True,
+    distribute_moves: bool = True,
+    hand_off_timeout: Seconds | None = None,
 ) -> Pid:
     """Start this node's part of a dynamic supervisor, linked to the caller.
 
@@ -128,6 +134,15 @@ def start_link(
     goes elsewhere. A child without a node waits with its hand-off, as the problem
     ``horde_children_unplaced``. With ``process_redistribution="active"`` children move when a node
     joins on which they belong.
+
+    With ``limit_moves=False`` this node's ``max_children`` refuses only new children, not those
+    that move or are taken over. With ``distribute_moves=False`` on all nodes, ``distribution``
+    chooses only the first node of a child, and the hash all later ones.
+
+    With ``hand_off_timeout`` a child that moves has that time to finish its callback, and as long
+    again for ``hand_off``. After that it is shut down as usual, and the loss of its state is
+    logged. By default it has its ``shutdown`` time for both, and is then killed. The option does
+    not apply to the processes of keys.
 
     ``quorum`` is a list of node names. Then children run only on nodes that reach more than half of
     them. In a split the other side stops its children before they start here: that is
@@ -168,6 +183,13 @@ def start_link(
         raise BadArgument(f"idle_timeout={shown(idle_timeout)}; expected seconds above 0, or None")
     if interval is not None and not is_seconds(interval):
         raise BadArgument(f"save_interval={shown(save_interval)}; expected seconds, or None")
+    check_flag("limit_moves", limit_moves)
+    check_flag("distribute_moves", distribute_moves)
+    hand_off = in_seconds(hand_off_timeout)
+    if hand_off is not None and not (is_seconds(hand_off) and hand_off > 0):
+        raise BadArgument(
+            f"hand_off_timeout={shown(hand_off_timeout)}; expected seconds above 0, or None"
+        )
     options = Options(
         name,
         max_restarts,
@@ -181,6 +203,9 @@ def start_link(
         backoff,
         idle,
         interval,
+        limit_moves,
+        distribute_moves,
+        hand_off,
     )
     start_on_demand(me.node, LOCATOR, Locator)
     return gen_server.start_link(HordeServer, options, name=name)

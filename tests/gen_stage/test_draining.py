@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 
 from otpy import (
+    BadArgument,
     ConsumerSupervisor,
     Down,
     GenStage,
@@ -398,3 +399,78 @@ def test_the_first_event_that_a_partition_drops_is_a_warning():
         assert book.failed == [1, 2]
 
     assert simulated(body).count('when_full="wait"') == 1
+
+
+class HastySink(Sink, drain=False):
+    def init(self, arg):
+        process.flag(trap_exit=True)
+        return super().init(arg)
+
+    def terminate(self, reason, state):
+        self.book.done.append(reason)
+
+
+class HastySource(Source, drain=False):
+    pass
+
+
+class LongJob(Task):
+    @classmethod
+    def start_link(cls, seconds):
+        return process.spawn_link(process.sleep, seconds)
+
+
+class HastyJobs(ConsumerSupervisor, drain=False):
+    def init(self, arg):
+        return consumer_supervisor.init(LongJob, subscribe_to=["source"])
+
+
+@pytest.mark.parametrize("how", ["shutdown", "normal"])
+def test_a_consumer_without_drain_leaves_its_batch_and_still_runs_terminate(how):
+    def body():
+        book = Book()
+        top = supervisor.start_link([(Source, (book, {}))])
+        pid = supervisor.start_child(top, (HastySink, (book, "source", {"batch": (8, 60.0)})))
+        gen_stage.call("source", [1, 2, 3])
+        process.sleep(0.5)
+        if how == "shutdown":
+            supervisor.stop(top)
+        else:
+            gen_stage.stop(pid)
+        assert (book.handled, book.done) == ([], [how])
+
+    assert "stops with 3 events" in simulated(body)
+
+
+def test_a_producer_without_drain_does_not_empty_its_buffer():
+    def body():
+        book = Book()
+        top = supervisor.start_link(
+            [(HastySource, (book, {})), sink(book, max_demand=2, seconds=0.1)]
+        )
+        gen_stage.call("source", [*range(20)])
+        process.sleep(0.05)
+        supervisor.stop(top)
+        assert book.handled == [0, 1]
+
+    simulated(body)
+
+
+def test_a_consumer_supervisor_without_drain_does_not_wait_for_its_children():
+    def body():
+        top = supervisor.start_link([(Source, (Book(), {}))])
+        jobs = supervisor.start_child(top, (HastyJobs, None))
+        gen_stage.call("source", [1.0])
+        process.sleep(0.1)
+        (job,) = consumer_supervisor.which_children(jobs)
+        process.monitor(job.pid)
+        supervisor.stop(top)
+        assert process.receive(Down).reason == "shutdown"
+
+    simulated(body)
+
+
+@pytest.mark.parametrize("base", [GenStage, ConsumerSupervisor])
+def test_drain_must_be_a_flag(base):
+    with pytest.raises(BadArgument, match="drain"):
+        type("Odd", (base,), {}, drain="no")

@@ -5,7 +5,17 @@ from itertools import pairwise
 
 import pytest
 
-from otpy import Backoff, BadArgument, CallExit, ChildError, StartError, gen_server, process
+from otpy import (
+    Backoff,
+    BadArgument,
+    CallExit,
+    ChildError,
+    StartError,
+    gen_server,
+    horde,
+    process,
+    supervisor,
+)
 from otpy.horde import dynamic_supervisor
 from tests.horde.shop import NODES, A, B, C, Cart, add, logged, name, running
 
@@ -71,6 +81,28 @@ def test_a_bad_policy_is_refused(shop):
     sim = shop()
     with pytest.raises(BadArgument, match="backoff"):
         sim.call(A, lambda: dynamic_supervisor.start_link(name="other", backoff="soon"))
+
+
+STARTS = {
+    "start_link": lambda options: dynamic_supervisor.start_link(**options),
+    "child_spec": lambda options: supervisor.start_link([horde.child_spec(**options)]),
+    "tuple": lambda options: supervisor.start_link(
+        [(dynamic_supervisor.DynamicSupervisor, options)]
+    ),
+}
+
+
+@pytest.mark.parametrize("way", STARTS)
+def test_without_backoff_a_child_restarts_at_once_and_is_then_given_up(shop, quiet_log, way):
+    sim = shop(nodes=(A,))
+    sim.call(A, supervisor.terminate_child, "shop", "carts")
+    sim.call(A, lambda: process.unlink(STARTS[way]({"name": "carts", "backoff": False})))
+    sim.cart("ann", A)
+    for _ in range(4):
+        kill(sim, "ann")
+    sim.let_pass(30.0)
+    assert len(sim.on(A).inits) == 4
+    assert [row.pid for row in sim.ask(A, "which_children")] == [None]
 
 
 def given_up_with_its_hand_off(shop):

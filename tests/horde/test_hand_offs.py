@@ -73,6 +73,22 @@ def test_the_log_counts_the_children_that_are_busy_for_longer(shop, caplog):
     assert logged(caplog, "lost the state of 3 children, such as tests.horde.shop.Cart: it was")
 
 
+@pytest.mark.parametrize(
+    ("busy", "hand_off", "stops_after", "items"),
+    [(4.0, 4.0, 8.0, ["tea"]), (7.0, 4.0, 7.0, []), (0.0, 100.0, 5.0, [])],
+)
+def test_after_hand_off_timeout_a_child_is_shut_down_without_its_state(
+    shop, caplog, busy, hand_off, stops_after, items
+):
+    sim = shop(hand_off_timeout=5.0)
+    sim.on(A).hand_off_takes, sim.on(A).terminate_takes = hand_off, 2.0
+    sim.call(A, gen_server.cast, sim.cart("ann", A, shutdown="infinity"), busy)
+    assert sim.stop(A) == pytest.approx(stops_after + 2.0, abs=0.3)
+    sim.let_pass(1.0)
+    assert sim.items("ann") == items
+    assert len(logged(caplog, "busy after hand_off_timeout")) == (0 if items else 1)
+
+
 def test_hand_offs_that_block_run_side_by_side(shop):
     sim = shop()
     for user in range(40):

@@ -1,8 +1,9 @@
-"""``distribution`` and ``max_children`` hold wherever a child gets a node."""
+"""``distribution`` and ``max_children`` hold wherever a child gets a node, unless told not to."""
 
 import pytest
 
-from otpy import process
+from otpy import BadArgument, ChildError, process
+from otpy.horde import dynamic_supervisor
 from tests.horde.shop import NODES, A, B, C, running
 
 WAYS = ["stop", "kill", "set_members"]
@@ -127,3 +128,36 @@ def test_a_redistribution_stops_at_max_children(shop):
     sim.let_pass(10.0)
     assert sim.places() == {A: 18, B: 2}
     assert len(sim.on(A).inits) == 20
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_without_limit_moves_a_full_node_refuses_only_new_children(shop, way):
+    sim = shop(open_on=(A,), max_children=6)  # the other nodes need not have the option
+    sim.open(B, max_children=0)
+    sim.open(C, max_children=2, limit_moves=False)
+    sim.let_pass(0.1)
+    fill(sim, 6)
+    remove(sim, A, way)
+    assert sim.places() == {C: 6}
+    with pytest.raises(ChildError, match="max_children"):
+        sim.cart("ann", C)
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("distribution", [chooses_a, "least_loaded"])
+def test_without_distribute_moves_the_hash_chooses_every_node_but_the_first(
+    shop, way, distribution
+):
+    sim = shop(distribution=distribution, distribute_moves=False)
+    moved = [user for user in range(18) if sim.cart(user).node == A]
+    assert sim.places() == ({A: 18} if callable(distribution) else dict.fromkeys(NODES, 6))
+    remove(sim, A, way)
+    hashed = shop(open_on=(B, C))
+    for user in moved:
+        assert running(sim)[user][0].node == hashed.cart(user, asked=B).node
+
+
+@pytest.mark.parametrize("option", ["limit_moves", "distribute_moves", "hand_off_timeout"])
+def test_a_bad_option_for_moves_is_refused(shop, option):
+    with pytest.raises(BadArgument, match=option):
+        shop().call(A, lambda: dynamic_supervisor.start_link(name="other", **{option: "no"}))

@@ -79,7 +79,11 @@ class View:
 
 
 class Children(Table):
-    """The machine of the supervisor ``me``, which has room for ``room`` children."""
+    """The machine of the supervisor ``me``.
+
+    ``distribution`` and the limit ``room`` apply to children that move or are taken over. The
+    server places and limits new ones.
+    """
 
     def __init__(
         self,
@@ -291,9 +295,9 @@ class Children(Table):
             room = self.room  # its announcement has not arrived yet
         return float("inf") if room == UNLIMITED else room - self.load(supervisor)
 
-    def best(self, spec: bytes, supervisors: list[Pid]) -> Pid | None:
+    def best(self, spec: bytes, supervisors: list[Pid], by_load: bool) -> Pid | None:
         """Return the supervisor that a built-in distribution chooses, or None if there is none."""
-        if self.distribution != "least_loaded":
+        if not by_load:
             return place(spec, supervisors)
         return max(
             supervisors, key=lambda one: (-self.load(one), score(spec, one.node)), default=None
@@ -304,7 +308,7 @@ class Children(Table):
         candidates = self.candidates(entry, able)
         if self.distribution == "function":
             candidates = [one for one in candidates if one.node == node]
-        owner = self.best(entry.spec, candidates)
+        owner = self.best(entry.spec, candidates, self.distribution == "least_loaded")
         if owner is None:
             self._put(key, replace(entry, owner=None, state="free", pid=None))
         else:
