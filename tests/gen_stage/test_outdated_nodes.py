@@ -11,6 +11,7 @@ from otpy.testing import ClusterSimulation, capture_log
 A, B = NODES = ("a@sim", "b@sim")
 
 
+@pytest.mark.filterwarnings("ignore:b@sim refuses a subscription")
 def test_a_subscription_that_opens_the_connection_is_cancelled_and_loses_no_event():
     def produce():
         process.unlink(gen_stage.from_enumerable(count(), name="numbers"))

@@ -2,9 +2,9 @@
 
 import pytest
 
-from otpy import StartError
+from otpy import StartError, process
 from otpy.horde._machines.table import LEAVING
-from tests.horde.shop import A, B, C
+from tests.horde.shop import A, B, C, open_shop
 
 
 def outdate(sim, node, seen_by):
@@ -15,11 +15,15 @@ def outdate(sim, node, seen_by):
 
 
 def test_a_horde_does_not_start_while_an_outdated_node_is_silent(shop, quiet_log):
+    def start():
+        process.flag(trap_exit=True)
+        open_shop()
+
     sim = shop(open_on=(A,))
     outdate(sim, A, seen_by=B)
     sim.pause(A)
     with pytest.raises(StartError) as raised:
-        sim.open(B)
+        sim.call(B, start)
     assert "did not say whether" in str(raised.value.reason)
 
 
