@@ -61,7 +61,9 @@ class Probe(timedelta):
 
 
 def public_values():
-    for module in public_modules().values():
+    modules = public_modules()
+    del modules["otpy.testing.suites"]  # pytest calls these methods, not programs
+    for module in modules.values():
         for name in listed(module):
             yield getattr(module, name)
     yield aio.Node.wait

@@ -1,8 +1,8 @@
 """Record what a release has: ``python -m tests.released WHAT [COMMIT]``.
 
-``surface`` writes ``surfaces/COMMIT.txt``, and ``wire_names`` and ``pickles`` a file of that name.
-``formats`` writes the files in ``tests/formats`` that do not exist yet. The default commit is that
-of the latest release.
+``surface``, ``wire_names`` and ``pickles`` each write ``COMMIT.txt`` in their folder. ``formats``
+writes the samples in ``tests/formats/COMMIT`` that do not exist yet. The default commit is that of
+the latest release.
 """
 
 import os
@@ -11,10 +11,10 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.released.released import FIRST, LATEST, REPOSITORY, unpack
+from tests.released.released import LATEST, REPOSITORY, unpack
 
 HERE = Path(__file__).parent
-RECORDS = {"surface": "surfaces/{}.txt", "wire_names": "wire_names.txt", "pickles": "pickles.txt"}
+RECORDS = {"surface": "surfaces", "wire_names": "wire_names", "pickles": "pickles"}
 
 
 def main(what: str, commit: str = LATEST) -> None:
@@ -23,12 +23,12 @@ def main(what: str, commit: str = LATEST) -> None:
         home = unpack(Path(temporary), "otpy", commit=commit)
         released = {**os.environ, "PYTHONPATH": f"{home}{os.pathsep}{REPOSITORY}"}
         if what in RECORDS:
-            with (HERE / RECORDS[what].format(commit)).open("w") as file:
-                command = [sys.executable, str(HERE / f"{what}.py")]
-                subprocess.run(command, env=released, stdout=file, check=True)
+            command = [sys.executable, str(HERE / f"{what}.py")]
+            record = subprocess.check_output(command, env=released)
+            (HERE / RECORDS[what] / f"{commit}.txt").write_bytes(record)
         elif what == "formats":
-            script = HERE / ("write_leases.py" if commit == FIRST else "write_formats.py")
-            command = [sys.executable, str(script), str(REPOSITORY / "tests" / "formats")]
+            samples = REPOSITORY / "tests" / "formats" / commit
+            command = [sys.executable, str(HERE / "write_formats.py"), str(samples)]
             subprocess.run(command, env=released, check=True)
         else:
             raise SystemExit(f"{what!r}; expected surface, wire_names, pickles or formats")

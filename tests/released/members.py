@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -24,6 +25,7 @@ class Member:
 
     def __init__(self, short: str, otpy_home: Path, folder: Path, options: dict[str, Any]) -> None:
         self.name = f"{short}@127.0.0.1"
+        self.version = "current" if otpy_home == CURRENT else otpy_home.name
         self.folder = folder
         self._log = folder / f"{short}.log"
         told = {"cookie": "the cookie of both versions", "directory": str(folder / "nodes")}
@@ -97,13 +99,22 @@ def ask_all(members: list[Member], function: str, *args: Any) -> list[Any]:
 
 
 def home_of(version: Version, folders: pytest.TempPathFactory) -> Path:
-    """The folder that has the ``otpy`` of a version."""
+    """The folder that has the ``otpy`` of a version.
+
+    All workers of a run share it, so that Python compiles each module of a release only once.
+    """
     if version == "current":
         return CURRENT
-    home = folders.getbasetemp() / version
-    if not (home / "otpy").exists():
-        home.mkdir(exist_ok=True)
-        unpack_for_tests(home, "otpy", commit=version)
+    own = folders.getbasetemp()
+    is_worker = own.name == f"popen-{os.environ.get('PYTEST_XDIST_WORKER')}"
+    home = (own.parent if is_worker else own) / version
+    if not home.exists():
+        unpacked = unpack_for_tests(Path(tempfile.mkdtemp(dir=own)), "otpy", commit=version)
+        try:
+            unpacked.rename(home)  # atomic, so no worker sees a part of the files
+        except OSError:
+            if not home.exists():  # otherwise another worker was faster
+                raise
     return home
 
 

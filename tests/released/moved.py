@@ -1,4 +1,4 @@
-"""The internals that the conformance tests of the releases use, where they were then.
+"""The internals that the conformance tests of 0.1 and 0.2 use, where they were then.
 
 ``test_conformance.py`` makes this file the ``__init__.py`` of the released tests, so that it also
 runs in the programs that they start.

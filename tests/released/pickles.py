@@ -12,6 +12,8 @@ from pkgutil import resolve_name
 
 import msgspec
 
+from otpy import ra
+
 # Classes that are values although they have no fields.
 PLAIN = "Atom BroadcastDispatcher DemandDispatcher Dns Gossip PartitionDispatcher RequestIds Static"
 # The release itself cannot pickle and load these.
@@ -20,10 +22,13 @@ NEVER_PICKLED = ("Memory", "Producer", "ProducerConsumer", "SimulationFailed", "
 ARGUMENTS = {
     "At": {"node": "a@host"},
     "ClusterNotReady": {"timeout": 1.0},
+    "ClusterSpec": {"machine": ra.Elections, "nodes": 3},
     "Dns": {"port": 9100},
     "Entry": {"expression": "* * * * *", "job": "job"},
     "KubernetesLease": {"namespace": "shop", "server": "https://127.0.0.1", "token": "token"},
+    "MySQL": {"url": "mysql://shop@127.0.0.1/shop"},
     "PartitionDispatcher": {"partitions": 2},
+    "Redis": {"url": "redis://127.0.0.1"},
     "Static": {"nodes": ["a@host:9100"]},
 }
 

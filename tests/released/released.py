@@ -2,11 +2,15 @@
 
 import os
 import subprocess
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 
 import pytest
 
-FIRST, SECOND, LATEST = RELEASES = ("26b2935", "f66ed9f3", "3b507f0f")  # 0.1, 0.2 and 0.3
+FIRST, SECOND, THIRD = RELEASES = ("26b2935", "f66ed9f3", "3b507f0f")  # 0.1, 0.2 and 0.3
+LATEST = RELEASES[-1]
 REPOSITORY = Path(__file__).parents[2]
 
 
@@ -14,21 +18,56 @@ class NoHistory(Exception):
     """The repository does not have the released commit."""
 
 
+def git(*words: str) -> bytes:
+    """The output of a command of git. Raises ``NoHistory``."""
+    done = subprocess.run(["git", "-C", str(REPOSITORY), *words], capture_output=True, check=False)
+    if done.returncode:
+        raise NoHistory(f"git {' '.join(words)}: {done.stderr.decode().strip()}")
+    return done.stdout
+
+
+@contextmanager
+def needing_history() -> Iterator[None]:
+    """Skip the test if the block finds no history. Under CI the test fails instead."""
+    try:
+        yield
+    except (NoHistory, FileNotFoundError) as error:
+        if os.environ.get("CI"):
+            raise
+        pytest.skip(f"the released version cannot be taken out of git: {error}")
+
+
 def unpack(folder: Path, *paths: str, commit: str = LATEST) -> Path:
     """Write these paths of a commit into ``folder``. Raises ``NoHistory``."""
-    archive = ["git", "-C", str(REPOSITORY), "archive", commit, *paths]
-    packed = subprocess.run(archive, capture_output=True, check=False)
-    if packed.returncode:
-        raise NoHistory(f"{' '.join(archive)}: {packed.stderr.decode().strip()}")
-    subprocess.run(["tar", "-x", "-C", str(folder)], input=packed.stdout, check=True)
+    packed = git("archive", commit, *paths)
+    subprocess.run(["tar", "-x", "-C", str(folder)], input=packed, check=True)
     return folder
 
 
 def unpack_for_tests(folder: Path, *paths: str, commit: str = LATEST) -> Path:
     """As ``unpack``; without the history a test is skipped, and fails under CI."""
-    try:
+    with needing_history():
         return unpack(folder, *paths, commit=commit)
-    except (NoHistory, FileNotFoundError) as error:
-        if os.environ.get("CI"):
-            raise
-        pytest.skip(f"the released version cannot be taken out of git: {error}")
+
+
+def long_unless_latest(*values: str):
+    """Parameters of a test, with the mark ``long`` if one is a release before the latest."""
+    return pytest.param(*values, marks=[pytest.mark.long] if {*values} & {*RELEASES[:-1]} else [])
+
+
+def module_names(files: Iterable[Path]) -> set[str]:
+    """The import paths of the Python files among these relative paths."""
+    paths = (file.with_suffix("") for file in files if file.suffix == ".py")
+    return {".".join(path.parts).removesuffix(".__init__") for path in paths}
+
+
+@cache
+def modules_of(commit: str) -> set[str]:
+    """The modules that a release has files for. Raises ``NoHistory``."""
+    listing = git("ls-tree", "-r", "--name-only", commit, "otpy").decode()
+    return module_names(map(Path, listing.splitlines()))
+
+
+def is_recorded(module: str) -> bool:
+    """Whether a release freezes this path. After 0.3, an underscore marks one that may change."""
+    return "._" not in module or any(module in modules_of(one) for one in (FIRST, SECOND, THIRD))

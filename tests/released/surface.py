@@ -1,7 +1,7 @@
 """The public surface of otpy as lines of text: names, kinds, signatures, bases and attributes.
 
 ``python surface.py`` prints the surface of the ``otpy`` that Python finds. It imports nothing else
-of this repository, so that it describes a release as well as the current one.
+of this repository, so that it describes the latest release as well as the current version.
 
     otpy.gen_server.call: def (dest, request, timeout=5.0)
     otpy.CallExit: class (reason, request=()) of OtpyError, Exception, BaseException
@@ -15,6 +15,7 @@ import enum
 import importlib
 import importlib.util
 import inspect
+import io
 import os
 import re
 import subprocess
@@ -22,16 +23,19 @@ import sys
 import tempfile
 import textwrap
 from collections.abc import Iterator
+from contextlib import redirect_stdout, suppress
 from pathlib import Path
 from types import ModuleType
-from typing import Any, get_args, get_type_hints
+from typing import Any, get_args, get_type_hints, is_typeddict
 
 import otpy
 from otpy.testing import plugin
+from otpy.tools import cli
 
 # Beside the modules that ``dir(otpy)`` has: those that the documentation imports by name.
 MODULES = ("otpy.testing", "otpy.testing.aio", "otpy.testing.faults", "otpy.tools.leader_worker")
 NEWER_MODULES = ("otpy.metrics", "otpy.observer", "otpy.testing.simulation", "otpy.tracing")
+NEWER_MODULES += ("otpy.django", "otpy.testing.suites")
 # Modules that the first release lacks. They come last, because a class is listed under the first
 # module that has it.
 NEWER = (
@@ -72,7 +76,9 @@ def test_one(name, request):
 
 def main() -> None:
     """Print the surface."""
-    print("\n".join([*names(), *command_line(), *fixtures(), *ini_options()]))
+    os.environ["COLUMNS"] = "200"  # for the help of commands
+    for part in (names, command_line, fixtures, ini_options, django_app, routes, monitoring):
+        print(*part(), sep="\n")
 
 
 def public_modules() -> dict[str, ModuleType]:
@@ -112,6 +118,7 @@ def names() -> Iterator[str]:
                 continue
             seen[id(value)] = full
             yield f"{full}: {described(value)}"
+            yield from typed_options(full, value)
             if inspect.isclass(value):
                 yield from members(full, value)
 
@@ -159,7 +166,7 @@ def members(path: str, cls: Any) -> Iterator[str]:
     for base in own:
         inside: dict[str, Any] = {**vars(base)}
         for name, value in inside.items():
-            if not name.startswith("_"):
+            if not name.startswith(("_", "test_")):  # a suite may rename its tests
                 found.setdefault(name, member(value))
         for name in instance_attributes(base):
             found.setdefault(name, "attribute")
@@ -167,6 +174,7 @@ def members(path: str, cls: Any) -> Iterator[str]:
     chosen = PARTS[cls.__name__].split() if in_part else found.keys() - {*INTERNAL.split()}
     for name in sorted(chosen):
         yield f"{path}.{name}: {found[name]}"
+        yield from typed_options(f"{path}.{name}", getattr(cls, name, None))
     options = sorted({option for base in own for option in class_options(base)} - {"kernel"})
     if options:
         yield f"{path}.__init_subclass__: options {' '.join(options)}"
@@ -175,6 +183,17 @@ def members(path: str, cls: Any) -> Iterator[str]:
     order: tuple[str, ...] = getattr(cls, "__match_args__", ())
     if order:
         yield f"{path}.__match_args__: order {' '.join(order)}"
+
+
+def typed_options(path: str, value: Any) -> Iterator[str]:
+    """The keys of the typed dicts that a function or class takes, as in ``**options``."""
+    function = value.__init__ if inspect.isclass(value) else value
+    if not inspect.isroutine(function):
+        return
+    hints = [hint for name, hint in inspect.get_annotations(function).items() if name != "return"]
+    typed = [one for hint in hints for one in (hint, *get_args(hint)) if is_typeddict(one)]
+    if keys := sorted({key for one in typed for key in one.__annotations__}):
+        yield f"{path}(): options {' '.join(keys)}"
 
 
 def class_options(cls: Any) -> Iterator[str]:
@@ -245,18 +264,61 @@ class Shown:
         return "..."
 
 
-def command_line() -> Iterator[str]:
-    """The commands of ``otpy`` and their options, as ``--help`` lists them."""
-    commands = re.findall(r"^ {4}([a-z][\w-]*)", help_of(), re.MULTILINE)
-    for command in commands:
-        yield f"otpy {command}: command"
-        for option in re.findall(r"^ {2}(--[\w-]+)", help_of(command), re.MULTILINE):
-            yield f"otpy {command} {option}: option"
+def command_line(*words: str) -> Iterator[str]:
+    """The commands of ``otpy`` with the options, variables and routes that ``--help`` lists."""
+    command, text = " ".join(["otpy", *words]), help_of(*words)
+    for line in re.findall(r"^ {2}(-.*?)(?: {2}|$)", text, re.MULTILINE):
+        for option in re.findall(r"(?:^|, )(--?[\w-]+)", line):
+            yield f"{command} {option}: option"
+    for variable in sorted({*re.findall(r"\bOTPY_\w+", text)}):
+        yield f"{command} {variable}: option"
+    for path in re.findall(r" (/\w+)", "".join(re.findall(r"\n  --ops .*", text))):
+        yield f"{command} {path}: options GET"
+    if inner := re.search(r"\{([\w,-]+)\}\s+\.\.\.", text):
+        for word in inner[1].split(","):
+            yield f"{command} {word}: command"
+            yield from command_line(*words, word)
 
 
-def help_of(*command: str) -> str:
+def help_of(*words: str) -> str:
     """The help text of a command."""
-    return run("-m", "otpy.tools.cli", *command, "--help")
+    if words == ("run",):  # it forks before it reads its arguments
+        return run("-m", "otpy.tools.cli", "run", "--help")
+    with redirect_stdout(io.StringIO()) as output, suppress(SystemExit):
+        cli.main([*words, "--help"])
+    return output.getvalue()
+
+
+def django_app() -> Iterator[str]:
+    """The keys of the setting ``OTPY`` with their defaults, and the commands of ``manage.py``."""
+    from django.core.management import find_commands
+
+    from otpy.django._settings import DEFAULTS
+
+    for key, default in DEFAULTS.items():
+        yield f"django OTPY[{key!r}]: {described(default)}"
+    for name in find_commands(str(Path(otpy.__file__).parent / "django" / "management")):
+        yield f"django manage.py {name}: command"
+
+
+def routes() -> Iterator[str]:
+    """The routes of the observer, with their methods."""
+    from otpy import observer
+
+    for route in observer.app(access=lambda scope: "none", node=lambda: None).routes:
+        yield f"observer {route.path}: options {' '.join(sorted(route.methods))}"
+
+
+def monitoring() -> Iterator[str]:
+    """The telemetry events with their keys, the metrics with their labels, and the problems."""
+    from otpy.metrics._collector import METRICS
+
+    for name, event in otpy.telemetry.EVENTS.items():
+        yield " ".join([f"event {name}: options", *event.metadata, *event.measures])
+    for name, metric in METRICS.items():
+        yield " ".join([f"metric {name} {metric.kind}: options", *metric.labels])
+    for kind in otpy.telemetry.PROBLEMS:
+        yield f"problem {kind}: value"
 
 
 def fixtures() -> Iterator[str]:
@@ -301,7 +363,7 @@ def run(*command: str, cwd: str | None = None) -> str:
         capture_output=True,
         text=True,
         cwd=cwd,
-        env={**os.environ, "PYTHONPATH": home, "PYTHONSAFEPATH": "1", "COLUMNS": "200"},
+        env={**os.environ, "PYTHONPATH": home, "PYTHONSAFEPATH": "1"},
         check=False,
     )
     if done.returncode:

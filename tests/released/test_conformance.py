@@ -16,7 +16,8 @@ import otpy
 from tests.released.released import FIRST, RELEASES, SECOND, unpack_for_tests
 
 # It checks the release's own tests and examples, not otpy.
-LEFT_OUT = {SECOND: ["test_core_ids.py::test_every_core_behaviour_has_a_test_or_is_a_departure"]}
+OWN_TESTS = "test_core_ids.py::test_every_core_behaviour_has_a_test_or_is_a_departure"
+LEFT_OUT = {SECOND: [OWN_TESTS]}
 LEFT_OUT[FIRST] = [
     # Reads ``Node.node_watchers``.
     "test_between_nodes.py::test_proc_25_a_nodes_messages_come_before_its_nodedown",
@@ -52,10 +53,13 @@ def test_released_conformance_tests_pass_on_the_current_version(release, tmp_pat
     released = unpack_for_tests(
         tmp_path, "tests", "docs/departures.md", "pyproject.toml", commit=release
     )
-    shutil.copy(Path(__file__).with_name("moved.py"), released / "tests" / "__init__.py")
+    if release in (FIRST, SECOND):
+        shutil.copy(Path(__file__).with_name("moved.py"), released / "tests" / "__init__.py")
     current = Path(otpy.__file__).parents[1]
     kept = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
-    left_out = [f"--deselect=tests/conformance/{test}" for test in LEFT_OUT[release]]
+    left_out = [
+        f"--deselect=tests/conformance/{test}" for test in LEFT_OUT.get(release, [OWN_TESTS])
+    ]
     names = os.environ.get("OTPY_RELEASED_FILES", "").split() or [""]
     files = [f"tests/conformance/{name}" for name in names]
     done = subprocess.run(

@@ -1,27 +1,51 @@
-"""The modules of each release can be imported, and the pickles of the latest one load."""
+"""The modules of each release can be imported, and its pickles load."""
 
 import base64
 import pickle
+import runpy
 import subprocess
 import sys
 
 import pytest
 
 from otpy.terms.released_names import MERGED, PRESENT
-from tests.released.members import CURRENT, HERE, home_of
+from tests.released.members import CURRENT, HERE
 from tests.released.pickles import contents, sample
-from tests.released.released import RELEASES
+from tests.released.released import (
+    RELEASES,
+    REPOSITORY,
+    THIRD,
+    is_recorded,
+    module_names,
+    modules_of,
+    needing_history,
+)
 
 IMPORT = "import importlib, sys\nfor name in sys.argv[1:]: importlib.import_module(name)"
 
 
 def modules_in(home):
-    files = (file.relative_to(home).with_suffix("") for file in (home / "otpy").rglob("*.py"))
-    return {".".join(file.parts).removesuffix(".__init__") for file in files}
+    return module_names(file.relative_to(home) for file in (home / "otpy").rglob("*.py"))
 
 
-def test_each_module_of_the_releases_can_be_imported(tmp_path_factory):
-    released = {name for one in RELEASES for name in modules_in(home_of(one, tmp_path_factory))}
+def test_a_new_module_is_in_the_reference_or_has_an_underscore():
+    documented = runpy.run_path(str(REPOSITORY / "docs/site/reference.py"))["public_modules"]()
+    with needing_history():
+        new = modules_in(CURRENT) - modules_of(THIRD)
+    assert sorted(name for name in new - {*documented} if "._" not in name) == []
+
+
+def test_a_release_freezes_all_paths_but_those_of_new_internal_modules():
+    with needing_history():
+        assert all(map(is_recorded, ["otpy.new", "otpy.horde._keys", "otpy.behaviours._remote"]))
+        assert not any(
+            map(is_recorded, ["otpy.ra._new", "otpy._new.urls", "otpy.ra._machines.new"])
+        )
+
+
+def test_each_module_of_the_releases_can_be_imported():
+    with needing_history():
+        released = {name for one in RELEASES for name in modules_of(one) if is_recorded(name)}
     gone = released - modules_in(CURRENT)
     assert {"otpy.distribution.class_code", "otpy.terms.unset"} <= gone
     subprocess.run([sys.executable, "-c", IMPORT, *sorted(gone)], cwd=CURRENT, check=True)
@@ -42,8 +66,9 @@ def test_a_module_that_was_merged_into_others_has_its_names():
         from otpy.behaviours._remote import nothing  # noqa: F401
 
 
-def test_a_pickle_of_each_public_value_loads_as_that_value():
-    pickles = dict(map(str.split, (HERE / "pickles.txt").read_text().splitlines()))
+@pytest.mark.parametrize("release", RELEASES[1:])
+def test_a_pickle_of_each_public_value_loads_as_that_value(release):
+    pickles = dict(map(str.split, (HERE / "pickles" / f"{release}.txt").read_text().splitlines()))
     assert {"otpy:Ok", "otpy:IGNORE", "otpy:Pid", "otpy:CallExit"} <= {*pickles}
     wrong = {}
     for path, data in pickles.items():

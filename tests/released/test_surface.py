@@ -7,6 +7,7 @@ read. The current version may add to it, and take nothing away.
 import importlib
 import os
 import re
+import runpy
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -15,8 +16,9 @@ from pathlib import Path
 import pytest
 
 import otpy
-from tests.released.released import RELEASES
+from tests.released.released import RELEASES, REPOSITORY
 from tests.released.signatures import Parameters, read
+from tests.released.surface import public_modules
 
 HERE = Path(__file__).parent
 CALLABLE = ("def", "async def", "classmethod", "staticmethod", "class")
@@ -95,6 +97,11 @@ def test_the_current_version_has_the_whole_surface_of_each_release() -> None:
     assert current.returncode == 0, current.stderr
     missed = {why for old in SURFACES.values() for why in breaks(old, read(current.stdout))}
     assert sorted(why for why in missed if not SET_BY_PYTEST.fullmatch(why)) == []
+
+
+def test_the_surface_has_each_module_of_the_reference() -> None:
+    documented = runpy.run_path(str(REPOSITORY / "docs/site/reference.py"))["public_modules"]()
+    assert documented.keys() - public_modules().keys() == set()
 
 
 @pytest.mark.parametrize(("public", "place"), MODULES)

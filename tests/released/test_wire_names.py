@@ -1,12 +1,13 @@
 """Functions and classes that can travel or be stored keep their names and their fields.
 
-``wire_names.txt`` is the record of the latest release, derived by ``wire_names.py``. Released
+``wire_names/`` has the record of each release, derived by ``wire_names.py``. Released
 nodes find a class by ``module:qualname`` and read its fields by position and number, and stored
 data has the same form. After a move, add the old place to ``otpy/terms/released_names.py``.
-If a recorded name cannot leave its node, add it to ``local_names.txt`` and renew the record.
+If a recorded name cannot leave its node, add it to ``local_names.txt`` and renew the records.
 """
 
 import os
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -15,15 +16,20 @@ from pathlib import Path
 import pytest
 
 from tests.released.members import CURRENT, HERE, home_of
-from tests.released.released import SECOND
-from tests.released.signatures import RECORD, Parameters, read
+from tests.released.released import LATEST
+from tests.released.signatures import RECORD, RECORDS, Parameters, read
+
+NEW_MODULE = """
+from collections import namedtuple
+Sent, Local = namedtuple("Sent", "a"), namedtuple("Local", "a")
+"""
 
 
-def run(home: Path, *args: str, given: str = "") -> dict[str, str]:
+def run(home: Path, *args: str, given: str = "", scripts: Path = HERE) -> dict[str, str]:
     """Run the script with the version in a folder."""
     done = subprocess.run(
-        [sys.executable, str(HERE / "wire_names.py"), *args],
-        env={**os.environ, "PYTHONPATH": str(home)},
+        [sys.executable, str(scripts / "wire_names.py"), *args],
+        env={**os.environ, "PYTHONPATH": f"{home}{os.pathsep}{HERE}"},
         input=given,
         capture_output=True,
         text=True,
@@ -42,6 +48,8 @@ def changes(was: str, now: str | None) -> Iterator[str]:
         yield from (why for why in breaks if "another default" not in why)  # see the surface
     elif was.startswith("members ") and now.startswith("members "):
         yield from (f"has no member {name}" for name in {*was.split()} - {*now.split()})
+    elif was.startswith("fields") and was.partition(" +")[0] == now.partition(" +")[0]:
+        yield from (f"has no field {name}" for name in {*was.split()} - {"+", *now.split()})
     elif was != now and not (was == "class" and now.startswith(("fields", "members"))):
         yield f"was {was!r}, and is {now!r}"
 
@@ -49,13 +57,35 @@ def changes(was: str, now: str | None) -> Iterator[str]:
 def test_the_current_version_reads_and_sends_each_name_as_it_was_released() -> None:
     now = run(CURRENT, "found", given=" ".join([*RECORD, "otpy:nobody"]))
     assert "otpy:nobody" not in now
+    assert LATEST in RECORDS
     assert [
-        f"{name}: {why}" for name in RECORD for why in changes(RECORD[name], now.get(name))
+        f"{name} of {release}: {why}"
+        for release, record in RECORDS.items()
+        for name, was in record.items()
+        for why in changes(was, now.get(name))
     ] == []
 
 
-def test_the_record_is_what_the_release_has(tmp_path_factory: pytest.TempPathFactory) -> None:
-    assert run(home_of(SECOND, tmp_path_factory)) == RECORD
+@pytest.mark.long
+@pytest.mark.parametrize("release", RECORDS)
+def test_the_record_is_what_the_release_has(release, tmp_path_factory) -> None:
+    assert run(home_of(release, tmp_path_factory)) == RECORDS[release]
+
+
+def test_of_a_new_internal_module_only_what_is_listed_as_travelling_is_recorded(
+    tmp_path, tmp_path_factory
+) -> None:
+    home = tmp_path / "next"
+    unfinished = shutil.ignore_patterns("*.pyc.*")  # another worker may be compiling a module
+    shutil.copytree(home_of(LATEST, tmp_path_factory), home, ignore=unfinished)
+    for module in ("_internal", "documented"):
+        (home / "otpy" / f"{module}.py").write_text(NEW_MODULE)
+    shutil.copy(HERE / "wire_names.py", tmp_path)
+    shutil.copy(HERE / "local_names.txt", tmp_path)
+    listed = (HERE / "travelling_names.txt").read_text()
+    (tmp_path / "travelling_names.txt").write_text(f"{listed}otpy._internal:Sent\n")
+    added = ("otpy._internal:Sent", "otpy.documented:Sent", "otpy.documented:Local")
+    assert run(home, scripts=tmp_path) == RECORDS[LATEST] | dict.fromkeys(added, "fields a")
 
 
 @pytest.mark.parametrize(
@@ -74,6 +104,8 @@ def test_the_record_is_what_the_release_has(tmp_path_factory: pytest.TempPathFac
         "otpy.behaviours._app_spec:ApplicationSpec",
         "otpy.behaviours._children:ChildInfo",
         "otpy.behaviours._stage_loop:Events",
+        "otpy.horde._key_values:Posted",
+        "otpy.horde._key_values:Displaced",
         "otpy.horde.registry:_start_child",
         "otpy.machines.cron_ledger:Tables",
         "otpy.machines.cron_ledger:whole",
@@ -91,6 +123,7 @@ def test_the_record_has_what_is_known_to_travel(name: str) -> None:
     [
         ("fields a b", "fields b a"),
         ("fields a", "fields a b"),
+        ("fields a + b", "fields a + c"),
         ("fields a", "class"),
         ("members A B", "members A"),
         ("def (a)", "def (a, b)"),

@@ -7,8 +7,11 @@
 
 They are derived from the code: whatever is public, every class whose instances the codec can
 encode, and every function or class that otpy's own code uses as a value, as in a child
-specification, except those in ``local_names.txt``. With an argument the script reads names from
-standard input instead, and prints what this version finds under each.
+specification, except those in ``local_names.txt``. Of an internal module that is newer than 0.3,
+only what is public or in ``travelling_names.txt`` counts.
+
+With an argument the script reads names from standard input instead, and prints what this version
+finds under each.
 """
 
 import ast
@@ -25,6 +28,8 @@ from typing import Any
 
 import msgspec
 import surface
+from django.conf import settings
+from released import is_recorded
 
 import otpy
 from otpy.distribution import codec
@@ -79,16 +84,20 @@ def fields(value: Any) -> str | None:
     if issubclass(value, enum.Enum):
         return " ".join(["members", *value.__members__])
     if issubclass(value, msgspec.Struct):
-        known = getattr(value, "__released_fields__", None)  # the codec leaves out later ones
-        return " ".join(["fields", *value.__struct_fields__[:known]])
+        return listing(value, [*value.__struct_fields__])
     if dataclasses.is_dataclass(value):
-        known = getattr(value, "__released_fields__", None)
-        return " ".join(["fields", *(field.name for field in dataclasses.fields(value)[:known])])
+        return listing(value, [field.name for field in dataclasses.fields(value)])
     if issubclass(value, tuple) and hasattr(value, "_fields"):
         return " ".join(["fields", *value._fields])
     if issubclass(value, otpy.Request):
         return "fields"
     return None
+
+
+def listing(cls: Any, names: list[str]) -> str:
+    """The fields of a class. Those after a "+" travel by name, and not to 0.1 and 0.2."""
+    known = getattr(cls, "__released_fields__", len(names))
+    return " ".join(["fields", *names[:known], *(["+", *names[known:]] if names[known:] else [])])
 
 
 def described(value: Any) -> str:
@@ -111,19 +120,27 @@ def name_of(value: Any) -> str | None:
 
 def derived() -> dict[str, str]:
     """All that can travel in this version."""
+    settings.configure()  # Django's lazy objects need settings, even for ``isinstance``
     values = list(public())
     for module in modules():
         values += used_as_values(module)
         values += (value for value in vars(module).values() if fields(value))
-    lines = Path(__file__).with_name("local_names.txt").read_text().splitlines()
-    local = [line for line in lines if line and not line.startswith("#")]
+    travelling, local = lines_of("travelling_names.txt"), lines_of("local_names.txt")
     named = {name: value for value in values if (name := name_of(value))}
     kept = {name_of(value) for value in public()}
-    return {
-        name: described(value)
-        for name, value in named.items()
-        if name in kept or not any(fnmatchcase(name, pattern) for pattern in local)
-    }
+
+    def may_travel(name: str) -> bool:
+        is_local = any(fnmatchcase(name, pattern) for pattern in local)
+        return is_recorded(name.partition(":")[0]) and not is_local
+
+    chosen = [name for name in named if name in kept or may_travel(name)]
+    return {name: described(named[name]) for name in chosen} | dict(found(travelling))
+
+
+def lines_of(file: str) -> list[str]:
+    """The lines of a list in this folder, without its comments."""
+    lines = Path(__file__).with_name(file).read_text().splitlines()
+    return [line for line in lines if line and not line.startswith("#")]
 
 
 def found(names: list[str]) -> Iterator[tuple[str, str]]:
