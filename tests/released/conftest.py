@@ -1,5 +1,6 @@
 """The fixtures that the tests of this folder get without an import."""
 
 from tests.released.members import start_members
+from tests.released.samples import reader
 
-__all__ = ["start_members"]
+__all__ = ["reader", "start_members"]

@@ -297,6 +297,14 @@ def token(name: str) -> Any:
     return gen_server.call(Global(name), "token", ANSWER_TIMEOUT)
 
 
+def hold_lease(name: str, quorum: list[str]) -> int:
+    """Hold a name by a lease and give it back; return the token."""
+    eventually(lambda: global_.register_name(name, self_pid(), quorum=quorum), ANSWER_TIMEOUT)
+    lease = global_.lease(name)
+    global_.unregister_name(name)
+    return lease.token
+
+
 def note_gaps(name: str) -> None:
     """From now on note for how long the name has no holder, each time."""
 

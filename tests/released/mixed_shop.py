@@ -1,15 +1,19 @@
 """A program that uses every subsystem with its own dataclasses, on a node of ``mixed_node``.
 
-It uses only names that the latest release has. ``open_shop`` starts its tree and a client that
-makes requests until ``close_shop``. The other functions check one subsystem each.
+It uses only names that the latest release has, and 0.2 can import it. ``open_shop`` starts its
+tree, and ``start_requests`` a client. The other functions check one subsystem each. The samples in
+``tests/formats`` name its classes.
 """
 
 import itertools
 import threading
-from collections import deque
+import time
 from contextlib import suppress
-from dataclasses import dataclass, field, make_dataclass
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from typing import Any
+
+import mixed_keys
 
 from otpy import (
     At,
@@ -19,7 +23,6 @@ from otpy import (
     GenServer,
     GenStage,
     Leader,
-    NotRegistered,
     Ok,
     Presence,
     PubSub,
@@ -44,11 +47,12 @@ from otpy.testing import eventually
 
 TIMEOUT = 30.0  # seconds
 TIMINGS = ra.Timings(snapshot_entries=40, kept_entries=5)  # members compare their states often
-ROUND_PAUSE = 0.2  # seconds between two rounds of the client
+ROUND_PAUSE = 0.4  # seconds between two rounds of the client
 CARTS = 3  # that each node starts
-# By what was heard: "news", "orders", "joins", "registered" or "slots".
+# By what was heard: "news", "orders", "joins", "registered", "slots", "reminded" or "terms".
 HEARD: dict[str, list[Any]] = {}
-ANSWERED: dict[str, list[str]] = {"transfers": [], "items": []}  # what the client was told is done
+# What the client was told is done.
+ANSWERED: dict[str, list[Any]] = {"transfers": [], "items": [], "keys": [], "reminders": []}
 CLOSING = threading.Event()
 CLIENT: list[Any] = []
 
@@ -98,6 +102,8 @@ class Bank(ra.Machine):
         match command:
             case Transfer():
                 state.transfers.append(command)
+                if command.payee == "nobody":
+                    raise LookupError("no such payee")  # every member must undo the change
                 return state, command
             case ra.Failure():
                 state.failures.append(command)
@@ -187,6 +193,28 @@ def job(slot) -> None:
     hear("slots", [slot.id])
 
 
+def remind(origin: str, *, sizes: tuple[int, ...]) -> None:
+    hear("reminded", [origin_of(Item(origin, sizes))])
+
+
+def job_of(name: str) -> str:
+    """The job for stored entries that only this node declares."""
+    return f"remind_{name.partition('@')[0]}"
+
+
+class Auditor(Leader, election=ra.Raft("auditor")):
+    """Notes the token, the start and the end of each of its terms."""
+
+    def init(self, arg):
+        return Ok(None)
+
+    def elected(self, state, lease):
+        hear("terms", [[lease.token, time.monotonic(), None]])
+
+    def surrendered(self, state):
+        HEARD["terms"][-1][2] = time.monotonic()
+
+
 def open_shop(folder: str, names: list[str], members: list[str], ledger: str) -> None:
     """Start the tree. ``names`` are all nodes that there will be, ``members`` those with Raft."""
     children = [
@@ -195,6 +223,7 @@ def open_shop(folder: str, names: list[str], members: list[str], ledger: str) ->
         (Visitors, {"name": "visitors"}),
         (registry.Registry, {"name": "users", "listeners": ["listener"]}),
         (dynamic_supervisor.DynamicSupervisor, {"name": "carts"}),
+        mixed_keys.horde_in(folder),
         (Orders, names),
         (Packer, names),
     ]
@@ -208,18 +237,57 @@ def start_clusters(members: list[str]) -> None:
     """Start the Raft clusters, once."""
     ra.start_cluster("bank", Bank, members, Transfer("mint", "bank", Item("config")))
     ra.start_cluster("cron", cron.RaftLedger, members)
+    ra.start_cluster("elections", ra.Elections, members)
+
+
+def lead_raft() -> None:
+    """Make this node's members the leaders of the bank and of cron's ledger."""
+
+    def leads(cluster: str) -> bool:
+        with suppress(ra.RaftError):
+            if ra.members(cluster)[1] == node.self_():
+                return True
+            ra.transfer_leadership(cluster, node.self_())
+        return False
+
+    eventually(lambda: leads("bank") and leads("cron"), TIMEOUT)
 
 
 def start_requests(life: str) -> None:
     """Start cron, this node's carts and the client. ``life`` names this run of the node."""
     bank, ledger = CLIENT
     crontab = [("* * * * * *", job, {"name": "tick"})]
-    supervisor.start_child("shop", (cron.Cron, {"crontab": crontab, "ledger": ledger}))
+    jobs = {"job": job, job_of(node.self_()): remind}
+    supervisor.start_child(
+        "shop", (cron.Cron, {"crontab": crontab, "jobs": jobs, "ledger": ledger})
+    )
+    cron.add("tock", "job", every=2)
+    if ledger == "raft":
+        gen_server.start_link(Auditor, None, name="auditor")
     for number in range(CARTS):
         basket = Basket(f"{life}/{number}", [Item("first")])
         dynamic_supervisor.start_child("carts", (Cart, basket))
     registry.put_meta("users", life, Item(life))
     CLIENT.append(process.spawn_link(client, bank, life))
+
+
+def add_reminders(names: list[str]) -> None:
+    """Store an entry for each of these nodes. That of an absent node waits for its next run."""
+    for name in names:
+        origin = f"{job_of(name)}-{time.monotonic_ns()}"
+        kwargs = {"sizes": Item(origin).sizes}
+        cron.add(origin, job_of(name), at=datetime.now(UTC), args=[origin], kwargs=kwargs)
+        ANSWERED["reminders"].append(origin)
+
+
+def await_reminders() -> None:
+    """Wait until the ledger has a finished run for each reminder, whichever node has stored it."""
+
+    def waiting() -> list[str]:
+        found = cron.find("remind_", most=1000)
+        return [one.name for one in found if [row.state for row in one.runs] != ["done"]]
+
+    eventually(lambda: not waiting(), TIMEOUT)
 
 
 def client(bank: list[At], life: str) -> None:
@@ -233,6 +301,11 @@ def client(bank: list[At], life: str) -> None:
         transfer = Transfer(me, "bank", item)
         eventually(lambda t=transfer, n=number: transferred(bank, t, (life, n)), TIMEOUT)
         ANSWERED["transfers"].append(item.origin)
+        if number % 20 == 1:
+            with suppress(ra.CommandFailed, ra.NotDone, ra.MaybeDone):
+                ra.process_command(bank, Transfer(me, "nobody", Item("failed")))
+                raise AssertionError("a command that raises was answered")
+        ANSWERED["keys"] += mixed_keys.use_keys(item.origin)
         try:
             gen_server.call(cart(f"{life}/{number % CARTS}"), item)
             ANSWERED["items"].append(item.origin)
@@ -254,12 +327,14 @@ def transferred(bank: list[At], transfer: Transfer, once: tuple[str, int]) -> bo
 
 
 def stop_requests() -> dict[str, list[str]]:
-    """Stop the client; return what it was answered, and the slots that ran here."""
+    """Stop the client; return what it was answered, and the jobs and terms of this node."""
     CLOSING.set()
     reason = process.receive(Exit, where=lambda it: it.pid == CLIENT[2], timeout=TIMEOUT)
     assert reason.reason == "normal", reason
     supervisor.terminate_child("shop", cron.Cron.child_spec({"crontab": []}).id)
-    return {**ANSWERED, "slots": HEARD.get("slots", [])}
+    if CLIENT[1] == "raft":
+        gen_server.stop("auditor")
+    return ANSWERED | {what: HEARD.get(what, []) for what in ("slots", "reminded", "terms")}
 
 
 def close_shop() -> None:
@@ -284,8 +359,12 @@ def hears(lives: list[str]) -> None:
     )
     assert all_of_them(map(origin_of, values))
     assert [registry.meta("users", life) for life in lives] == [*map(Item, lives)]
-    last = cron.last_run("tick")
-    eventually(lambda: cron.last_run("tick") != last, TIMEOUT)
+
+
+def await_slots() -> None:
+    """Wait for a further run of the crontab's entry and of the stored one, on any node."""
+    runs = {name: cron.last_run(name) for name in ("tick", "tock")}
+    eventually(lambda: all(cron.last_run(name) != run for name, run in runs.items()), TIMEOUT)
 
 
 def in_carts(lives: list[str]) -> list[str]:
@@ -313,6 +392,25 @@ def in_books() -> list[str]:
     return [origin_of(one.item) for one in answer.value.transfers]
 
 
+# Pubsub and presence alone, which 0.2 also shares.
+
+
+def open_news() -> None:
+    children = [(PubSub, {"name": "news"}), (Listener, None), (Visitors, {"name": "visitors"})]
+    supervisor.start_link(children, strategy="one_for_one")
+
+
+def exchange_news(names: list[str]) -> None:
+    """Join, broadcast and leave, and see each of these nodes do the same."""
+    me = node.self_()
+    presence.track("visitors", self_pid(), "all", me, Item(me))
+    eventually(lambda: {*HEARD.get("joins", [])} == {*names}, TIMEOUT)
+    pubsub.broadcast("news", "all", Item(me))
+    eventually(lambda: sorted(HEARD.get("news", [])) == names, TIMEOUT)
+    presence.untrack("visitors", self_pid(), "all", me)
+    eventually(lambda: not presence.list_("visitors", "all"), TIMEOUT)
+
+
 # Elections.
 
 
@@ -332,15 +430,21 @@ def chosen(kind: str, name: str, where: str) -> Any:
             return election.Etcd(name, where, ttl=2.0)
         case "consul":
             return election.Consul(name, where, ttl=2.0)
+        case "redis":
+            return election.Redis(name, where, ttl=2.0)
+        case "mariadb":
+            return election.MySQL(name, where, ttl=2.0)
+        case "django":
+            from django.conf import settings
+
+            from otpy.django import DatabaseElection
+
+            if not settings.configured:
+                database = {"ENGINE": "django.db.backends.sqlite3", "NAME": where}
+                settings.configure(DATABASES={"default": database})
+            return DatabaseElection(name, ttl=2.0)
         case _:
             return election.KubernetesLease(name, server=where, ttl=2)
-
-
-def start_elections(folder: str, members: list[str] | None = None) -> None:
-    """Start Raft, and with ``members`` the cluster of elections."""
-    ra.start_link(f"{folder}/raft-{node.self_()}")
-    if members:
-        ra.start_cluster("elections", ra.Elections, members)
 
 
 def stand(kind: str, name: str, where: str) -> None:
@@ -367,68 +471,3 @@ def leader(kind: str, name: str, where: str) -> str | None:
     """The node of the leader, as the store names it."""
     pid = election.leader(chosen(kind, name, where))
     return None if pid is None else pid.node
-
-
-# Values that the latest release cannot read, or reads by position.
-
-
-def open_horde() -> None:
-    children = [
-        (Recorder, None),
-        (registry.Registry, {"name": "users", "listeners": ["recorder"]}),
-        (dynamic_supervisor.DynamicSupervisor, {"name": "carts"}),
-    ]
-    supervisor.start_link(children, strategy="one_for_one", name="shop")
-
-
-class Recorder(GenServer):
-    @classmethod
-    def start_link(cls, arg):
-        return gen_server.start_link(cls, arg, name="recorder")
-
-    def init(self, arg):
-        return Ok(None)
-
-    def handle_info(self, message, state):
-        hear("keys", [message[2]])
-
-
-def in_horde(names: list[str]) -> None:
-    eventually(lambda: dynamic_supervisor.members("carts") == names, TIMEOUT)
-
-
-def use_deques() -> None:
-    """Register a deque, and put one into a cart of this node."""
-    registry.register("users", "queue", deque([1]))
-    dynamic_supervisor.start_child("carts", (Cart, Basket("ann")), node=node.self_())
-    gen_server.call(cart("ann"), deque([2]))
-
-
-def value_of(key: str) -> str:
-    """The value of a key, once the listener has heard of it."""
-    eventually(lambda: key in HEARD.get("keys", []), TIMEOUT)
-    return repr(registry.lookup("users", key)[0][1])
-
-
-def items_of(owner: str) -> str:
-    eventually(lambda: registry.lookup(cart(owner)), TIMEOUT)
-    return repr(gen_server.call(cart(owner), None).items)
-
-
-def put_transfer() -> None:
-    registry.put_meta("users", "transfer", Transfer("ann", "bob", Item("tea")))
-
-
-def swap_fields() -> None:
-    """Replace ``Transfer`` as a later release of the program might."""
-    fields = ["payee", "payer", "item"]
-    globals()["Transfer"] = make_dataclass("Transfer", fields)
-    Transfer.__module__ = __name__
-
-
-def payer() -> str:
-    def transfer() -> Any:
-        with suppress(NotRegistered):
-            return registry.meta("users", "transfer")
-
-    return eventually(transfer, TIMEOUT).payer

@@ -1,23 +1,31 @@
-"""What the shop keeps in Raft and in cron's ledgers, on a node of ``mixed_node``.
+"""What the shop stores, on a node of ``mixed_node``.
 
-``write_formats.py`` has a release run the functions that write. ``test_formats.py`` has the current
-version run those that read.
+``write_formats.py`` has a release run the functions that write. The tests of formats have the
+current version run those that read.
 """
 
 import os
 import sys
 import types
+from collections import Counter, deque
+from contextlib import suppress
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from pathlib import Path
 from typing import Any
 
 import mixed_shop
-import pytest
+import mixed_values
 from mixed_shop import TIMEOUT, Item, Transfer, books, origin_of
 
 from otpy import cron, gen_server, node, process, ra, supervisor
+from otpy.distribution.codec import decode_exact, encode_stored
 from otpy.testing import eventually
 
 # Each entry runs once and is paused, because cron keeps the last row of an entry for ever.
 ENTRIES = ("snapshot", "checkpoint", "log", "later")
+ARGS, KWARGS = (7, b"x", date(2026, 1, 5), {1: (Decimal("9.90"),)}), {"text": "ü"}
+REMINDED: list[tuple[str, Any, Any]] = []
 
 
 def start_raft(folder: str, clusters: bool = False, snapshot_entries: int = 20_000) -> None:
@@ -25,7 +33,6 @@ def start_raft(folder: str, clusters: bool = False, snapshot_entries: int = 20_0
     process.put("ra", ra.start_link(folder, timings=timings))
     if clusters:
         mixed_shop.start_clusters([node.self_()])
-        ra.start_cluster("elections", ra.Elections, [node.self_()])
     for cluster in ("bank", "cron", "elections"):
         ra.consistent_query(cluster, bool, timeout=TIMEOUT)
 
@@ -42,9 +49,11 @@ def write_bank(place: str) -> None:
 
 
 def failure_of(command: Any, client: str) -> str:
-    with pytest.raises(ra.CommandFailed) as caught:
+    try:
         ra.process_command("bank", command, once=(client, 2))
-    return str(caught.value)
+    except ra.CommandFailed as error:
+        return str(error)
+    raise AssertionError(f"{command!r} has not failed")
 
 
 def read_bank(places: list[str]) -> list[Any]:
@@ -59,15 +68,23 @@ def read_bank(places: list[str]) -> list[Any]:
     return [transfers, [one.error for one in state.failures]]
 
 
-def start_cron(ledger: str | None, home: str | None = None) -> None:
-    """Start cron with jobs that seem to be imported from ``/srv/shop``."""
+def start_cron(ledger: str | None, home: str | None = None, job: str = "remind") -> None:
+    """Start cron with jobs that seem to be imported from ``/srv/shop``.
+
+    ``job`` is the name under which it runs stored entries.
+    """
     jobs = sys.modules["jobs"] = types.ModuleType("jobs")
     jobs.__file__ = "/srv/shop/jobs.py"
     exec("def report(): pass", vars(jobs))
+    REMINDED.clear()
     if home is not None:
         os.environ["HOME"] = home
     crontab = [("0 0 29 2 *", jobs.report, {"name": name}) for name in ENTRIES]
-    options = {"crontab": crontab} | ({} if ledger is None else {"ledger": ledger})
+    jobs.remind = lambda *args, slot, **kwargs: REMINDED.append((slot.name, args, kwargs))
+    jobs.remind.__module__ = "jobs"
+    options = {"crontab": crontab, "jobs": {job: jobs.remind}} | (
+        {} if ledger is None else {"ledger": ledger}
+    )
     supervisor.start_link([(cron.Cron, options)], strategy="one_for_one", name="jobs")
 
 
@@ -89,5 +106,87 @@ def read_cron(names: list[str]) -> None:
         assert "Europe/Berlin" in cron.explain(name)
 
 
+def write_entries(place: str, ledger: str) -> None:
+    """Store an entry in each condition, for a job that no running node declares."""
+    given = {"args": ARGS, "kwargs": KWARGS, "ledger": ledger}
+    past, future = (datetime(year, 1, 1, tzinfo=UTC) for year in (2020, 2100))
+    cron.add(f"{place}/due", "remind", at=past, **given)
+    cron.add(f"{place}/interval", "remind", at=future, every=timedelta(30), **given)
+    cron.add(f"{place}/paused", "remind", "0 9 * * *", zone="Asia/Tokyo", **given)
+    cron.pause(f"{place}/paused", ledger=ledger)
+    cron.add(f"{place}/removed", "remind", every=1, **given)
+    cron.remove(f"{place}/removed", ledger=ledger)
+
+
+def read_entries(place: str) -> None:
+    """Check what ``write_entries`` has left, and that the entries run with their arguments."""
+    due, interval, paused = found = cron.find(f"{place}/")
+    for one in found:
+        assert (one.job, tuple(one.args), one.kwargs) == ("remind", ARGS, KWARGS), one
+    assert [one.paused for one in found] == [False, False, True]
+    assert (paused.expression, paused.zone) == ("0 9 * * *", "Asia/Tokyo")
+    assert cron.next_runs(interval.name, 2) == [datetime(2100, 1, d, tzinfo=UTC) for d in (1, 31)]
+    cron.run_now(interval.name)
+    eventually(lambda: (interval.name, ARGS, KWARGS) in REMINDED, TIMEOUT)
+    eventually(lambda: cron.runs(due.name), TIMEOUT)  # cron finds it, though years too late
+
+
 def stop_cron() -> None:
     supervisor.stop("jobs")
+
+
+# A Raft cluster of three members, of which one differs.
+
+
+class Faulty(ra.Machine):
+    """Keeps its commands, but the member on the node b gets one of them wrong."""
+
+    def init(self, config):
+        return ()
+
+    def apply(self, meta, command, state):
+        is_wrong = command == "tricky" and sys.argv[1].startswith("b@")
+        return (*state, "wrong" if is_wrong else command), None
+
+
+def start_faulty(folder: str, founders: list[str] | None = None) -> None:
+    process.put("ra", ra.start_link(folder))
+    if founders:
+        ra.start_cluster("faulty", Faulty, founders, timeout=TIMEOUT)
+
+
+def command_faulty(command: str) -> None:
+    def is_done() -> Any:
+        with suppress(ra.RaftError):
+            return ra.process_command("faulty", command, once=(command, 1))
+
+    eventually(is_done, TIMEOUT)
+
+
+def await_own_state(commands: list[str]) -> None:
+    def has_them() -> Any:
+        with suppress(ra.RaftError):
+            return ra.local_query("faulty", list).value == commands
+
+    eventually(has_them, TIMEOUT)
+
+
+# Values.
+
+
+def values() -> list[Any]:
+    """Values with named fields and shared objects."""
+    shared = mixed_shop.Basket("ann", [Item("tea")])
+    small = [one for one in mixed_values.VALUES if len(repr(one)) < 1000]
+    return [shared, shared, deque([1], 5), Counter("aab"), *small]
+
+
+def write_values(file: str) -> None:
+    Path(file).write_bytes(encode_stored(values()))
+
+
+def read_values(file: str) -> None:
+    stored = decode_exact(Path(file).read_bytes())
+    for found in (stored, decode_exact(encode_stored(stored))):
+        assert found == values()
+        assert found[0] is found[1]

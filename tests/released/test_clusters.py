@@ -1,19 +1,21 @@
 """Nodes of a release and of the current one form one cluster, as in a rolling deploy."""
 
 from collections.abc import Callable
+from itertools import permutations
 from typing import Any
 
 import pytest
 
 from otpy.testing import eventually
 from tests.released.members import Member, Start, Version, ask_all
-from tests.released.released import FIRST, RELEASES, SECOND
+from tests.released.released import FIRST, LATEST, RELEASES, SECOND, long_unless_latest
 
 BOTH_WAYS = pytest.mark.parametrize(
     ("near", "far"), [("released", "current"), ("current", "released")]
 )
 EACH_RELEASE_BOTH_WAYS = pytest.mark.parametrize(
-    ("near", "far"), [pair for one in RELEASES for pair in ((one, "current"), ("current", one))]
+    ("near", "far"),
+    [long_unless_latest(*pair) for one in RELEASES for pair in permutations((one, "current"))],
 )
 Pair = dict[str, Member]
 TAKE_OVER = 5.0  # seconds that a name may be without a holder when its node stops
@@ -34,7 +36,7 @@ def led(members: list[Member], name: str) -> str:
 @pytest.fixture(scope="module", params=RELEASES)
 def pair(request: pytest.FixtureRequest, start_members: Callable[[], Start]) -> Pair:
     """A node of each version, which see each other."""
-    a, b = start_members()(a=request.param, b="current")
+    a, b = start_members()({"lease_time": 1.0, "durable": True}, a=request.param, b="current")
     a.ask("sees", [b.name])
     b.ask("sees", [a.name])
     return {"released": a, "current": b}
@@ -95,11 +97,14 @@ def test_erpc_gives_the_value_of_a_function_and_its_exception(
     assert error.endswith("LookupError")
 
 
-@pytest.mark.parametrize("pair", [FIRST], indirect=True)
-def test_pubsub_and_presence_do_not_disturb_the_first_release(pair: Pair) -> None:
-    released, current = pair["released"], pair["current"]
+def test_pubsub_and_presence_reach_a_release_that_has_them_and_disturb_no_other(pair: Pair) -> None:
+    both = released, current = pair["released"], pair["current"]
     before = released.complaints()
-    assert current.ask("publish", released.name) == ["hello", "ann"]
+    if released.version == FIRST:
+        assert current.ask("publish", released.name) == ["hello", "ann"]
+    else:
+        ask_all(both, "mixed_shop:open_news")
+        ask_all(both, "mixed_shop:exchange_news", [released.name, current.name])
     assert released.ask("ping", current.name) == "pong"
     assert released.complaints() == before
 
@@ -149,11 +154,17 @@ def test_a_quorum_of_both_versions_grants_a_lease_and_its_tokens_grow(
     assert members[0].ask("token", "leader") > token
 
 
+def test_a_lease_that_needs_the_vote_of_the_other_version_is_granted(pair: Pair) -> None:
+    names = [member.name for member in pair.values()]
+    first, second = (member.ask("hold_lease", "leased", names) for member in pair.values())
+    assert first < second
+
+
 def test_in_a_rolling_upgrade_one_node_leads_all_the_time(
     start_members: Callable[[], Start],
 ) -> None:
     start = start_members()
-    members = start(a=FIRST, b=SECOND, c=FIRST, witness=SECOND)
+    members = start(a=FIRST, b=SECOND, c=LATEST, witness=SECOND)
     witness, names = members[-1], [member.name for member in members]
     ask_all(members, "sees", names)
     ask_all(members[:-1], "lead", "leader")
@@ -200,12 +211,15 @@ def test_nodes_meet_though_one_of_them_says_more_than_the_other_knows(
     b.ask("sees", [a.name])
 
 
-@pytest.mark.parametrize("middle", ["current", SECOND])
+@pytest.mark.parametrize(
+    ("middle", "last"),
+    [long_unless_latest(*pair) for one in RELEASES[1:] for pair in permutations((one, "current"))],
+)
 def test_an_overlapping_partition_is_ended_among_nodes_of_both_versions(
-    start_members: Callable[[], Start], middle: Version
+    start_members: Callable[[], Start], middle: Version, last: Version
 ) -> None:
     start = start_members()
-    versions = {"a": "current", "b": middle, "c": SECOND if middle == "current" else "current"}
+    versions = {"a": "current", "b": middle, "c": last}
     a, b, c = (start({"net_ticktime": 3.0}, **{name: one})[0] for name, one in versions.items())
     b.ask("sees", [a.name, c.name])
     a.ask("cut", [c.name])

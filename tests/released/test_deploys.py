@@ -1,15 +1,19 @@
 """A program that uses every subsystem goes from the latest release to this version, and back.
 
 Each node runs ``mixed_shop``, whose client makes requests all the time. Nothing that a client was
-answered may be lost, no slot of cron may run twice, and no node may meet a value that it cannot
-read.
+answered may be lost or done twice, no request to a key may fail, no two leaders may overlap, and no
+node may meet a value that it cannot read.
 """
 
 import re
+from collections import defaultdict
 from collections.abc import Callable
+from itertools import pairwise
+
+import pytest
 
 from tests.released.members import Member, Start, Version, ask_all
-from tests.released.released import SECOND
+from tests.released.released import LATEST
 
 HARM = re.compile(
     r"Traceback|unreadable|cannot (be )?read|malformed|fields here|not loaded|differs"
@@ -26,7 +30,7 @@ class Deploy:
         self.running: dict[str, Member] = {}
         self.lives: dict[str, str] = {}  # the name of the present run of each node
         self.all_lives: list[str] = []
-        self.answered: dict[str, list[str]] = {"transfers": [], "items": [], "slots": []}
+        self.answered: dict[str, list] = defaultdict(list)
 
     def join(self, **versions: Version) -> None:
         first = not self.all_lives
@@ -45,7 +49,11 @@ class Deploy:
             self.lives[short] = f"{short}{len(self.all_lives)}"
             self.all_lives.append(self.lives[short])
             member.ask("mixed_shop:start_requests", self.lives[short])
+        if member.name in self.with_raft:  # each version gets to lead the other
+            member.ask("mixed_shop:lead_raft")
+        member.ask("mixed_shop:add_reminders", self.names)
         ask_all(members, "mixed_shop:hears", list(self.lives.values()))
+        member.ask("mixed_shop:await_slots")
         self.check()
 
     def stop_requests(self, short: str) -> None:
@@ -62,6 +70,8 @@ class Deploy:
 
     def replace(self, short: str, version: Version) -> None:
         self.leave(short)
+        for member in self.running.values():
+            member.ask("mixed_shop:add_reminders", [f"{short}@127.0.0.1"])
         self.join(**{short: version})
 
     def check(self) -> None:
@@ -69,71 +79,76 @@ class Deploy:
             transfers = member.ask("mixed_shop:in_books")
             assert len(transfers) == len({*transfers})
             assert {"config", *self.answered["transfers"]} <= {*transfers}
+            assert "failed" not in transfers
             items = member.ask("mixed_shop:in_carts", self.all_lives)
             assert {"first", *self.answered["items"]} <= {*items}
             assert not HARM.search(member.complaints()), member.complaints()
 
-    def finish(self) -> None:
+    def stop_all_requests(self) -> None:
+        ask_all([*self.running.values()], "mixed_shop:await_reminders")
         for short in list(self.lives):
             self.stop_requests(short)
+
+    def finish(self) -> None:
         self.check()
-        assert all(self.answered.values())
-        assert len(self.answered["slots"]) == len({*self.answered["slots"]})
+        answered = self.answered
+        assert all(answered[what] for what in ("transfers", "items", "keys", "reminders"))
+        assert {slot.partition("@")[0] for slot in answered["slots"]} == {"tick", "tock"}
+        assert len(answered["slots"]) == len({*answered["slots"]})
+        assert sorted(answered["reminded"]) == sorted(answered["reminders"])
+        for (token, _, end), (next_token, start, _) in pairwise(sorted(answered["terms"])):
+            assert token < next_token
+            assert end <= start
+        for member in self.running.values():
+            member.ask("mixed_keys:check_answers", answered["keys"])
         for member in self.running.values():
             member.kill()
 
 
-def test_a_rolling_upgrade_in_which_a_node_is_rolled_back_loses_nothing(
-    start_members: Callable[[], Start],
+@pytest.mark.parametrize(
+    "stages",  # of the nodes a, b and c; a capital letter stands for the current version
+    [
+        "aBC abC AbC ABC",
+        pytest.param("abc Abc ABc aBc aBC ABC", marks=pytest.mark.long),
+        pytest.param("abc abC aBC abC abc", marks=pytest.mark.long),
+    ],
+)
+def test_a_rolling_upgrade_with_a_roll_back_loses_nothing(
+    start_members: Callable[[], Start], stages: str
 ) -> None:
+    first, *later = (
+        {letter.lower(): "current" if letter.isupper() else LATEST for letter in stage}
+        for stage in stages.split()
+    )
     deploy = Deploy(start_members(), "abc", with_raft="abc")
-    deploy.join(a="current", b=SECOND, c=SECOND)
-    deploy.replace("b", "current")
-    deploy.replace("a", SECOND)
-    deploy.replace("a", "current")
-    deploy.replace("c", "current")
+    deploy.join(**first)
+    for stage in later:
+        for short, version in stage.items():
+            if deploy.running[short].version != version:
+                deploy.replace(short, version)
+    deploy.stop_all_requests()
+    assert deploy.answered["terms"]
     deploy.finish()
 
 
 def test_a_released_node_that_joins_later_reads_what_new_nodes_have_made(
     start_members: Callable[[], Start],
 ) -> None:
-    deploy = Deploy(start_members(), "abc", with_raft="a")
-    deploy.join(a="current", b="current")
-    deploy.join(c=SECOND)
-    deploy.leave("b")
-    deploy.stop_requests("a")
-    deploy.running["a"].ask("mixed_shop:close_shop")  # all carts move to the released node
+    deploy = Deploy(start_members(), "ab", with_raft="a")
+    deploy.join(a="current")
+    deploy.join(b=LATEST)
+    deploy.stop_all_requests()
     bank = deploy.running.pop("a")
+    bank.ask("mixed_shop:close_shop")  # all carts and keys move to the released node
     deploy.finish()
     bank.kill()
-
-
-def test_new_kinds_of_values_and_the_names_of_fields_pass_through_a_released_node(
-    start_members: Callable[[], Start],
-) -> None:
-    start = start_members()
-    first, old = both = start({"imports": "mixed_shop"}, a="current", b=SECOND)
-    ask_all(both, "mixed_shop:open_horde")
-    ask_all(both, "mixed_shop:in_horde", [first.name, old.name])
-    first.ask("mixed_shop:put_transfer")
-    first.ask("mixed_shop:use_deques")
-    assert old.ask("mixed_shop:value_of", "queue").startswith("('unreadable', ")
-    first.ask("mixed_shop:close_shop")
-    first.stop()
-    (later,) = start({"imports": "mixed_shop"}, c="current")
-    later.ask("mixed_shop:swap_fields")
-    later.ask("mixed_shop:open_horde")
-    assert later.ask("mixed_shop:items_of", "ann") == "[deque([2])]"
-    assert ask_all([old, later], "mixed_shop:payer") == ["ann", "ann"]
-    assert "Traceback" not in old.complaints()
 
 
 def test_carts_that_are_started_on_first_use_keep_their_state_between_the_versions(
     start_members: Callable[[], Start],
 ) -> None:
     start = start_members()
-    nodes = start({"imports": "first_use"}, a=SECOND, b=SECOND, c="current", d="current")
+    nodes = start({"imports": "first_use"}, a=LATEST, b=LATEST, c="current", d="current")
     first, second, third, web = nodes
     ask_all(nodes, "sees", [one.name for one in nodes])
     ask_all(nodes, "first_use:open_shop")
@@ -147,3 +162,5 @@ def test_carts_that_are_started_on_first_use_keep_their_state_between_the_versio
     assert web.ask("first_use:lost") == []
     for member in nodes:
         assert not HARM.search(member.complaints()), member.complaints()
+    for member in nodes:
+        member.kill()

@@ -1,4 +1,4 @@
-"""Candidates of the latest release and of the current version share an election in each store."""
+"""Candidates of a release and of the current version share an election in each store."""
 
 import os
 import subprocess
@@ -11,7 +11,7 @@ import pytest
 from otpy.testing import eventually
 from tests.election.fixtures import STORES, servers  # noqa: F401 - a fixture
 from tests.released.members import home_of
-from tests.released.released import SECOND
+from tests.released.released import LATEST, SECOND, long_unless_latest
 
 # It stops gracefully at the end of its input.
 CANDIDATE = """
@@ -24,6 +24,8 @@ election = {
     "consul": lambda: otpy.Consul(log, address, ttl=2),
     "kubernetes": lambda: otpy.KubernetesLease(log, server=f"http://{address}", ttl=2),
     "postgres": lambda: otpy.Postgres(log, f"postgresql://postgres@{address}/postgres", ttl=2),
+    "redis": lambda: otpy.election.Redis(log, f"redis://{address}", ttl=2),
+    "mariadb": lambda: otpy.election.MySQL(log, f"mysql://root@{address}/jobs", ttl=2),
 }[store]()
 
 def note(*words):
@@ -47,14 +49,19 @@ with otpy.Node(f"{who}@127.0.0.1") as node, node.attached():
 """
 
 
-@pytest.mark.parametrize("store", ["etcd", "consul", "postgres", "kubernetes"])  # those of 0.2
+@pytest.mark.parametrize(
+    ("store", "release"),
+    [(store, LATEST) for store in STORES]
+    + [long_unless_latest(store, SECOND) for store in ("etcd", "consul", "postgres", "kubernetes")],
+)
 def test_the_versions_take_turns_after_a_stop_and_after_a_kill(
     store,
+    release,
     servers,  # noqa: F811
     tmp_path,
     tmp_path_factory,
 ):
-    server, log = servers(store), tmp_path / "job"
+    server, log = servers(store), tmp_path / f"job-{release}"
     address = f"127.0.0.1:{getattr(server, 'port', None) or urlsplit(server.url).port}"
     log.touch()
 
@@ -82,7 +89,7 @@ def test_the_versions_take_turns_after_a_stop_and_after_a_kill(
     with ExitStack() as stack:
         leader = start("current", "n0")  # in PostgreSQL it creates the table
         leads("n0")
-        for number, version in enumerate([SECOND, "current", SECOND, "current"], 1):
+        for number, version in enumerate([release, "current", release, "current"], 1):
             follower = start(version, f"n{number}")
             if number <= 2:
                 leader.stdin.close()

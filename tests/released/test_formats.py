@@ -1,31 +1,38 @@
 """Files that a released version wrote are opened whole, and mean what they meant.
 
 ``tests/formats`` has such files; ``write_leases.py`` and ``write_formats.py`` say how they were
-written. ``test_elections.py`` tests the records of elections.
+written. ``test_formats_in_stores.py`` has the samples that need a server.
 """
 
 import json
 import shutil
+import sqlite3
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from otpy import Node, global_, self_pid, start_node
+from otpy import Cron, Node, global_, self_pid, start_node
 from otpy import node as nodes
 from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.directory import Directory
 from otpy.distribution.file_lock import FileLock
 from otpy.testing import eventually
-from tests.election.fixtures import servers
-from tests.released.members import Member, Start
+from tests.released import mixed_keys
+from tests.released.members import Start, ask_all
+from tests.released.samples import (
+    FORMATS,
+    check_ledger,
+    copied,
+    each_sample,
+    is_of_0_2,
+    succeed_leader,
+)
 
-__all__ = ["servers"]
-
-FORMATS = Path(__file__).parents[1] / "formats"
 LEASES = FORMATS / "otpy-lease-1"
 VALUES: dict[str, Any] = json.loads((LEASES / "values.json").read_text())
 COOKIE = "the cookie of stored formats"
@@ -43,7 +50,7 @@ def began() -> float:
 
 
 @pytest.fixture(scope="module")
-def node(began: float, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+def leasing(began: float, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     """One of three nodes that go on with the stored leases."""
     folder = tmp_path_factory.mktemp("formats")
     with ExitStack() as stack:
@@ -71,9 +78,9 @@ def hold(name: Any, quorum: Any) -> global_.Lease:
 
 @pytest.mark.parametrize("row", VALUES["names"], ids=lambda row: str(row["name"]))
 def test_a_stored_lease_keeps_its_promise_its_members_and_its_tokens(
-    node: Node, began: float, row: dict[str, Any]
+    leasing: Node, began: float, row: dict[str, Any]
 ) -> None:
-    with node.attached():
+    with leasing.attached():
         lease = hold(named(row), row["quorum"])
         assert time.monotonic() - began > row["lease"]
         if row["token"] is not None:
@@ -84,23 +91,32 @@ def test_a_stored_lease_keeps_its_promise_its_members_and_its_tokens(
 
 
 def test_a_name_that_is_not_stored_gets_a_greater_token_than_any_that_was_dropped(
-    node: Node,
+    leasing: Node,
 ) -> None:
-    with node.attached():
+    with leasing.attached():
         token = hold("new", [one.name for one in sorted(LEASES.glob("*@*"))]).token
         assert isinstance(token, int)
         assert token > VALUES["floor"]
 
 
+@each_sample("leases")
+def test_stored_leases_with_checksums_go_on_with_a_greater_token(sample, tmp_path) -> None:
+    options = {"cookie": COOKIE, "directory": tmp_path / "nodes", "lease_time": 1.0}
+    state = copied(sample / "state", tmp_path / "state")
+    with start_node("a@127.0.0.1", state_dir=state, **options) as a, a.attached():
+        assert hold("warmer", [a.name]).token > int((sample / "token").read_text())
+
+
+@each_sample("cookie", "cookie")
 def test_the_stored_cookie_file_is_the_cookie_of_a_node(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    sample: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = tmp_path / ".otpy" / "cookie"
     file.parent.mkdir(mode=0o700)
-    shutil.copy(FORMATS / "cookie", file)
+    shutil.copy(sample, file)
     file.chmod(0o600)
     monkeypatch.setenv("HOME", str(tmp_path))
-    text = (FORMATS / "cookie").read_text()
+    text = sample.read_text()
     assert len(text) == 64
     with (
         start_node("a@127.0.0.1", directory=tmp_path / "nodes"),
@@ -110,28 +126,28 @@ def test_the_stored_cookie_file_is_the_cookie_of_a_node(
         eventually(lambda: nodes.list_() == ["a@127.0.0.1"])
 
 
-def test_a_stored_entry_of_the_directory_names_its_node_while_it_is_locked(tmp_path: Path) -> None:
-    folder = shutil.copytree(FORMATS / "otpy-nodes", tmp_path / "nodes")
+@each_sample("nodes", "otpy-nodes")
+def test_a_stored_entry_of_the_directory_names_its_node_while_it_is_locked(
+    sample: Path, tmp_path: Path
+) -> None:
+    folder = shutil.copytree(sample, tmp_path / "nodes")
     (file,) = folder.iterdir()
+    stored = json.loads(file.read_text())
     lock = FileLock(file)
     assert lock.take()
-    assert Directory(folder).all() == [Entry("a@127.0.0.1", "127.0.0.1", 42713, 22093)]
+    assert Directory(folder).all() == [
+        Entry("a@127.0.0.1", "127.0.0.1", stored["port"], stored["pid"])
+    ]
     lock.leave()
     assert Directory(folder).all() == []
 
 
-def check_ledger(member: Member, entries: list[str]) -> None:
-    """Check what the ledger has about these entries, and that cron goes on from there."""
-    member.ask("stored_shop:read_cron", entries)
-    member.ask("stored_shop:write_cron", "later")
-    member.ask("stored_shop:read_cron", [*entries, "later"])
-
-
-@pytest.mark.parametrize("with_checkpoints", [True, False])
+@each_sample("raft.zip", "otpy-raft-2-members")
+@pytest.mark.parametrize("with_checkpoints", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_stored_raft_members_have_what_was_in_snapshot_checkpoint_and_log(
-    start_members: Callable[[], Start], tmp_path: Path, with_checkpoints: bool
+    start_members: Callable[[], Start], sample: Path, tmp_path: Path, with_checkpoints: bool
 ) -> None:
-    data = shutil.copytree(FORMATS / "otpy-raft-2-members", tmp_path / "data")
+    data = copied(sample, tmp_path / "data")
     if not with_checkpoints:
         shutil.rmtree(data / "checkpoints")
     places = ["snapshot", "checkpoint", "log"]
@@ -147,35 +163,71 @@ def test_stored_raft_members_have_what_was_in_snapshot_checkpoint_and_log(
         leaders = [member.ask("mixed_shop:leader", "raft", place, "") for place in places]
         assert leaders == [member.name] * 3
         member.ask("stored_shop:start_cron", "raft")
-        check_ledger(member, entries)
+        check_ledger(member, entries, stored=entries == places and not is_of_0_2(sample))
+        if entries != places:
+            member.ask("mixed_shop:stand", "raft", "log", "")
+            assert member.ask("mixed_shop:elected", "log") > 1
+            member.ask("mixed_shop:withdraw", "log")
         member.ask("stored_shop:stop_cron")
         member.ask("stored_shop:stop_raft")
         member.stop()
         assert "checkpoint" not in member.complaints()
 
 
-def test_the_stored_default_ledger_is_found_by_its_file_name(
-    start_members: Callable[[], Start], tmp_path: Path
+@each_sample("raft-cluster.zip")
+def test_a_replaced_member_keeps_its_identity_and_one_that_differed_takes_the_state_of_the_others(
+    start_members, sample, tmp_path
 ) -> None:
-    shutil.copytree(FORMATS / "otpy-cron-1-default", tmp_path / ".otpy" / "cron")
-    (member,) = start_members()(a="current")
-    member.ask("stored_shop:start_cron", None, str(tmp_path))
-    check_ledger(member, ["log"])
-    member.kill()
+    data = copied(sample, tmp_path / "data")
+    versions = dict.fromkeys("abc", "current")
+    a, b, c = members = start_members()({"imports": "stored_shop"}, **versions)
+    a.ask("stored_shop:start_faulty", str(data / "a"))
+    c.ask("stored_shop:start_faulty", str(data / "c"))
+    a.ask("stored_shop:command_faulty", "later")  # needs the vote of the replaced member
+    b.ask("stored_shop:start_faulty", str(data / "b"))
+    ask_all(members, "stored_shop:await_own_state", ["tricky", "later"])
+    for member in members:
+        member.kill()
 
 
-def test_stored_tables_of_postgres_keep_the_ledger_and_the_token_of_an_election(
-    start_members: Callable[[], Start], servers: Callable[[str], Any]
+@each_sample("cron", "otpy-cron-1-default")
+def test_the_stored_default_ledger_is_found_by_its_file_name(reader, sample, tmp_path) -> None:
+    copied(sample, tmp_path / ".otpy" / "cron")
+    reader.ask("stored_shop:start_cron", None, str(tmp_path))
+    check_ledger(reader, ["log"], stored=not is_of_0_2(sample))
+
+
+@each_sample("cron")
+def test_the_stored_crontab_of_a_node_shows_that_entries_were_renamed(
+    sample, tmp_path, start_supervised, caplog
 ) -> None:
-    server = servers("postgres")
-    server.sql((FORMATS / "otpy-postgres-1.sql").read_text())
-    (member,) = start_members()(b="current")
-    member.ask("stored_shop:start_cron", server.url())
-    check_ledger(member, ["log"])
-    election = ("postgres", "warmer", server.url())
-    ((token,),) = server.sql("UPDATE otpy_elections SET until = '2999-01-01' RETURNING token")
-    assert member.ask("mixed_shop:leader", *election) == "a@127.0.0.1"
-    server.sql("UPDATE otpy_elections SET until = now()")
-    member.ask("mixed_shop:stand", *election)
-    assert member.ask("mixed_shop:elected", "warmer") > token
-    member.kill()
+    (ledger,) = copied(sample, tmp_path / "cron").glob("*.db")
+    crontab = [("0 0 29 2 *", print, {"name": name}) for name in ("log", "renamed")]
+    start_supervised((Cron, {"crontab": crontab, "ledger": ledger}))
+    assert "'renamed' is new, but looks like" in caplog.text
+
+
+@each_sample("django.db")
+def test_djangos_stored_election_keeps_its_leader_and_its_token(reader, sample, tmp_path) -> None:
+    file = copied(sample, tmp_path / "django.db")
+    with closing(sqlite3.connect(file, isolation_level=None)) as database:
+        ((token,),) = database.execute(
+            "UPDATE otpy_elections SET until = until * 2 RETURNING token"
+        )
+        end_term = partial(database.execute, "UPDATE otpy_elections SET until = 0")
+        assert succeed_leader(reader, "django", str(file), end_term) > token
+
+
+@each_sample("keys.db")
+def test_a_saved_key_goes_on_with_its_state_and_the_next_version(
+    sample, tmp_path, start_supervised
+) -> None:
+    copied(sample, tmp_path / "keys.db")
+    start_supervised(mixed_keys.horde_in(tmp_path))
+    assert mixed_keys.append("Saved", "ann", "bread") == 3
+    assert mixed_keys.saved("ann") == (["tea", "milk", "bread"], 3)
+
+
+@each_sample("values")
+def test_stored_values_keep_their_fields_and_their_shared_objects(reader, sample) -> None:
+    reader.ask("stored_shop:read_values", str(sample))

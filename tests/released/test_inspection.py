@@ -9,7 +9,7 @@ import pytest
 from otpy.inspection.cluster import Cluster, inspecting
 from tests.released.inspected import NEW, OLD, folder_of
 from tests.released.members import Start
-from tests.released.released import FIRST, SECOND
+from tests.released.released import FIRST, RELEASES, long_unless_latest
 
 
 @pytest.fixture(scope="module")
@@ -85,10 +85,12 @@ def test_cli_02_its_global_names_are_listed(looked: Cluster) -> None:
         assert [one["name"] for one in items] == wanted
 
 
-def test_cli_02_the_latest_release_answers_every_question(
+@pytest.mark.parametrize("release", [*map(long_unless_latest, RELEASES[1:])])
+def test_cli_02_a_later_release_answers_every_question(
+    release: str,
     start_members: Callable[[], Start],
 ) -> None:
-    old, new = start_members()(a=SECOND, b="current")
+    old, new = start_members()(a=release, b="current")
     new.ask("sees", [old.name])
     old.ask("lead", "warmer")
     with inspecting(cookie="the cookie of both versions", directory=folder_of(old)) as cluster:

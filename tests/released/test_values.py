@@ -4,7 +4,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.released.members import ask_all
-from tests.released.released import RELEASES, SECOND
+from tests.released.released import FIRST, RELEASES, SECOND
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -15,10 +15,14 @@ def pair(request, start_members):
     return members
 
 
-@pytest.mark.parametrize("function", ["encode_released", "encode_key"])
-def test_the_bytes_are_those_that_the_release_writes(pair, function):
+def test_the_bytes_are_those_that_the_release_writes(pair):
     old, new = pair
-    assert new.ask("mixed_values:encoded", function) == old.ask("mixed_values:encoded", "encode")
+    if old.version in (FIRST, SECOND):  # these have one encoding for all purposes
+        functions = {"encode_key": "encode", "encode_released": "encode"}
+    else:
+        functions = {"encode_key": "encode_key", "encode_stored": "encode_stored"}
+    for now, then in functions.items():
+        assert new.ask("mixed_values:encoded", now) == old.ask("mixed_values:encoded", then)
 
 
 def test_values_go_there_and_back(pair):
@@ -27,11 +31,14 @@ def test_values_go_there_and_back(pair):
     assert all(old.ask("mixed_values:echoed", new.name))
 
 
-def test_a_new_kind_of_value_is_refused_by_the_sender(pair):
+def test_the_sender_refuses_a_kind_of_value_only_if_the_release_lacks_it(pair):
     old, new = pair
     when, why = new.ask("mixed_values:refusal", old.name, "deque")
-    assert when == "at once"
-    assert "upgrade that node" in why
+    if old.version in (FIRST, SECOND):
+        assert when == "at once"
+        assert "upgrade that node" in why
+    else:
+        assert (when, why) == ("later", "noproc")
 
 
 def test_the_reason_of_a_call_by_a_via_name_reaches_a_released_node(pair):

@@ -2,6 +2,8 @@
 
 ``python write_formats.py FOLDER`` writes each folder or file that does not exist yet. Nodes of the
 release do the writing, with the programs ``mixed_shop`` and ``stored_shop``.
+
+An earlier form of this script wrote the samples of 0.2, which are directly in ``tests/formats``.
 """
 
 import json
@@ -13,17 +15,44 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
+from otpy.distribution.cookie import default_cookie
 from otpy.testing import eventually
-from tests.election.servers import consul, etcd, kubernetes, postgres
-from tests.released.members import CURRENT, Member
+from tests.election.servers import consul, etcd, kubernetes, mariadb, postgres, redis
+from tests.released.members import CURRENT, Member, ask_all
 
 NAME = "warmer"  # of the elections
 
 
-def start(temporary: Path) -> Member:
-    member = Member("a", CURRENT, temporary, {})
+def start(temporary: Path, short: str = "a", **options) -> Member:
+    member = Member(short, CURRENT, temporary, {"imports": "stored_shop", **options})
     member.started()
     return member
+
+
+def pack(folder: Path, target: Path) -> None:
+    """Write folders of ``ra`` as a ZIP file, because they have megabytes of empty space."""
+    for reserve in folder.rglob("*reserve*"):
+        reserve.unlink()
+    shutil.make_archive(str(target.with_suffix("")), "zip", folder)
+
+
+def fill_ledger(member: Member, ledger: str, place: str = "log") -> None:
+    member.ask("stored_shop:start_cron", ledger, None, "other")
+    member.ask("stored_shop:write_cron", place)
+    member.ask("stored_shop:write_entries", place, ledger)
+
+
+def elect(member: Member, kind: str, where: str) -> None:
+    member.ask("mixed_shop:stand", kind, NAME, where)
+    member.ask("mixed_shop:elected", NAME)
+
+
+def fill_store(temporary: Path, kind: str, url: str) -> None:
+    """Leave cron's ledger and an election in a store, as a node does that is killed."""
+    member = start(temporary)
+    fill_ledger(member, url)
+    elect(member, kind, url)
+    member.kill()
 
 
 def raft_member(target: Path, temporary: Path) -> None:
@@ -37,24 +66,42 @@ def raft_member(target: Path, temporary: Path) -> None:
         member = start(temporary)
         member.ask("stored_shop:start_raft", str(data), place == "snapshot", snapshot_entries)
         member.ask("stored_shop:write_bank", place)
-        member.ask("stored_shop:start_cron", "raft")
-        member.ask("stored_shop:write_cron", place)
+        fill_ledger(member, "raft", place)
         member.ask("stored_shop:stop_cron")
         member.ask("mixed_shop:stand", "raft", place, "")
         member.ask("mixed_shop:elected", place)
         if place != "log":
             member.ask("stored_shop:stop_raft")
         member.kill()
-    with closing(sqlite3.connect(data / "raft.db")) as database:
-        database.execute("VACUUM")
-    shutil.copytree(data, target, ignore=shutil.ignore_patterns("*reserve*", "*lock*"))
+    pack(data, target)
+
+
+def raft_cluster(target: Path, temporary: Path) -> None:
+    """The folders of three nodes: b has stopped because its state differs, and c was replaced."""
+    data = temporary / "data"
+    a, b, c = members = [start(temporary, short) for short in "abc"]
+    names = [member.name for member in members]
+    ask_all(members, "sees", names)
+    c.ask("stored_shop:start_faulty", str(data / "c"))
+    b.ask("stored_shop:start_faulty", str(data / "b"))
+    a.ask("stored_shop:start_faulty", str(data / "a"), names)
+    a.ask("otpy.ra:replace_member", "faulty", c.name)
+    eventually(lambda: a.ask("otpy.ra:members_info", "faulty")[c.name]["status"] == "voter", 30.0)
+    a.ask("stored_shop:command_faulty", "tricky")
+    eventually(lambda: "its state differs" in b.complaints(), 60.0)
+    for member in members:
+        member.ask("stored_shop:stop_raft")
+        member.stop()
+    pack(data, target)
 
 
 def default_ledger(target: Path, temporary: Path) -> None:
     """The folder ``~/.otpy/cron``, with the ledger of the jobs in ``/srv/shop``."""
     member = start(temporary)
-    member.ask("stored_shop:start_cron", None, str(temporary))
+    member.ask("stored_shop:start_cron", None, str(temporary), "other")
     member.ask("stored_shop:write_cron", "log")
+    (file,) = (temporary / ".otpy" / "cron").glob("*.db")
+    member.ask("stored_shop:write_entries", "log", f"sqlite:///{file}")
     member.ask("stored_shop:stop_cron")
     member.stop()
     shutil.copytree(temporary / ".otpy" / "cron", target)
@@ -63,16 +110,43 @@ def default_ledger(target: Path, temporary: Path) -> None:
 def postgres_tables(target: Path, temporary: Path) -> None:
     """A dump of a database with cron's ledger and an election."""
     with closing(postgres.Server()) as server:
-        member = start(temporary)
-        member.ask("stored_shop:start_cron", server.url())
-        member.ask("stored_shop:write_cron", "log")
-        member.ask("mixed_shop:stand", "postgres", NAME, server.url())
-        member.ask("mixed_shop:elected", NAME)
-        member.kill()
+        fill_store(temporary, "postgres", server.url())
         dump = [Path(postgres.INITDB).with_name("pg_dump"), "--inserts", "--no-owner", server.url()]
         lines = subprocess.run(dump, capture_output=True, text=True, check=True).stdout.splitlines()
     kept = [line for line in lines if line and not line.startswith(("--", "\\", "SET "))]
     target.write_text("\n".join(kept) + "\n")
+
+
+def mysql_tables(target: Path, temporary: Path) -> None:
+    """The same for MariaDB."""
+    with closing(mariadb.Server(temporary)) as server:
+        fill_store(temporary, "mariadb", server.url)
+        dump = ["mariadb-dump", "--no-defaults", "--compact", f"--socket={server.socket}", "jobs"]
+        lines = subprocess.check_output(dump, text=True).splitlines()
+    target.write_text("".join(f"{line}\n" for line in lines if not line.startswith("/*")))
+
+
+def redis_keys(target: Path, temporary: Path) -> None:
+    """The same for Redis: its hashes and its sorted sets."""
+    keys = {"hash": {}, "zset": {}}
+    with closing(redis.Server(temporary)) as server:
+        fill_store(temporary, "redis", server.url)
+        for key in sorted(server.ask("KEYS", "*")):
+            if server.ask("TYPE", key) == "hash":
+                keys["hash"][key] = server.ask("HGETALL", key)
+            else:
+                members = server.ask("ZRANGE", key, 0, -1)
+                keys["zset"][key] = {one: server.ask("ZSCORE", key, one) for one in members}
+    target.write_text(json.dumps(keys, indent=2) + "\n")
+
+
+def django_election(target: Path, temporary: Path) -> None:
+    """The SQLite database of a Django project whose leader was killed."""
+    member = start(temporary)
+    elect(member, "django", str(temporary / "django.db"))
+    member.kill()
+    with closing(sqlite3.connect(temporary / "django.db")) as database:
+        database.execute("VACUUM INTO ?", [str(target)])
 
 
 def election_records(target: Path, temporary: Path) -> None:
@@ -87,8 +161,7 @@ def election_records(target: Path, temporary: Path) -> None:
         (temporary / kind).mkdir()
         with closing(module.Server(temporary / kind)) as server:
             member = start(temporary)
-            member.ask("mixed_shop:stand", kind, NAME, server.url)
-            member.ask("mixed_shop:elected", NAME)
+            elect(member, kind, server.url)
             if kind == "kubernetes":  # the first renewal notes the token
                 eventually(lambda s=server, r=read: "annotations" in r(s)["metadata"], 30.0)
             records[kind] = read(server)
@@ -103,15 +176,54 @@ def directory_of_nodes(target: Path, temporary: Path) -> None:
     member.stop()
 
 
+def leases(target: Path, temporary: Path) -> None:
+    """The ``state_dir`` of a node that has granted a name three times, and the last token."""
+    member = start(temporary, durable=True, lease_time=1.0)
+    tokens = [member.ask("hold_lease", NAME, [member.name]) for _ in range(3)]
+    member.kill()
+    shutil.copytree(temporary / "state-a", target / "state")
+    (target / "token").write_text(f"{tokens[-1]}\n")
+
+
+def cookie(target: Path, temporary: Path) -> None:
+    default_cookie(temporary / "cookie")
+    shutil.copyfile(temporary / "cookie", target)
+
+
+def saved_keys(target: Path, temporary: Path) -> None:
+    """A user's table with the states and versions that ``save_state`` got."""
+    member = start(temporary)
+    member.ask("mixed_keys:open_horde", str(temporary))
+    for item in ("tea", "milk"):
+        member.ask("mixed_keys:append", "Saved", "ann", item)
+    member.stop()
+    shutil.copy(temporary / "keys.db", target)
+
+
+def values(target: Path, temporary: Path) -> None:
+    member = start(temporary)
+    member.ask("stored_shop:write_values", str(target))
+    member.stop()
+
+
 WRITERS = {
-    "otpy-raft-2-members": raft_member,
-    "otpy-cron-1-default": default_ledger,
-    "otpy-postgres-1.sql": postgres_tables,
-    "otpy-elections.json": election_records,
-    "otpy-nodes": directory_of_nodes,
+    "cookie": cookie,
+    "cron": default_ledger,
+    "django.db": django_election,
+    "elections.json": election_records,
+    "keys.db": saved_keys,
+    "leases": leases,
+    "mysql.sql": mysql_tables,
+    "nodes": directory_of_nodes,
+    "postgres.sql": postgres_tables,
+    "raft-cluster.zip": raft_cluster,
+    "raft.zip": raft_member,
+    "redis.json": redis_keys,
+    "values": values,
 }
 
 if __name__ == "__main__":
+    Path(sys.argv[1]).mkdir(exist_ok=True)
     for name, write in WRITERS.items():
         if not Path(sys.argv[1], name).exists():
             with tempfile.TemporaryDirectory() as folder:

@@ -1,0 +1,60 @@
+"""The samples in ``tests/formats``, and the checks that several of them share."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.released.released import RELEASES
+
+FORMATS = Path(__file__).parents[1] / "formats"
+
+
+def each_sample(name, *older):
+    """Run a test with this ``sample`` of each release since 0.3, and with those of older ones."""
+    names = [*older, *(f"{release}/{name}" for release in RELEASES[2:])]
+    return pytest.mark.parametrize("sample", [FORMATS / one for one in names], ids=names)
+
+
+def is_of_0_2(sample):
+    return sample.parent == FORMATS
+
+
+def copied(sample, target):
+    """Copy or unpack a sample, so that a test can change it."""
+    if sample.suffix == ".zip":
+        shutil.unpack_archive(sample, target)
+    elif sample.is_dir():
+        shutil.copytree(sample, target)
+    else:
+        shutil.copy(sample, target)
+    return target
+
+
+@pytest.fixture
+def reader(start_members):
+    """A node of the current version, under another name than the one that wrote the samples."""
+    (member,) = start_members()(b="current")
+    yield member
+    member.kill()
+
+
+def check_ledger(member, entries, *, stored):
+    """Check what the ledger has about these entries, and that cron goes on from there.
+
+    With ``stored``, the ledger also has stored entries that have not run yet.
+    """
+    member.ask("stored_shop:read_cron", entries)
+    for place in entries if stored else ():
+        member.ask("stored_shop:read_entries", place)
+    member.ask("stored_shop:write_cron", "later")
+    member.ask("stored_shop:read_cron", [*entries, "later"])
+
+
+def succeed_leader(member, kind, where, end_term):
+    """Check that the stored leader holds its election; end its term, and return the next token."""
+    election = (kind, "warmer", where)
+    assert member.ask("mixed_shop:leader", *election) == "a@127.0.0.1"
+    end_term()
+    member.ask("mixed_shop:stand", *election)
+    return member.ask("mixed_shop:elected", "warmer")
