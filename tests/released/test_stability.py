@@ -1,0 +1,80 @@
+"""The table of formats in ``docs/stability.md`` and the samples in ``tests/formats`` agree."""
+
+import re
+import zipfile
+
+from tests.released.released import LATEST, RELEASES, REPOSITORY, git, needing_history
+from tests.released.samples import FORMATS
+from tests.released.signatures import RECORD
+
+# Each row of the page, with the patterns of its samples. "*/" is the folder of a release.
+SAMPLES = {
+    "the cookie file | none | 0.1": "cookie */cookie",
+    "leases in `state_dir` | 1 | 0.1": "otpy-lease-1 */leases",
+    "the checksum of a lease | 1 | 0.3": "otpy-lease-checksum-1 */leases",
+    "the directory of nodes | none | 0.2": "otpy-nodes */nodes",
+    "values with named fields | 2 | 0.3": "otpy-values-2 */values",
+    "Raft's log and snapshots in `raft.db` | 2 | 0.2": "otpy-raft-[12]* */raft.zip",
+    "Raft's checkpoints | 1 | 0.2": "otpy-raft-checkpoint-1 */raft.zip",
+    "the encoding of Raft's commands and states | 2 | 0.3": "otpy-raft-state-2 */raft.zip",
+    "Raft's progress file | 1 | 0.3": "otpy-raft-progress-1 */raft.zip",
+    "the identities of Raft members | none | 0.3": "otpy-raft-progress-1 */raft-cluster.zip",
+    "the mark of a Raft member whose state differs | none | 0.3": "*/raft-cluster.zip",
+    "elections and cron's ledger in Raft | machine version 0 | 0.2": "otpy-raft-2-* */raft.zip",
+    "cron's ledger in SQLite | 1 | 0.2": "otpy-cron-1.db */cron",
+    "cron's ledger in PostgreSQL | 1 | 0.2": "otpy-postgres-1.sql */postgres.sql",
+    "the file name of cron's default ledger | none | 0.2": "otpy-cron-1-default */cron",
+    "cron's stored entries | 1 | 0.3": (
+        "otpy-cron-stored-1.db */cron */raft.zip */postgres.sql */mysql.sql */redis.json"
+    ),
+    "the crontabs of nodes in cron's ledger | none | 0.3": "otpy-cron-1-crontabs.db */cron",
+    "elections and cron's ledger in Redis | 1 | 0.3": "otpy-*-redis-1.json */redis.json",
+    "elections and cron's ledger in MySQL | 1 | 0.3": "otpy-*-mysql-1.sql */mysql.sql",
+    "elections in etcd, Consul and Kubernetes | none | 0.2": "otpy-elections.json */elections.json",
+    "elections in PostgreSQL | none | 0.2": "otpy-postgres-1.sql",
+    "elections in PostgreSQL | 1 | 0.3": "otpy-elections-1.sql */postgres.sql",
+    "Django's elections in SQLite | none | 0.3": "*/django.db",
+    "the versions that `save_state` gets | none | 0.3": "*/keys.db",
+}
+
+
+def contents():
+    """The name and the bytes of each file of the samples, also of those in archives."""
+    for path in FORMATS.rglob("*"):
+        if path.suffix == ".zip":
+            with zipfile.ZipFile(path) as archive:
+                yield from ((path / name, archive.read(name)) for name in archive.namelist())
+        elif path.is_file():
+            yield path, path.read_bytes()
+
+
+def test_each_format_of_the_page_has_a_sample_and_each_sample_a_format():
+    table = (REPOSITORY / "docs" / "stability.md").read_text().partition("| format |")[2]
+    assert re.findall(r"^\| (.*) \|$", table, re.MULTILINE) == [*SAMPLES]
+    found = {one: [*FORMATS.glob(one)] for row in SAMPLES.values() for one in row.split()}
+    assert [pattern for pattern, paths in found.items() if not paths] == []
+    folders = {FORMATS / release for release in RELEASES[2:]}
+    samples = {path for folder in (FORMATS, *folders) for path in folder.iterdir()} - folders
+    assert samples == {path for paths in found.values() for path in paths}
+
+
+def test_no_sample_has_changed_since_the_latest_release():
+    with needing_history():
+        assert git("diff", "--name-only", "--diff-filter=a", LATEST, "--", str(FORMATS)) == b""
+
+
+def test_no_sample_has_a_path_of_the_machine_that_wrote_it():
+    paths = re.compile(rb"/(tmp|home|root|work|Users|var|usr)/")
+    assert [name for name, data in contents() if paths.search(data)] == []
+
+
+def test_each_name_of_otpy_in_a_sample_is_recorded_or_listed_as_travelling():
+    names = {
+        one.decode() for _, data in contents() for one in re.findall(rb"otpy\.[\w.]+:\w+", data)
+    }
+    lines = (REPOSITORY / "tests/released/travelling_names.txt").read_text().splitlines()
+    known = (*RECORD, *filter(None, lines))
+    assert names
+    # The byte after a name may be a letter, and the end of a database's page may cut a name short.
+    unknown = [name for name in names if not name.startswith(known)]
+    assert [name for name in unknown if not any(one.startswith(name) for one in known)] == []
