@@ -32,6 +32,7 @@ class Member:
         if options.pop("durable", False):
             told["state_dir"] = str(folder / f"state-{short}")
         program = f"import {options.pop('imports', 'mixed_node')}, mixed_node; mixed_node.main()"
+        program = f"import gc; gc.set_threshold(50_000); {program}"  # imports leave no garbage
         with self._log.open("a") as log:
             self._process = subprocess.Popen(
                 [sys.executable, "-c", program, self.name, json.dumps(told | options)],

@@ -440,8 +440,9 @@ def chosen(kind: str, name: str, where: str) -> Any:
             from otpy.django import DatabaseElection
 
             if not settings.configured:
-                database = {"ENGINE": "django.db.backends.sqlite3", "NAME": where}
+                database = {"ENGINE": "django.db.backends.sqlite3"}
                 settings.configure(DATABASES={"default": database})
+            settings.DATABASES["default"]["NAME"] = where
             return DatabaseElection(name, ttl=2.0)
         case _:
             return election.KubernetesLease(name, server=where, ttl=2)

@@ -31,12 +31,16 @@ def copied(sample, target):
     return target
 
 
+@pytest.fixture(scope="module")
+def shared_reader(start_members):
+    return start_members()(b="current")[0]
+
+
 @pytest.fixture
-def reader(start_members):
+def reader(shared_reader):
     """A node of the current version, under another name than the one that wrote the samples."""
-    (member,) = start_members()(b="current")
-    yield member
-    member.kill()
+    yield shared_reader
+    shared_reader.ask("stored_shop:stop_reading")
 
 
 def check_ledger(member, entries, *, stored):

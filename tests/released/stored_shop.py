@@ -135,6 +135,14 @@ def stop_cron() -> None:
     supervisor.stop("jobs")
 
 
+def stop_reading() -> None:
+    """Stop the cron and the candidate that a test has started."""
+    for name in ("jobs", "warmer"):
+        if process.whereis(name):
+            gen_server.stop(name)
+    mixed_shop.HEARD.clear()
+
+
 # A Raft cluster of three members, of which one differs.
 
 

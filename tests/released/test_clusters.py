@@ -8,15 +8,18 @@ import pytest
 
 from otpy.testing import eventually
 from tests.released.members import Member, Start, Version, ask_all
-from tests.released.released import FIRST, LATEST, RELEASES, SECOND, long_unless_latest
+from tests.released.released import FIRST, LATEST, RELEASES, SECOND
 
 BOTH_WAYS = pytest.mark.parametrize(
     ("near", "far"), [("released", "current"), ("current", "released")]
 )
-EACH_RELEASE_BOTH_WAYS = pytest.mark.parametrize(
-    ("near", "far"),
-    [long_unless_latest(*pair) for one in RELEASES for pair in permutations((one, "current"))],
-)
+# Tests that start their own nodes. Each run has the first pair, and the long tests have the others.
+VERSIONS = [pair for one in reversed(RELEASES) for pair in permutations((one, "current"))]
+CASES = [
+    pytest.param(*pair, marks=[pytest.mark.long] if pair != VERSIONS[0] else [])
+    for pair in VERSIONS
+]
+EACH_RELEASE_BOTH_WAYS = pytest.mark.parametrize(("near", "far"), CASES)
 Pair = dict[str, Member]
 TAKE_OVER = 5.0  # seconds that a name may be without a holder when its node stops
 
@@ -74,18 +77,6 @@ def test_links_and_monitors_give_the_reason_of_an_exit(pair: Pair, near: str, fa
     pair[far].ask("start_echo", server)
     reasons = pair[near].ask("end_watched", server, pair[far].name)
     assert reasons == [["boom", 7], ["boom", 7]]
-
-
-@EACH_RELEASE_BOTH_WAYS
-def test_a_monitor_tells_that_a_node_was_killed(
-    start_members: Callable[[], Start], near: Version, far: Version
-) -> None:
-    a, b = start_members()(a=near, b=far)
-    a.ask("sees", [b.name])
-    b.ask("start_echo", "echo")
-    a.ask("watch", "echo", b.name)
-    b.kill()
-    assert a.ask("lost") == "noconnection"
 
 
 @BOTH_WAYS
@@ -201,7 +192,7 @@ def test_the_released_version_begins_a_new_session_after_an_unknown_signal(pair:
 
 
 @EACH_RELEASE_BOTH_WAYS
-def test_nodes_meet_though_one_of_them_says_more_than_the_other_knows(
+def test_nodes_meet_though_one_says_more_than_the_other_knows_and_a_monitor_reports_a_kill(
     start_members: Callable[[], Start], near: Version, far: Version
 ) -> None:
     a, b = start_members()(a=near, b=far)
@@ -209,12 +200,14 @@ def test_nodes_meet_though_one_of_them_says_more_than_the_other_knows(
     a.ask("greet_with_more")
     assert a.ask("reconnect", b.name)
     b.ask("sees", [a.name])
+    b.ask("start_echo", "echo")
+    a.ask("watch", "echo", b.name)
+    b.kill()
+    assert a.ask("lost") == "noconnection"
+    a.kill()
 
 
-@pytest.mark.parametrize(
-    ("middle", "last"),
-    [long_unless_latest(*pair) for one in RELEASES[1:] for pair in permutations((one, "current"))],
-)
+@pytest.mark.parametrize(("middle", "last"), [case for case in CASES if FIRST not in case.values])
 def test_an_overlapping_partition_is_ended_among_nodes_of_both_versions(
     start_members: Callable[[], Start], middle: Version, last: Version
 ) -> None:

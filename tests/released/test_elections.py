@@ -11,7 +11,7 @@ import pytest
 from otpy.testing import eventually
 from tests.election.fixtures import STORES, servers  # noqa: F401 - a fixture
 from tests.released.members import home_of
-from tests.released.released import LATEST, SECOND, long_unless_latest
+from tests.released.released import LATEST, SECOND
 
 # It stops gracefully at the end of its input.
 CANDIDATE = """
@@ -47,21 +47,24 @@ with otpy.Node(f"{who}@127.0.0.1") as node, node.attached():
     print(os.path.dirname(os.path.dirname(otpy.__file__)), flush=True)
     sys.stdin.read()
 """
+SHARED = [(store, LATEST) for store in STORES]
+SHARED += [(store, SECOND) for store in ("etcd", "consul", "postgres", "kubernetes")]
 
 
 @pytest.mark.parametrize(
-    ("store", "release"),
-    [(store, LATEST) for store in STORES]
-    + [long_unless_latest(store, SECOND) for store in ("etcd", "consul", "postgres", "kubernetes")],
+    ("store", "release", "ends"),
+    [(store, LATEST, "stop-kill") for store in STORES]
+    + [pytest.param(*pair, "stop-stop-kill-kill", marks=pytest.mark.long) for pair in SHARED],
 )
 def test_the_versions_take_turns_after_a_stop_and_after_a_kill(
     store,
     release,
+    ends,
     servers,  # noqa: F811
     tmp_path,
     tmp_path_factory,
 ):
-    server, log = servers(store), tmp_path / f"job-{release}"
+    server, log = servers(store), tmp_path / f"{release}-{ends}"
     address = f"127.0.0.1:{getattr(server, 'port', None) or urlsplit(server.url).port}"
     log.touch()
 
@@ -89,9 +92,9 @@ def test_the_versions_take_turns_after_a_stop_and_after_a_kill(
     with ExitStack() as stack:
         leader = start("current", "n0")  # in PostgreSQL it creates the table
         leads("n0")
-        for number, version in enumerate([release, "current", release, "current"], 1):
-            follower = start(version, f"n{number}")
-            if number <= 2:
+        for number, end in enumerate(ends.split("-"), 1):
+            follower = start(release if number % 2 else "current", f"n{number}")
+            if end == "stop":
                 leader.stdin.close()
             else:
                 leader.kill()

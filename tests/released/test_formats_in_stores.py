@@ -66,8 +66,6 @@ def test_a_key_of_etcd_holds_the_election_until_its_lease_ends(servers, reader, 
     server.post("/v3/kv/put", {name: record[name] for name in ("key", "value", "lease")})
     end_term = partial(server.post, "/v3/lease/revoke", {"ID": record["lease"]})
     assert succeed_leader(reader, "etcd", server.url, end_term) > int(record["create_revision"])
-    reader.kill()
-    server.delete_key("warmer")
 
 
 @EACH_RECORD
@@ -81,8 +79,6 @@ def test_a_key_of_consul_holds_the_election_until_its_session_ends(servers, read
     )
     end_term = partial(server.ask, "PUT", f"session/destroy/{session}")
     assert succeed_leader(reader, "consul", server.url, end_term) > record["ModifyIndex"]
-    reader.kill()
-    server.delete_key("warmer")
 
 
 @EACH_RECORD
@@ -92,5 +88,5 @@ def test_a_lease_of_kubernetes_holds_the_election_until_it_expires(servers, read
     record["spec"]["renewTime"] = "2999-01-01T00:00:00.000000Z"
     version = server.ask("POST", "", record)[1]["metadata"]["resourceVersion"]
     assert succeed_leader(reader, "kubernetes", server.url, lambda: None) > int(version)
-    reader.kill()
+    reader.ask("stored_shop:stop_reading")
     server.delete_key("warmer")

@@ -72,6 +72,7 @@ def test_the_record_is_what_the_release_has(release, tmp_path_factory) -> None:
     assert run(home_of(release, tmp_path_factory)) == RECORDS[release]
 
 
+@pytest.mark.long
 def test_of_a_new_internal_module_only_what_is_listed_as_travelling_is_recorded(
     tmp_path, tmp_path_factory
 ) -> None:
