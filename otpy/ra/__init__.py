@@ -573,8 +573,10 @@ def force_shrink_to(server: Server) -> int:
         there, metrics = manage(node, "metrics", str(member.name))
         if there and metrics is not None:
             found[node] = metrics
-    if len(found) * 2 > len(own["members"]):
-        raise NotDone(f"a majority is there: {', '.join(found)}")
+    voters = call_member(member, ListMembers(own=True))[1]
+    answering = [node for node in voters if node in found]
+    if len(answering) * 2 > len(voters):
+        raise NotDone(f"a majority is there: {', '.join(answering)}")
     found[member.node] = own
     best = max(found, key=lambda node: _end_of_log(found[node]))
     if _end_of_log(found[best]) > _end_of_log(own):

@@ -678,6 +678,7 @@ class MemberState:
             self.do("stand_now")
             gen_server.reply(from_, None)
         elif isinstance(request, GoOnAlone):
+            self.alone_since = self.node.clock.now()  # so requests wait for the coming election
             self.do("alone")
             gen_server.reply(from_, None)
         elif not isinstance(request, TO_LEADER):

@@ -97,12 +97,12 @@ def repeated(request: Any) -> Any:
     return replace(request, again=True) if isinstance(request, (Change, Transfer)) else request
 
 
-def call_member(member: At, request: Any) -> None:
-    """Call one member. Raises ``NotDone``."""
+def call_member(member: At, request: Any) -> Any:
+    """Call one member, and return its answer. Raises ``NotDone``."""
     if why := why_unavailable(member.node):
         raise NotDone({member.node: why})
     try:
-        gen_server.call(member, request)
+        return gen_server.call(member, request)
     except CallExit as gone:
         raise NotDone({member.node: gone.reason}) from None
 

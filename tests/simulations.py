@@ -1,0 +1,33 @@
+"""Simulated clusters of any size that end with their test."""
+
+import pytest
+
+from otpy.testing import ClusterSimulation
+
+
+def node_names(size):
+    return tuple(f"{letter}@sim" for letter in "abcdefg"[:size])
+
+
+def halves(names):
+    return names[: len(names) // 2], names[len(names) // 2 :]
+
+
+def problems(sim, node):
+    """Return the texts of a node's problems by their kinds."""
+    return {one["kind"]: one["text"] for one in sim.nodes[node].problems.current()}
+
+
+@pytest.fixture
+def simulated():
+    """``simulated(size, start, **options)`` returns a cluster whose nodes have met."""
+    made = []
+
+    def make(size, start=None, **options):
+        made.append(sim := ClusterSimulation(1, node_names(size), start=start, **options))
+        sim.wait(sim.meshed)
+        return sim
+
+    yield make
+    for sim in made:
+        sim.close()
