@@ -1,0 +1,25 @@
+"""When a caller may send to the process of a key directly, and not through its node's router."""
+
+from otpy import self_pid
+from otpy.horde._key_targets import Targets
+from otpy.horde._machines.routes import NO_LIMIT, Route, Target
+from otpy.runtime._current import current
+from tests.horde.carts import Cart
+
+KEY, CHILD = ("carts", b"ann"), (Cart, "ann")
+
+
+def test_a_call_cannot_overtake_a_cast_that_the_process_has_not_taken(node):
+    targets, route, target = Targets(), Route(KEY, CHILD, NO_LIMIT), Target(self_pid(), 1)
+    targets.remember(route, target)
+    targets.cast(current(), KEY, CHILD, b"cast")
+    assert not targets.known
+    targets.remember(route, target)  # the router has not seen the cast
+    assert not targets.known
+    targets.take(targets.backlogs[KEY])
+    targets.settle(node, KEY, routed=1)
+    targets.remember(route, target)
+    assert not targets.known
+    targets.settle(node, KEY, routed=0)
+    targets.remember(route, target)
+    assert targets.known == {("carts", CHILD): target}
