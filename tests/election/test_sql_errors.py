@@ -1,0 +1,85 @@
+"""What follows from the errors and settings of SQL servers, which these tests only imitate."""
+
+import psycopg.errors
+import pymysql
+import pytest
+
+from otpy.election._mysql_connection import Primary, Result, _login_error
+from otpy.election._mysql_url import mysql_url
+from otpy.election.postgres import CREATE_THE_ONLY_ONE, INSPECT, SCHEMA, Postgres, Table
+from otpy.terms.errors import StoreError, StoreRefused
+
+
+@pytest.fixture
+def primary():
+    return Primary(mysql_url("mysql://user@127.0.0.1/shop"))
+
+
+@pytest.mark.parametrize(
+    ("codes", "kind", "leaves"),
+    [
+        pytest.param([1290, 1792, 1836], StoreError, True, id="read-only"),
+        pytest.param([1047, 3100, 1053], StoreError, True, id="no quorum, or stopping"),
+        pytest.param([0, 2000, 2006, 2013], StoreError, True, id="connection"),
+        pytest.param([1205, 1213, 3000], StoreError, False, id="passing"),
+        pytest.param([1044, 1142, 1143, 1227], StoreRefused, False, id="rights"),
+        pytest.param([1054, 1064, 1273, 1406, 1665], StoreRefused, False, id="statement"),
+    ],
+)
+def test_mysql_is_left_for_another_server_only_if_it_cannot_write(primary, codes, kind, leaves):
+    left = []
+    primary.dialer.failed = left.append
+    for code in codes:
+        assert type(primary.error(pymysql.OperationalError(code, "why"))) is kind
+    assert len(left) == (len(codes) if leaves else 0)
+
+
+@pytest.mark.parametrize(
+    ("codes", "kind"),
+    [
+        pytest.param([1044, 1045, 1049, 1130, 1698], StoreRefused, id="access"),
+        pytest.param([1820, 1862, 3118, 4151], StoreRefused, id="expired or locked"),
+        pytest.param([1251, 2026, 2059, 3159], StoreRefused, id="protocol"),
+        pytest.param([1040, 1053, 2003], StoreError, id="busy or away"),
+    ],
+)
+def test_a_login_at_mysql_is_refused_only_if_waiting_cannot_help(codes, kind):
+    assert {type(_login_error(pymysql.OperationalError(code, "why"))) for code in codes} == {kind}
+
+
+@pytest.mark.parametrize(
+    ("settings", "count"),
+    [
+        ({"log_bin": "OFF", "sync_binlog": "0"}, 0),
+        ({"log_bin": "ON", "sync_binlog": "0", "innodb_flush_log_at_trx_commit": "2"}, 2),
+        ({"wsrep_on": "ON"}, 1),
+        ({"group_replication_single_primary_mode": "OFF"}, 1),
+    ],
+)
+def test_settings_with_which_mysql_may_lose_a_commit_are_risks(primary, settings, count):
+    primary.ask = lambda *_: [Result(list(settings.items()), 0)]
+    assert len(primary.risks(0.0)) == count
+
+
+def create_table(error):
+    """Create the table on a server that answers the locking statement with this error."""
+    conninfo, asked = "host=127.0.0.1", []
+    table = Table(Postgres("job", conninfo), conninfo, "candidate")
+
+    def ask(statements, until):
+        asked.append(statements)
+        if statements == CREATE_THE_ONLY_ONE:
+            raise StoreError("it failed") from error
+        return [[], [(False, False, True)]] if statements == INSPECT else []
+
+    table.ask = ask
+    table.create(0.0)
+    return asked
+
+
+def test_postgres_gets_its_table_without_the_lock_only_if_it_has_no_such_locks():
+    assert SCHEMA in create_table(psycopg.errors.UndefinedFunction())
+    assert SCHEMA not in create_table(psycopg.errors.DuplicateTable())
+    for passing in (psycopg.errors.LockNotAvailable(), TimeoutError()):
+        with pytest.raises(StoreError, match="it failed"):
+            create_table(passing)
