@@ -1,9 +1,12 @@
 """A leader and its callers when the store or a callback fails, in virtual time."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from otpy import NotHandled, Ok, Reply, election, gen_server
 from otpy.election import Leader, Memory, MemoryServer
+from otpy.election._requests import look_up
 from otpy.terms.errors import StoreError
 from tests.simulations import simulated as simulated
 
@@ -87,3 +90,20 @@ def test_terminate_runs_when_surrendered_fails(sim, server, surrendered, text):
     server.is_away = True
     sim.let_pass(TTL)
     assert text in repr(ends)
+
+
+def test_a_store_with_one_server_is_asked_once_who_leads(sim, server):
+    server.holding = Mock(side_effect=StoreError("connection refused"))
+    with pytest.raises(StoreError, match="connection refused"):
+        sim.call(A, look_up, Memory("job", server, TTL), 1.0)
+    assert server.holding.call_count == 1
+
+
+def test_a_node_lists_each_of_its_leaders_once(sim, server):
+    for name in ("first", "second"):
+        lead(sim, Memory(name, server, TTL))
+    node = sim.nodes[A]
+    sim.let_pass(2.0)
+    listed = [(one["token"], round(one["seconds"])) for one in node.listings["election"](True)]
+    assert listed == [(1, 2), (2, 2)]
+    assert len(node.names_of) == len(set(node.names_of))

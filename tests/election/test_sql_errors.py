@@ -1,11 +1,15 @@
 """What follows from the errors and settings of SQL servers, which these tests only imitate."""
 
+from unittest.mock import Mock
+
 import psycopg.errors
 import pymysql
 import pytest
 
 from otpy.election._mysql_connection import Primary, Result, _login_error
 from otpy.election._mysql_url import mysql_url
+from otpy.election._postgres_connection import Database
+from otpy.election.mysql import MySQLWatch
 from otpy.election.postgres import CREATE_THE_ONLY_ONE, INSPECT, SCHEMA, Postgres, Table
 from otpy.terms.errors import StoreError, StoreRefused
 
@@ -83,3 +87,25 @@ def test_postgres_gets_its_table_without_the_lock_only_if_it_has_no_such_locks()
     for passing in (psycopg.errors.LockNotAvailable(), TimeoutError()):
         with pytest.raises(StoreError, match="it failed"):
             create_table(passing)
+
+
+@pytest.mark.parametrize(
+    ("error", "kind"),
+    [
+        (psycopg.errors.InsufficientPrivilege, StoreRefused),
+        (psycopg.errors.FeatureNotSupported, StoreRefused),
+        (psycopg.errors.DeadlockDetected, StoreError),
+    ],
+)
+def test_an_error_of_postgres_is_a_refusal_only_if_asking_again_cannot_help(error, kind):
+    database = Database("host=127.0.0.1")
+    database.connection = Mock(closed=False, ask=Mock(side_effect=error))
+    with pytest.raises(StoreError) as raised:
+        database.ask("SELECT 1", {}, 1.0)
+    assert raised.type is kind
+
+
+def test_a_watch_of_mysql_reports_the_end_of_each_term_once():
+    rows = [(1, True), (1, False), (1, False), (2, False)]
+    watch = MySQLWatch(Mock(ttl=1.0, ask_unless_missing=lambda *_: [Result([rows.pop(0)], 1)]))
+    assert [watch.wait(0.0) for _ in range(4)] == [False, True, False, True]

@@ -1,13 +1,13 @@
-"""When a member reports its role, compares its state and frees a key, in virtual time."""
+"""When a member reports its role, compares its state, retries and frees a key, in virtual time."""
 
 from functools import partial
 
 import pytest
 
-from otpy import ra
+from otpy import ra, self_pid
 from otpy.election._machine import MAX_DRIFT
 from otpy.election.store import Acquired, Taken
-from otpy.ra._agreement import QUIET_AFTER
+from otpy.ra._agreement import QUIET_AFTER, RETRY_INTERVAL
 from otpy.ra._state_checks import BUSY_INTERVAL, StateChecks
 from tests.ra.machines import Counter
 from tests.simulations import simulated as simulated
@@ -67,3 +67,25 @@ def test_a_key_is_taken_over_only_after_its_ttl_and_a_margin_without_a_renewal(s
     now += 0.02
     assert type(sim.call(A, rival.acquire, answer.session, 1.0)) is Acquired
     assert sim.call(A, holder.renew, held.session, 1.0).why == "other_holder"
+
+
+class Picky(Counter):
+    """A counter that cannot apply commands on the second node."""
+
+    attempts = 0
+
+    def apply(self, meta, command, state):
+        if self_pid().node == B:
+            Picky.attempts += 1
+            raise MemoryError
+        return super().apply(meta, command, state)
+
+
+def test_a_member_that_has_stopped_tries_its_command_again_at_intervals(sim):
+    sim.call(A, ra.start_cluster, "counter", Picky, [A, B])
+    sim.call(A, ra.process_command, "counter", 1)
+    sim.let_pass(RETRY_INTERVAL / 2)
+    for _ in range(3):
+        before = Picky.attempts
+        sim.let_pass(RETRY_INTERVAL)
+        assert Picky.attempts == before + 1

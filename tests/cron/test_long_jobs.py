@@ -1,0 +1,35 @@
+"""Jobs that still run when their next slot is due, or when ``Cron`` stops."""
+
+import pytest
+
+from otpy.cron.jobs import STOPPED
+from tests.cron.virtual import HOUR, Ran, World
+
+pytestmark = pytest.mark.usefixtures("quiet_log")
+
+
+@pytest.mark.parametrize("overlap", ["skip", "queue"])
+@pytest.mark.parametrize("timeout", [None, HOUR])
+def test_a_job_is_a_problem_from_the_first_slot_that_it_holds_up(overlap, timeout):
+    world = World()
+    world.start([("* * * * *", Ran(HOUR), {"overlap": overlap, "timeout": timeout})])
+    world.until("2026-01-01T00:01:59")
+    assert not world.problems()
+    world.let_pass(2.0)
+    (text,) = world.problems().values()
+    assert "keeps later slots of its entry from running" in text
+    assert ("give the entry a timeout" in text) == (timeout is None)
+
+
+@pytest.mark.parametrize(
+    ("promise", "attempts"), [("at_most_once", [1]), ("at_least_once", [1, 2])]
+)
+def test_a_stopping_cron_kills_its_job_and_hands_the_slot_on_at_once(promise, attempts):
+    world, job = World(), Ran(HOUR)
+    crontab = [("1 0 * * *", job, {"promise": promise})]
+    world.start(crontab)
+    world.until("2026-01-01T00:01:01")
+    world.stop()
+    assert [reason for _, reason in world.noted("interrupted")] == [STOPPED]
+    world.start(crontab, "b@sim")
+    assert [attempt for _, _, attempt, _ in job.runs] == attempts
