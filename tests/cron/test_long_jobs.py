@@ -1,7 +1,11 @@
 """Jobs that still run when their next slot is due, or when ``Cron`` stops."""
 
+import threading
+
 import pytest
 
+from otpy import cron, supervisor
+from otpy.cron import Cron, MemoryLedger, jobs, scheduler
 from otpy.cron.jobs import STOPPED
 from tests.cron.virtual import HOUR, Ran, World
 
@@ -33,3 +37,29 @@ def test_a_stopping_cron_kills_its_job_and_hands_the_slot_on_at_once(promise, at
     assert [reason for _, reason in world.noted("interrupted")] == [STOPPED]
     world.start(crontab, "b@sim")
     assert [attempt for _, _, attempt, _ in job.runs] == attempts
+
+
+def test_a_stopping_cron_waits_for_a_killed_job_to_unwind(node, monkeypatch):
+    began, may_end, wait = threading.Event(), threading.Event(), jobs.Jobs.wait
+
+    def export():
+        began.set()
+        may_end.wait()
+
+    def end_killed_jobs_and_wait(self, seconds):
+        if all(job.outcome for job in self.running.values()):
+            may_end.set()
+        wait(self, seconds)
+
+    monkeypatch.setattr(jobs, "UNWIND_TIME", 30.0)  # for a busy machine
+    monkeypatch.setattr(scheduler, "LAST_SECOND", scheduler.SHUTDOWN_TIMEOUT)  # it kills at once
+    monkeypatch.setattr(jobs.Jobs, "wait", end_killed_jobs_and_wait)
+    options = {"crontab": [("0 0 29 2 *", export, {"name": "export"})], "ledger": MemoryLedger()}
+    top = supervisor.start_link([(Cron, options)], strategy="one_for_one")
+    try:
+        cron.run_now("export")
+        assert began.wait(30.0)
+        supervisor.stop(top)
+        assert may_end.is_set()
+    finally:
+        may_end.set()

@@ -282,6 +282,7 @@ def test_two_ledgers_that_exist_already_are_warned_of(place, opened, caplog):
     blue = place.role("CREATE SCHEMA AUTHORIZATION {0}")
     opened(place.url())
     opened(place.url(user=blue), schema=blue)
+    assert "does not lead to" not in caplog.text
     opened(place.url(user=blue))
     assert '{"schema": "public"}' in caplog.text
 

@@ -1,5 +1,6 @@
-"""What the store in SQLite does to keep its writes cheap."""
+"""What the store in SQLite does to keep its writes cheap, and what it makes up for later."""
 
+import shutil
 from contextlib import closing
 
 from otpy.ra._machines.messages import pack
@@ -33,10 +34,11 @@ def test_the_write_ahead_log_is_neither_cut_at_a_checkpoint_nor_does_it_grow_on(
     assert round_bytes <= min(sizes[10:]) <= sizes[-1] <= 2 * round_bytes
 
 
-def test_a_vote_that_only_entries_carry_gets_its_own_row_also_after_a_restart(tmp_path):
-    with opened(tmp_path) as store:
+def test_a_vote_that_only_entries_carry_gets_its_own_row_also_after_a_crash(tmp_path):
+    with opened(tmp_path / "running") as store:
         store.write([("bank", write(1, entries(1, term=2), term=2, vote="b"))])
-        store.close()
+        crashed = shutil.copytree(store.folder, tmp_path / "crashed")
+    with closing(SqliteStore(crashed)) as store:
         store.open("a@h")
         store.create(MemberConfig("shop", "other", b"", CONFIG.members))
         store.delete("shop")  # which ends a round
