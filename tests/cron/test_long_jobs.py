@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from otpy import cron, supervisor
-from otpy.cron import Cron, MemoryLedger, jobs, scheduler
+from otpy.cron import Cron, MemoryLedger, jobs
 from otpy.cron.jobs import STOPPED
 from tests.cron.virtual import HOUR, Ran, World
 
@@ -51,11 +51,10 @@ def test_a_stopping_cron_waits_for_a_killed_job_to_unwind(node, monkeypatch):
             may_end.set()
         wait(self, seconds)
 
-    monkeypatch.setattr(jobs, "UNWIND_TIME", 30.0)  # for a busy machine
-    monkeypatch.setattr(scheduler, "LAST_SECOND", scheduler.SHUTDOWN_TIMEOUT)  # it kills at once
     monkeypatch.setattr(jobs.Jobs, "wait", end_killed_jobs_and_wait)
     options = {"crontab": [("0 0 29 2 *", export, {"name": "export"})], "ledger": MemoryLedger()}
-    top = supervisor.start_link([(Cron, options)], strategy="one_for_one")
+    child = supervisor.child_spec((Cron, options | {"shutdown": 0}), shutdown=30.0)
+    top = supervisor.start_link([child], strategy="one_for_one")
     try:
         cron.run_now("export")
         assert began.wait(30.0)
