@@ -333,10 +333,7 @@ def effects(world):
 
 
 @pytest.mark.parametrize("promise", PROMISES)
-def test_a_job_that_pauses_in_its_transaction_commits_once_and_costs_no_node_its_claims(
-    promise, monkeypatch
-):
-    monkeypatch.setattr("otpy.cron.sqlite.LOCK_PAUSE", 0.25)  # fewer steps to simulate
+def test_a_job_that_pauses_in_its_transaction_commits_once_and_costs_no_node_its_claims(promise):
     beside, world = Ran(2 * MINUTE), World()
     change(world, "CREATE TABLE effect (attempt INT)")
     other = ("40 0 0 * * *", beside, {"promise": promise})

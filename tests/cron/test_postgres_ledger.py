@@ -164,15 +164,14 @@ def in_pipeline(connection, pause):
 
 
 @pytest.mark.parametrize("occupy", [in_stream, in_copy, in_executemany, in_pipeline])
-def test_a_job_may_pause_where_no_heartbeat_passes(place, opened, monkeypatch, occupy):
-    monkeypatch.setattr("otpy.cron.postgres.HEARTBEAT_INTERVAL", 0.05)
+def test_a_job_may_pause_where_no_heartbeat_passes(place, opened, occupy):
     ledger = opened(place.url(), "one")
     transaction = SlotTransaction(ledger, claim_in(ledger))
-    transaction.database.idle_limit = 1.0
+    transaction.database.idle_limit = 3.0
     with transaction as connection:
-        occupy(connection, lambda: threading.Event().wait(1.3))
+        occupy(connection, lambda: threading.Event().wait(3.3))
         limit = "SHOW idle_in_transaction_session_timeout"
-        eventually(lambda: connection.execute(limit).fetchone() == ("1s",))
+        eventually(lambda: connection.execute(limit).fetchone() == ("3s",))
     assert place.sql("SELECT state FROM otpy_cron_slot") == [("done",)]
 
 

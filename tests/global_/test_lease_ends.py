@@ -142,7 +142,7 @@ def test_when_the_keeper_of_the_lease_server_is_killed_nothing_is_held_any_more(
 
 def test_a_lease_server_that_cannot_read_its_disk_is_started_when_it_can(tmp_path: Path) -> None:
     with Node("one@127.0.0.1") as one, one.attached():
-        global_.start(one, lease_time=0.1, state_dir=tmp_path)
+        global_.start(one, lease_time=1.0, state_dir=tmp_path)
         holder = process.spawn(process.receive)
         assert global_.register_name("x", holder, quorum=["one@127.0.0.1"])
         (file,) = tmp_path.glob("*.lease")

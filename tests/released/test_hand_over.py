@@ -3,7 +3,7 @@
 import pytest
 
 from tests.released.members import ask_all
-from tests.released.released import LATEST, RELEASES
+from tests.released.released import FIRST, LATEST, RELEASES, SECOND
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -13,6 +13,7 @@ def pair(request, start_members):
     return members
 
 
+@pytest.mark.parametrize("pair", [FIRST, SECOND], indirect=True)  # they cannot prove "not handled"
 def test_a_call_that_waits_gets_the_answer_of_a_released_node(pair):
     old, new = pair
     old.ask("mixed_calls:start_server")
