@@ -10,7 +10,6 @@ from otpy import BadArgument, NotSendable
 from otpy.distribution.codec import (
     DecodeError,
     RunsCode,
-    as_released,
     decode,
     decode_exact,
     encode,
@@ -81,7 +80,6 @@ def test_an_exact_reader_refuses_an_unknown_field_unless_it_has_its_default(kind
     assert decode_exact(harmless) == [old(item="tea")] * count
     with pytest.raises(DecodeError, match=f"{NAME}:Order has the field 'note'"):
         decode_exact(noted)
-    assert as_released(noted) == noted
 
 
 @pytest.mark.parametrize(

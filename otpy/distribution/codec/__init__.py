@@ -144,14 +144,6 @@ def encode_apart(value: Any, form: Form) -> list[Buffer]:
         raise refusal("message", error) from None
 
 
-def as_released(data: bytes) -> bytes:
-    """Encode a value again for otpy 0.1 and 0.2. It stays as it is if that would lose anything."""
-    try:
-        return encode_released(decode_exact(data))
-    except (DecodeError, NotSendable):
-        return data
-
-
 def shares_objects(value: Any) -> bool:
     """Return whether a value holds a mutable object in several places."""
     return bool(Search(value, immutable=False).shared)
@@ -255,7 +247,6 @@ __all__ = [
     "Unpacking",
     "Unreadable",
     "array_head",
-    "as_released",
     "common_fingerprint",
     "decode",
     "decode_exact",
