@@ -3,7 +3,6 @@
 import json
 import os
 import subprocess
-import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -12,11 +11,13 @@ from typing import Any
 import pytest
 
 import otpy
+from tests.forking import Forked
 from tests.released.released import unpack_for_tests
 
 Version = str  # "current", or the commit of a release
 HERE = Path(__file__).parent
 CURRENT = Path(otpy.__file__).parents[1]
+COOKIE = "the cookie of both versions"
 SHOWN = 4000  # characters of a node's log that a failure shows
 
 
@@ -28,18 +29,17 @@ class Member:
         self.version = "current" if otpy_home == CURRENT else otpy_home.name
         self.folder = folder
         self._log = folder / f"{short}.log"
-        told = {"cookie": "the cookie of both versions", "directory": str(folder / "nodes")}
+        told = {"cookie": COOKIE, "directory": str(folder / "nodes")}
         if options.pop("durable", False):
             told["state_dir"] = str(folder / f"state-{short}")
         program = f"import {options.pop('imports', 'mixed_node')}, mixed_node; mixed_node.main()"
-        program = f"import gc; gc.set_threshold(50_000); {program}"  # imports leave no garbage
         with self._log.open("a") as log:
-            self._process = subprocess.Popen(
-                [sys.executable, "-c", program, self.name, json.dumps(told | options)],
+            self._process = Forked(
+                ["-c", program, self.name, json.dumps(told | options)],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,
-                text=True,
+                cookie=COOKIE,
                 env={
                     **os.environ,
                     "PYTHONPATH": f"{otpy_home}{os.pathsep}{HERE}",
