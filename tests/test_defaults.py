@@ -3,6 +3,8 @@
 import ast
 from pathlib import Path
 
+import pytest
+
 import otpy
 from otpy.terms import defaults
 
@@ -22,6 +24,7 @@ def defaults_in(tree):
                 yield name, default
 
 
+@pytest.mark.second_tier
 def test_no_signature_repeats_a_shared_default():
     repeated = [
         (path.relative_to(HOME).as_posix(), name)

@@ -4,6 +4,10 @@ import re
 import sys
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.second_tier
+
 ROOT = Path(__file__).parents[1]
 TEST_FILE = r"(?:test_\w+|conftest)"
 IMPORT = re.compile(rf"^ *(?:from|import) (tests(?:\.\w+)*\.{TEST_FILE})\b", re.MULTILINE)

@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.second_tier
+
 jupyter_client = pytest.importorskip("jupyter_client.manager")
 pytest.importorskip("ipykernel")
 ROOT = Path(__file__).parents[2]

@@ -46,6 +46,7 @@ def refused(data):
     return False
 
 
+@pytest.mark.second_tier
 @needs_elixir
 def test_etf_01_every_term_comes_back_identical_from_elixir():
     shown = elixir(
@@ -119,6 +120,7 @@ def test_dist_03_pids_and_references_have_the_size_that_otp_23_accepts():
     assert port == b"\x83Yw\x01n" + pack(">II", last, 5)
 
 
+@pytest.mark.second_tier
 def test_etf_02_mutated_terms_raise_bad_term_only():
     chance, found = random.Random(1), 0
     samples = [*SAMPLES, FUN]
@@ -131,6 +133,7 @@ def test_etf_02_mutated_terms_raise_bad_term_only():
     assert found > 10_000
 
 
+@pytest.mark.second_tier
 def test_etf_02_what_was_decoded_can_be_sent_on():
     chance, sent = random.Random(2), 0
     for _ in range(10_000):

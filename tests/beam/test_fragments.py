@@ -110,6 +110,7 @@ def test_a_message_whose_sender_was_killed_takes_no_memory_for_ever(epmd, caplog
         peer.close()
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("size", [1, 60_000])
 def test_unfinished_frames_together_have_a_limit_and_one_that_goes_on_is_kept(size):
     assembly = Assembly(1 << 20)
@@ -159,6 +160,7 @@ def test_malformed_fragments_are_refused(piece):
         Assembly(1 << 30).take(piece)
 
 
+@pytest.mark.second_tier
 def test_frames_for_a_node_that_knows_no_fragments_are_changed():
     chance = random.Random(2)
     for _ in range(1000):

@@ -40,7 +40,10 @@ PROGRAMS = [
 ]
 REMOTE = Path(__file__).with_name("remote.erl")
 USERS = Atom("users")
-pytestmark = pytest.mark.skipif(not PROGRAMS, reason="OTPY_ERL names no program")
+pytestmark = [
+    pytest.mark.second_tier,
+    pytest.mark.skipif(not PROGRAMS, reason="OTPY_ERL names no program"),
+]
 
 
 def begin(program, name, epmd, home, *options):

@@ -20,6 +20,7 @@ from otpy import (
 )
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("child", "wrong", "right"),
     [

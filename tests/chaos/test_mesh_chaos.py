@@ -19,6 +19,7 @@ def seed() -> int:
     return int(os.environ.get("OTPY_CHAOS_SEED") or secrets.randbits(32))
 
 
+@pytest.mark.second_tier
 def test_sessions_hold_while_nodes_are_cut_stalled_and_killed(tmp_path: Path) -> None:
     drawn = seed()
     print(f"OTPY_CHAOS_SEED={drawn}")

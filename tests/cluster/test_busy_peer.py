@@ -24,6 +24,8 @@ from tests.cluster.flooding import (  # noqa: F401 - pytest finds them here
 from tests.cluster.nodes import Cluster, cluster
 from tests.stopping import stop
 
+pytestmark = pytest.mark.second_tier
+
 __all__ = ["cluster"]
 
 

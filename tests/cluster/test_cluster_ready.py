@@ -111,6 +111,7 @@ def test_a_connected_node_without_a_name_server_counts(cluster: Cluster) -> None
     assert waits(a, 2, 10.0) == [A, B]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("way", ["start_node", "cluster_ready", "sync"])
 def test_the_names_are_there_however_many_are_on_their_way(tmp_path: Path, way: str) -> None:
     """So many travel as a large message, which answers to other processes overtake."""
@@ -168,6 +169,7 @@ def test_nothing_is_left_of_it_when_its_caller_ends(cluster: Cluster) -> None:
 # The child.
 
 
+@pytest.mark.second_tier
 def test_the_child_lets_the_others_start_when_the_cluster_is_there(cluster: Cluster) -> None:
     a = cluster.start("a").nodes["a"]
     children: Any = [(ClusterReady, {"min_nodes": 2, "timeout": 20.0}), (Leader, None)]
@@ -206,6 +208,7 @@ def started(running: Node, min_nodes: int, timeout: float) -> bool:
         return True
 
 
+@pytest.mark.second_tier
 def test_a_node_joins_the_rest_of_a_cluster_that_has_formed(cluster: Cluster) -> None:
     """A worker that is replaced would else never start, and take a healthy web server down."""
     nodes = cluster.start("abc").nodes

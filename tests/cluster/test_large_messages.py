@@ -32,6 +32,7 @@ VALUES: list[Callable[[], Any]] = [
 ]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("value", VALUES)
 def test_large_values_arrive_as_they_were(cluster: Cluster, value: Callable[[], Any]) -> None:
     cluster.start("ab")
@@ -62,6 +63,7 @@ def test_a_message_of_a_program_with_signal_handlers_is_what_it_was_when_sent(
     assert kept == [{"number": number} for number in range(300)]
 
 
+@pytest.mark.second_tier
 def test_what_one_process_sends_keeps_its_order_around_a_large_message(cluster: Cluster) -> None:
     """signals between one pair of processes arrive in the order sent."""
     cluster.start("ab")
@@ -79,6 +81,7 @@ def test_what_one_process_sends_keeps_its_order_around_a_large_message(cluster: 
     assert kept == [*expected, "end"]
 
 
+@pytest.mark.second_tier
 def test_a_down_does_not_overtake_the_large_message_of_the_dead(cluster: Cluster) -> None:
     """nothing from a process arrives after its Down."""
     cluster.start("ab")

@@ -221,6 +221,7 @@ def test_pg_16_scopes_are_apart(cluster: Cluster) -> None:
 GROUPS, EACH = 10_000, 10
 
 
+@pytest.mark.second_tier
 def test_pg_18_a_hundred_thousand_memberships_come_over_and_go_again(cluster: Cluster) -> None:
     """large syncs do not block joins."""
     (a,) = started(cluster, "a")
@@ -337,6 +338,7 @@ def test_pg_05_who_has_heard_of_an_end_never_finds_the_pid(seed: int) -> None:
     sim.call(C, hears, pid)
 
 
+@pytest.mark.second_tier
 def test_pg_05_without_the_mask_the_dead_pid_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def no_mask(self: DeadPids, pid: Pid) -> None:
         """Forget it."""
@@ -383,6 +385,7 @@ def test_pg_11_the_same_seed_tells_the_same_story() -> None:
     assert story(3) != story(4)
 
 
+@pytest.mark.second_tier
 def test_pg_11_two_nodes_on_which_everything_is_there_before_they_meet() -> None:
     """Neither hears of the other's scope before it has members of its own."""
     for seed in range(20):

@@ -65,6 +65,7 @@ def states(world, node="a@sim"):
     return [(row.state, row.attempt) for row in reversed(world.ask("runs", node=node))]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("promise", PROMISES)
 @pytest.mark.parametrize("first", ["b@sim", "c@sim"], ids=["an idle node", "a new node"])
 def test_an_outage_kills_no_job_whichever_node_is_back_first(faults, promise, first):
@@ -282,6 +283,7 @@ def change(world, *statements):
     world.sim.run(run)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "statements",
     [

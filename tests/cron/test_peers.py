@@ -1,10 +1,14 @@
 """Connected nodes that have the same entries, but perhaps not the same ledger."""
 
+import pytest
+
 from otpy import gen_server
 from otpy.cron import Cron, MemoryLedger
 from otpy.testing import eventually
 from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
 from tests.cron.running import RARELY
+
+pytestmark = pytest.mark.second_tier
 
 
 def test_a_node_with_the_same_entry_and_another_ledger_is_a_problem(cluster, quiet_log):  # noqa: F811

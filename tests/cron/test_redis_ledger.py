@@ -22,7 +22,7 @@ from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger
 )
 from tests.election.servers import module_of
 
-pytestmark = pytest.mark.usefixtures("node")
+pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
 FORMAT = Path(__file__).parents[1] / "formats" / "otpy-cron-redis-1.json"
 
 

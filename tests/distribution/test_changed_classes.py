@@ -170,6 +170,7 @@ def test_both_releases_read_a_renamed_class_with_a_renamed_field(kind, write):
     assert decode_exact(data) == (cls(receiver="bob", cents=5), cls)
 
 
+@pytest.mark.second_tier
 def test_enums_functions_and_class_methods_may_have_moved():
     source = """
         {0}
@@ -405,6 +406,7 @@ def expected(writer, reader, values, exact):
     return None if exact and lost else found
 
 
+@pytest.mark.second_tier
 @pytest.mark.search
 def test_a_value_of_a_randomly_changed_class_is_right_or_refused():
     outcomes = []

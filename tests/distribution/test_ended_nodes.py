@@ -46,6 +46,7 @@ def test_a_node_that_is_only_out_of_reach_is_not_reported(two: tuple[FakeNode, F
     assert b.got("ended") == []
 
 
+@pytest.mark.second_tier
 def test_a_lost_node_is_sought_without_loading_modules_first() -> None:
     """Loading them would hold up the thread that tells who takes over."""
     code = """

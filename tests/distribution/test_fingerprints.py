@@ -44,6 +44,7 @@ def test_the_members_of_a_set_are_sorted_alike_in_both_releases():
     assert common_fingerprint(decode(data)) == before
 
 
+@pytest.mark.second_tier
 def test_a_graph_keeps_its_digest_when_it_is_stored():
     digests = set()
     for seed in range(40):

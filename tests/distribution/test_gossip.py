@@ -46,6 +46,7 @@ def test_nodes_that_hear_each_other_become_a_mesh(join: Join, air: Gossip) -> No
     eventually(lambda: meshed(*nodes))
 
 
+@pytest.mark.second_tier
 def test_nodes_of_two_cookies_share_the_air_and_nothing_else(join: Join, air: Gossip) -> None:
     ours = [join(name, discovery=[air]) for name in (A, B)]
     theirs = [
@@ -72,6 +73,7 @@ def test_garbage_does_no_harm(join: Join, air: Gossip, ear: socket.socket) -> No
     assert sorted(a.router.connections) == [B]
 
 
+@pytest.mark.second_tier
 def test_a_dead_node_is_forgotten_and_its_words_repeated_bring_it_nowhere(
     join: Join, air: Gossip, ear: socket.socket
 ) -> None:
@@ -128,6 +130,7 @@ class Air:
         return self.packets.pop()
 
 
+@pytest.mark.second_tier
 def test_a_network_that_is_down_is_logged_once_and_others_are_still_heard(air, caplog):
     clock = VirtualClock()
     here = Here(Entry(A, "127.0.0.1", 1), Creation(1, A, 1), COOKIE, clock)
@@ -172,5 +175,6 @@ def steps_of_a_packet(count: int) -> float:
     return work.steps / len(packets)
 
 
+@pytest.mark.second_tier
 def test_a_packet_costs_no_more_among_many_nodes_than_among_few() -> None:
     assert steps_of_a_packet(200) < 1.5 * steps_of_a_packet(20)

@@ -55,6 +55,7 @@ def test_signals_sent_while_the_session_comes_up_keep_their_order(join: Join) ->
     assert b.got() == list(range(sent))
 
 
+@pytest.mark.second_tier
 def test_many_threads_lose_nothing_and_keep_each_their_order(join: Join) -> None:
     a, b = join(A), join(B)
     assert a.router.connect(B, 5.0)
@@ -204,6 +205,7 @@ def test_a_node_that_only_a_peer_names_is_found_at_its_new_address(join: Join) -
         eventually(lambda: meshed(a, c))
 
 
+@pytest.mark.second_tier
 def test_a_wrong_cookie_is_refused_and_said_once(
     join: Join, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -289,6 +291,7 @@ sys.stdin.read()
 """
 
 
+@pytest.mark.second_tier
 def test_a_killed_process_is_seen_through_its_closed_connection(join: Join, tmp_path: Path) -> None:
     a = join(A)
     with subprocess.Popen(
@@ -314,6 +317,7 @@ print(node.log, node.router.nodes())
 """
 
 
+@pytest.mark.second_tier
 def test_a_node_of_another_protocol_is_refused_and_said_so_on_both_sides(
     join: Join, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -5,6 +5,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.second_tier
+
 MACOS = """
 import os, select, signal, time
 for module, names in {

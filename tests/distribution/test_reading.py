@@ -36,6 +36,7 @@ class Access(enum.Flag):
     WRITE = 2
 
 
+@pytest.mark.second_tier
 @given(values)
 def test_a_value_read_in_steps_is_the_value_that_was_sent(value: Any) -> None:
     back, _ = read(encode(value))
@@ -90,6 +91,7 @@ def test_random_bytes_give_a_value_or_an_exception_and_come_to_an_end(data: byte
         return
 
 
+@pytest.mark.second_tier
 @given(values, st.data())
 def test_so_do_bytes_that_were_cut_or_changed(value: Any, data: Any) -> None:
     raw = bytearray(encode([value] * 40))

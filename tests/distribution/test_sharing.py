@@ -57,6 +57,7 @@ def structure(root):
     return rows
 
 
+@pytest.mark.second_tier
 @pytest.mark.search
 def test_a_random_graph_comes_back_with_its_structure():
     for seed in range(150 * int(os.environ.get("OTPY_SEEDS_TIMES", "1"))):
@@ -80,6 +81,7 @@ def test_sets_and_bytearrays_are_shared_too():
     assert back[1] is back[2][1]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("link", [Job, Box, Frozen, lambda *items: items])
 def test_a_long_chain_needs_no_recursion(link):
     chain = None
@@ -126,6 +128,7 @@ def test_a_graph_with_a_class_that_is_not_loaded_is_refused():
             decode_exact(data)
 
 
+@pytest.mark.second_tier
 def test_changed_bytes_of_a_graph_raise_only_a_decode_error():
     random = Random(1)
     graphs = [encode_stored(random_graph(Random(seed))) for seed in range(10)]
@@ -163,6 +166,7 @@ def test_only_mutable_objects_count_as_shared():
     assert common_fingerprint([job, job])[1] != common_fingerprint([job, Job()])[1]
 
 
+@pytest.mark.second_tier
 def test_a_fingerprint_is_the_same_under_every_hash_seed():
     program = (
         "from tests.distribution.test_sharing import *\n"

@@ -13,11 +13,13 @@ from otpy.testing import ClusterSimulation
 from tests.distribution.large_mesh import bytes_for_a_death, names, traffic
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("count", [30, pytest.param(100, marks=pytest.mark.long)])
 def test_a_death_costs_a_few_bytes_for_each_pair_of_nodes(count):
     assert bytes_for_a_death(count) < 15 * count**2
 
 
+@pytest.mark.second_tier
 def test_nodes_that_agree_send_no_lists():
     with closing(ClusterSimulation(1, names(14))) as sim:
         sim.let_pass(1.0)
@@ -33,6 +35,7 @@ def test_nodes_that_agree_send_no_lists():
     assert sizes["M"] == sizes["V"] == 0
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(4))
 def test_failed_links_leave_only_whole_groups_and_all_meet_again(seed, monkeypatch):
     draw, nodes = random.Random(seed), names(11)
@@ -58,6 +61,7 @@ def test_failed_links_leave_only_whole_groups_and_all_meet_again(seed, monkeypat
         sim.wait(sim.meshed, 10.0)
 
 
+@pytest.mark.second_tier
 def test_a_node_that_joins_slowly_dials_a_few_at_a_time_and_is_not_excluded(monkeypatch):
     nodes, limit = names(14), 2
     with closing(ClusterSimulation(1, nodes)) as sim:

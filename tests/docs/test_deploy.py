@@ -41,6 +41,7 @@ def kubernetes():
     return words, float(re.search(r"terminationGracePeriodSeconds: (\d+)", manifest)[1])
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("platform", [docker, systemd, kubernetes])
 def test_run_18_each_command_line_runs_and_stops_within_its_time(platform, tmp_path):
     (program, command, *words), limit = platform()

@@ -238,6 +238,7 @@ def test_a_damaged_disk_is_refused_at_every_restart_until_it_is_replaced(drill, 
     bank.audit(NONE, FAILOVER, exits=None)
 
 
+@pytest.mark.first_tier
 def test_the_leader_freezes(drill, form):
     bank = Bank(drill, form)
     for _ in bank.rounds():

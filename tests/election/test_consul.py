@@ -18,6 +18,8 @@ from tests.election.servers import consul as servers
 from tests.election.servers.programs import certificate
 from tests.ports import free_ports
 
+pytestmark = pytest.mark.second_tier
+
 now = SystemClock.boottime
 UNKNOWN = "00000000-0000-0000-0000-000000000000"
 

@@ -19,7 +19,7 @@ from otpy.testing import eventually
 from tests.election.fixtures import Recording
 from tests.election.servers.etcd import MISSING, Cluster, Server, text
 
-pytestmark = pytest.mark.skipif(MISSING is not None, reason=str(MISSING))
+pytestmark = [pytest.mark.second_tier, pytest.mark.skipif(MISSING is not None, reason=str(MISSING))]
 now = SystemClock.boottime
 VARIABLES = ("ENDPOINTS", "USER", "PASSWORD", "CACERT", "CERT", "KEY")
 

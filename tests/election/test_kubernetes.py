@@ -23,6 +23,8 @@ from tests.election.servers import kubernetes as servers
 from tests.election.servers.programs import Program, certificate
 from tests.ports import free_ports
 
+pytestmark = pytest.mark.second_tier
+
 now = SystemClock.boottime
 OLD = "1999-12-31T23:59:59.000000Z"
 

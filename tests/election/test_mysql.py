@@ -17,7 +17,7 @@ from otpy.tools.cli import main
 from tests.election.servers import ORACLE, module_of
 from tests.election.servers.programs import certificate
 
-pytestmark = pytest.mark.usefixtures("node")
+pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
 FORMAT = Path(__file__).parents[1] / "formats" / "otpy-elections-mysql-1.sql"
 
 

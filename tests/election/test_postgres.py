@@ -20,6 +20,8 @@ from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.election.servers import postgres as servers
 
+pytestmark = pytest.mark.second_tier
+
 if servers.MISSING is not None:
     pytest.skip(servers.MISSING, allow_module_level=True)
 

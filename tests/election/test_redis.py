@@ -19,7 +19,7 @@ from tests.election.servers import module_of
 from tests.election.servers.programs import certificate
 from tests.ports import free_port
 
-pytestmark = pytest.mark.usefixtures("node")
+pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
 FORMAT = Path(__file__).parents[1] / "formats" / "otpy-elections-redis-1.json"
 
 

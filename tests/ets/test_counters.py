@@ -40,6 +40,7 @@ class Slow(list):
         return found
 
 
+@pytest.mark.second_tier
 def test_cnt_01_no_addition_is_lost():
     made = counters.new(1)
     made.values = Slow(made.values)
@@ -80,6 +81,7 @@ def test_cnt_02_counters_outlive_their_creator():
     assert counters.add_get(made, 1, 1) == 2
 
 
+@pytest.mark.second_tier
 def test_cnt_03_add_get_returns_the_new_value_and_exchange_the_old_one():
     made = counters.new(1)
     assert counters.add_get(made, 1, 5) == 5
@@ -88,6 +90,7 @@ def test_cnt_03_add_get_returns_the_new_value_and_exchange_the_old_one():
     assert counters.get(made, 1) == 9
 
 
+@pytest.mark.second_tier
 def test_cnt_04_compare_exchange_returns_the_value_that_was_not_expected():
     made = counters.new(1)
     assert counters.compare_exchange(made, 1, 0, 5) is None
@@ -98,6 +101,7 @@ def test_cnt_04_compare_exchange_returns_the_value_that_was_not_expected():
 TERM = '("cart", 7, b"x", None, frozenset({"a", "b", 2.5}))'
 
 
+@pytest.mark.second_tier
 def test_cnt_08_the_hash_is_the_same_in_every_run():
     """Whatever ``PYTHONHASHSEED`` is."""
     program = f"from otpy import phash2; print(phash2({TERM}), phash2({TERM}, 10))"

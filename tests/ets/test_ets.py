@@ -166,6 +166,7 @@ def test_ets_04_the_rows_of_a_dead_owner_are_freed(node, green):
     assert node.tables == {}
 
 
+@pytest.mark.second_tier
 def test_ets_04_readers_see_the_whole_table_or_none():
     rows = [(number, 0) for number in range(50)]
     reads = (
@@ -386,6 +387,7 @@ def test_ets_14_one_and_one_point_zero_are_the_same_key_only_in_an_ordered_table
 # Counters.
 
 
+@pytest.mark.second_tier
 @KINDS
 def test_ets_15_no_update_of_a_counter_is_lost(green):
     table = ets.new("t", access="public", named_table=True)
@@ -407,6 +409,7 @@ def test_ets_15_no_update_of_a_counter_is_lost(green):
     assert ets.tab2list(table) == [("a", 20_000), ("b", 20_000, "x"), ("c", 20_000)]
 
 
+@pytest.mark.second_tier
 def test_ets_15_no_update_is_lost_beside_lists_of_keys_that_compare_in_python():
     table = ets.new("t", access="public")
     ets.insert(table, ("a", 0))
@@ -837,6 +840,7 @@ def test_exb_01_a_taken_name_is_reported_by_the_start():
         supervisor.start_link([(Table, {"name": "t"})], strategy="one_for_one")
 
 
+@pytest.mark.second_tier
 def test_ets_19_and_exb_02_update_loses_no_write():
     table = ets.new("t", access="public")
 
@@ -965,6 +969,7 @@ def interrupted_at(nth, work):
     return False
 
 
+@pytest.mark.second_tier
 @TYPES
 def test_a_writer_that_is_interrupted_leaves_the_table_whole_and_free(kind):
     table = ets.new("t", type=kind, access="public")

@@ -292,6 +292,7 @@ def test_a_node_delivers_its_casts_before_it_stops(shop):
     assert s.call(A, "items") == [1, 2, 3]
 
 
+@pytest.mark.second_tier
 def test_casts_that_are_given_up_are_logged(shop, caplog):
     s = shop(hosts="")
     s.cast(A, 1, 2)
@@ -305,6 +306,7 @@ def test_casts_that_are_given_up_are_logged(shop, caplog):
     assert "no process for 300 s" in second
 
 
+@pytest.mark.second_tier
 def test_hand_off_chooses_what_moves_and_a_state_that_cannot_is_reported(shop, caplog):
     for cls, expected in ((Unlocked, [1, 2]), (Locked, [2])):
         assert errors(caplog) == []
@@ -531,6 +533,7 @@ def test_stop_ends_the_process_after_earlier_casts_and_starts_none(shop):
     assert s.call(B, 3) == [1, 2, 3]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("cls", [SavedCart, SavedAsyncCart])
 def test_no_request_is_lost_to_an_idle_stop(shop, cls):
     s = shop(cls, idle_timeout=1.0, save_interval=float("inf"))
@@ -584,6 +587,7 @@ def test_with_an_interval_changes_are_saved_together(shop):
     assert Store.rows == {"ann": ([1, 2, 3, 4], 2)}
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("cls", SAVED)
 def test_calls_wait_while_the_store_is_away(shop, cls):
     s = shop(cls)

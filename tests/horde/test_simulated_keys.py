@@ -158,6 +158,7 @@ DEPLOYS = Search(deploys_lose_and_fail_nothing, start, faults=0)
 SPLITS = Search(short_splits_lose_nothing, start, faults=0)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("search", [FAULTS, DEPLOYS, SPLITS], ids=lambda one: one.test.__name__)
 def test_the_promises_hold(search):
     assert search.run(range(SEEDS)) == SEEDS

@@ -5,6 +5,8 @@ import sys
 import threading
 import time
 
+import pytest
+
 from otpy import Global, gen_server, node, start_node
 from otpy.discovery import Static
 from otpy.inspection.cluster import Cluster, inspecting
@@ -72,6 +74,7 @@ def test_cli_04_a_node_that_dies_while_it_answers_is_out_of_reach(start):
     assert found == {A: None, B: "noconnection"}
 
 
+@pytest.mark.first_tier
 def test_cli_03_a_member_finds_the_others_by_itself(start):
     looked = start()
     options = {"cookie": looked.nodes.cookie, "directory": looked.nodes.directory}
@@ -110,6 +113,7 @@ with Node("bare@127.0.0.1") as node:
 """
 
 
+@pytest.mark.second_tier
 def test_cli_02_a_node_without_names_answers(tmp_path):
     cookie = "a cookie that is long enough"
     command = [sys.executable, "-c", BARE, cookie, str(tmp_path)]

@@ -12,6 +12,8 @@ import otpy
 from otpy.observer.pages import PAGES
 from tests.observer.running import Running
 
+pytestmark = pytest.mark.second_tier
+
 COOKIE = "a cookie for the tests of the webshop"
 NAMES = [f"webshop-{4194301 + number}" for number in range(3)]  # the longest pids of Linux
 FAILING = "tests.observer.webshop:synchronize_supplier_prices"

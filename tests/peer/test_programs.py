@@ -11,6 +11,8 @@ import pytest
 from otpy.testing import eventually
 from tests.peer.forks import runs
 
+pytestmark = pytest.mark.second_tier
+
 ROOT = Path(__file__).parents[2]
 SCRIPT = """
 import logging

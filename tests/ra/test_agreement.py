@@ -71,6 +71,7 @@ def applying(nodes, short):
     return nodes.run(short, sys.get_state, nodes[short].own(Members).table["counter"].applier)
 
 
+@pytest.mark.second_tier
 def test_rbet_01_what_fails_on_the_leader_has_failed_everywhere(nodes):
     bank(nodes)
     RAISES["a"] = MemoryError
@@ -82,6 +83,7 @@ def test_rbet_01_what_fails_on_the_leader_has_failed_everywhere(nodes):
         nodes.add("new", once=("me", 1))
 
 
+@pytest.mark.second_tier
 def test_rbet_23_a_member_on_which_alone_apply_raises_stops_until_it_can(nodes):
     bank(nodes)
     RAISES["c"] = MemoryError
@@ -100,6 +102,7 @@ def test_rbet_23_a_member_on_which_alone_apply_raises_stops_until_it_can(nodes):
     assert not stopped(nodes, "c")
 
 
+@pytest.mark.second_tier
 def test_a_member_that_has_stopped_hands_leadership_over(nodes):
     bank(nodes)
     RAISES["c"] = ValueError
@@ -110,6 +113,7 @@ def test_a_member_that_has_stopped_hands_leadership_over(nodes):
     assert answer.leader != nodes.name("c")
 
 
+@pytest.mark.second_tier
 def test_a_member_that_never_gets_the_code_goes_on_from_the_leaders_state(nodes):
     bank(nodes)
     applying(nodes, "c").agreement.copy_after = 0.0
@@ -139,12 +143,14 @@ def lose_the_leader_after(nodes, monkeypatch, command):
     monkeypatch.setattr(_applier.Applying, "propose", propose)
 
 
+@pytest.mark.second_tier
 def test_the_next_leader_with_the_same_code_finishes_a_failure(nodes, monkeypatch):
     bank(nodes)
     lose_the_leader_after(nodes, monkeypatch, "refuse")
     assert nodes.add("one", "b", timeout=30.0).reply == 1
 
 
+@pytest.mark.second_tier
 def test_an_answered_command_is_not_failed_by_a_next_leader_without_memory(nodes, monkeypatch):
     bank(nodes)
     RAISES.update(b=MemoryError, c=MemoryError)
@@ -157,6 +163,7 @@ def test_an_answered_command_is_not_failed_by_a_next_leader_without_memory(nodes
         has(nodes, short, ["new"])
 
 
+@pytest.mark.second_tier
 def test_an_answered_command_is_not_failed_by_a_next_leader_with_other_code(nodes, monkeypatch):
     CODES["a"] = b"newer"
     RAISES.update(b=ValueError, c=ValueError)
@@ -167,6 +174,7 @@ def test_an_answered_command_is_not_failed_by_a_next_leader_with_other_code(node
     assert nodes.add("one", timeout=30.0) == (2, nodes.name("a"))
 
 
+@pytest.mark.second_tier
 def test_a_leader_that_stops_gracefully_says_that_it_has_not_answered(nodes, monkeypatch):
     CODES["a"] = b"older"
     bank(nodes, "a")
@@ -181,6 +189,7 @@ def test_a_leader_that_stops_gracefully_says_that_it_has_not_answered(nodes, mon
     assert nodes.add("one", timeout=30.0).reply == 1
 
 
+@pytest.mark.second_tier
 def test_an_operator_decides_what_no_member_can(nodes, monkeypatch):
     CODES["a"] = b"older"
     bank(nodes)
@@ -200,6 +209,7 @@ def test_an_operator_decides_what_no_member_can(nodes, monkeypatch):
     has(nodes, "c", ["one"])
 
 
+@pytest.mark.second_tier
 def test_failures_among_pipelined_commands_leave_the_others_applied_once(nodes):
     bank(nodes)
     commands = ["refuse" if number % 7 == 0 else number for number in range(100)]
@@ -215,6 +225,7 @@ def test_failures_among_pipelined_commands_leave_the_others_applied_once(nodes):
         assert nodes.value(short) == [command for command in commands if command != "refuse"]
 
 
+@pytest.mark.second_tier
 def test_rbet_23_a_machine_that_differs_on_every_member_is_found_in_a_quiet_cluster(nodes):
     bank(nodes)
     nodes.add("random")
@@ -225,12 +236,14 @@ def test_rbet_23_a_machine_that_differs_on_every_member_is_found_in_a_quiet_clus
     assert nodes.add("one").reply == 3
 
 
+@pytest.mark.second_tier
 def test_rbet_23_states_are_compared_while_commands_arrive(nodes):
     bank(nodes)
     nodes.add("random")
     eventually(lambda: nodes.add("one") and stopped(nodes, "b") and stopped(nodes, "c"))
 
 
+@pytest.mark.second_tier
 def test_a_majority_that_ignores_a_new_command_takes_the_leaders_state(nodes, caplog):
     CODES.update(b=b"older", c=b"older")
     bank(nodes)
@@ -241,6 +254,7 @@ def test_a_majority_that_ignores_a_new_command_takes_the_leaders_state(nodes, ca
     assert "with other code than the leader that answered" in caplog.text
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("leader", "ab")
 def test_members_that_ignored_a_command_lose_after_they_have_got_the_new_code(
     nodes, monkeypatch, leader
@@ -264,6 +278,7 @@ def test_members_that_ignored_a_command_lose_after_they_have_got_the_new_code(
     assert nodes.value("b") == ["ignored", "one"]
 
 
+@pytest.mark.second_tier
 def test_a_restart_or_a_replacement_repairs_what_was_not_deterministic(nodes):
     bank(nodes)
     nodes.add("random")
@@ -283,6 +298,7 @@ def restart(nodes, short):
     nodes.run(short, ra.restart_server, "counter")
 
 
+@pytest.mark.second_tier
 def test_a_member_that_has_differed_stops_nobody_when_it_restarts_and_leads(nodes, monkeypatch):
     bank(nodes)
     nodes.add("random")
@@ -310,6 +326,7 @@ class Shared(ra.Machine):
         return state, None
 
 
+@pytest.mark.second_tier
 def test_an_object_that_format_1_splits_is_reported_and_named_as_the_cause(nodes, monkeypatch):
     def warned(short):
         return "raft_shared_objects" in [one["kind"] for one in nodes[short].problems.current()]
@@ -338,6 +355,7 @@ def compared(nodes):
     return comparison.index == nodes.raft("a").commit and len(comparison.digests) == 3
 
 
+@pytest.mark.second_tier
 def test_rbet_23_neither_the_text_of_an_error_nor_a_restart_is_a_difference(nodes):
     bank(nodes)
     job = {"tags": {"x", "y"}, "later": deque([1])}
@@ -354,6 +372,7 @@ def test_rbet_23_neither_the_text_of_an_error_nor_a_restart_is_a_difference(node
         assert not stopped(nodes, short)
 
 
+@pytest.mark.second_tier
 def test_a_slow_comparison_is_followed_by_a_long_pause(nodes, monkeypatch):
     def slow(state, leave_out):
         process.sleep(0.2)
@@ -367,6 +386,7 @@ def test_a_slow_comparison_is_followed_by_a_long_pause(nodes, monkeypatch):
     assert leader.checks.compare_at - leader.progress_at >= 10
 
 
+@pytest.mark.second_tier
 def test_a_command_is_read_again_when_its_module_has_been_imported(nodes, monkeypatch):
     late = types.ModuleType("late_orders")
     late.Order = make_dataclass("Order", ["number"])
@@ -384,6 +404,7 @@ def test_a_command_is_read_again_when_its_module_has_been_imported(nodes, monkey
     has(nodes, "a", [late.Order(1)])
 
 
+@pytest.mark.second_tier
 def test_a_snapshot_is_read_again_when_its_module_has_been_imported(nodes, monkeypatch):
     late = types.ModuleType("later_orders")
     late.Order = make_dataclass("Order", ["number"])

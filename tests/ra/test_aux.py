@@ -27,6 +27,7 @@ def test_ra_36_each_member_has_a_state_of_its_own_which_a_restart_begins_anew(ca
     assert "hits" not in ra.aux_command(follower, "look")
 
 
+@pytest.mark.second_tier
 def test_ra_36_an_effect_reaches_every_member_and_a_restart_does_not_repeat_it(caches, nodes):
     ra.process_command("cache", "miss")
     for member in caches:
@@ -48,11 +49,13 @@ def test_ra_36_a_member_knows_its_role_and_carries_its_effects_out(caches):
     assert process.receive(str, timeout=10) == "from a follower"
 
 
+@pytest.mark.second_tier
 def test_ra_35_and_ra_36_every_member_gets_a_tick_about_once_a_second(caches):
     for member in caches:
         eventually(lambda member=member: ra.aux_command(member, "look")["ticks"] > 1)
 
 
+@pytest.mark.second_tier
 def test_ra_36_a_slow_command_runs_once_and_a_member_that_is_down_is_named(caches):
     ra.aux_command(caches[1], ("sleep", 1.0))
     assert ra.aux_command(caches[1], "look")["slept"] == 1
@@ -63,6 +66,7 @@ def test_ra_36_a_slow_command_runs_once_and_a_member_that_is_down_is_named(cache
         ra.aux_command(caches[2], "look")
 
 
+@pytest.mark.second_tier
 def test_ra_36_a_mistake_is_its_callers_error_alone(caches):
     for bad, text in (("raise", "ValueError: as told"), ("wrong", "Caching.handle_aux returned")):
         with pytest.raises(ra.CommandFailed, match=text):

@@ -23,6 +23,7 @@ def change(path, statement):
     db.close()
 
 
+@pytest.mark.second_tier
 def test_rbet_07_08_a_damaged_member_is_replaced_by_the_command_that_the_error_names(nodes, caplog):
     nodes.counter()
     nodes.run("a", ra.start_cluster, "other", Counter, nodes.names())
@@ -45,6 +46,7 @@ class Ignoring(Counter):
         return state + 1, None
 
 
+@pytest.mark.second_tier
 def test_rbet_07_08_a_damaged_page_is_named_with_the_way_on_and_ends_no_other_cluster(
     nodes, caplog
 ):
@@ -76,6 +78,7 @@ def test_rbet_07_08_a_damaged_page_is_named_with_the_way_on_and_ends_no_other_cl
     eventually(lambda: nodes.run("c", ra.local_query, "hurt", value).value == 60)
 
 
+@pytest.mark.second_tier
 def test_rlog_06_a_database_that_was_emptied_is_refused(nodes):
     nodes.counter()
     stop(nodes, "c")
@@ -113,6 +116,7 @@ def test_rlog_20_data_that_is_not_for_this_node_is_refused_with_the_reason(nodes
         nodes.start("a")
 
 
+@pytest.mark.second_tier
 def test_rbet_07_a_file_that_is_no_database_is_named_with_the_way_on(nodes):
     nodes.counter()
     nodes.add(5)
@@ -132,6 +136,7 @@ class Order:
     number: int
 
 
+@pytest.mark.second_tier
 def test_a_command_of_a_class_that_the_leader_lacks_is_refused(nodes, monkeypatch):
     """In the log it would stop every member."""
     nodes.counter()
@@ -151,6 +156,7 @@ def test_a_command_of_a_class_that_the_leader_lacks_is_refused(nodes, monkeypatc
     assert nodes.add(1).reply == 1
 
 
+@pytest.mark.second_tier
 def test_ra_40_a_member_with_older_code_stays_down_until_it_has_the_newer(
     nodes, monkeypatch, caplog
 ):
@@ -174,6 +180,7 @@ def test_ra_40_a_member_with_older_code_stays_down_until_it_has_the_newer(
     assert nodes.add(1, "c").reply == 1
 
 
+@pytest.mark.second_tier
 def test_a_machine_whose_module_is_not_loaded_is_named(nodes, tmp_path, monkeypatch, caplog):
     (tmp_path / "late_machine.py").write_text(
         "from tests.ra.machines import Counter\nclass Late(Counter): pass\n"

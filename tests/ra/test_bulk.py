@@ -68,6 +68,7 @@ def carried(tmp_path):
             yield sizes
 
 
+@pytest.mark.second_tier
 def test_a_command_that_takes_two_election_timeouts_travels_once_and_deposes_nobody(carried):
     size = 4 * BYTES_PER_SECOND
     ra.start_cluster("sizes", Sizes, [A, B], timeout=30.0)
@@ -78,6 +79,7 @@ def test_a_command_that_takes_two_election_timeouts_travels_once_and_deposes_nob
     assert sum(carried) < 1.5 * size
 
 
+@pytest.mark.second_tier
 def test_a_command_above_the_limit_is_refused_before_it_is_sent(nodes):
     nodes.counter("a")
     for send in (ra.process_command, ra.pipeline_command):

@@ -8,6 +8,8 @@ from otpy.ra._watches import Watches
 from otpy.testing import eventually
 from tests.ra.machines import Reasons, value
 
+pytestmark = pytest.mark.second_tier
+
 
 def counted(monkeypatch, owner, *names):
     """Return a list that gets an item for each call of these methods."""

@@ -42,6 +42,7 @@ def test_rbet_06_and_rlog_09_on_full_disks_queries_work_and_writing_resumes(disk
     eventually(lambda: disks.add(0).reply in (5, 6))
 
 
+@pytest.mark.second_tier
 def test_rlog_08_after_a_failed_write_a_member_acknowledges_nothing_more(disks):
     disks.add(5)
     disks.stores["a"].broken = True
@@ -50,6 +51,7 @@ def test_rlog_08_after_a_failed_write_a_member_acknowledges_nothing_more(disks):
     eventually(lambda: disks.run("a", ra.lookup_leader, "counter") is None)
 
 
+@pytest.mark.second_tier
 def test_rlog_10_a_leader_whose_disk_hangs_is_replaced(disks):
     disks.add(5)
     disks.stores["a"].go.clear()
@@ -57,6 +59,7 @@ def test_rlog_10_a_leader_whose_disk_hangs_is_replaced(disks):
     eventually(lambda: disks.leader("b") in ("b", "c"))
 
 
+@pytest.mark.second_tier
 def test_rbet_02_19_a_hung_member_costs_at_most_a_second_or_two(tmp_path):
     """Leadership is handed to a suspended member; then the leader itself is suspended."""
     with Cluster(4, modules=["tests.ra.machines"], folder=tmp_path) as nodes:
@@ -82,6 +85,7 @@ def test_rbet_02_19_a_hung_member_costs_at_most_a_second_or_two(tmp_path):
         nodes.resume("a")
 
 
+@pytest.mark.second_tier
 def test_rbet_19_a_member_whose_connection_was_lost_delays_no_command(tmp_path):
     with Cluster(4, modules=["tests.ra.machines"], folder=tmp_path, net_ticktime=2.0) as nodes:
         names = nodes.nodes[:3]

@@ -14,6 +14,7 @@ def want(nodes, *effects, short="a"):
     nodes.add(("effects", effects), short)
 
 
+@pytest.mark.second_tier
 def test_ra_45_the_member_on_the_node_of_the_receiver_sends_a_local_message(nodes):
     nodes.counter()
     with nodes["b"].attached() as me:
@@ -30,6 +31,7 @@ def test_ra_45_the_member_on_the_node_of_the_receiver_sends_a_local_message(node
         assert process.receive(str, timeout=10) == "end"
 
 
+@pytest.mark.second_tier
 def test_ra_45_the_leader_sends_a_local_message_to_a_node_without_a_member(nodes):
     nodes.counter("ab")
     with nodes["c"].attached() as me:
@@ -44,6 +46,7 @@ def test_ra_45_the_leader_sends_a_local_message_to_a_node_without_a_member(nodes
         assert process.receive(str, timeout=10) == "local"
 
 
+@pytest.mark.second_tier
 def test_ra_44_a_message_can_be_wrapped_and_cast(nodes):
     nodes.counter()
     server = At("counter", nodes.name("a"))
@@ -78,6 +81,7 @@ class Mailbox(GenServer):
         state.append(("info", message))
 
 
+@pytest.mark.second_tier
 def test_ra_46_a_receiver_that_is_gone_does_not_stop_the_machine(nodes):
     nodes.counter()
     with nodes["b"].attached():
@@ -107,6 +111,7 @@ def test_ra_47_an_end_is_told_although_its_reason_cannot_be_stored(nodes):
         assert ra.consistent_query("reasons", value).value[0][0] == "not_sendable"
 
 
+@pytest.mark.second_tier
 def test_ra_47_a_machine_can_monitor_a_process_again_when_it_learns_of_its_end(nodes):
     with nodes["a"].attached():
         pid = process.spawn(lambda: process.exit("done"))
@@ -117,6 +122,7 @@ def test_ra_47_a_machine_can_monitor_a_process_again_when_it_learns_of_its_end(n
         assert ends[1:] == [ra.ProcessDown(pid, "noproc")] * 2
 
 
+@pytest.mark.second_tier
 def test_ra_49_the_end_of_a_process_comes_after_its_commands(nodes):
     nodes.counter()
     with nodes["a"].attached() as me:
@@ -134,6 +140,7 @@ def test_ra_49_the_end_of_a_process_comes_after_its_commands(nodes):
     eventually(lambda: nodes.value() == 1200)
 
 
+@pytest.mark.second_tier
 def test_ra_50_a_timer_is_replaced_and_cancelled(nodes):
     nodes.counter()
     want(nodes, ra.Timer(1, 600.0), ra.Timer(10, 0.3), ra.Timer(100, 0.1))
@@ -152,6 +159,7 @@ def test_ra_50_a_timer_can_be_set_again_for_the_same_instant(nodes):
         eventually(lambda: ra.consistent_query("persistent", value).value == late)
 
 
+@pytest.mark.second_tier
 def test_rbet_11_a_timer_that_fires_while_no_one_takes_over_is_not_lost(nodes):
     nodes.counter()
     nodes.run("c", ra.stop_server, "counter")
@@ -167,6 +175,7 @@ def test_ra_51_a_machine_appends_a_command(nodes):
     eventually(lambda: [nodes.value(short) for short in "abc"] == [5, 5, 5])
 
 
+@pytest.mark.second_tier
 def test_ra_51_the_reply_to_such_a_command_goes_where_the_machine_wants(nodes):
     nodes.counter()
     with nodes["b"].attached() as me:
@@ -177,6 +186,7 @@ def test_ra_51_the_reply_to_such_a_command_goes_where_the_machine_wants(nodes):
         assert got == [("sum", 5), ("error", ra.Failure("ValueError: as told"))]
 
 
+@pytest.mark.second_tier
 def test_rbet_04_a_failure_that_no_caller_learns_is_reported(nodes, caplog):
     nodes.counter()
     want(nodes, ra.AppendCommand("raise"))
@@ -208,6 +218,7 @@ def test_ra_48_a_node_is_monitored_until_the_machine_demonitors_it(nodes):
         assert nodes.raft("a", "wanting").log.last == before + 1
 
 
+@pytest.mark.second_tier
 def test_ra_48_a_new_leader_reports_what_the_last_one_did_not_see(nodes):
     with nodes["a"].attached() as me:
         ra.start_cluster("wanting", Wanting, nodes.names("ab"), me)
@@ -219,6 +230,7 @@ def test_ra_48_a_new_leader_reports_what_the_last_one_did_not_see(nodes):
         assert process.receive(NodeUp, timeout=20).node == nodes.name("c")
 
 
+@pytest.mark.second_tier
 def test_ra_48_the_monitor_of_a_node_that_is_down_tells_so(nodes):
     with nodes["a"].attached() as me:
         ra.start_cluster("wanting", Wanting, nodes.names("ab"), me)
@@ -230,6 +242,7 @@ def test_ra_48_the_monitor_of_a_node_that_is_down_tells_so(nodes):
             assert process.receive(NodeDown, timeout=20).node == nodes.name("c")
 
 
+@pytest.mark.second_tier
 def test_ra_52_a_function_is_called_on_the_node_of_the_leader(nodes):
     nodes.counter()
     with nodes["a"].attached() as me:
@@ -240,6 +253,7 @@ def test_ra_52_a_function_is_called_on_the_node_of_the_leader(nodes):
             assert process.receive(str, timeout=10) == nodes.name(short)
 
 
+@pytest.mark.second_tier
 def test_ra_17_a_command_whose_caller_gave_up_may_be_applied_later(nodes):
     nodes.counter()
     for short in "bc":
@@ -250,6 +264,7 @@ def test_ra_17_a_command_whose_caller_gave_up_may_be_applied_later(nodes):
     eventually(lambda: nodes.value() == 100)
 
 
+@pytest.mark.second_tier
 def test_ra_14_19_commands_wait_for_a_leader_and_keep_their_order(nodes):
     nodes.counter()
     with nodes["c"].attached():

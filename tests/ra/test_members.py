@@ -15,6 +15,7 @@ from tests.ra.clusters import with_timings
 from tests.ra.machines import Counter, Large, value
 
 
+@pytest.mark.second_tier
 def test_ra_56_a_change_returns_its_entry_and_the_newcomer_catches_up(nodes):
     nodes.counter("ab")
     nodes.add(5)
@@ -46,6 +47,7 @@ def test_a_member_whose_node_does_not_answer_is_not_replaced_and_stays(nodes):
     assert nodes.name("c") in nodes.run("a", ra.members, "counter")[0]
 
 
+@pytest.mark.second_tier
 def test_a_replacement_that_fails_halfway_says_so_and_can_be_repeated(nodes, monkeypatch):
     nodes.counter()
     with monkeypatch.context() as patch:
@@ -58,6 +60,7 @@ def test_a_replacement_that_fails_halfway_says_so_and_can_be_repeated(nodes, mon
     assert nodes.name("c") in nodes.run("a", ra.members_info, "counter")
 
 
+@pytest.mark.second_tier
 def test_ra_05_and_rbet_17_a_member_with_data_is_not_replaced_by_an_empty_one(nodes):
     nodes.counter()
     nodes.add(5)
@@ -111,6 +114,7 @@ def test_ra_56_a_change_that_is_asked_for_again_finds_itself_done(nodes):
         nodes.run("a", ra.remove_member, "counter", nodes.name("b"))
 
 
+@pytest.mark.second_tier
 def test_rbet_13_a_change_right_after_an_election_waits_until_it_is_allowed(nodes):
     nodes.counter("ab")
     for short in "ba" * 5:
@@ -119,6 +123,7 @@ def test_rbet_13_a_change_right_after_an_election_waits_until_it_is_allowed(node
         nodes.run(short, ra.leave_and_delete_server, "counter", nodes.name("c"))
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "change", [ra.remove_member, ra.replace_member, ra.leave_and_delete_server]
 )
@@ -132,6 +137,7 @@ def test_a_change_that_would_cost_the_majority_is_refused(nodes, change):
     assert nodes.add(1, "c", timeout=30.0).reply == 6
 
 
+@pytest.mark.second_tier
 def test_a_forced_removal_deletes_no_data_before_it_is_committed(nodes):
     nodes.counter()
     nodes.run("b", ra.stop_server, "counter")
@@ -181,6 +187,7 @@ def test_a_forced_replacement_begins_without_a_majority_and_ends_when_that_is_ba
     eventually(lambda: nodes.run("c", ra.local_query, "counter", value).value == 5)
 
 
+@pytest.mark.second_tier
 def test_members_are_replaced_while_commands_arrive(nodes):
     nodes.counter()
     everyone, answered, done = [At("counter", name) for name in nodes.names()], [], False
@@ -206,6 +213,7 @@ def problems(node):
     return {one["kind"]: one["text"] for one in node.problems.current()}
 
 
+@pytest.mark.second_tier
 @with_timings(election=1.0)
 def test_a_member_whose_folder_was_wiped_is_named_until_it_is_replaced(nodes):
     nodes.counter()
@@ -218,6 +226,7 @@ def test_a_member_whose_folder_was_wiped_is_named_until_it_is_replaced(nodes):
     eventually(lambda: not problems(nodes["a"]), 30.0)
 
 
+@pytest.mark.second_tier
 def test_a_member_that_was_restored_from_a_backup_is_named_and_catches_up(nodes, caplog):
     nodes.counter()
     nodes.run("c", gen_server.stop, "ra")
@@ -258,6 +267,7 @@ class Gate:
         process.send(*args)
 
 
+@pytest.mark.second_tier
 @with_timings(kept_entries=0)
 def test_raft_43_a_member_that_receives_a_large_snapshot_votes_and_follows(nodes, monkeypatch):
     """Leadership changes when half of the snapshot has arrived."""

@@ -9,6 +9,7 @@ from otpy.testing import eventually
 from tests.ra.machines import leave, value, wrong
 
 
+@pytest.mark.second_tier
 def test_ra_26_a_local_query_shows_which_entry_its_member_has_applied(nodes):
     nodes.counter()
     nodes.add(7)
@@ -22,6 +23,7 @@ def test_ra_26_a_local_query_shows_which_entry_its_member_has_applied(nodes):
     assert nodes.run("c", ra.local_query, "counter", value)[:3:2] == (7, 2)
 
 
+@pytest.mark.second_tier
 def test_ra_26_a_local_query_that_takes_long_runs_once(nodes):
     nodes.counter()
     calls = []
@@ -52,6 +54,7 @@ def test_ra_27_a_leader_query_is_answered_by_the_leader_whichever_member_is_aske
     eventually(leader_answers_for_a_follower)  # unless another one was elected meanwhile
 
 
+@pytest.mark.second_tier
 def test_ra_28_a_consistent_query_sees_every_command_that_was_answered(nodes):
     nodes.counter()
     for number in range(1, 21):
@@ -62,6 +65,7 @@ def test_ra_28_a_consistent_query_sees_every_command_that_was_answered(nodes):
         assert ra.consistent_query("counter", lambda state: state * 2).value == 40
 
 
+@pytest.mark.second_tier
 def test_ra_28_a_consistent_query_needs_a_majority(nodes):
     nodes.counter()
     for short in "bc":
@@ -81,6 +85,7 @@ def test_ra_29_a_query_that_raises_is_its_callers_error_alone(nodes):
     assert nodes.add(1).reply == 1
 
 
+@pytest.mark.second_tier
 def test_ra_30_an_index_of_a_wrong_type_harms_only_its_caller(nodes):
     nodes.counter()
     with pytest.raises(BadArgument, match="index=None; expected an int"):
@@ -88,6 +93,7 @@ def test_ra_30_an_index_of_a_wrong_type_harms_only_its_caller(nodes):
     assert nodes.run("a", ra.key_metrics, "counter")["term"] == 1
 
 
+@pytest.mark.second_tier
 def test_ra_30_a_local_query_can_wait_for_an_index(nodes):
     nodes.counter()
     nodes.run("c", ra.stop_server, "counter")

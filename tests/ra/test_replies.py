@@ -18,6 +18,7 @@ def replies(count):
     return found
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("size", [300, 70_000])
 def test_ra_21_every_pipelined_command_gets_its_reply_however_large(nodes, size):
     nodes.run("a", ra.start_cluster, "echo", Echo, nodes.names("a"))
@@ -28,6 +29,7 @@ def test_ra_21_every_pipelined_command_gets_its_reply_however_large(nodes, size)
         assert replies(count) == [(number, bytes(size)) for number in range(count)]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("cast", [False, True])
 def test_ra_44_messages_that_follow_a_large_one_arrive_in_order(nodes, cast):
     nodes.counter()
@@ -40,6 +42,7 @@ def test_ra_44_messages_that_follow_a_large_one_arrive_in_order(nodes, cast):
         assert [one.request if cast else one for one in mailbox] == messages
 
 
+@pytest.mark.second_tier
 def test_ra_46_a_client_that_hangs_stops_nobody_and_gets_its_messages_later(tmp_path):
     size = 8_000_000  # more than a connection takes while nobody reads it
     with Cluster(2, modules=["tests.ra.machines", __name__], net_ticktime=120.0) as cluster:
@@ -68,6 +71,7 @@ def sizes_of(client):
     return process.receive(list, timeout=ANSWER_TIMEOUT)
 
 
+@pytest.mark.second_tier
 def test_rbet_09_a_reply_that_is_a_part_of_the_state_stays_as_it_was(nodes):
     with nodes["a"].attached():
         ra.start_cluster("diary", Diary, nodes.names())

@@ -366,6 +366,7 @@ def random_block(dice, depth):
     return lines
 
 
+@pytest.mark.second_tier
 def test_no_random_function_is_taken_for_harmless_after_a_change(tmp_path, monkeypatch):
     dice, proofs = random.Random(1), 0
     for number in range(150):

@@ -43,6 +43,7 @@ def test_a_release_freezes_all_paths_but_those_of_new_internal_modules():
         )
 
 
+@pytest.mark.second_tier
 def test_each_module_of_the_releases_can_be_imported():
     with needing_history():
         released = {name for one in RELEASES for name in modules_of(one) if is_recorded(name)}

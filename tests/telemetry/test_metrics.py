@@ -138,6 +138,7 @@ def test_met_02_the_table_of_events_names_these_metrics():
         assert metrics.METRICS[name].labels == tuple(labels.split(",") if labels else ()), text
 
 
+@pytest.mark.second_tier
 @needs_promtool
 def test_met_02_promtool_finds_nothing(node, start_supervised):
     start_supervised((Orders, None))
@@ -175,6 +176,7 @@ def test_handlers_of_kept_events_cost_nothing_for_the_many(node, start_supervise
     assert len(kept) == 1
 
 
+@pytest.mark.second_tier
 def test_met_03_a_label_has_100_values_and_then_other(node, quiet_log):
     registry = metrics.registry(node)
     for number in range(130):
@@ -272,6 +274,7 @@ def tree():
     process.sleep(float("inf"))
 
 
+@pytest.mark.second_tier
 @needs_promtool
 def test_met_05_the_rules_say_nobody_leads_two_lead_and_a_problem_lasts(tmp_path):
     shutil.copy(metrics.ALERTS, tmp_path / "alerts.yml")

@@ -13,6 +13,8 @@ from otpy.testing import Cluster, cluster
 from otpy.testing._fork_server import ForkServer
 from otpy.testing._pidfd import pidfd_open
 
+pytestmark = pytest.mark.second_tier
+
 EXIT_TIMEOUT_MS = 20_000  # milliseconds
 HOLDS = """
 import os, signal, sys

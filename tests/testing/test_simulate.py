@@ -89,6 +89,7 @@ def test_seeds_draw_different_faults_and_one_seed_the_same() -> None:
     assert all(len(faults) == 5 for faults in drawn)
 
 
+@pytest.mark.second_tier
 def test_the_few_faults_that_matter_are_found() -> None:
     with pytest.raises(SimulationFailed, match="2 of 6 faults are needed") as failed:
         simulate(never_paused_while_cut, seeds=[7], faults=FAULTS)
@@ -97,6 +98,7 @@ def test_the_few_faults_that_matter_are_found() -> None:
     assert isinstance(failed.value.__cause__, AssertionError)
 
 
+@pytest.mark.second_tier
 def test_the_same_failure_comes_back_by_the_line_it_prints(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -123,6 +125,7 @@ def test_a_shell_takes_the_line_with_any_parameter(word: str) -> None:
     assert shlex.split(line)[-1] == test
 
 
+@pytest.mark.second_tier
 def test_the_hash_seed_stands_in_the_replay_line_if_it_was_set(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -289,6 +292,7 @@ def test_a_run_that_reads_the_real_world_is_told_apart() -> None:
         simulate(fails_once, seeds=[1])
 
 
+@pytest.mark.second_tier
 def test_another_error_does_not_count_while_faults_are_left_out() -> None:
     def test(sim: ClusterSimulation) -> None:
         sim.let_faults_pass()
@@ -444,6 +448,7 @@ def test_what_the_environment_cannot_say_is_named(
         simulate(passes)
 
 
+@pytest.mark.second_tier
 def test_an_hour_of_the_cluster_takes_seconds() -> None:
     began = time.perf_counter()
 

@@ -111,6 +111,7 @@ def test_what_asyncio_waits_for_takes_virtual_time() -> None:
     Simulation(1).run(main, limit=8000)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", [1, 2])
 def test_a_seed_gives_the_same_log_whatever_the_hash_seed_is(seed: int) -> None:
     def log(hash_seed: str) -> str:

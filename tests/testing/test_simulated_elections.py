@@ -137,6 +137,7 @@ def leads(sim):
 SEARCH = Search(leads, start, faults=5, window=(1.0, 20.0), kinds=(Crash, Pause, Pause, ClockSkew))
 
 
+@pytest.mark.second_tier
 def test_elec_03_elected_and_surrendered_come_in_pairs():
     assert SEARCH.run(range(SEEDS)) == SEEDS
 

@@ -316,6 +316,7 @@ def test_one_node_alone_is_never_cut_off() -> None:
 # The same seed, the same log.
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", [2, 4, 8])
 @pytest.mark.usefixtures("quiet_log")
 def test_a_cluster_under_faults_has_the_same_log_in_two_interpreters(seed: int) -> None:
@@ -333,6 +334,7 @@ def test_a_cluster_under_faults_has_the_same_log_in_two_interpreters(seed: int) 
     assert first == "\n".join(program.play(seed)) + "\n"
 
 
+@pytest.mark.second_tier
 @pytest.mark.usefixtures("quiet_log")
 def test_seeds_of_a_cluster_differ() -> None:
     assert program.play(2) != program.play(3)

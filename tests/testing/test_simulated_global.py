@@ -28,6 +28,7 @@ from tests.testing.searches import NAMES, Search, breaks_within
 pytestmark = pytest.mark.usefixtures("quiet_log")
 
 
+@pytest.mark.second_tier
 def test_a_standby_that_is_refused_again_and_again_pauses(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -11,6 +11,8 @@ from otpy.testing import ClusterSimulation, SimulationFailed, simulate
 from otpy.testing.faults import KINDS, Busy, Crash
 from tests.testing.raft_clients import NODES, TIMINGS, Clients
 
+pytestmark = pytest.mark.second_tier
+
 
 class Ledger(ra.Machine):
     def init(self, config):

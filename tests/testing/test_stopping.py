@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.stopping import stop, stop_group
 
 BUSY = """
@@ -26,6 +28,7 @@ def states(pid):
     return {stat.read_text().rpartition(")")[2].split()[0] for stat in stats}
 
 
+@pytest.mark.second_tier
 def test_no_thread_of_a_stopped_process_runs():
     command = [sys.executable, "-c", BUSY]
     with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as busy:

@@ -86,6 +86,7 @@ def test_a_timeout_of_none_waits_without_a_limit_in_a_coroutine():
     assert Simulation(0).run(waits, limit=10_000.0) == "waited"
 
 
+@pytest.mark.second_tier
 def test_an_option_that_is_no_number_is_refused(pytester):
     pytester.makeini("[pytest]\notpy_eventually_timeout = soon\n")
     result = pytester.runpytest_subprocess()
