@@ -6,8 +6,6 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.second_tier
-
 ROOT = Path(__file__).parents[1]
 TEST_FILE = r"(?:test_\w+|conftest)"
 IMPORT = re.compile(rf"^ *(?:from|import) (tests(?:\.\w+)*\.{TEST_FILE})\b", re.MULTILINE)
@@ -22,11 +20,13 @@ def sources(folder):
         yield ".".join(path.relative_to(ROOT).with_suffix("").parts), path.read_text("utf-8")
 
 
+@pytest.mark.second_tier
 def test_no_test_imports_another_test_file_or_a_conftest():
     found = [(name, other) for name, text in sources("tests") for other in IMPORT.findall(text)]
     assert [(name, other) for name, other in found if other != name] == []
 
 
+@pytest.mark.second_tier
 def test_otpy_looks_up_only_foreign_modules_in_sys_modules():
     found = {
         (name, "".join(groups))

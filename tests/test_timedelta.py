@@ -201,7 +201,6 @@ def test_every_time_is_converted_where_it_enters(node):
     assert not missed, "\n".join(f"{path}: {outcome!r:.120}" for path, outcome in missed.items())
 
 
-@pytest.mark.second_tier
 def test_a_class_stores_the_seconds(node):
     for kind, name, _ in TIMES.values():
         has_fields = dataclasses.is_dataclass(kind) or hasattr(kind, "__struct_fields__")

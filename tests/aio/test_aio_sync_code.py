@@ -179,7 +179,6 @@ def test_an_exit_of_the_process_arrives_where_it_waits(echo):
     eventually(free)
 
 
-@pytest.mark.second_tier
 def test_a_closed_coroutine_ends_the_function_which_cannot_wait_any_more(echo, recwarn):
     gc.collect()
     recwarn.clear()  # warnings about what other tests have left
@@ -221,7 +220,6 @@ def test_what_it_raises_shows_the_function_in_its_traceback(echo):
     asyncio.run(main())
 
 
-@pytest.mark.second_tier
 def test_nothing_of_it_is_kept(echo):
     class Big:
         """Something that the function has."""

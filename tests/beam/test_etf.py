@@ -120,7 +120,6 @@ def test_dist_03_pids_and_references_have_the_size_that_otp_23_accepts():
     assert port == b"\x83Yw\x01n" + pack(">II", last, 5)
 
 
-@pytest.mark.second_tier
 def test_etf_02_mutated_terms_raise_bad_term_only():
     chance, found = random.Random(1), 0
     samples = [*SAMPLES, FUN]

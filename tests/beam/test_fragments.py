@@ -160,7 +160,6 @@ def test_malformed_fragments_are_refused(piece):
         Assembly(1 << 30).take(piece)
 
 
-@pytest.mark.second_tier
 def test_frames_for_a_node_that_knows_no_fragments_are_changed():
     chance = random.Random(2)
     for _ in range(1000):

@@ -13,7 +13,6 @@ from otpy.terms.pid import Pid
 from tests.beam.frames import THERE, codec, frame, made
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("fragments", [False, True])
 def test_frames_are_those_of_the_plain_codec(fragments):
     chance, frames = random.Random(3), Frames(codec(), fragments)
@@ -51,7 +50,6 @@ def plain(data, fragments):
     return tuple(terms)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("fragments", [False, True])
 def test_damaged_frames_are_read_as_by_the_plain_codec(fragments):
     chance, frames = random.Random(4), Frames(codec(), fragments)

@@ -10,8 +10,6 @@ from otpy.distribution import lending
 from otpy.distribution.fragments import MIN_FREE_MEMORY
 from tests.cluster.nodes import cluster
 
-pytestmark = pytest.mark.second_tier
-
 np = pytest.importorskip("numpy")
 __all__ = ["cluster"]
 ITEMS = 2_000_000
@@ -31,6 +29,7 @@ async def send_and_change_on_a_loop(dest, array):
     await asyncio.sleep(0)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("kind", ["thread", "green", "async"])
 @pytest.mark.parametrize("slow", [False, True], ids=["fast peer", "slow peer"])
 def test_the_sender_may_change_an_array_after_the_send(cluster, monkeypatch, kind, slow):

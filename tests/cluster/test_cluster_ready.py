@@ -169,7 +169,6 @@ def test_nothing_is_left_of_it_when_its_caller_ends(cluster: Cluster) -> None:
 # The child.
 
 
-@pytest.mark.second_tier
 def test_the_child_lets_the_others_start_when_the_cluster_is_there(cluster: Cluster) -> None:
     a = cluster.start("a").nodes["a"]
     children: Any = [(ClusterReady, {"min_nodes": 2, "timeout": 20.0}), (Leader, None)]
@@ -208,7 +207,6 @@ def started(running: Node, min_nodes: int, timeout: float) -> bool:
         return True
 
 
-@pytest.mark.second_tier
 def test_a_node_joins_the_rest_of_a_cluster_that_has_formed(cluster: Cluster) -> None:
     """A worker that is replaced would else never start, and take a healthy web server down."""
     nodes = cluster.start("abc").nodes

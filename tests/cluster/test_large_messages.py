@@ -32,7 +32,6 @@ VALUES: list[Callable[[], Any]] = [
 ]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("value", VALUES)
 def test_large_values_arrive_as_they_were(cluster: Cluster, value: Callable[[], Any]) -> None:
     cluster.start("ab")
@@ -81,7 +80,6 @@ def test_what_one_process_sends_keeps_its_order_around_a_large_message(cluster: 
     assert kept == [*expected, "end"]
 
 
-@pytest.mark.second_tier
 def test_a_down_does_not_overtake_the_large_message_of_the_dead(cluster: Cluster) -> None:
     """nothing from a process arrives after its Down."""
     cluster.start("ab")

@@ -1,7 +1,5 @@
 """The contract and its tests: every line of what is built has one, or stands in the departures."""
 
-import pytest
-
 from tests.conformance.contract import LINES, departures, named_tests
 
 BUILT = tuple(sorted({line.section for line in LINES.values()}))
@@ -13,13 +11,11 @@ def test_the_contract_is_whole() -> None:
     assert all(line.sentence for line in LINES.values())
 
 
-@pytest.mark.second_tier
 def test_every_test_is_named_by_a_line_of_the_contract() -> None:
     wrong = [name for key, names in named_tests().items() if key not in LINES for name in names]
     assert wrong == []
 
 
-@pytest.mark.second_tier
 def test_every_line_of_what_is_built_has_a_test_or_is_a_departure() -> None:
     told = {*named_tests(), *departures()}
     missing = [line for line in LINES.values() if line.section in BUILT and line.id not in told]

@@ -41,7 +41,6 @@ def test_ids_are_read_from_a_name(name, ids):
     assert ids_in(name) == ids
 
 
-@pytest.mark.second_tier
 def test_every_core_behaviour_has_a_test_or_is_a_departure():
     files = [*ROOT.glob("tests/**/*.py"), *ROOT.glob("examples/**/test_*.py")]
     files += ROOT.glob("otpy/testing/suites/*.py")

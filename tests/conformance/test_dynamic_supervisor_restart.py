@@ -239,7 +239,6 @@ def test_dsup_14_brutal_kill(run: Runner, capture_reports: Reports) -> None:
     run(body)
 
 
-@pytest.mark.second_tier
 def test_dsup_14_a_child_that_takes_too_long_is_killed(
     run: Runner, capture_reports: Reports
 ) -> None:

@@ -450,7 +450,6 @@ def test_glob_03_the_server_keeps_nothing_of_what_is_over(cluster: Cluster) -> N
         assert len(state.refs) == len(state.watched)
 
 
-@pytest.mark.second_tier
 def test_glob_01_after_sync_the_names_of_all_connected_nodes_are_known() -> None:
     """Two nodes that have just met, over seeds."""
     for seed in range(40):

@@ -44,7 +44,6 @@ def run(request: pytest.FixtureRequest, outcomes: Outcomes) -> Outcomes:
     return run
 
 
-@pytest.mark.second_tier
 def test_test_01_a_coroutine_receives_what_is_sent_to_the_test(run: Outcomes) -> None:
     run(
         """
@@ -91,7 +90,6 @@ async def test_it(node):
     )
 
 
-@pytest.mark.second_tier
 def test_test_05_a_coroutine_starts_and_stops_supervised_children(run: Outcomes) -> None:
     run(
         """
@@ -139,7 +137,6 @@ async def test_it(start_supervised):
     )
 
 
-@pytest.mark.second_tier
 def test_test_14_a_coroutine_is_linked_to_what_it_starts_linked(run: Outcomes) -> None:
     run(
         """
@@ -154,7 +151,6 @@ async def test_it(start_link_supervised):
     )
 
 
-@pytest.mark.second_tier
 def test_test_08_what_a_coroutine_is_linked_to_stops_with_shutdown(run: Outcomes) -> None:
     run(
         """
@@ -228,7 +224,6 @@ async def test_it(node):
     )
 
 
-@pytest.mark.second_tier
 def test_test_12_fixtures_and_the_test_are_one_process(run: Outcomes) -> None:
     """Whichever task runs them, and what a fixture has started lives as long as the test."""
     run(

@@ -25,7 +25,6 @@ async def later():
 """
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("kind", LEFT)
 def test_test_08_a_process_that_nobody_ends_fails_the_test(kind: str, outcomes: Outcomes) -> None:
     test = f"def test_it(node):\n    {LEFT[kind]}\n"
@@ -123,7 +122,6 @@ def test_test_08_a_test_may_be_allowed_to_leave_processes(how: str, outcomes: Ou
     outcomes(BODIES + marked + test, "--strict-markers", *options, passed=1)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("scope", ["", ", scope='elections'"])
 def test_test_08_the_group_of_a_soft_leader_is_not_left_over(
     outcomes: Outcomes, scope: str

@@ -72,7 +72,6 @@ class Mirror(GenServer[None], green=True):
         return Reply(request)
 
 
-@pytest.mark.second_tier
 def test_node_12_green_processes_call_each_other(nodes: Nodes) -> None:
     """start distribution at run time: short calls and answers leave under the new name, too."""
     nodes.start()

@@ -385,7 +385,6 @@ def test_pg_11_the_same_seed_tells_the_same_story() -> None:
     assert story(3) != story(4)
 
 
-@pytest.mark.second_tier
 def test_pg_11_two_nodes_on_which_everything_is_there_before_they_meet() -> None:
     """Neither hears of the other's scope before it has members of its own."""
     for seed in range(20):

@@ -170,7 +170,6 @@ def test_reg_07_unregister_removes_the_callers_entries_only(run: Runner) -> None
     run(body)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("partitions", PARTITIONS)
 @pytest.mark.parametrize("start", [unique, duplicate])
 def test_reg_08_entries_vanish_when_their_process_dies(

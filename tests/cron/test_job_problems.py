@@ -50,7 +50,6 @@ def test_attempts_count_as_failures_and_a_success_ends_the_problem():
     assert not problems(world)
 
 
-@pytest.mark.second_tier
 def test_a_success_on_another_node_ends_the_problem():
     world = World()
     world.start([("1,2 0 * * *", sync_prices, {"name": "prices"})], poll=HOUR)
@@ -115,7 +114,6 @@ def test_a_job_whose_nodes_keep_dying_is_reported(expression, promise, caplog):
     assert "export@" in problems(world)["cron_job_failing", "export"]
 
 
-@pytest.mark.second_tier
 def test_a_pause_ends_the_problem():
     world = failing_world()
     world.ask("pause", "prices")

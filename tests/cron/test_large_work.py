@@ -31,7 +31,6 @@ def test_thousands_of_entries_that_are_due_at_once(distance):
     assert longest_pause(steady) < 1.5
 
 
-@pytest.mark.second_tier
 def test_a_transaction_that_runs_out_of_time_is_followed_by_a_smaller_one(distance):
     job, world = Ran(), World()
     distance.max_changes = 250
@@ -47,7 +46,6 @@ def backfill(world, slots, crontab, **options):
     assert world.ask("backfill", "job", until - timedelta(minutes=slots), until) == slots
 
 
-@pytest.mark.second_tier
 def test_a_slot_of_a_long_backfill_costs_no_more_than_one_of_a_short_one(distance):
     def cost(slots):
         job, world = Ran(), World()
@@ -87,7 +85,6 @@ def test_a_backfill_whose_slots_fail_runs_each_attempt():
     assert attempts == [1] * 40 + [2] * 40
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("max_changes", [float("inf"), 800])
 def test_many_old_rows_are_removed_in_steps(distance, max_changes):
     steady, world = Ran(), World()

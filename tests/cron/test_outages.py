@@ -283,7 +283,6 @@ def change(world, *statements):
     world.sim.run(run)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "statements",
     [
@@ -334,6 +333,7 @@ def effects(world):
         return made.rows("SELECT * FROM effect")
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("promise", PROMISES)
 def test_a_job_that_pauses_in_its_transaction_commits_once_and_costs_no_node_its_claims(promise):
     beside, world = Ran(2 * MINUTE), World()

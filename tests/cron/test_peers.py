@@ -8,9 +8,8 @@ from otpy.testing import eventually
 from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
 from tests.cron.running import RARELY
 
-pytestmark = pytest.mark.second_tier
 
-
+@pytest.mark.second_tier
 def test_a_node_with_the_same_entry_and_another_ledger_is_a_problem(cluster, quiet_log):  # noqa: F811
     cluster.start("abcd")
     shared = MemoryLedger()

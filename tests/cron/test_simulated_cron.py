@@ -22,7 +22,6 @@ MINUTELY = "* * * * *"
 SLOW = {"poll": HOUR, "claim_time": 4 * HOUR}  # for tests that let days pass
 
 
-@pytest.mark.second_tier
 def test_cron_03_reboot_runs_once_per_start_of_the_cluster():
     job, world = Ran(), World()
     crontab = [("@reboot", job)]
@@ -321,7 +320,6 @@ def test_cron_22_a_slot_of_an_entry_that_is_gone_does_not_wait_for_ever():
     assert (row.state, row.reason) == ("interrupted", "no node has this entry")
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("catch_up", "hours"),
     [("skip", []), ("once", [9]), ("all", [7, 8, 9])],
@@ -421,14 +419,12 @@ def test_cron_26_queue_lets_one_wait():
     assert world.noted("skipped")[0][1] == "2026-01-01T00:02:00Z was waiting"
 
 
-@pytest.mark.second_tier
 def test_cron_26_allow_runs_both():
     job, _ = overlapping("allow", 150.0, 5)
     assert [minute(slot) for slot in job.slots] == [1, 2, 3, 4, 5]
     assert len(job.ended) == 3
 
 
-@pytest.mark.second_tier
 def test_cron_26_replace_ends_the_old_run_first():
     job, world = overlapping("replace", 90.0, 4)
     assert [minute(slot) for slot in job.slots] == [1, 2, 3, 4]
@@ -439,7 +435,6 @@ def test_cron_26_replace_ends_the_old_run_first():
     assert all(began % 60 < 2.5 for _, _, _, began in job.runs)
 
 
-@pytest.mark.second_tier
 def test_cron_26_replace_begins_no_run_while_the_old_one_lives():
     world, pids, beside = World(), [], []
 

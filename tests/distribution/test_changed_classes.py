@@ -170,7 +170,6 @@ def test_both_releases_read_a_renamed_class_with_a_renamed_field(kind, write):
     assert decode_exact(data) == (cls(receiver="bob", cents=5), cls)
 
 
-@pytest.mark.second_tier
 def test_enums_functions_and_class_methods_may_have_moved():
     source = """
         {0}

@@ -294,7 +294,6 @@ def test_random_bytes_give_a_decode_error_or_a_value_and_nothing_else(data: byte
             continue
 
 
-@pytest.mark.second_tier
 @given(values, st.data())
 def test_mutated_bytes_never_raise_anything_but_a_decode_error(value: Any, data: Any) -> None:
     raw = bytearray(encode(value))
@@ -389,7 +388,6 @@ def test_an_attribute_that_is_no_field_is_not_lost_without_a_word(value: Any, wh
         encode(value)
 
 
-@pytest.mark.second_tier
 def test_a_green_process_lets_others_run_while_it_packs_a_large_value() -> None:
     order: list[str] = []
     over = threading.Event()

@@ -82,7 +82,6 @@ def test_a_text_that_can_be_no_cookie_is_refused_and_not_shown(cookie, tmp_path)
     assert "udcff" not in str(refused.value)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("one", "other"),
     [

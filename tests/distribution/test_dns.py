@@ -179,7 +179,6 @@ def test_the_nodes_of_a_service_become_a_mesh_though_some_of_its_addresses_are_n
     assert foreign.router.nodes() == other.router.nodes() == []
 
 
-@pytest.mark.second_tier
 def test_answers_that_rotate_make_a_whole_mesh_and_end_no_session(join: Join) -> None:
     count = itertools.count()
 

@@ -130,7 +130,6 @@ class Air:
         return self.packets.pop()
 
 
-@pytest.mark.second_tier
 def test_a_network_that_is_down_is_logged_once_and_others_are_still_heard(air, caplog):
     clock = VirtualClock()
     here = Here(Entry(A, "127.0.0.1", 1), Creation(1, A, 1), COOKIE, clock)

@@ -156,7 +156,6 @@ def test_who_sends_more_than_can_be_read_is_slowed_down(reader: Reader) -> None:
     assert reader.got == ["rows"] * 12
 
 
-@pytest.mark.second_tier
 def test_a_session_that_ends_takes_along_what_would_take_long_to_read(reader: Reader) -> None:
     reader.inbox.last_steps = 20
     reader.send_large(P, X, ROWS)

@@ -55,7 +55,6 @@ def test_signals_sent_while_the_session_comes_up_keep_their_order(join: Join) ->
     assert b.got() == list(range(sent))
 
 
-@pytest.mark.second_tier
 def test_many_threads_lose_nothing_and_keep_each_their_order(join: Join) -> None:
     a, b = join(A), join(B)
     assert a.router.connect(B, 5.0)

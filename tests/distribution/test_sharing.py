@@ -81,7 +81,6 @@ def test_sets_and_bytearrays_are_shared_too():
     assert back[1] is back[2][1]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("link", [Job, Box, Frozen, lambda *items: items])
 def test_a_long_chain_needs_no_recursion(link):
     chain = None
@@ -128,7 +127,6 @@ def test_a_graph_with_a_class_that_is_not_loaded_is_refused():
             decode_exact(data)
 
 
-@pytest.mark.second_tier
 def test_changed_bytes_of_a_graph_raise_only_a_decode_error():
     random = Random(1)
     graphs = [encode_stored(random_graph(Random(seed))) for seed in range(10)]

@@ -19,7 +19,6 @@ def test_a_death_costs_a_few_bytes_for_each_pair_of_nodes(count):
     assert bytes_for_a_death(count) < 15 * count**2
 
 
-@pytest.mark.second_tier
 def test_nodes_that_agree_send_no_lists():
     with closing(ClusterSimulation(1, names(14))) as sim:
         sim.let_pass(1.0)
@@ -61,7 +60,6 @@ def test_failed_links_leave_only_whole_groups_and_all_meet_again(seed, monkeypat
         sim.wait(sim.meshed, 10.0)
 
 
-@pytest.mark.second_tier
 def test_a_node_that_joins_slowly_dials_a_few_at_a_time_and_is_not_excluded(monkeypatch):
     nodes, limit = names(14), 2
     with closing(ClusterSimulation(1, nodes)) as sim:

@@ -81,7 +81,6 @@ def test_cnt_02_counters_outlive_their_creator():
     assert counters.add_get(made, 1, 1) == 2
 
 
-@pytest.mark.second_tier
 def test_cnt_03_add_get_returns_the_new_value_and_exchange_the_old_one():
     made = counters.new(1)
     assert counters.add_get(made, 1, 5) == 5
@@ -90,7 +89,6 @@ def test_cnt_03_add_get_returns_the_new_value_and_exchange_the_old_one():
     assert counters.get(made, 1) == 9
 
 
-@pytest.mark.second_tier
 def test_cnt_04_compare_exchange_returns_the_value_that_was_not_expected():
     made = counters.new(1)
     assert counters.compare_exchange(made, 1, 0, 5) is None

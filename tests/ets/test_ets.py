@@ -409,7 +409,6 @@ def test_ets_15_no_update_of_a_counter_is_lost(green):
     assert ets.tab2list(table) == [("a", 20_000), ("b", 20_000, "x"), ("c", 20_000)]
 
 
-@pytest.mark.second_tier
 def test_ets_15_no_update_is_lost_beside_lists_of_keys_that_compare_in_python():
     table = ets.new("t", access="public")
     ets.insert(table, ("a", 0))

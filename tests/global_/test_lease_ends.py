@@ -330,7 +330,6 @@ def test_a_standby_whose_lease_comes_when_the_name_is_registered_without_a_quoru
     eventually(lambda: led([*nodes.values()]) == standby)
 
 
-@pytest.mark.second_tier
 def test_who_got_a_name_with_and_without_a_quorum_in_a_split_both_stay_and_the_leased_one_is_found(
     cluster: Cluster,
 ) -> None:

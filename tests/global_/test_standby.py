@@ -130,7 +130,6 @@ class Simulated:
         return found
 
 
-@pytest.mark.second_tier
 def test_a_standby_is_an_ordinary_child_that_has_not_run_init() -> None:
     for seed in SEEDS:
         it = Simulated(seed)
@@ -146,7 +145,6 @@ def test_a_standby_is_an_ordinary_child_that_has_not_run_init() -> None:
             assert (counts.specs, counts.active, counts.workers) == (2, 2, 2)
 
 
-@pytest.mark.second_tier
 def test_a_standby_is_promoted_in_place_and_the_loser_of_the_race_waits_on() -> None:
     """``max_restarts`` is 0: neither waiting nor losing counts as a restart."""
     for seed in SEEDS:
@@ -165,7 +163,6 @@ def test_a_standby_is_promoted_in_place_and_the_loser_of_the_race_waits_on() -> 
         assert (it.row(loser).pid, it.row(loser).standby) == (pids[loser], winner)
 
 
-@pytest.mark.second_tier
 def test_whereis_gives_none_and_never_a_standby_while_a_promotion_is_under_way() -> None:
     nobody = 0
     for seed in SEEDS:
@@ -196,7 +193,6 @@ def ask(pid: Pid) -> Any:
     return failed.value.reason
 
 
-@pytest.mark.second_tier
 def test_a_call_to_a_standby_is_refused_and_what_else_it_gets_is_kept() -> None:
     for seed in SEEDS:
         it = Simulated(seed)
@@ -263,7 +259,6 @@ def test_a_transient_standby_ends_with_a_holder_that_ended_normally(
             assert it.logs[other] == []
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("reason", ["normal", "shutdown", "boom"])
 def test_a_permanent_standby_takes_over_for_every_reason(reason: Any) -> None:
     for seed in SEEDS:
@@ -289,7 +284,6 @@ def crash(it: Simulated) -> None:
     it.sim.kill(A)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("end", "least", "most"), [(end_in_order, 0.3, 0.5), (crash, 0.0, 0.2)], ids=["order", "crash"]
 )
@@ -319,7 +313,6 @@ def test_a_standby_that_is_stopped_in_its_pause_does_not_take_over() -> None:
     assert it.whereis(B) is None
 
 
-@pytest.mark.second_tier
 def test_a_standby_that_was_withdrawn_does_not_take_over() -> None:
     it = Simulated(1)
     it.sim.call(B, lambda: withdraw(process.whereis("sup")))  # type: ignore[arg-type]

@@ -68,7 +68,6 @@ def test_a_newcomer_waits_for_the_takeover_of_a_child_whose_node_was_killed(shop
     assert sim.ask(B, "count_children").specs == 1
 
 
-@pytest.mark.second_tier
 def test_a_newcomer_waits_for_a_child_with_a_hand_off_whose_init_fails(shop):
     sim = shop(open_on=(A, B))
     sim.cart("ann", A)
@@ -149,7 +148,6 @@ def test_the_loser_of_a_conflict_is_ended_for_good(shop, restart, resolve):
     assert sim.ask(A, "which_children") == sim.ask(C, "which_children") == []
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("restart", ["permanent", "temporary"])
 def test_of_two_copies_of_one_child_the_registry_and_the_horde_keep_the_same(shop, restart):
     sim = shop()

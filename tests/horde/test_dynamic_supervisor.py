@@ -84,7 +84,6 @@ def resolves(sim, node, name):
     return sim.call(node, registry.whereis_name, ("names", name))
 
 
-@pytest.mark.second_tier
 def test_hsup_01_11_12_children_are_spread_and_listed_everywhere(sim):
     pids = [add(sim, NODES[n % 3], (Worker, n)) for n in range(60)]
     assert {pid.node for pid in pids} == set(NODES)
@@ -389,7 +388,6 @@ def test_hbet_27_a_child_may_refuse_to_be_redistributed(simulated, redistributio
     assert running(sim) == {"Settled": 30}
 
 
-@pytest.mark.second_tier
 def test_hsup_26_hmem_05_children_that_stop_quickly_do_not_wait_for_slow_ones(sim):
     for n in range(20):
         add(sim, A, (Worker, n), node=C)

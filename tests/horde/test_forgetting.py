@@ -11,7 +11,6 @@ from tests.horde.shop import A, B, C, running
 pytestmark = pytest.mark.usefixtures("quiet_log")
 
 
-@pytest.mark.second_tier
 def test_children_that_begin_and_end_after_the_death_of_a_node_are_forgotten_in_a_minute(shop):
     sim = shop()
     sim.kill(C)

@@ -51,7 +51,6 @@ def test_a_hand_off_survives_the_kill_of_a_node_that_has_not_started_with_it(sho
     assert sim.items("ann") == ["tea"]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("shutdown", [30.0, "infinity"])
 def test_a_busy_child_has_its_whole_shutdown_time_to_hand_over(shop, caplog, shutdown):
     sim = shop()
@@ -101,7 +100,6 @@ def test_hand_offs_that_block_run_side_by_side(shop):
     assert all(sim.items(user) == ["tea"] for user in range(40))
 
 
-@pytest.mark.second_tier
 def test_a_stop_that_runs_out_of_time_keeps_what_it_can_and_counts_the_rest(shop, caplog):
     sim = shop()
     pids = [sim.cart(user, A, shutdown=60.0) for user in range(10)]
@@ -191,7 +189,6 @@ def test_children_move_to_a_successor_that_has_only_just_started(shop, caplog, s
     assert not logged(caplog, "horde")
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(4))
 def test_each_child_starts_once_although_a_node_joins_while_two_others_stop(shop, seed):
     nodes = (*NODES, "d@sim")
@@ -317,7 +314,6 @@ def test_children_that_stop_without_a_quorum_keep_their_state_if_it_returns_in_t
     assert sim.items("ann") == ["tea"]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("then", ["the split moves", "its node dies", "the child moves"])
 def test_a_state_kept_without_a_quorum_is_logged_when_a_later_one_wins(shop, caplog, then):
     sim = shop(quorum=list(NODES))

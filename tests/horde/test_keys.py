@@ -306,7 +306,6 @@ def test_casts_that_are_given_up_are_logged(shop, caplog):
     assert "no process for 300 s" in second
 
 
-@pytest.mark.second_tier
 def test_hand_off_chooses_what_moves_and_a_state_that_cannot_is_reported(shop, caplog):
     for cls, expected in ((Unlocked, [1, 2]), (Locked, [2])):
         assert errors(caplog) == []

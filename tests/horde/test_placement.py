@@ -37,7 +37,6 @@ def test_a_function_chooses_the_next_node(shop, way, more):
     assert not sim.on(C).inits
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("redistribution", ["passive", "active"])
 def test_a_function_decides_a_redistribution(shop, redistribution):
     sim = shop(open_on=(B, C), distribution=never_c, process_redistribution=redistribution)
@@ -81,7 +80,6 @@ def test_a_child_waits_with_its_state_while_the_function_names_no_node(shop, fun
     assert not sim.problems(C)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("way", WAYS)
 def test_least_loaded_evens_out_the_children_of_a_node_that_goes(shop, way):
     sim = shop(distribution="least_loaded")
@@ -92,7 +90,6 @@ def test_least_loaded_evens_out_the_children_of_a_node_that_goes(shop, way):
     assert sim.places() == {B: 7, C: 7}
 
 
-@pytest.mark.second_tier
 def test_least_loaded_redistributes_until_the_nodes_are_even_and_then_rests(shop):
     sim = shop(open_on=(A, B), distribution="least_loaded", process_redistribution="active")
     for user in range(30):

@@ -352,7 +352,6 @@ def test_hbet_13_the_user_may_give_another_rule(simulated):
     assert sim.call(B, gen_server.call, second, "messages") == []
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("resolve", [_raising, _hanging, lambda key, first, second: "nobody"])
 def test_hbet_13_without_a_decision_the_usual_rule_holds(simulated, resolve):
     expected = simulated()

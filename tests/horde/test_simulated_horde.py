@@ -191,6 +191,5 @@ def test_hbet_05_each_child_runs_once_after_all_faults(batch):
     assert SEARCH.run(range(batch * size, (batch + 1) * size)) == size
 
 
-@pytest.mark.second_tier
 def test_hbet_05_13_each_child_runs_once_with_a_rule_of_the_user():
     assert WITH_A_RULE.run(range(SEEDS // BATCHES)) == SEEDS // BATCHES

@@ -36,7 +36,6 @@ def test_an_array_is_a_copy_on_both_sides(forks):
     assert (sys.get_state(server) == numpy.arange(LARGE)).all()
 
 
-@pytest.mark.second_tier
 def test_no_shared_memory_is_left_after_a_crash_in_the_middle(forks):
     before = shared_memory()
     server = gen_server.start(Server, None)

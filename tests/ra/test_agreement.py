@@ -71,7 +71,6 @@ def applying(nodes, short):
     return nodes.run(short, sys.get_state, nodes[short].own(Members).table["counter"].applier)
 
 
-@pytest.mark.second_tier
 def test_rbet_01_what_fails_on_the_leader_has_failed_everywhere(nodes):
     bank(nodes)
     RAISES["a"] = MemoryError
@@ -113,7 +112,6 @@ def test_a_member_that_has_stopped_hands_leadership_over(nodes):
     assert answer.leader != nodes.name("c")
 
 
-@pytest.mark.second_tier
 def test_a_member_that_never_gets_the_code_goes_on_from_the_leaders_state(nodes):
     bank(nodes)
     applying(nodes, "c").agreement.copy_after = 0.0
@@ -209,7 +207,6 @@ def test_an_operator_decides_what_no_member_can(nodes, monkeypatch):
     has(nodes, "c", ["one"])
 
 
-@pytest.mark.second_tier
 def test_failures_among_pipelined_commands_leave_the_others_applied_once(nodes):
     bank(nodes)
     commands = ["refuse" if number % 7 == 0 else number for number in range(100)]
@@ -225,7 +222,6 @@ def test_failures_among_pipelined_commands_leave_the_others_applied_once(nodes):
         assert nodes.value(short) == [command for command in commands if command != "refuse"]
 
 
-@pytest.mark.second_tier
 def test_rbet_23_a_machine_that_differs_on_every_member_is_found_in_a_quiet_cluster(nodes):
     bank(nodes)
     nodes.add("random")
@@ -355,7 +351,6 @@ def compared(nodes):
     return comparison.index == nodes.raft("a").commit and len(comparison.digests) == 3
 
 
-@pytest.mark.second_tier
 def test_rbet_23_neither_the_text_of_an_error_nor_a_restart_is_a_difference(nodes):
     bank(nodes)
     job = {"tags": {"x", "y"}, "later": deque([1])}
@@ -372,7 +367,6 @@ def test_rbet_23_neither_the_text_of_an_error_nor_a_restart_is_a_difference(node
         assert not stopped(nodes, short)
 
 
-@pytest.mark.second_tier
 def test_a_slow_comparison_is_followed_by_a_long_pause(nodes, monkeypatch):
     def slow(state, leave_out):
         process.sleep(0.2)

@@ -27,7 +27,6 @@ def test_ra_36_each_member_has_a_state_of_its_own_which_a_restart_begins_anew(ca
     assert "hits" not in ra.aux_command(follower, "look")
 
 
-@pytest.mark.second_tier
 def test_ra_36_an_effect_reaches_every_member_and_a_restart_does_not_repeat_it(caches, nodes):
     ra.process_command("cache", "miss")
     for member in caches:
@@ -66,7 +65,6 @@ def test_ra_36_a_slow_command_runs_once_and_a_member_that_is_down_is_named(cache
         ra.aux_command(caches[2], "look")
 
 
-@pytest.mark.second_tier
 def test_ra_36_a_mistake_is_its_callers_error_alone(caches):
     for bad, text in (("raise", "ValueError: as told"), ("wrong", "Caching.handle_aux returned")):
         with pytest.raises(ra.CommandFailed, match=text):

@@ -78,7 +78,6 @@ def test_rbet_07_08_a_damaged_page_is_named_with_the_way_on_and_ends_no_other_cl
     eventually(lambda: nodes.run("c", ra.local_query, "hurt", value).value == 60)
 
 
-@pytest.mark.second_tier
 def test_rlog_06_a_database_that_was_emptied_is_refused(nodes):
     nodes.counter()
     stop(nodes, "c")
@@ -116,7 +115,6 @@ def test_rlog_20_data_that_is_not_for_this_node_is_refused_with_the_reason(nodes
         nodes.start("a")
 
 
-@pytest.mark.second_tier
 def test_rbet_07_a_file_that_is_no_database_is_named_with_the_way_on(nodes):
     nodes.counter()
     nodes.add(5)
@@ -136,7 +134,6 @@ class Order:
     number: int
 
 
-@pytest.mark.second_tier
 def test_a_command_of_a_class_that_the_leader_lacks_is_refused(nodes, monkeypatch):
     """In the log it would stop every member."""
     nodes.counter()

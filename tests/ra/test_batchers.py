@@ -36,7 +36,6 @@ def add(server, number=1):
     return ra.process_command(server, number, timeout=COMMAND_TIMEOUT).reply
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("green", [True, False], ids=["green", "threads"])
 def test_ra_11_each_of_many_processes_gets_its_own_reply(nodes, green):
     nodes.counter()
@@ -54,7 +53,6 @@ def test_ra_11_each_of_many_processes_gets_its_own_reply(nodes, green):
     assert nodes.value() == 150
 
 
-@pytest.mark.second_tier
 def test_rbet_10_each_of_many_processes_gets_its_own_error(nodes):
     nodes.counter()
     leader = At("counter", nodes.name("a"))
@@ -141,7 +139,6 @@ def test_ra_49_a_batcher_sends_no_command_after_the_end_of_its_sender(nodes):
     assert nodes.value() == MANY_CALLERS + 1
 
 
-@pytest.mark.second_tier
 def test_processes_get_their_replies_after_their_batcher_was_killed(nodes):
     nodes.counter()
     leader = At("counter", nodes.name("a"))
@@ -169,7 +166,6 @@ class Gated(Counter):
         return super().apply(meta, command, state)
 
 
-@pytest.mark.second_tier
 def test_rbet_16_an_answer_does_not_wait_for_a_series_of_slow_commands(nodes):
     Gated.gate.clear()
     nodes.run("a", ra.start_cluster, "gated", Gated, nodes.names())
@@ -186,7 +182,6 @@ def test_rbet_16_an_answer_does_not_wait_for_a_series_of_slow_commands(nodes):
         assert True in all_at_once(MANY_CALLERS + 2, work)
 
 
-@pytest.mark.second_tier
 def test_ra_21_and_23_a_node_that_was_named_late_gets_its_answers(nodes):
     """Others know its pids by another name, which the mesh puts only into objects."""
     nodes.counter()

@@ -144,7 +144,6 @@ def test_rlog_18_a_restart_after_a_crash_begins_after_the_last_checkpoint(nodes)
         assert Counted.applied - before == 1
 
 
-@pytest.mark.second_tier
 def test_ra_55_a_machine_asks_for_a_checkpoint_which_leaves_the_log(nodes):
     with nodes["a"].attached():
         ra.start_cluster("mail", Mailbag, nodes.names())
@@ -173,7 +172,6 @@ def test_ra_55_a_checkpoint_becomes_the_snapshot_when_a_release_cursor_passes_it
             assert ra.local_query(member, value, index=8).value == [6]
 
 
-@pytest.mark.second_tier
 def test_ra_53_a_machine_reads_its_commands_back_from_the_log(nodes):
     with nodes["b"].attached() as me:
         ra.start_cluster("mail", Mailbag, nodes.names())
@@ -185,7 +183,6 @@ def test_ra_53_a_machine_reads_its_commands_back_from_the_log(nodes):
         assert process.receive(list, timeout=10) == ["one", {"two": 2}]
 
 
-@pytest.mark.second_tier
 @with_timings(snapshot_entries=10)
 def test_ra_53_the_log_of_such_a_machine_stays_until_it_is_released(nodes):
     with nodes["a"].attached() as me:

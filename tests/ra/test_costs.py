@@ -8,8 +8,6 @@ from otpy.ra._watches import Watches
 from otpy.testing import eventually
 from tests.ra.machines import Reasons, value
 
-pytestmark = pytest.mark.second_tier
-
 
 def counted(monkeypatch, owner, *names):
     """Return a list that gets an item for each call of these methods."""
@@ -69,6 +67,7 @@ def test_rbet_01_a_machine_can_promise_that_it_raises_before_changes(nodes, monk
     assert not copies
 
 
+@pytest.mark.second_tier
 def test_a_command_touches_only_the_timers_and_monitors_that_it_names(nodes, monkeypatch):
     nodes.counter("a")
     with nodes["a"].attached():

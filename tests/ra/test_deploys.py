@@ -6,6 +6,8 @@ from otpy.testing import eventually
 from tests.ra.programs import programs  # noqa: F401 - a fixture
 from tests.released.released import LATEST, SECOND
 
+pytestmark = pytest.mark.second_tier
+
 # ruff: noqa: F811
 
 BANK = """
@@ -28,7 +30,6 @@ WITHDRAWING = BANK.replace("# more", 'case ("withdraw", who, amount): state[who]
 DEPOSIT, WITHDRAW = '("deposit", "ann", 100)', '("withdraw", "ann", 70)'
 
 
-@pytest.mark.second_tier
 def test_old_members_stop_at_a_new_command_and_go_on_with_the_new_code(programs):
     programs.start("a", WITHDRAWING)
     programs.start("bc", BANK)
@@ -51,7 +52,6 @@ def test_old_members_stop_at_a_new_command_and_go_on_with_the_new_code(programs)
         assert not programs.problems(name)
 
 
-@pytest.mark.second_tier
 def test_a_replay_under_other_code_has_the_results_that_were_answered(programs):
     programs.start("a", BANK)
     programs.found("a")
@@ -87,7 +87,6 @@ class Shop(ra.Machine):
 """
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(("field", "account"), [("cents", [12, 0]), ("bonus", [2, 10])])
 def test_an_answered_command_survives_a_majority_that_has_ignored_it(programs, field, account):
     newer = IGNORING.replace("cents: int = 0", "cents: int = 0\n    bonus: int = 0").replace(
@@ -145,7 +144,6 @@ class Shop(Before):
 )
 
 
-@pytest.mark.second_tier
 def test_ra_39_an_old_log_begins_with_its_own_init_and_a_failed_conversion_costs_nothing(programs):
     programs.start("a", COUNTER)
     programs.found("a")
@@ -219,7 +217,6 @@ FIRST = "shop.Order(quantity=0, cents=995)"
 ORDER = "ra.process_command('shop', shop.Order(quantity=2, cents=5{}), timeout=30.0).reply.cents"
 
 
-@pytest.mark.second_tier
 def test_a_class_changes_in_a_rolling_deploy_and_no_value_is_wrong_or_lost(programs):
     programs.start("a", WITH_NOTE)
     programs.start("bc", ORDERS)
@@ -247,7 +244,6 @@ ra.Timings = type("Timings", (ra.Timings,), {"__annotations__": {"snapshot_entri
 """
 
 
-@pytest.mark.second_tier
 def test_a_cluster_of_the_last_release_is_upgraded_under_traffic(programs):
     """The members take a snapshot every ten entries, and one is rolled back on the way."""
 
@@ -286,7 +282,6 @@ def test_a_member_of_the_last_release_stores_a_command_above_its_limit_but_admit
     programs.awaits("b", 17 << 20)
 
 
-@pytest.mark.second_tier
 def test_entries_by_position_are_replaced_before_the_fields_can_change_places(programs):
     programs.start("a", ORDERS, SECOND)
     programs.found("a", FIRST)

@@ -42,7 +42,6 @@ def test_rbet_06_and_rlog_09_on_full_disks_queries_work_and_writing_resumes(disk
     eventually(lambda: disks.add(0).reply in (5, 6))
 
 
-@pytest.mark.second_tier
 def test_rlog_08_after_a_failed_write_a_member_acknowledges_nothing_more(disks):
     disks.add(5)
     disks.stores["a"].broken = True
@@ -51,7 +50,6 @@ def test_rlog_08_after_a_failed_write_a_member_acknowledges_nothing_more(disks):
     eventually(lambda: disks.run("a", ra.lookup_leader, "counter") is None)
 
 
-@pytest.mark.second_tier
 def test_rlog_10_a_leader_whose_disk_hangs_is_replaced(disks):
     disks.add(5)
     disks.stores["a"].go.clear()

@@ -14,7 +14,6 @@ def want(nodes, *effects, short="a"):
     nodes.add(("effects", effects), short)
 
 
-@pytest.mark.second_tier
 def test_ra_45_the_member_on_the_node_of_the_receiver_sends_a_local_message(nodes):
     nodes.counter()
     with nodes["b"].attached() as me:
@@ -31,7 +30,6 @@ def test_ra_45_the_member_on_the_node_of_the_receiver_sends_a_local_message(node
         assert process.receive(str, timeout=10) == "end"
 
 
-@pytest.mark.second_tier
 def test_ra_45_the_leader_sends_a_local_message_to_a_node_without_a_member(nodes):
     nodes.counter("ab")
     with nodes["c"].attached() as me:
@@ -46,7 +44,6 @@ def test_ra_45_the_leader_sends_a_local_message_to_a_node_without_a_member(nodes
         assert process.receive(str, timeout=10) == "local"
 
 
-@pytest.mark.second_tier
 def test_ra_44_a_message_can_be_wrapped_and_cast(nodes):
     nodes.counter()
     server = At("counter", nodes.name("a"))
@@ -81,7 +78,6 @@ class Mailbox(GenServer):
         state.append(("info", message))
 
 
-@pytest.mark.second_tier
 def test_ra_46_a_receiver_that_is_gone_does_not_stop_the_machine(nodes):
     nodes.counter()
     with nodes["b"].attached():
@@ -111,7 +107,6 @@ def test_ra_47_an_end_is_told_although_its_reason_cannot_be_stored(nodes):
         assert ra.consistent_query("reasons", value).value[0][0] == "not_sendable"
 
 
-@pytest.mark.second_tier
 def test_ra_47_a_machine_can_monitor_a_process_again_when_it_learns_of_its_end(nodes):
     with nodes["a"].attached():
         pid = process.spawn(lambda: process.exit("done"))
@@ -122,7 +117,6 @@ def test_ra_47_a_machine_can_monitor_a_process_again_when_it_learns_of_its_end(n
         assert ends[1:] == [ra.ProcessDown(pid, "noproc")] * 2
 
 
-@pytest.mark.second_tier
 def test_ra_49_the_end_of_a_process_comes_after_its_commands(nodes):
     nodes.counter()
     with nodes["a"].attached() as me:
@@ -175,7 +169,6 @@ def test_ra_51_a_machine_appends_a_command(nodes):
     eventually(lambda: [nodes.value(short) for short in "abc"] == [5, 5, 5])
 
 
-@pytest.mark.second_tier
 def test_ra_51_the_reply_to_such_a_command_goes_where_the_machine_wants(nodes):
     nodes.counter()
     with nodes["b"].attached() as me:
@@ -186,7 +179,6 @@ def test_ra_51_the_reply_to_such_a_command_goes_where_the_machine_wants(nodes):
         assert got == [("sum", 5), ("error", ra.Failure("ValueError: as told"))]
 
 
-@pytest.mark.second_tier
 def test_rbet_04_a_failure_that_no_caller_learns_is_reported(nodes, caplog):
     nodes.counter()
     want(nodes, ra.AppendCommand("raise"))
@@ -218,7 +210,6 @@ def test_ra_48_a_node_is_monitored_until_the_machine_demonitors_it(nodes):
         assert nodes.raft("a", "wanting").log.last == before + 1
 
 
-@pytest.mark.second_tier
 def test_ra_48_a_new_leader_reports_what_the_last_one_did_not_see(nodes):
     with nodes["a"].attached() as me:
         ra.start_cluster("wanting", Wanting, nodes.names("ab"), me)
@@ -230,7 +221,6 @@ def test_ra_48_a_new_leader_reports_what_the_last_one_did_not_see(nodes):
         assert process.receive(NodeUp, timeout=20).node == nodes.name("c")
 
 
-@pytest.mark.second_tier
 def test_ra_48_the_monitor_of_a_node_that_is_down_tells_so(nodes):
     with nodes["a"].attached() as me:
         ra.start_cluster("wanting", Wanting, nodes.names("ab"), me)
@@ -242,7 +232,6 @@ def test_ra_48_the_monitor_of_a_node_that_is_down_tells_so(nodes):
             assert process.receive(NodeDown, timeout=20).node == nodes.name("c")
 
 
-@pytest.mark.second_tier
 def test_ra_52_a_function_is_called_on_the_node_of_the_leader(nodes):
     nodes.counter()
     with nodes["a"].attached() as me:
@@ -253,7 +242,6 @@ def test_ra_52_a_function_is_called_on_the_node_of_the_leader(nodes):
             assert process.receive(str, timeout=10) == nodes.name(short)
 
 
-@pytest.mark.second_tier
 def test_ra_17_a_command_whose_caller_gave_up_may_be_applied_later(nodes):
     nodes.counter()
     for short in "bc":

@@ -15,7 +15,6 @@ from tests.ra.clusters import with_timings
 from tests.ra.machines import Counter, Large, value
 
 
-@pytest.mark.second_tier
 def test_ra_56_a_change_returns_its_entry_and_the_newcomer_catches_up(nodes):
     nodes.counter("ab")
     nodes.add(5)
@@ -47,7 +46,6 @@ def test_a_member_whose_node_does_not_answer_is_not_replaced_and_stays(nodes):
     assert nodes.name("c") in nodes.run("a", ra.members, "counter")[0]
 
 
-@pytest.mark.second_tier
 def test_a_replacement_that_fails_halfway_says_so_and_can_be_repeated(nodes, monkeypatch):
     nodes.counter()
     with monkeypatch.context() as patch:
@@ -60,7 +58,6 @@ def test_a_replacement_that_fails_halfway_says_so_and_can_be_repeated(nodes, mon
     assert nodes.name("c") in nodes.run("a", ra.members_info, "counter")
 
 
-@pytest.mark.second_tier
 def test_ra_05_and_rbet_17_a_member_with_data_is_not_replaced_by_an_empty_one(nodes):
     nodes.counter()
     nodes.add(5)
@@ -137,7 +134,6 @@ def test_a_change_that_would_cost_the_majority_is_refused(nodes, change):
     assert nodes.add(1, "c", timeout=30.0).reply == 6
 
 
-@pytest.mark.second_tier
 def test_a_forced_removal_deletes_no_data_before_it_is_committed(nodes):
     nodes.counter()
     nodes.run("b", ra.stop_server, "counter")
@@ -226,7 +222,6 @@ def test_a_member_whose_folder_was_wiped_is_named_until_it_is_replaced(nodes):
     eventually(lambda: not problems(nodes["a"]), 30.0)
 
 
-@pytest.mark.second_tier
 def test_a_member_that_was_restored_from_a_backup_is_named_and_catches_up(nodes, caplog):
     nodes.counter()
     nodes.run("c", gen_server.stop, "ra")

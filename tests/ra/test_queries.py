@@ -9,7 +9,6 @@ from otpy.testing import eventually
 from tests.ra.machines import leave, value, wrong
 
 
-@pytest.mark.second_tier
 def test_ra_26_a_local_query_shows_which_entry_its_member_has_applied(nodes):
     nodes.counter()
     nodes.add(7)
@@ -65,7 +64,6 @@ def test_ra_28_a_consistent_query_sees_every_command_that_was_answered(nodes):
         assert ra.consistent_query("counter", lambda state: state * 2).value == 40
 
 
-@pytest.mark.second_tier
 def test_ra_28_a_consistent_query_needs_a_majority(nodes):
     nodes.counter()
     for short in "bc":
@@ -85,7 +83,6 @@ def test_ra_29_a_query_that_raises_is_its_callers_error_alone(nodes):
     assert nodes.add(1).reply == 1
 
 
-@pytest.mark.second_tier
 def test_ra_30_an_index_of_a_wrong_type_harms_only_its_caller(nodes):
     nodes.counter()
     with pytest.raises(BadArgument, match="index=None; expected an int"):
@@ -93,7 +90,6 @@ def test_ra_30_an_index_of_a_wrong_type_harms_only_its_caller(nodes):
     assert nodes.run("a", ra.key_metrics, "counter")["term"] == 1
 
 
-@pytest.mark.second_tier
 def test_ra_30_a_local_query_can_wait_for_an_index(nodes):
     nodes.counter()
     nodes.run("c", ra.stop_server, "counter")

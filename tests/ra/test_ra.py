@@ -48,7 +48,6 @@ def test_ra_01_02_a_cluster_needs_a_majority_of_its_nodes(nodes):
         nodes.run("a", ra.process_command, "two", 1)
 
 
-@pytest.mark.second_tier
 def test_ra_02_what_was_started_is_deleted_again(nodes):
     nodes.run("b", ra.start_cluster, "counter", Counter, nodes.names("b"))
     with pytest.raises(ra.NotDone, match="'counter' already runs on"):
@@ -57,7 +56,6 @@ def test_ra_02_what_was_started_is_deleted_again(nodes):
     assert nodes.counter().started == nodes.names()
 
 
-@pytest.mark.second_tier
 def test_ra_02_no_member_is_left_if_nobody_is_elected_in_time(nodes):
     with pytest.raises(ra.NotDone, match="timeout"):
         nodes.run("a", ra.start_cluster, "counter", Counter, nodes.names(), timeout=0.0)
@@ -89,7 +87,6 @@ def test_starting_a_cluster_whose_member_is_stopped_names_the_call_that_starts_i
         nodes.counter("a")
 
 
-@pytest.mark.second_tier
 def test_ra_04_07_a_stopped_member_comes_back_with_its_data(nodes):
     nodes.counter()
     nodes.add(5)
@@ -125,7 +122,6 @@ def test_ra_06_a_new_member_waits_for_its_first_election_and_a_known_one_does_no
         assert ra.process_command("counter", 1).reply == 2
 
 
-@pytest.mark.second_tier
 def test_ra_08_09_a_deleted_cluster_leaves_nothing(nodes):
     nodes.counter()
     nodes.add(5)
@@ -134,7 +130,6 @@ def test_ra_08_09_a_deleted_cluster_leaves_nothing(nodes):
     assert nodes.value() == 0
 
 
-@pytest.mark.second_tier
 def test_ra_08_a_cluster_without_a_majority_cannot_be_deleted(nodes):
     nodes.counter()
     nodes.add(5)
@@ -147,7 +142,6 @@ def test_ra_08_a_cluster_without_a_majority_cannot_be_deleted(nodes):
     assert nodes.value() == 5
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("joined", ["first", "later"])
 def test_ra_08_a_member_that_was_down_deletes_its_data_when_it_comes_back(nodes, joined):
     if joined == "first":
@@ -234,7 +228,6 @@ def test_ra_15_a_missing_name_and_a_node_that_is_down_are_noticed_at_once(nodes)
     assert time.monotonic() - began < 8.0
 
 
-@pytest.mark.second_tier
 def test_ra_16_without_a_majority_the_error_names_the_member(nodes):
     nodes.counter()
     for short in "bc":
@@ -250,7 +243,6 @@ def test_ra_18_a_reply_may_look_like_an_error(nodes):
     assert nodes.add("error").reply == ("error", "not_an_error")
 
 
-@pytest.mark.second_tier
 def test_ra_20_a_chosen_member_answers_and_has_then_applied_the_command(nodes):
     nodes.counter("ab")
     for short in "ab":
@@ -264,7 +256,6 @@ def test_ra_20_a_chosen_member_answers_and_has_then_applied_the_command(nodes):
         nodes.add(1, reply_from="b")
 
 
-@pytest.mark.second_tier
 def test_ra_20_the_chosen_member_need_not_wait_for_a_heartbeat(nodes):
     seldom = ra.Timings(heartbeat=20.0, election=60.0)
     for short in "abc":
@@ -276,7 +267,6 @@ def test_ra_20_the_chosen_member_need_not_wait_for_a_heartbeat(nodes):
     assert time.monotonic() - began < 10
 
 
-@pytest.mark.second_tier
 def test_ra_20_if_the_chosen_member_is_down_the_command_is_done_all_the_same(nodes):
     nodes.counter()
     nodes.run("b", ra.stop_server, "counter")
@@ -299,7 +289,6 @@ def test_ra_21_22_pipelined_commands_are_answered_in_order(nodes):
         assert rejected == ra.Rejected("not_leader", nodes.name("a"), "c")
 
 
-@pytest.mark.second_tier
 def test_ra_23_without_a_correlation_a_follower_passes_a_command_on(nodes):
     nodes.counter()
     nodes.run("b", ra.pipeline_command, "counter", 10)
@@ -323,7 +312,6 @@ def test_ra_24_pipelined_commands_are_rejected_while_leadership_is_handed_over(n
         )
 
 
-@pytest.mark.second_tier
 def test_ra_32_a_command_knows_where_it_stands_and_who_asked(nodes):
     nodes.counter()
     with nodes["b"].attached() as me:
@@ -332,7 +320,6 @@ def test_ra_32_a_command_knows_where_it_stands_and_who_asked(nodes):
     assert abs(at - time.time()) < 60
 
 
-@pytest.mark.second_tier
 def test_ra_44_and_47_and_50_messages_monitors_and_timers(nodes):
     nodes.counter()
     with nodes["b"].attached() as me:
@@ -345,7 +332,6 @@ def test_ra_44_and_47_and_50_messages_monitors_and_timers(nodes):
         eventually(lambda: nodes.value() == 1020)
 
 
-@pytest.mark.second_tier
 def test_ra_59_and_rbet_14_leadership_is_handed_over_when_the_call_returns(nodes):
     nodes.counter()
     nodes.run("a", ra.transfer_leadership, "counter", nodes.name("b"))
@@ -365,7 +351,6 @@ def test_ra_62_metrics_while_the_member_is_busy(nodes):
 # Where the real ra disappoints.
 
 
-@pytest.mark.second_tier
 def test_rbet_01_a_command_that_raises_is_its_callers_error_alone(nodes):
     nodes.counter()
     nodes.add(5)
@@ -380,7 +365,6 @@ def test_rbet_01_a_command_that_raises_is_its_callers_error_alone(nodes):
     assert [nodes.value(short) for short in "abc"] == [5, 5, 5]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "effect", [ra.Call(fail), ra.ReadLog(["first"], value), ra.AppendCommand(1, "somebody", 1)]
 )
@@ -391,7 +375,6 @@ def test_rbet_03_an_effect_that_raises_harms_nobody(nodes, effect):
     assert nodes.run("a", ra.key_metrics, "counter")["term"] == 1
 
 
-@pytest.mark.second_tier
 def test_rbet_01_an_error_with_any_text_harms_nobody(nodes):
     nodes.counter()
     with pytest.raises(ra.CommandFailed, match=r"OSError: caf\?"):
@@ -419,7 +402,6 @@ def test_rbet_05_without_a_majority_requests_fail_early(nodes):
     assert nodes.add(0).reply in (5, 6)
 
 
-@pytest.mark.second_tier
 def test_rbet_09_a_command_sent_again_counts_once(nodes):
     nodes.counter()
     assert nodes.add(5, once=("client", 1)).reply == 5
@@ -440,7 +422,6 @@ def test_rbet_11_and_12_timers_and_monitors_survive_a_change_of_leader(nodes):
     eventually(lambda: nodes.value() == 1020)
 
 
-@pytest.mark.second_tier
 def test_rbet_15_a_removed_member_knows_it(nodes):
     nodes.counter()
     nodes.run("a", ra.remove_member, "counter", nodes.name("c"))
@@ -454,7 +435,6 @@ def test_rbet_15_a_removed_member_knows_it(nodes):
     eventually(answer)
 
 
-@pytest.mark.second_tier
 def test_rbet_15_a_leader_that_was_removed_knows_it_after_a_restart(nodes):
     nodes.counter()
     nodes.run("b", ra.remove_member, "counter", nodes.name("a"))
@@ -480,7 +460,6 @@ def test_rbet_16_a_long_command_delays_no_heartbeat(nodes):
     assert metrics["slow"][1] >= 2.0
 
 
-@pytest.mark.second_tier
 def test_rbet_16_metrics_name_a_query_that_takes_long(nodes):
     nodes.counter()
     nodes.run("b", ra.local_query, "counter", slow)
@@ -519,7 +498,6 @@ def test_rbet_18_a_log_that_is_longer_but_of_an_earlier_term_is_not_the_best(nod
     assert nodes.run("b", ra.force_shrink_to, "counter") == 2
 
 
-@pytest.mark.second_tier
 def test_rbet_22_what_cannot_be_stored_is_refused_at_the_call(nodes):
     nodes.counter()
     with pytest.raises(NotSendable, match="lock"):
@@ -527,7 +505,6 @@ def test_rbet_22_what_cannot_be_stored_is_refused_at_the_call(nodes):
     assert nodes.run("a", ra.key_metrics, "counter")["last_index"] == 1
 
 
-@pytest.mark.second_tier
 def test_the_functions_that_wait_can_be_awaited(nodes):
     nodes.counter()
 
@@ -557,7 +534,6 @@ def restart(nodes, short):
     eventually(lambda: nodes.leader(short) is not None)
 
 
-@pytest.mark.second_tier
 def test_ra_34_35_48_and_54_what_else_a_machine_may_want(nodes):
     with nodes["a"].attached() as me:
         ra.start_cluster("wanting", Wanting, nodes.names("ab"), me)
@@ -572,7 +548,6 @@ def test_ra_34_35_48_and_54_what_else_a_machine_may_want(nodes):
         assert process.receive(str, timeout=10) == "eol"
 
 
-@pytest.mark.second_tier
 @with_timings(snapshot_entries=10)
 def test_rbet_23_a_member_whose_state_differs_is_found(nodes):
     nodes.counter()
@@ -590,7 +565,6 @@ def test_rbet_23_a_member_whose_state_differs_is_found(nodes):
     assert nodes.add(1).reply == 23
 
 
-@pytest.mark.second_tier
 @with_timings(snapshot_entries=10, kept_entries=0)  # a new member gets the snapshot
 def test_rbet_23_a_member_on_which_alone_apply_raised_is_found(nodes, caplog):
     nodes.counter()
@@ -626,7 +600,6 @@ def test_rbet_10_a_command_is_never_called_not_done_when_its_member_dies_with_it
         assert ra.process_command("counter", 1, timeout=20.0).reply == 1
 
 
-@pytest.mark.second_tier
 def test_the_members_come_back_when_their_system_is_killed(nodes):
     nodes.counter()
     nodes.add(5)
@@ -659,7 +632,6 @@ def test_ra_42_a_restart_does_not_carry_effects_out_again(nodes):
         assert process.receive(int, timeout=10) == 3
 
 
-@pytest.mark.second_tier
 @with_timings(hold_timeouts=0)
 def test_ra_01_a_cluster_forms_although_its_first_election_takes_long(nodes, monkeypatch):
     """The member refuses requests at once, and may not be asked to stand again because of that."""

@@ -29,7 +29,6 @@ def test_ra_21_every_pipelined_command_gets_its_reply_however_large(nodes, size)
         assert replies(count) == [(number, bytes(size)) for number in range(count)]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("cast", [False, True])
 def test_ra_44_messages_that_follow_a_large_one_arrive_in_order(nodes, cast):
     nodes.counter()
@@ -71,7 +70,6 @@ def sizes_of(client):
     return process.receive(list, timeout=ANSWER_TIMEOUT)
 
 
-@pytest.mark.second_tier
 def test_rbet_09_a_reply_that_is_a_part_of_the_state_stays_as_it_was(nodes):
     with nodes["a"].attached():
         ra.start_cluster("diary", Diary, nodes.names())

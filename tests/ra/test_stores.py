@@ -427,7 +427,6 @@ ONE_STEP = {
 }
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("step", ONE_STEP)
 def test_rlog_02_11_14_no_crash_leaves_half_a_step(disk, tmp_path, step):
     """Of what a step adds to the write-ahead log, any part may be on the disk."""

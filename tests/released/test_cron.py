@@ -16,6 +16,8 @@ from tests.cron.ledgers import ledger, postgres  # noqa: F401 - fixtures
 from tests.released.members import home_of
 from tests.released.released import LATEST, SECOND
 
+pytestmark = pytest.mark.second_tier
+
 RARELY, DAILY = "0 0 29 2 *", "0 9 * * *"
 WAIT = 30.0  # seconds; a busy machine needs them
 PROGRAM = f"""

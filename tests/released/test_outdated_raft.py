@@ -7,6 +7,8 @@ from otpy.testing import eventually
 from tests.ra.programs import NODES, Programs, programs  # noqa: F401 - a fixture
 from tests.released.released import LATEST, SECOND
 
+pytestmark = pytest.mark.second_tier
+
 # ruff: noqa: F811
 
 A, B, C = NODES

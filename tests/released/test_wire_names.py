@@ -67,7 +67,6 @@ def test_the_current_version_reads_and_sends_each_name_as_it_was_released() -> N
     ] == []
 
 
-@pytest.mark.second_tier
 @pytest.mark.long
 @pytest.mark.parametrize("release", RECORDS)
 def test_the_record_is_what_the_release_has(release, tmp_path_factory) -> None:

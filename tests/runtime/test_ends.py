@@ -61,7 +61,6 @@ class Awaiting(Predictor):
         return None
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("kind", [Predictor, Green, Awaiting])
 @pytest.mark.parametrize("end", ["stop", "kill", "crash"])
 def test_the_state_of_a_server_is_freed_with_its_end(node, kind, end):
@@ -121,7 +120,6 @@ class Resting(GenServer, green=True):
         return Ok(arg)
 
 
-@pytest.mark.second_tier
 def test_a_stopped_node_is_freed():
     """An unused greenlet of its schedulers would keep the node, because their thread is gone."""
     with Node("short@127.0.0.1") as node, node.attached():

@@ -233,7 +233,6 @@ MODES = {
 }
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("mode", MODES)
 def test_the_fast_paths_do_what_the_plain_signals_do(cluster, mode):
     def transcripts(way):
@@ -315,7 +314,6 @@ def adders(tree):
     }
 
 
-@pytest.mark.second_tier
 def test_no_subject_touches_a_mailbox_a_call_tag_or_the_queue_of_a_scheduler():
     found = {name: touched(tree) for name, tree in trees() if not name.startswith(MAY_TOUCH)}
     assert {name: fields for name, fields in found.items() if fields} == {}

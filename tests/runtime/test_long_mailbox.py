@@ -132,7 +132,6 @@ def test_neither_a_mailbox_within_its_limit_nor_a_burst_is_warned_of(is_limited)
     assert Simulation(1).run(body) == []
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("cls", SERVERS.values(), ids=SERVERS)
 def test_a_mailbox_can_be_read_while_its_process_takes_from_it(node, eager_switching, cls):
     async def read_until_empty():  # a coroutine does not wait for a green process's thread
@@ -150,7 +149,6 @@ def test_a_mailbox_can_be_read_while_its_process_takes_from_it(node, eager_switc
     assert len(got(pid)) == WAITING
 
 
-@pytest.mark.second_tier
 def test_a_process_that_is_killed_while_it_takes_messages_sends_its_down(node, eager_switching):
     for _ in range(10):
         pid, ref = gen_server.start_monitor(Thread, None)

@@ -44,7 +44,6 @@ def large() -> Any:
     return {number: f"value {number}" for number in range(MANY)}
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("level", [logging.ERROR, logging.DEBUG], ids=["error", "debug"])
 @pytest.mark.parametrize("cls", [Cache, GreenCache])
 def test_a_report_holds_the_beginning_of_a_large_state(

@@ -176,7 +176,6 @@ def test_handlers_of_kept_events_cost_nothing_for_the_many(node, start_supervise
     assert len(kept) == 1
 
 
-@pytest.mark.second_tier
 def test_met_03_a_label_has_100_values_and_then_other(node, quiet_log):
     registry = metrics.registry(node)
     for number in range(130):

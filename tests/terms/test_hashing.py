@@ -44,13 +44,11 @@ def test_an_int_belongs_to_its_rest(key: int, partitions: int) -> None:
     assert partition_of(key, partitions) == abs(key) % partitions
 
 
-@pytest.mark.second_tier
 @given(KEYS, st.integers(1, 100))
 def test_every_key_belongs_to_a_partition(key: Any, partitions: int) -> None:
     assert 0 <= partition_of(key, partitions) < partitions
 
 
-@pytest.mark.second_tier
 @given(KEYS, KEYS)
 def test_keys_are_equal_when_their_bytes_are(one: Any, other: Any) -> None:
     if one == one and other == other and "nan" not in repr((one, other)):

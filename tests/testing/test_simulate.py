@@ -89,7 +89,6 @@ def test_seeds_draw_different_faults_and_one_seed_the_same() -> None:
     assert all(len(faults) == 5 for faults in drawn)
 
 
-@pytest.mark.second_tier
 def test_the_few_faults_that_matter_are_found() -> None:
     with pytest.raises(SimulationFailed, match="2 of 6 faults are needed") as failed:
         simulate(never_paused_while_cut, seeds=[7], faults=FAULTS)
@@ -125,7 +124,6 @@ def test_a_shell_takes_the_line_with_any_parameter(word: str) -> None:
     assert shlex.split(line)[-1] == test
 
 
-@pytest.mark.second_tier
 def test_the_hash_seed_stands_in_the_replay_line_if_it_was_set(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -334,7 +334,6 @@ def test_a_cluster_under_faults_has_the_same_log_in_two_interpreters(seed: int) 
     assert first == "\n".join(program.play(seed)) + "\n"
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("quiet_log")
 def test_seeds_of_a_cluster_differ() -> None:
     assert program.play(2) != program.play(3)

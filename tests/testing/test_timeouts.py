@@ -51,6 +51,7 @@ INI = """
 """
 
 
+@pytest.mark.second_tier
 def test_ini_options_set_the_defaults_and_the_meaning_of_none(pytester):
     pytester.makeini(INI)
     pytester.makepyfile(TESTS)

@@ -17,6 +17,8 @@ from otpy.testing import eventually
 from otpy.tools.run.options import OPTIONS
 from tests.ports import free_port
 
+pytestmark = pytest.mark.second_tier
+
 UP = " runs shop:"  # the line of the log when the tree is up
 
 
@@ -31,7 +33,6 @@ def get(port, page):
         return 0, ""
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("name", "child"),
     [
@@ -50,7 +51,6 @@ def test_run_01_each_kind_of_target_runs_and_stops(run, name, child):
     assert f"ends {child}" in program.text
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("target", "told"),
     [
@@ -74,7 +74,6 @@ def test_run_02_what_cannot_be_run_is_named_in_one_line(run, target, told):
     assert told in line
 
 
-@pytest.mark.second_tier
 def test_run_02_an_exception_in_the_module_shows_its_traceback(run, tmp_path):
     (tmp_path / "bad.py").write_text("def fail():\n    import not_installed\nfail()\n")
     program = run("bad:children")
@@ -83,7 +82,6 @@ def test_run_02_an_exception_in_the_module_shows_its_traceback(run, tmp_path):
     assert "No module named 'not_installed'" in program.text
 
 
-@pytest.mark.second_tier
 def test_run_03_options_reach_the_node_and_the_supervisor(run):
     port = free_port()
     program = run("shop:one", "--name", "shop@127.0.0.1", "--port", str(port))
@@ -96,7 +94,6 @@ def test_run_03_options_reach_the_node_and_the_supervisor(run):
     assert run("shop:Tree", "--strategy", "one_for_all", "--log-level", "critical").end() == 2
 
 
-@pytest.mark.second_tier
 def test_run_03_the_node_listens_on_the_given_address_and_keeps_its_state_there(run, tmp_path):
     port, state = free_port(), tmp_path / "state"
     program = run(
@@ -112,7 +109,6 @@ def test_run_03_the_node_listens_on_the_given_address_and_keeps_its_state_there(
     assert program.end(signal.SIGTERM) == 0
 
 
-@pytest.mark.second_tier
 def test_run_03_restarts_count_within_the_given_period(run):
     # Each restart is forgotten before the next, so the tree never gives up.
     program = run("shop:crashing", "--max-restarts", "1", "--max-seconds", "0.000001")
@@ -121,7 +117,6 @@ def test_run_03_restarts_count_within_the_given_period(run):
     assert program.end(signal.SIGTERM) == 0
 
 
-@pytest.mark.second_tier
 def test_run_04_each_option_has_a_variable_and_the_option_wins(run):
     program = run("shop:one", OTPY_NAME="from_variable@127.0.0.1")
     program.until("begins one on from_variable@127.0.0.1")
@@ -140,7 +135,6 @@ def test_run_04_each_option_has_a_variable_and_the_option_wins(run):
     assert "--cookie" not in told
 
 
-@pytest.mark.second_tier
 def test_run_05_terminate_runs_in_a_server_that_traps_exits(run):
     program = run("shop:plain")
     program.until("begins it")
@@ -148,7 +142,6 @@ def test_run_05_terminate_runs_in_a_server_that_traps_exits(run):
     assert "ends it" not in program.text
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_run_05_a_signal_stops_the_latest_child_first(run, number):
     program = run("shop:children")
@@ -158,7 +151,6 @@ def test_run_05_a_signal_stops_the_latest_child_first(run, number):
     assert ends == ["ends second", "ends first"]
 
 
-@pytest.mark.second_tier
 def test_run_05_and_obet_13_leadership_is_handed_over(run):
     first, second = (run("shop:one", "--name", f"{short}@127.0.0.1") for short in "ab")
     first.until(UP)
@@ -171,7 +163,6 @@ def test_run_05_and_obet_13_leadership_is_handed_over(run):
     assert other.end(signal.SIGTERM) == 0
 
 
-@pytest.mark.second_tier
 def test_run_06_what_runs_on_is_killed_and_named(run):
     program = run("shop:unstoppable", "--shutdown", "1")
     program.until(UP)
@@ -180,7 +171,6 @@ def test_run_06_what_runs_on_is_killed_and_named(run):
     assert re.search(r"otpy run: killed after 1 s: .*Unstoppable", program.lines[-1])
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("name", "named"), [("blocked", "shop.Blocked"), ("blocked_loop", "shop.BlockedLoop")]
 )
@@ -192,7 +182,6 @@ def test_run_06_a_job_cut_off_at_its_own_limit_is_named(run, name, named):
     assert program.lines[-1].endswith("after 0.2 s, its own limit")
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("name", ["patient", "PatientApp"])
 def test_run_06_what_waits_in_its_terminate_is_named(run, name):
     program = run(f"shop:{name}", "--shutdown", "3")
@@ -202,7 +191,6 @@ def test_run_06_what_waits_in_its_terminate_is_named(run, name):
     assert "did not stop within 0.1 s" not in program.text
 
 
-@pytest.mark.second_tier
 def test_run_07_a_second_signal_ends_at_once(run):
     program = run("shop:unstoppable", "--shutdown", "60")
     program.until(UP)
@@ -215,7 +203,6 @@ def test_run_07_a_second_signal_ends_at_once(run):
     assert "stays it" not in other.text
 
 
-@pytest.mark.second_tier
 def test_the_last_line_names_the_process_that_held_the_stop_up(run):
     program = run("shop:held_up", "--shutdown", "3")
     program.until("begins after", UP)
@@ -227,7 +214,6 @@ def test_the_last_line_names_the_process_that_held_the_stop_up(run):
     assert "terminating" not in program.text, "a killed process is no news"
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGQUIT])
 def test_run_07_a_shell_script_that_ignores_signals_does_not_pass_that_on(run, number):
     program = run("shop:children", prefix=("sh", "-c", "trap '' INT QUIT; exec \"$@\"", "sh"))
@@ -235,7 +221,6 @@ def test_run_07_a_shell_script_that_ignores_signals_does_not_pass_that_on(run, n
     assert program.end(number) == (0 if number == signal.SIGINT else 128 + signal.SIGQUIT)
 
 
-@pytest.mark.second_tier
 def test_run_08_a_signal_stops_a_tree_that_computes(run):
     program = run("shop:busy", "--shutdown", "2")
     program.until("computes")
@@ -243,7 +228,6 @@ def test_run_08_a_signal_stops_a_tree_that_computes(run):
     assert "killed after 2 s" in program.lines[-1]
 
 
-@pytest.mark.second_tier
 def test_run_08_a_child_that_hangs_in_its_init_leaves_the_others_time_to_stop(run):
     program = run("shop:slow", "--shutdown", "2")
     program.until("starts it")
@@ -252,7 +236,6 @@ def test_run_08_a_child_that_hangs_in_its_init_leaves_the_others_time_to_stop(ru
     assert program.lines[-1].endswith("(shop.Slow), which was still starting")
 
 
-@pytest.mark.second_tier
 def test_run_08_a_log_handler_that_hangs_does_not_keep_it_from_stopping(run, tmp_path):
     (tmp_path / "hanging.py").write_text(
         "import logging, time\n"
@@ -269,7 +252,6 @@ def test_run_08_a_log_handler_that_hangs_does_not_keep_it_from_stopping(run, tmp
     assert "ends first" in program.text
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("name", ["one", "App"])
 def test_run_09_and_16_a_draining_program_answers_and_takes_no_leadership(run, name):
     port = free_port()
@@ -287,14 +269,12 @@ def test_run_09_and_16_a_draining_program_answers_and_takes_no_leadership(run, n
     assert "begins" not in waiting.text
 
 
-@pytest.mark.second_tier
 def test_run_10_the_last_line_says_which_child_ended_the_tree(run):
     program = run("shop:crashing")
     assert program.end() == 1
     assert re.search(r"ended by itself: child .*lost the database", program.lines[-1])
 
 
-@pytest.mark.second_tier
 def test_run_10_the_last_line_says_why_it_did_not_start(run, tmp_path):
     program = run("shop:broken")
     assert program.end() == 3
@@ -315,7 +295,6 @@ def test_run_10_the_last_line_says_why_it_did_not_start(run, tmp_path):
     assert "5" in lonely.lines[-1]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("name", "why"),
     [
@@ -331,7 +310,6 @@ def test_run_10_the_last_line_names_the_cause_in_full(run, name, why):
     assert program.lines[-1].startswith(f"otpy run: shop:{name} did not start: {why}")
 
 
-@pytest.mark.second_tier
 def test_run_10_the_exit_code_does_not_depend_on_logging(run, tmp_path):
     (tmp_path / "quiet.py").write_text(
         "import logging.config\n"
@@ -343,13 +321,11 @@ def test_run_10_the_exit_code_does_not_depend_on_logging(run, tmp_path):
     assert "lost the database" in program.lines[-1]
 
 
-@pytest.mark.second_tier
 def test_run_10_a_tree_that_has_finished_is_no_failure(run):
     program = run("shop:Job")
     assert program.end() == 0, program.text
 
 
-@pytest.mark.second_tier
 def test_run_11_as_first_process_it_collects_orphans(run):
     unshare = ("unshare", "--pid", "--fork", "--mount-proc", "--kill-child")
     if shutil.which("unshare") is None or subprocess.run([*unshare, "true"]).returncode:
@@ -366,7 +342,6 @@ def test_run_11_as_first_process_it_collects_orphans(run):
     assert "SIGTERM: stopping" in program.text
 
 
-@pytest.mark.second_tier
 def test_the_log_shows_the_steps_of_the_program_and_not_the_start_of_each_child(run):
     steps = run("shop:children")
     steps.until(UP)
@@ -391,7 +366,6 @@ def test_run_12_sigusr1_shows_what_each_process_does(run):
     program.until("processes ----")
 
 
-@pytest.mark.second_tier
 def test_run_12_sigusr1_does_no_harm_while_the_module_is_loaded(run, tmp_path):
     (tmp_path / "loading.py").write_text(
         "import shop, time\nshop.tell('loads')\n"
@@ -407,7 +381,6 @@ def test_run_12_sigusr1_does_no_harm_while_the_module_is_loaded(run, tmp_path):
     assert program.end(signal.SIGTERM) == 0
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("abstract", [False, True])
 def test_run_13_systemd_hears_of_each_step(run, tmp_path, abstract):
     address = f"@otpy-{tmp_path.name}-{os.getpid()}" if abstract else str(tmp_path / "notify")
@@ -428,7 +401,6 @@ def test_run_13_systemd_hears_of_each_step(run, tmp_path, abstract):
     assert program.end() == 0
 
 
-@pytest.mark.second_tier
 def test_run_15_a_process_that_computes_fails_no_probe(run):
     port = free_port()
     program = run("shop:busy", "--ops", f"127.0.0.1:{port}")
@@ -437,7 +409,6 @@ def test_run_15_a_process_that_computes_fails_no_probe(run):
         assert get(port, page) == (200, "ok")
 
 
-@pytest.mark.second_tier
 def test_run_14_and_16_probes_tell_why_it_is_not_ready(run):
     port = free_port()
     program = run(
@@ -459,7 +430,6 @@ def test_run_14_and_16_probes_tell_why_it_is_not_ready(run):
     assert get(port, "livez") == (200, "ok")
 
 
-@pytest.mark.second_tier
 def test_run_14_the_node_is_reported_ready_once_after_its_tree(run, tmp_path):
     (tmp_path / "ready.py").write_text(
         "from shop import Worker, tell\n"
@@ -476,7 +446,6 @@ def test_run_14_the_node_is_reported_ready_once_after_its_tree(run, tmp_path):
     assert [line for line in program.lines if line.startswith("ready:")] == ["ready: tree started"]
 
 
-@pytest.mark.second_tier
 def test_run_17_json_logs_have_the_data_of_a_report(run):
     program = run("shop:crashing", "--log-format", "json", "--max-restarts", "0")
     assert program.end() == 1
@@ -501,7 +470,6 @@ def read_only(folder):
     return (*unshare, "sh", "-ec", script, "sh")
 
 
-@pytest.mark.second_tier
 def test_without_a_writable_folder_it_runs_alone_and_warns(run, tmp_path):
     prefix = (*read_only(tmp_path), "env", "-u", "OTPY_COOKIE")
     program = run("shop:one", prefix=prefix, HOME=str(tmp_path))
@@ -509,7 +477,6 @@ def test_without_a_writable_folder_it_runs_alone_and_warns(run, tmp_path):
     assert program.end(signal.SIGTERM) == 0
 
 
-@pytest.mark.second_tier
 def test_without_a_writable_folder_it_does_not_pretend_to_be_a_cluster(run, tmp_path):
     program = run("shop:one", "--discovery", "local", prefix=read_only(tmp_path))
     assert program.end() == 3
@@ -521,7 +488,6 @@ def test_without_a_writable_folder_it_does_not_pretend_to_be_a_cluster(run, tmp_
     assert program.lines[-1].endswith("is on a read-only file system")
 
 
-@pytest.mark.second_tier
 def test_a_state_dir_on_a_read_only_disk_is_named_with_the_remedy(tmp_path):
     source = (
         "from otpy import start_node\n"
@@ -532,7 +498,6 @@ def test_a_state_dir_on_a_read_only_disk_is_named_with_the_remedy(tmp_path):
     assert f"state_dir of a@127.0.0.1: {tmp_path}/state cannot be used (Read-only" in last
 
 
-@pytest.mark.second_tier
 def test_data_in_an_exception_forges_no_line_of_the_log(run, tmp_path):
     (tmp_path / "bad.py").write_text("raise LookupError('\\x1b[2J\\n2030-01-01 INFO forged')\n")
     program = run("bad:children")
@@ -541,7 +506,6 @@ def test_data_in_an_exception_forges_no_line_of_the_log(run, tmp_path):
     assert "\x1b" not in program.text
 
 
-@pytest.mark.second_tier
 def test_run_17_a_module_that_fails_to_import_is_one_record(run, tmp_path):
     (tmp_path / "bad.py").write_text("raise LookupError('no settings')\n")
     program = run("bad:children", "--log-format", "json")
@@ -551,7 +515,6 @@ def test_run_17_a_module_that_fails_to_import_is_one_record(run, tmp_path):
     assert last == "otpy run: the module of bad:children raised (LookupError) no settings"
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("target", ["shop:Configured", "web_shop"])
 def test_an_application_gets_its_configuration_from_pyproject_toml(run, tmp_path, target):
     table = '[tool.otpy.applications.web_shop]\nmod = "shop:Configured"\nenv.currency = "eur"\n'

@@ -63,7 +63,6 @@ class KeepsItsLossToItself(Candidate):
         return []
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("mistake", "first"),  # the seed that shows it at present
     [
