@@ -13,13 +13,8 @@ from tests.released.released import FIRST, LATEST, RELEASES, SECOND
 BOTH_WAYS = pytest.mark.parametrize(
     ("near", "far"), [("released", "current"), ("current", "released")]
 )
-# Tests that start their own nodes. Each run has the first pair, and the long tests have the others.
-VERSIONS = [pair for one in reversed(RELEASES) for pair in permutations((one, "current"))]
-CASES = [
-    pytest.param(*pair, marks=[pytest.mark.long] if pair != VERSIONS[0] else [])
-    for pair in VERSIONS
-]
-EACH_RELEASE_BOTH_WAYS = pytest.mark.parametrize(("near", "far"), CASES)
+VERSIONS = [pair for one in RELEASES for pair in permutations((one, "current"))]
+EACH_RELEASE_BOTH_WAYS = pytest.mark.parametrize(("near", "far"), VERSIONS)
 Pair = dict[str, Member]
 TAKE_OVER = 5.0  # seconds that a name may be without a holder when its node stops
 
@@ -207,7 +202,7 @@ def test_nodes_meet_though_one_says_more_than_the_other_knows_and_a_monitor_repo
     a.kill()
 
 
-@pytest.mark.parametrize(("middle", "last"), [case for case in CASES if FIRST not in case.values])
+@pytest.mark.parametrize(("middle", "last"), [pair for pair in VERSIONS if FIRST not in pair])
 def test_an_overlapping_partition_is_ended_among_nodes_of_both_versions(
     start_members: Callable[[], Start], middle: Version, last: Version
 ) -> None:

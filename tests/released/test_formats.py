@@ -145,7 +145,7 @@ def test_a_stored_entry_of_the_directory_names_its_node_while_it_is_locked(
 
 
 @each_sample("raft.zip", "otpy-raft-2-members")
-@pytest.mark.parametrize("with_checkpoints", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.parametrize("with_checkpoints", [True, False])
 def test_stored_raft_members_have_what_was_in_snapshot_checkpoint_and_log(
     start_members: Callable[[], Start], sample: Path, tmp_path: Path, with_checkpoints: bool
 ) -> None:

@@ -11,10 +11,10 @@ from otpy.observer import pages
 from otpy.observer.poller import ClusterPoller
 from tests.released.inspected import NEW, OLD, folder_of
 from tests.released.members import Start
-from tests.released.released import RELEASES, long_unless_latest
+from tests.released.released import RELEASES
 
 
-@pytest.fixture(scope="module", params=[*map(long_unless_latest, RELEASES)])
+@pytest.fixture(scope="module", params=RELEASES)
 def poller(
     request: pytest.FixtureRequest, start_members: Callable[[], Start]
 ) -> Iterator[ClusterPoller]:

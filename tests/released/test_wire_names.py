@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.released.members import CURRENT, HERE, home_of
-from tests.released.released import LATEST
+from tests.released.released import LATEST, long_unless_latest
 from tests.released.signatures import RECORD, RECORDS, Parameters, read
 
 NEW_MODULE = """
@@ -67,8 +67,8 @@ def test_the_current_version_reads_and_sends_each_name_as_it_was_released() -> N
     ] == []
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("release", RECORDS)
+@pytest.mark.second_tier
+@pytest.mark.parametrize("release", [*map(long_unless_latest, RECORDS)])
 def test_the_record_is_what_the_release_has(release, tmp_path_factory) -> None:
     assert run(home_of(release, tmp_path_factory)) == RECORDS[release]
 
