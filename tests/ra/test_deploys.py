@@ -101,7 +101,8 @@ def test_an_answered_command_survives_a_majority_that_has_ignored_it(programs, f
         programs.awaits("b", 10, "state.cents")
     programs.lead("b")
     programs.command("a", "'deposit'")
-    if field == "bonus":
+    if field == "bonus":  # wait for the comparison after the deposit; docs/raft.md states the limit
+        programs.awaits("a", 1, "state.cents")
         compared = "node.own(ra.Members).table['shop'].applier"
         unconfirmed = f"__import__('otpy').sys.get_state({compared}).replicated.unconfirmed"
         eventually(lambda: programs.ask("a", f"not {unconfirmed}"))
