@@ -28,7 +28,7 @@ def pytest_addoption(parser):
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config):
     """Give ``-n auto`` more workers than a small machine has cores, because many tests wait."""
-    return {"first": 4, "second": 8}.get(config.getoption("tier"))
+    return {"first": 5, "second": 8}.get(config.getoption("tier"))
 
 
 def pytest_configure(config):

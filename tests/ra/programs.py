@@ -3,12 +3,12 @@
 import json
 import os
 import subprocess
-import sys
 import zlib
 
 import pytest
 
 from otpy.testing import eventually
+from tests import forking
 from tests.released.members import home_of
 
 NODES = [f"{name}@127.0.0.1" for name in "abc"]
@@ -40,16 +40,18 @@ class Programs:
         if not release.exists():
             release.mkdir()
             (release / "shop.py").write_text(code)
-        path = os.pathsep.join(map(str, (home_of(otpy, self.folders), release)))
+        program = f"import sys; sys.path.append({str(release)!r})\n{prelude}{NODE}"
+        env = {**os.environ, "PYTHONPATH": home_of(otpy, self.folders), "PYTHONSAFEPATH": "1"}
         for name in names:
             with (self.folder / f"{name}.log").open("a") as log:
-                self.running[name] = subprocess.Popen(
-                    [sys.executable, "-c", prelude + NODE, name, str(self.folder)],
-                    env={**os.environ, "PYTHONPATH": path, "PYTHONSAFEPATH": "1"},
+                self.running[name] = forking.Forked(
+                    ["-c", program, name, self.folder],
+                    (*forking.NODE, "otpy.ra"),
+                    env=env | {"PYTHONHASHSEED": ord(name) % 2},  # members must agree all the same
+                    cookie="x" * 32,
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     stderr=log,
-                    text=True,
                 )
         for name in names:
             self.ask(name, "None")

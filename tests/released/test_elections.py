@@ -2,7 +2,6 @@
 
 import os
 import subprocess
-import sys
 from contextlib import ExitStack
 from urllib.parse import urlsplit
 
@@ -10,6 +9,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.election.fixtures import STORES, servers  # noqa: F401 - a fixture
+from tests.forking import Forked
 from tests.released.members import home_of
 from tests.released.released import LATEST, SECOND
 
@@ -47,36 +47,32 @@ with otpy.Node(f"{who}@127.0.0.1") as node, node.attached():
     print(os.path.dirname(os.path.dirname(otpy.__file__)), flush=True)
     sys.stdin.read()
 """
+ENDS = ("stop", "stop", "kill", "kill")  # of the leaders, so that each version has both
 SHARED = [(store, LATEST) for store in STORES]
 SHARED += [(store, SECOND) for store in ("etcd", "consul", "postgres", "kubernetes")]
 
 
-@pytest.mark.parametrize(
-    ("store", "release", "ends"),
-    [(store, LATEST, "stop-kill") for store in STORES]
-    + [pytest.param(*pair, "stop-stop-kill-kill", marks=pytest.mark.long) for pair in SHARED],
-)
+@pytest.mark.parametrize(("store", "release"), SHARED)
 def test_the_versions_take_turns_after_a_stop_and_after_a_kill(
     store,
     release,
-    ends,
     servers,  # noqa: F811
     tmp_path,
     tmp_path_factory,
 ):
-    server, log = servers(store), tmp_path / f"{release}-{ends}"
+    server, log = servers(store), tmp_path / release
     address = f"127.0.0.1:{getattr(server, 'port', None) or urlsplit(server.url).port}"
     log.touch()
 
     def start(version, who):
         home = home_of(version, tmp_path_factory)
-        program = subprocess.Popen(
-            [sys.executable, "-P", "-c", CANDIDATE, store, address, log.name, who],
+        program = Forked(
+            ["-c", CANDIDATE, store, address, log.name, who],
+            ("otpy.election.behaviour",),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            text=True,
             cwd=tmp_path,
-            env={**os.environ, "PYTHONPATH": str(home)},
+            env={**os.environ, "PYTHONPATH": home, "PYTHONSAFEPATH": "1"},
         )
         stack.enter_context(program)
         stack.callback(program.kill)
@@ -92,7 +88,7 @@ def test_the_versions_take_turns_after_a_stop_and_after_a_kill(
     with ExitStack() as stack:
         leader = start("current", "n0")  # in PostgreSQL it creates the table
         leads("n0")
-        for number, end in enumerate(ends.split("-"), 1):
+        for number, end in enumerate(ENDS, 1):
             follower = start(release if number % 2 else "current", f"n{number}")
             if end == "stop":
                 leader.stdin.close()

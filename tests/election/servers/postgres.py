@@ -1,5 +1,6 @@
 """PostgreSQL, and PgBouncer in front of it, on ports of their own."""
 
+import atexit
 import os
 import shutil
 import signal
@@ -7,6 +8,7 @@ import subprocess
 import tempfile
 import time
 from contextlib import closing
+from functools import cache
 from pathlib import Path
 
 import psycopg
@@ -33,13 +35,28 @@ def run(program, *args):
     subprocess.run(command, check=True, capture_output=True, timeout=60, cwd="/", **USER)
 
 
+def new_directory():
+    """Return a directory for a server, because pytest's are closed to other users."""
+    directory = Path(tempfile.mkdtemp(prefix="otpy-postgres-"))
+    if USER:
+        shutil.chown(directory, **USER)
+    return directory
+
+
+@cache
+def empty_data():
+    """Return the data of a new server, which is quicker to copy than to make again."""
+    directory = new_directory()
+    atexit.register(shutil.rmtree, directory, ignore_errors=True)
+    run("initdb", "--no-sync", "-A", "trust", "-U", "postgres", directory / "data")
+    return directory / "data"
+
+
 class Program:
-    """A server, with a directory of its own because pytest's are closed to other users."""
+    """A server in a directory of its own."""
 
     def __init__(self):
-        self.directory = Path(tempfile.mkdtemp(prefix="otpy-postgres-"))
-        if USER:
-            shutil.chown(self.directory, **USER)
+        self.directory = new_directory()
         self.port = free_port()
         self.process = None
 
@@ -116,7 +133,7 @@ class Server(Program):
         super().__init__()
         self.data = self.directory / "data"
         if source is None:
-            run("initdb", "--no-sync", "-A", "trust", "-U", "postgres", self.data)
+            subprocess.run(["cp", "-a", empty_data(), self.data], check=True)
         else:
             run("pg_basebackup", "--no-sync", "-cfast", "-R", "-d", source.url(), "-D", self.data)
         self.start()

@@ -83,7 +83,7 @@ def _without_ends(entry):
 
 # ``first`` is the seed that shows it at present, soon.
 @pytest.mark.second_tier
-@pytest.mark.parametrize(("rank", "first"), [(_only_the_epoch, 40), (_without_ends, 27)])
+@pytest.mark.parametrize(("rank", "first"), [(_only_the_epoch, 100), (_without_ends, 75)])
 def test_a_wrong_order_of_entries_is_found(monkeypatch, rank, first):
     monkeypatch.setattr(table, "_rank", rank)
     for seed in range(first, first + 600):
