@@ -17,6 +17,7 @@ from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 
 LOG = logger("otpy.gen_stage")
+REFUSAL_PAUSE = 5.0  # seconds until a refused consumer with "resubscribe" tries again
 
 
 def refuse(node: Node, peer: str) -> tuple[str, str]:
@@ -26,6 +27,15 @@ def refuse(node: Node, peer: str) -> tuple[str, str]:
     LOG.error("%s", line)
     erpc.cast(peer, warnings.warn, line)  # a stage does not log the end of a subscription
     return "outdated_node", text
+
+
+def is_refusal(reason: object) -> bool:
+    """Return whether a subscription has ended with the reason that ``refuse`` gives."""
+    match reason:
+        case (str("outdated_node"), str()):
+            return True
+        case _:
+            return False
 
 
 def cancel_if_outdated(node: Node, producer: Pid | At, ref: Ref) -> None:

@@ -226,14 +226,14 @@ class Stream(ClosingIterator, Generic[T]):
         assert upstream.end is not None
         kind, reason = upstream.end
         subscription = upstream.subscription
+        if kind == "cancel":
+            process.demonitor(subscription.ref, flush=True)
+            process.send(subscription.pid, Leave(subscription.ref, reason))
         now = current().node.clock.now()
         again = upstream.again(now)
         if again is not None:
             self._absent.append((now + again.pause, again))
             return
-        if kind == "cancel":
-            process.demonitor(subscription.ref, flush=True)
-            process.send(subscription.pid, Leave(subscription.ref, reason))
         if not is_shutdown(reason) and upstream.options.cancel != "temporary":
             self._fail(upstream, reason)
 

@@ -7,7 +7,7 @@ from otpy.behaviours._departure import Departures
 from otpy.behaviours._machines.supervision import is_demotion
 from otpy.gen_stage._items import FIRST_PAUSE, LAST_PAUSE, Again, SubscribeTo
 from otpy.gen_stage._messages import Drain, Options, Subscribe, Subscription
-from otpy.gen_stage._outdated import cancel_if_outdated
+from otpy.gen_stage._outdated import REFUSAL_PAUSE, cancel_if_outdated, is_refusal
 from otpy.gen_stage._unreadable import UnreadableEvents
 from otpy.runtime.names import where
 from otpy.runtime.node import Node
@@ -59,12 +59,11 @@ class Upstream:
     def again(self, now: float) -> Again | None:
         """Return when to subscribe again after the end; None if that is not wanted or possible."""
         assert self.end is not None
-        if (
-            self.options.cancel != "resubscribe"
-            or self.end[0] != "down"
-            or isinstance(self.request.producer, Pid)
-        ):
+        if self.options.cancel != "resubscribe" or isinstance(self.request.producer, Pid):
             return None
+        kind, reason = self.end
+        if kind != "down":
+            return Again(self.request, REFUSAL_PAUSE) if is_refusal(reason) else None
         brief = now - self.since < LAST_PAUSE  # as if the producer crashed at each subscription
         return Again(self.request, LAST_PAUSE if brief else FIRST_PAUSE)
 
