@@ -12,8 +12,16 @@ from contextlib import contextmanager, suppress
 
 from otpy.terms.errors import StoreError
 
+LOCKED = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
 RUNNING_TIME = 0.5  # seconds after its last sign for which a statement may still be running
 PROGRESS_STEPS = 100_000  # steps of SQLite's virtual machine between two signs of a statement
+
+
+def is_locked_out(error: BaseException | None) -> bool:
+    """Return whether an error, or its cause, says that another connection has SQLite's lock."""
+    if isinstance(error, sqlite3.Error):
+        return getattr(error, "sqlite_errorcode", 0) & 0xFF in LOCKED
+    return error is not None and is_locked_out(error.__cause__)
 
 
 class JobLock:

@@ -335,7 +335,7 @@ class Jobs:
         if job.stopped is not None:
             return Outcome("interrupted", job.stopped)
         if job.effect.is_cut_off:
-            return self.cut_off(job, f"its transaction lost the connection to the ledger: {text}")
+            return self.cut_off(job, f"its transaction could not reach the ledger: {text}")
         pause = self.pause_after(job) if claim.attempt < entry.max_attempts else None
         if pause is None:
             LOG.error("%s: %s failed: %s", self.node.name, claim.id, text)

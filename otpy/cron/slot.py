@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any, NoReturn, TypeVar
 
+from otpy.cron._sqlite_lock import is_locked_out
 from otpy.cron.ledger import Claim, End, Ledger, Turn
 from otpy.runtime._current import current_or_none
 from otpy.runtime.framework import JOINED
@@ -14,6 +15,7 @@ from otpy.terms.errors import BadArgument, OtpyError, StoreError, StoreRefused
 
 T = TypeVar("T")
 LEAST_IDLE_LIMIT = 6.0  # seconds for which a job's transaction may be silent, with any claim_time
+LOCK_WAIT = 300.0  # further seconds for SQLite's lock; limited, because the job itself may hold it
 RETRY_INTERVAL = 0.5  # seconds between two attempts to reach the ledger
 
 
@@ -52,11 +54,13 @@ class Slot:
         A living job may pause inside the block for any time. The transaction of a killed job is
         rolled back; on Django's connection to a server, only when its thread leaves the block.
 
-        The block waits for a ledger that is unreachable or locked for ``claim_time``, and at least
-        6 s. After the same time a server rolls it back if the whole program is frozen or cut off.
+        The block waits for an unreachable ledger for ``claim_time``, and at least 6 s. After the
+        same time a server rolls it back if the whole program is frozen or cut off.
         PostgreSQL does not notice a freeze within psycopg's ``stream``, ``copy``, ``executemany``
         or ``pipeline``. MySQL takes a job for frozen that leaves results unread for so long, such
         as those of an ``SSCursor`` or of a procedure.
+
+        For an SQLite file that is locked, the block waits five minutes longer.
         """
         return self._transaction()
 
@@ -156,14 +160,16 @@ class SlotTransaction:
             return turn.is_done(self.claim)
 
     def _patiently(self, action: Callable[[], T]) -> T:
-        until = time.monotonic() + self.database.idle_limit
+        me, until = current_or_none(), time.monotonic() + self.database.idle_limit
         while True:
             try:
                 return action()
             except StoreError as error:
                 if isinstance(error, StoreRefused):
                     raise
-                if time.monotonic() >= until:
+                # While the file is locked, no node can take the claim away.
+                waits_for_lock = is_locked_out(error) and me is not None and me.alive
+                if time.monotonic() >= until + (LOCK_WAIT if waits_for_lock else 0.0):
                     self.effect.is_cut_off = True
                     raise
             time.sleep(RETRY_INTERVAL)

@@ -18,7 +18,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from otpy.cron._sqlite_lock import JobLock
+from otpy.cron._sqlite_lock import LOCKED, JobLock
 from otpy.cron.database import SCHEMA, STATE_FORMAT, Database, Row, check_format, stored_format
 from otpy.runtime import resources
 from otpy.runtime._current import current_or_none
@@ -34,7 +34,6 @@ LASTING = (  # errors that do not pass by themselves
     sqlite3.SQLITE_PERM,
     sqlite3.SQLITE_READONLY,
 )
-LOCKED = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
 LOCK_PAUSE = 0.002  # seconds until a transaction tries again to begin
 CREATION_TIME = 10.0  # seconds for which an empty file may be one that another program creates
 MAX_CHECKED_BYTES = 8 << 20  # of a file that is checked at the start, which keeps it locked

@@ -351,6 +351,25 @@ def test_a_job_that_pauses_in_its_transaction_commits_once_and_costs_no_node_its
     assert not any(map(world.problems, world.sim.nodes))
 
 
+@pytest.mark.second_tier
+@pytest.mark.parametrize(
+    ("timeout", "state", "written"), [(None, "done", [1, 1, 2]), (30.0, "failed", [1, 1])]
+)
+def test_a_job_waits_for_the_lock_of_one_that_pauses_until_it_is_killed(timeout, state, written):
+    def waits(slot):
+        process.sleep(1.0)
+        with slot.transaction() as connection:
+            connection.execute("INSERT INTO effect VALUES (2)")
+
+    world = World()
+    change(world, "CREATE TABLE effect (attempt INT)")
+    options = {"name": "waits", "timeout": timeout}
+    world.start([(ONCE, pauses, {"name": "pauses"}), (ONCE, waits, options)])
+    world.until("2026-01-01T00:03:00")
+    assert [number for (number,) in effects(world)] == written
+    assert sorted(states(world)) == [("done", 1), (state, 1)]
+
+
 def test_a_node_whose_job_keeps_the_ledger_locked_stops_in_time_and_records_its_jobs():
     world = World()
     change(world, "CREATE TABLE effect (attempt INT)")
