@@ -1,0 +1,72 @@
+"""Which server a URL names, and how strictly its certificate is checked. Nothing connects."""
+
+import ssl
+
+import pytest
+
+from otpy.election._http import endpoints_of
+from otpy.election._mysql_url import mysql_url
+from otpy.election._redis_url import redis_url
+from otpy.terms.errors import BadArgument
+
+
+@pytest.mark.parametrize(
+    ("urls", "port", "tls", "meant"),
+    [
+        ("a, b:7\nhttps://c/x/,", 5, False, "http://a:5 http://b:7 https://c:5/x"),
+        (["a", "http://b"], None, True, "https://a:443 http://b:80"),
+        ("[::1]:7,unix:///a.sock", 5, True, "https://[::1]:7 unix:///a.sock"),
+    ],
+)
+def test_an_http_address_gets_the_scheme_and_port_that_it_lacks(urls, port, tls, meant):
+    found = endpoints_of("Store", urls, port, tls)
+    assert [(str(one), one.tls) for one in found] == [(u, "https" in u) for u in meant.split()]
+
+
+@pytest.mark.parametrize(
+    "url",
+    ["", "a:x", "u@a", ":p@a", "a?t=1", "a#b", "ftp://a", "http://", "unix://", "unix://a/b"],
+)
+def test_a_bad_http_address_is_refused_with_a_hint_if_it_may_hold_a_secret(url):
+    with pytest.raises(BadArgument, match="expected a URL") as raised:
+        endpoints_of("Store", url, 5, False)
+    assert ("option of its own" in str(raised.value)) == (url in ("u@a", ":p@a", "a?t=1"))
+
+
+@pytest.mark.parametrize(("parse", "scheme"), [(mysql_url, "mysql"), (redis_url, "redis")])
+def test_a_port_is_a_number_from_1_to_65535(parse, scheme):
+    assert parse(f"{scheme}://:1,[::1]:65535/0").hosts == [("localhost", 1), ("::1", 65535)]
+    for port in (0, 65536, "x"):
+        with pytest.raises(BadArgument, match="port"):
+            parse(f"{scheme}://a:{port}/0")
+
+
+@pytest.mark.parametrize(
+    ("query", "needs_tls", "verification"),
+    [
+        ("", False, "none"),
+        *((f"ssl={word}", True, "none") for word in ("1", "True", "yes")),
+        *((f"ssl={word}", False, None) for word in ("0", "False", "no")),
+        ("ssl_disabled=1", False, None),
+        ("sslmode=VERIFY-CA", True, "authority"),
+        ("ssl_verify_cert=1", True, "identity"),
+        ("ssl_verify_cert=1&ssl_check_hostname=0", True, "authority"),
+        ("ssl_verify_identity=1", True, "identity"),
+    ],
+)
+def test_the_tls_options_of_mysql_decide_what_is_verified(query, needs_tls, verification):
+    url = mysql_url(f"mysql://a/db?{query}")
+    assert (url.needs_tls, url.tls and url.tls.verification) == (needs_tls, verification)
+
+
+@pytest.mark.parametrize(
+    ("url", "mode", "checks_name"),
+    [
+        ("redis://a?ssl=1", ssl.CERT_REQUIRED, True),
+        ("rediss://a?ssl_check_hostname=no", ssl.CERT_REQUIRED, False),
+        ("rediss://a?ssl_cert_reqs=CERT_NONE", ssl.CERT_NONE, False),
+    ],
+)
+def test_the_tls_options_of_redis_decide_what_is_verified(url, mode, checks_name):
+    context = redis_url(url).tls.context()
+    assert (context.verify_mode, context.check_hostname) == (mode, checks_name)
