@@ -7,10 +7,11 @@ import pytest
 
 from otpy import process
 from otpy.cron.database import micros, span
-from tests.cron.test_outages import ONCE, change, faults  # noqa: F401 - a fixture
+from tests.cron.ledger_faults import change
 from tests.cron.virtual import HOUR, Ran, World
 
 pytestmark = pytest.mark.usefixtures("quiet_log")
+ONCE = "1 0 * * *"
 EACH_SECOND = "* * * * * *"
 
 
@@ -61,7 +62,7 @@ def test_a_node_of_0_2_that_has_just_died_delays_no_job(after_a_refusal):
     assert holders(world) == ["a@sim"]
 
 
-def test_a_node_that_was_taken_for_dead_and_returns_while_it_stops_is_not_outdated(faults):  # noqa: F811
+def test_a_node_that_was_taken_for_dead_and_returns_while_it_stops_is_not_outdated(faults):
     """Such a node renews a row without a crontab, in 0.3 as in this version."""
     job, world = Ran(), World()
     world.start([(ONCE, Ran(HOUR), {"name": "slow"})], "b@sim", shutdown=60.0)

@@ -4,8 +4,8 @@ import pytest
 
 from otpy.ra._machines.messages import Appended, Membership, PreVote, Vote
 from otpy.ra._machines.state import Read
+from tests.ra.pure.raft_bench import Bench
 from tests.ra.pure.raft_groups import Group
-from tests.ra.pure.test_raft import Bench
 
 pytestmark = pytest.mark.parametrize("names", ["ab", "abcd", "abcdef"])
 
