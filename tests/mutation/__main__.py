@@ -19,7 +19,16 @@ CHECKOUT = Path(__file__).parents[2]
 CODE = [f"otpy/{subject}/**/*.py" for subject in SUBJECTS]
 TESTS = [
     *(f"tests/{folder}/**/test_*.py" for folder in (*SUBJECTS, "unreadable")),
+    "tests/behaviours/test_calls_after_a_lost_node.py",
+    "tests/cluster/test_one_job_at_a_time.py",
     "tests/conformance/test_global*.py",
+    "tests/conformance/test_node_start_names.py",
+    "tests/inspection/test_names.py",
+    "tests/released/test_formats.py",
+    "tests/released/test_outdated_*.py",
+    "tests/telemetry/test_each_event.py",
+    "tests/test_secrets.py",
+    "tests/test_timedelta.py",
     *(f"tests/testing/test_simulated_{of}.py" for of in ("elections", "global", "leases", "raft")),
 ]
 

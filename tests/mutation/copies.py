@@ -27,6 +27,7 @@ def snapshot(checkout):
         for name in ("otpy", "tests", "examples", "docs"):
             shutil.copytree(checkout / name, root / name)
         shutil.copy(checkout / "pyproject.toml", root)
+        (root / ".git").write_text(f"gitdir: {checkout / '.git'}")  # for the code of the releases
         yield root
 
 
