@@ -57,7 +57,7 @@ def entries(node: Node, own: bool) -> Iterator[dict[str, Any]]:
     """Yield the entries with their next and last slots. Nobody leads one."""
     if own:
         return
-    for scheduler in list(node.own(Crontabs).schedulers):
+    for scheduler in _living(node).values():
         running = [job.claim.name for job in list(scheduler.jobs.running.values())]
         for name, planned in list(scheduler.planned.items()):
             yield item(
