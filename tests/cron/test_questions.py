@@ -77,3 +77,19 @@ def test_the_names_of_a_node_include_its_entries_which_nobody_leads(world):
     (mail,) = listing(False)
     assert (mail["last"][11:16], mail["next"][11:16], mail["running"]) == ("00:01", "01:01", 0)
     assert list(listing(True)) == []
+
+
+def test_the_names_of_a_node_do_not_include_the_entries_of_a_cron_that_has_ended(world):
+    uncollected = world.sim.run(sys.get_state, "otpy_cron")
+    world.stop()
+    assert list(uncollected.node.listings["cron"](False)) == []
+
+
+def test_the_overview_counts_all_entries_and_has_unhealthy_stored_ones_first(world):
+    world.ask("add", "weekly", "gone", every=HOUR, args=[1], kwargs={"to": "me", "password": "pw"})
+    answer = ask(world, "cron")
+    assert [one["name"] for one in answer["items"]] == ["mail", "weekly", "report"]
+    assert answer["total"] == 3
+    shown = answer["items"][1]["job"]
+    assert shown.startswith("gone(1, to='me', password=")
+    assert "pw" not in shown
