@@ -124,3 +124,56 @@ def test_a_call_from_another_node_keeps_its_place_while_further_requests_arrive(
         return task.await_many(calls)
 
     assert len(sim.call("b@sim", call_thrice)) == 3
+
+
+@in_virtual_time
+def test_the_timeout_counts_for_each_request_and_not_while_it_waits_or_the_worker_is_free():
+    pid = pool.start_link(Sleeper, 0, size=1, timeout=1)
+    workers = task.await_many([task.async_(gen_server.call, pid, 0.9) for _ in range(3)])
+    process.sleep(10)
+    assert workers == pool.status(pid)["workers"] * 3
+
+
+@in_virtual_time
+def test_a_cast_that_exceeds_the_timeout_is_not_repeated_and_a_later_crash_keeps_its_reason():
+    pid, began = pool.start_link(Sleeper, 0, size=1, timeout=1), now()
+    gen_server.cast(pid, 100)
+    with pytest.raises(CallExit) as failed:
+        gen_server.call(pid, "no number")
+    assert "worker_timeout" not in str(failed.value)
+    assert now() - began == pytest.approx(1, abs=0.01)
+
+
+@pytest.mark.parametrize("answers", [False, True])
+@in_virtual_time
+def test_a_free_worker_that_ends_again_pauses_unless_it_has_answered_in_between(answers):
+    pid, free = pool.start_link(Sleeper, 0, size=1), []
+    for _ in range(2):
+        if answers:
+            gen_server.call(pid, 0)
+        process.exit(pool.status(pid)["workers"][0], "kill")
+        process.sleep(0.001)
+        free.append(pool.status(pid)["free"])
+    assert free == [1, int(answers)]
+    assert (supervisor.which_children(pid)[0].pid == "restarting") is not answers
+
+
+@in_virtual_time
+def test_a_pool_is_a_problem_from_its_first_refusal_until_a_worker_is_free():
+    pid, seen = pool.start_link(Sleeper, 0, size=1, max_waiting=1), []
+    for _ in range(3):
+        gen_server.cast(pid, 1)
+    for _ in range(3):
+        process.sleep(0.7)
+        seen.append(problems())
+    assert seen == [["pool_full"], ["pool_full"], []]
+
+
+@in_virtual_time
+def test_a_pool_under_a_supervisor_has_its_name_as_id_and_all_its_options():
+    assert pool.child_spec(Sleeper).id is Sleeper
+    spec = pool.child_spec(Sleeper, 0, name="ocr", size=1, max_requests=1, timeout=1)
+    assert supervisor.which_children(supervisor.start_link([spec]))[0].id == "ocr"
+    assert gen_server.call("ocr", 0) != gen_server.call("ocr", 0)
+    with pytest.raises(CallExit, match="worker_timeout"):
+        gen_server.call("ocr", 2)
