@@ -1,5 +1,7 @@
 """The fixtures that the tests of this folder get without an import."""
 
 from tests.ra.clusters import cluster, nodes
+from tests.ra.simulated_counters import counters
+from tests.simulations import simulated
 
-__all__ = ["cluster", "nodes"]
+__all__ = ["cluster", "counters", "nodes", "simulated"]
