@@ -6,7 +6,7 @@ import pytest
 
 from otpy.cron import pruning
 from otpy.cron.deploy import MAX_WARNINGS
-from tests.cron.test_outages import change
+from tests.cron.ledger_faults import change
 from tests.cron.virtual import DAY, HOUR, Ran, World
 
 SLOW = {"poll": HOUR, "claim_time": DAY}  # less to simulate
