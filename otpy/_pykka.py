@@ -327,6 +327,9 @@ class ActorServer(GenServer[pykka.ThreadingActor]):
     def _otpy_succeeded_by(self, module: type[Any]) -> NoReturn:
         raise CodeChangeRefused(("not_supported", type(self.attended.actor).__qualname__))
 
+    def _otpy_sees_messages(self) -> bool:
+        return True
+
     def handle_continue(self, arg: Any, actor: pykka.ThreadingActor) -> Any:
         self.attended.set_up()
         return self.attended.ended()

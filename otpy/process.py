@@ -434,6 +434,14 @@ def unlink(pid: Pid) -> None:
     """Remove the link; no ``Exit`` of ``pid`` arrives after this returns."""
     checked_pid(pid, "unlink")
     me = current()
+    if me.term is not None:
+        me.term.unlinked(me, pid)
+    _unlink_to_end(pid)
+
+
+def _unlink_to_end(pid: Pid) -> None:
+    """Remove a link. The process stays in its term, so that a successor waits for its code."""
+    me = current()
     number = next(me.node.numbers)
     with me.owned:
         linked = me.links is not None and me.links.pop(pid, 0) is None

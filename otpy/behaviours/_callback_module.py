@@ -137,6 +137,11 @@ class ChildClass:
         if hide_state is not None:
             check_flag(f"class {cls.__name__}: hide_state", hide_state)
             cls._otpy_hides_state = hide_state
+        if "election" in options:
+            raise BadArgument(
+                f"class {cls.__name__}: only a Leader has the class option 'election'; give it to "
+                f"the child instead: supervisor.child_spec({cls.__name__}, election=...)"
+            )
         unknown = sorted(set(options) - {*OPTIONS})
         if unknown:
             *most, last = (*cls._otpy_own_options, *OPTIONS)
@@ -257,6 +262,11 @@ class CallbackModule(ChildClass):
     ) -> "tuple[CallbackModule, Any]":
         """Return the new callbacks and state for ``sys.change_code``."""
         raise CodeChangeRefused(("not_supported", type(self).__qualname__))
+
+    def _otpy_sees_messages(self) -> bool:
+        """Return whether a message, such as an ``Exit``, reaches a callback of the user."""
+        handler = getattr(type(self), "handle_info", None)
+        return not str(getattr(handler, "__module__", "")).startswith("otpy.")
 
     def _otpy_callback_class(self) -> type:
         """Return the class whose ``init`` is the initial call in reports."""

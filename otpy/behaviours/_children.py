@@ -355,10 +355,9 @@ def _is_ending(pid: Pid) -> bool:
 
 
 def _start(me: Process, child: Child, extra: tuple[Any, ...]) -> tuple[bool, Any]:
-    function, args = child.spec.start
     me.standby_allowed = child.restart
     try:
-        result = function(*extra, *args)
+        result = child.spec._otpy_start(extra)
     except Ignored:
         return True, (None, None)
     except StartError as failed:
@@ -490,7 +489,7 @@ class _Stopping:
                     self.waiting[ref] = child
                     if child.spec.shutdown_timeout:
                         self.by_timeout.setdefault(child.spec.shutdown_timeout, []).append(ref)
-                    process.unlink(child.pid)
+                    process._unlink_to_end(child.pid)
                     if child.spec.shutdown_timeout == 0.0:
                         process.exit(child.pid, KILL)
                     else:

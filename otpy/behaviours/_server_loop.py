@@ -4,7 +4,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from otpy.behaviours import _standby, _sys_protocol
+from otpy.behaviours import _sys_protocol
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._loop import NOW, BehaviourLoop, Continued
 from otpy.behaviours._ticker import Ticker
@@ -19,6 +19,7 @@ from otpy.behaviours.results import (
     Reply,
     Stop,
 )
+from otpy.runtime._term import may_work
 from otpy.runtime.delivery import answer
 from otpy.runtime.marks import handles_message
 from otpy.runtime.process_state import (
@@ -112,7 +113,9 @@ class Loop(BehaviourLoop):
             self.ticker = Ticker(self.proc)
 
     def tick(self, ticker: Ticker) -> Any:
-        """Call ``handle_tick``, and set the timer when it has returned."""
+        """Call ``handle_tick``, unless a term has expired; set the timer when it has returned."""
+        if not may_work(self.proc):
+            return self.next_tick(ticker)
         rest = self._run(lambda _, state: self.module.handle_tick(state), None, ticker)
         return self.next_tick(ticker) if rest is None else self._ticked(rest, ticker)
 
@@ -275,8 +278,6 @@ class Loop(BehaviourLoop):
             await again
 
     def _done(self, result: Next[Any], item: Any) -> Any:
-        if type(item) is Exit and not isinstance(result, Stop):
-            _standby.warn_if_name_lost(self, item)
         if result is None:
             self.idle_timeout = None
             return None

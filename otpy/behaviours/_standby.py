@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._handover import decline
-from otpy.behaviours._machines.supervision import is_demotion
+from otpy.behaviours._name_term import NameTerm
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import hold, put_back
 from otpy.runtime.names import not_distributed
@@ -19,12 +19,11 @@ from otpy.runtime.offload import as_own_process, offload
 from otpy.runtime.process_state import Call, Process, is_task
 from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import NotAName
-from otpy.terms.messages import Exit, NameFree
+from otpy.terms.messages import NameFree
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NORMAL, is_shutdown, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import same
 
 if TYPE_CHECKING:
     from otpy.behaviours._loop import BehaviourLoop
@@ -141,7 +140,7 @@ async def _begin_async(loop: "BehaviourLoop", proc: "TaskProcess", standby: Stan
 
 def _begun(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
     if won:
-        return loop.run_init()
+        return _lead(loop, standby)
     holder = standby.holder
     if not standby.allowed:
         nobody = getattr(standby.service, "when_nobody", None) if holder is None else None
@@ -216,22 +215,12 @@ def _tried(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
     loop.standby = None
     loop.mark()
     put_back(loop.proc)
+    return _lead(loop, standby)
+
+
+def _lead(loop: "BehaviourLoop", standby: Standby) -> Any:
+    """Run ``init`` of a process that has got its name; a cluster-wide one begins a term."""
+    service = standby.service
+    if getattr(service, "scope", "node") == "cluster" or hasattr(service, "_otpy_spans_nodes"):
+        loop.proc.term = NameTerm(loop, standby)
     return loop.run_init()
-
-
-def warn_if_name_lost(loop: "BehaviourLoop", item: Exit) -> None:
-    """Warn if a server that traps exits goes on after the loss of its cluster-wide name.
-
-    Nobody finds it by the name any more, but its timers still fire, beside those of the new holder.
-    """
-    name = loop.name
-    if isinstance(name, Global) and is_demotion(item.reason) and same(item.reason[1], name.name):
-        LOG.warning(
-            "%s %s has lost the name %r (%s) and goes on, because it traps exits; another process "
-            "may do the same work. Let handle_info return Stop(message.reason) for this Exit; a "
-            "supervised child then waits for the name again",
-            type(loop.module).__qualname__,
-            loop.proc.pid,
-            name.name,
-            item.reason[0],
-        )

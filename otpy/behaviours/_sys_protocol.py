@@ -11,6 +11,7 @@ from time import localtime
 from typing import TYPE_CHECKING, Any, Protocol
 
 from otpy.behaviours._callback_module import CodeChangeRefused
+from otpy.behaviours._name_term import NAME_LOST, stop_if_lost
 from otpy.runtime._current import current, ends_caller
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
@@ -198,6 +199,9 @@ def handle(loop: "BehaviourLoop", item: System) -> None:
     proc = loop.proc
     if item.kind == LEAVE:
         raise ProcessExit(item.request)
+    if item.kind == NAME_LOST:
+        stop_if_lost(loop, item)
+        return
     proc.handling = item.from_  # so that the caller is notified if the process dies meanwhile
     if item.kind == "terminate":
         loop.stop(item.request, None)  # the caller gets the exit reason as its answer

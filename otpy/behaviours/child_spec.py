@@ -1,6 +1,7 @@
 """Child specifications: how a supervisor starts, restarts and stops a child."""
 
 from collections.abc import Callable, Mapping
+from importlib import import_module
 from itertools import islice
 from types import FunctionType, MethodType
 from typing import (
@@ -15,7 +16,7 @@ from typing import (
     overload,
 )
 
-from msgspec.structs import force_setattr, replace
+from msgspec.structs import astuple, force_setattr, replace
 
 from otpy.behaviours._machines.supervision import Restart
 from otpy.runtime._current import check_may_wait
@@ -44,6 +45,7 @@ OLD_FORM = ("id", "start", "restart", "shutdown", "type", "modules")  # OTP's ol
 SHUTDOWNS = ("brutal_kill", "infinity")
 Modules = tuple[Any, ...] | Literal["dynamic"]
 FORMS = "a class, (class, arg), a ChildSpec, or a dict with its keys"
+CANDIDATE_TIME = 1.0  # seconds that a candidate gets for its stop, beyond those of its child
 MAX_SEARCHED = 1_000  # parts of a start call that are searched for a class with ``hide_state``
 
 
@@ -80,6 +82,7 @@ class ChildFields(ChildOptions, total=False):
     start: tuple[Callable[..., Any], tuple[Any, ...]]
     type: Literal["worker", "supervisor"]
     modules: Modules | None
+    election: Any
 
 
 class ChildSpec(DataClass, frozen=True):
@@ -145,6 +148,55 @@ class ChildSpec(DataClass, frozen=True):
         owner = getattr(function, "__self__", None)
         return (owner if isinstance(owner, type) else getattr(function, "__module__", None),)
 
+    def _otpy_start(self, extra: tuple[Any, ...]) -> Any:
+        """Call the start function; ``extra`` comes before the child's own arguments."""
+        function, args = self.start
+        return function(*extra, *args)
+
+
+class ElectedSpec(ChildSpec, frozen=True):
+    """The specification of a child with ``election=``.
+
+    It is a class of its own, so that a node which does not know the option refuses the child. That
+    node would ignore a new field, and run the child without an election.
+    """
+
+    election: Any = None
+    __released_fields__: ClassVar[int] = 9
+
+    @property
+    def plain(self) -> ChildSpec:
+        """The specification without the election."""
+        return ChildSpec(*astuple(self)[:-1])
+
+    @property
+    def shutdown_timeout(self) -> float | None:
+        """Seconds to wait for the candidate, which stops the child within the child's own time."""
+        seconds = self.plain.shutdown_timeout
+        return None if seconds is None else seconds + CANDIDATE_TIME
+
+    def _otpy_start(self, extra: tuple[Any, ...]) -> Any:
+        return _candidates().start_link(self.election, self.plain, *extra)
+
+
+def _candidates() -> Any:
+    """Return the module that runs children under elections; the core does not import it."""
+    return import_module("otpy.election._child")
+
+
+def _with_fields(spec: ChildSpec, fields: dict[str, Any]) -> ChildSpec:
+    """Return a specification with some fields replaced, which may include ``election``."""
+    if "election" not in fields:
+        return replace(spec, **fields)
+    spec = spec.plain if isinstance(spec, ElectedSpec) else spec
+    election = fields.pop("election")
+    if election is None:
+        return replace(spec, **fields)
+    if spec.restart == "temporary":  # the default of a task, which would leave nobody to take over
+        backoff = True if spec.backoff is None else spec.backoff
+        fields = {"restart": "permanent", "backoff": backoff, **fields}
+    return ElectedSpec(*astuple(replace(spec, **fields)), election)
+
 
 def hides_arguments(start: Any) -> bool:
     """Return whether a start call involves a class with ``hide_state``.
@@ -209,6 +261,8 @@ def check(spec: ChildSpec) -> ChildSpec:
             backoff_of(spec.backoff)
         except BadArgument as bad:
             raise BadChildSpec(("invalid_backoff", spec.backoff), str(bad)) from None
+    if isinstance(spec, ElectedSpec):
+        _candidates().check_child(spec)
     return spec
 
 
@@ -283,6 +337,11 @@ def child_spec(
 def child_spec(child: Any, **overrides: Unpack[ChildFields]) -> ChildSpec:
     """Return the specification that a child stands for, with some fields replaced.
 
+    With ``election=``, such as ``Postgres("feed", url)``, the child runs only on the node that
+    leads. Its place in the supervisor is taken by a candidate, which starts the child in each term,
+    passes calls and casts on to it, and ends when the child does. A task, which is otherwise
+    "temporary", becomes "permanent" with ``backoff=True``.
+
     Type checkers find a misspelt key in ``(Class, {...})`` here, in ``Class.child_spec({...})`` and
     in ``ChildSpec(...)``. They cannot find one in a list of children; it raises when the list is
     used.
@@ -294,7 +353,7 @@ def child_spec(child: Any, **overrides: Unpack[ChildFields]) -> ChildSpec:
     unknown = [key for key in overrides if key not in _KEYS]
     if unknown:
         raise _unknown_key(unknown[0])
-    return check(replace(spec, **all_in_seconds(overrides)))
+    return check(_with_fields(spec, dict(all_in_seconds(overrides))))
 
 
 def _made(child: Any) -> ChildSpec:
@@ -309,7 +368,7 @@ def _made(child: Any) -> ChildSpec:
                 raise BadChildSpec(
                     f"missing_{key}", f"the child spec {shown(dict(child))} has no {shown(key)}"
                 )
-        return ChildSpec(**child)
+        return _with_fields(ChildSpec(child["id"], child["start"]), dict(child))
     if is_tuple(child) and len(child) == len(OLD_FORM):
         return ChildSpec(*child)
     module, arg = child if is_tuple(child) and len(child) == 2 else (child, None)
@@ -332,4 +391,4 @@ def _unknown_key(key: Any) -> BadChildSpec:
     return BadChildSpec(("unknown_key", key), f"{text}; expected {', '.join(_KEYS)}")
 
 
-_KEYS = ChildSpec.__struct_fields__
+_KEYS = ElectedSpec.__struct_fields__

@@ -1,6 +1,7 @@
 """Elections: one process at a time leads, by names of the cluster or by an outside store.
 
-Subclass ``Leader``, and give it an election such as ``Postgres`` or ``Etcd``.
+Give an election, such as ``Postgres`` or ``Etcd``, to any child with
+``supervisor.child_spec(child, election=...)``, or to a subclass of ``Leader``.
 
 ## Servers and credentials
 
@@ -18,7 +19,8 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from otpy.election._elector import LeaderChanged, Lease
-from otpy.election.behaviour import Election, Leader, call, leader, resign
+from otpy.election._once import once
+from otpy.election.behaviour import Election, Leader, call, leader, lease, resign
 from otpy.election.consul import Consul
 from otpy.election.etcd import Etcd
 from otpy.election.kubernetes import KubernetesLease
@@ -60,6 +62,8 @@ __all__ = [
     "StoreElection",
     "call",
     "leader",
+    "lease",
+    "once",
     "resign",
 ]
 

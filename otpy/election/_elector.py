@@ -29,6 +29,7 @@ from otpy.election._requests import GRACE, Answer, CheckHolder, Request, serve, 
 from otpy.election.store import Acquired, Holder, Lost, Now, StoreElection, Taken
 from otpy.global_ import _end_holders
 from otpy.global_._lease import NO_TOKEN, NoToken
+from otpy.runtime import _term
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
@@ -91,6 +92,25 @@ class Lease:
                 return False
 
 
+class ElectedTerm(_term.Term):
+    """The term of a leader, with the processes that it starts meanwhile."""
+
+    __slots__ = ("elector", "lease")
+
+    def __init__(self, holder: Process, name: Any, elector: Pid, lease: Any) -> None:
+        super().__init__(holder, name)
+        if isinstance(self.outer, ElectedTerm) and self.outer.holder is holder:
+            self.outer = self.outer.outer  # that was its previous term
+        self.elector = elector
+        self.lease = lease
+
+    def is_valid(self) -> bool:
+        return not self.is_over and bool(self.lease.valid())
+
+    def check(self) -> None:
+        process.send(self.elector, CheckHolder())
+
+
 # Messages. ``elector`` names the sender, because any process can send such an object.
 
 
@@ -146,7 +166,7 @@ class LeaderChanged(Notice):
 
 @dataclass(frozen=True, slots=True)
 class Surrendered:
-    """The candidate's ``surrendered`` has returned."""
+    """The candidate's ``surrendered`` has returned, and the processes of its term have ended."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -479,6 +499,15 @@ class Elector:
                 case Ended(term, why):
                     process.send(self.leader, LostTerm(self.pid, why))
                     self.surrendered(term, why)
+                    self.limit_members()
+
+    def limit_members(self) -> None:
+        """Have the processes of a lost term killed, in case the leader is too busy to end them."""
+        node = self.node
+        proc = node.procs.get(self.leader)
+        if proc is not None and isinstance(term := proc.term, ElectedTerm) and term.holder is proc:
+            due = node.clock.now() + _term.HAND_OVER_TIME
+            node.timers.arm(due, node.new_ref(), None, action=term.kill)
 
     def check_token(self, token: int | None) -> None:
         """Warn if a term, of any candidate, has a smaller token than the one seen before it."""

@@ -7,28 +7,29 @@ The way to elect is a class option, and the callbacks are the same for all:
         def surrendered(self, state): ...
 """
 
-import inspect
-from collections.abc import Iterable
+from collections.abc import Awaitable, Iterable
+from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, Unpack, cast, overload
 
-from otpy import process
+from otpy import global_, process
 from otpy.behaviours._callback_module import ClassOptions
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._handover import decline
 from otpy.behaviours._loop import NOW
+from otpy.behaviours._name_term import NameTerm
 from otpy.behaviours._requests import Request, Untyped
 from otpy.behaviours._server_loop import Loop
-from otpy.behaviours._ticker import Ticker
-from otpy.behaviours.results import UNSET, Next, NoReply
+from otpy.behaviours.results import UNSET, Next, NoReply, Stop
 from otpy.election import _elector
 from otpy.election._calls import call_leader
 from otpy.election._elector import (
     AreYouHere,
-    Elections,
+    ElectedTerm,
     Follows,
     FromElector,
     Here,
     Leads,
+    Lease,
     LostTerm,
     Options,
     Refused,
@@ -41,11 +42,13 @@ from otpy.election.store import StoreElection
 from otpy.gen_server import GenServer
 from otpy.process import Dest
 from otpy.runtime._current import check_may_wait, current, current_for_blocking
+from otpy.runtime._term import outwards
 from otpy.runtime.arguments import check_flag, check_seconds
 from otpy.runtime.marks import handles_message
 from otpy.runtime.names import where
 from otpy.runtime.process_state import Call, TracedCall
-from otpy.terms.errors import BadArgument, NoProcess
+from otpy.terms.awaitables import is_awaitable
+from otpy.terms.errors import BadArgument, NoProcess, NotRegistered
 from otpy.terms.handover import Proof, proof_of
 from otpy.terms.messages import Exit
 from otpy.terms.names import Global, pid_from_stored
@@ -67,9 +70,18 @@ class LeaderLoop(Loop):
 
     def __init__(self, module: Any, *rest: Any) -> None:
         super().__init__(module, *rest)
-        self.options: Options = module._otpy_options()  # raises in the caller of the start function
+        self.options = self.election_options()  # raises in the caller of the start function
         self.elector: Pid | None = None
         self.lease: Any = None  # of the term that ``elected`` was called for
+
+    def election_options(self) -> Options:
+        """Return the options for the elector."""
+        options: Options = self.module._otpy_options()
+        return options
+
+    def resign(self, elector: Pid) -> None:
+        """End the term. Any process of the node may call this."""
+        process.send(elector, Resign())
 
     def answer_starter(self, ok: bool, value: Any) -> None:
         """Answer the starter; after ``init`` only when the first request to the store is over."""
@@ -106,10 +118,6 @@ class LeaderLoop(Loop):
         if self.lease is not None:
             super().begin_ticks()
 
-    def tick(self, ticker: Ticker) -> Any:
-        """Skip a tick while the lease is not valid."""
-        return super().tick(ticker) if self.lease.valid() else self.next_tick(ticker)
-
     def _is_for_another(self, tag: int) -> bool:
         """Return whether a call is meant for the leader, and this process does not lead now."""
         proof = proof_of(tag)
@@ -127,14 +135,18 @@ class LeaderLoop(Loop):
         match item:
             case Leads(lease=lease):
                 self.lease = lease
+                name = self.options.election.name
+                self.proc.term = ElectedTerm(self.proc, name, item.elector, lease)
                 self.begin_ticks()
                 return self._run(lambda _, state: self.module.elected(state, lease), item, item)
             case LostTerm():
                 try:
-                    self._surrender()
+                    result = self._surrender()
                 except BaseException as error:  # noqa: BLE001 - ends this process, with a report
                     self.crash(error, item)
-                process.send(item.elector, Surrendered())
+                if self.is_async and is_awaitable(result):
+                    return self._awaited(result, item, self._follow)
+                self._follow(result, item)
             case Refused(why=why):
                 self.stop(("election_refused", why), item)
             case AreYouHere():
@@ -149,28 +161,60 @@ class LeaderLoop(Loop):
             self.proc.deferred.pop(self.starter.ref, None)
         super().answer_starter(True, self.proc.pid)
 
-    def _surrender(self) -> None:
-        """Call ``surrendered`` if a term has begun."""
-        if self.lease is None:
-            return
+    def _surrender(self) -> Any:
+        """Call ``surrendered`` if a term has begun; return its result, which may be awaitable."""
+        if self.lease is None or self.proc.term is None:
+            return None
         self.lease = self.ticker = None
-        result: Any = self.module.surrendered(self.state)
-        if isinstance(result, NoReply):
+        self.proc.term.close()
+        return self.module.surrendered(self.state)
+
+    def _keep_state(self, result: Any) -> None:
+        """Take the state from the result of ``surrendered``. Raises ``BadArgument``."""
+        if isinstance(result, (NoReply, Stop)):
             returned: NoReply[Any] = cast("Any", result)
             if returned.state is not UNSET:
                 self.state = returned.state
         elif result is not None:
             raise BadArgument(
-                f"surrendered returned {shown(result)}; expected NoReply(state) or None"
+                f"surrendered returned {shown(result)}; expected NoReply(state), Stop or None"
             )
+
+    def _follow(self, result: Any, item: LostTerm) -> None:
+        """End the processes of the term; after that the elector gives the lease back."""
+        try:
+            self._keep_state(result)
+        except BadArgument as error:
+            self.crash(error, item)
+        if isinstance(result, Stop):
+            self.stop(result.reason, item)
+        proc, term = self.proc, self.proc.term
+        done = partial(proc.node.delivery.put_message, item.elector, Surrendered())
+        if term is None or not term.close():
+            done()
+            return
+        # A follower must not take the end of its tasks for a failure, and start them again.
+        ending = {*(member.pid for member in term.members.copy()), *term.elsewhere}
+        for ref, monitor in (proc.monitors or {}).copy().items():
+            if monitor.target in ending and ref in (proc.aliases or ()):
+                process.demonitor(ref, flush=True)
+        term.end(done)
 
     def ends_in_order(self, sender: Pid) -> bool:
         """Return whether an exit signal lets ``surrendered`` run: each one does during a term."""
         return self.lease is not None or super().ends_in_order(sender)
 
     def run_terminate(self, reason: Any) -> Any:
-        self._surrender()
+        result = self._surrender()
+        if self.is_async and is_awaitable(result):
+            return self._terminate_async(result, reason)
+        self._keep_state(result)
         return super().run_terminate(reason)
+
+    async def _terminate_async(self, surrendered: Awaitable[Any], reason: Any) -> None:
+        self._keep_state(await surrendered)
+        if is_awaitable(last := super().run_terminate(reason)):
+            await last
 
 
 # A class option is also an attribute, unless a subclass uses the name for a value of another type.
@@ -200,7 +244,8 @@ class Leader(GenServer[S], Generic[S]):
     ``LeaderChanged`` messages instead; ``stall_limit``, the seconds after which a leader whose
     callback still runs loses its term.
 
-    All processes run ``init`` and follow. Losing an election, or a term, ends no process.
+    All processes run ``init`` and follow, also after a term. The tasks and other processes that a
+    leader starts with a link during a term end with that term. Those of ``init`` live on.
 
     After a graceful stop the next leader is elected when ``surrendered`` and ``terminate`` have
     returned. ``LeaderChanged`` arrives up to half a second after a change. The telemetry events
@@ -249,15 +294,10 @@ class Leader(GenServer[S], Generic[S]):
         for name, value in cls._otpy_chosen.items():
             if isinstance(getattr(cls, name), OPTION_TYPES[name]):
                 setattr(cls, name, value)
-        if inspect.iscoroutinefunction(cls.surrendered):
-            raise BadArgument(
-                f"class {cls.__name__}: surrendered is a coroutine function; like terminate, it "
-                "must be a plain one"
-            )
 
     @classmethod
     def _otpy_callbacks(cls) -> Iterable[str]:
-        return (*super()._otpy_callbacks(), "elected")
+        return (*super()._otpy_callbacks(), "elected", "surrendered")
 
     @classmethod
     def _otpy_options(cls) -> Options:
@@ -279,10 +319,13 @@ class Leader(GenServer[S], Generic[S]):
         return None
 
     def surrendered(self, state: S, /) -> Next[S]:
-        """Stop leading: the term is over. Return ``NoReply(state)``, or None to keep the state.
+        """Stop leading: the term is over. Return ``NoReply(state)``, ``Stop`` or None.
 
         Called once for each ``elected``, also before ``terminate`` if the process ends. If the
-        process is killed, it is not called.
+        process is killed, it is not called. It may be ``async def``.
+
+        The processes of the term still run, so that it can stop them in its own way. They end when
+        it returns, and 5 seconds after a lost term at the latest.
         """
         return None
 
@@ -342,11 +385,36 @@ def resign(server: Dest | None = None) -> None:
     """End the term of a leader of this node, by default of the current process.
 
     ``surrendered`` runs next, then another candidate can be elected. A process that does not lead
-    stays as it is. Raises ``NoProcess`` if the process is no ``Leader`` of this node.
+    stays as it is. A child with ``election=``, and any process of a term, stands for its leader.
+    Raises ``NoProcess`` for other processes.
     """
     me = current()
     pid = me.pid if server is None else where(me, server)
-    elector = me.node.own(Elections).electors.get(pid) if isinstance(pid, Pid) else None
-    if elector is None:
-        raise NoProcess(f"{shown(server or pid)} is not a Leader process of {me.node.name}")
-    process.send(elector.pid, Resign())
+    proc = me.node.procs.get(pid) if isinstance(pid, Pid) else None
+    if proc is not None:
+        for one in (proc, *(term.holder for term in outwards(proc.term))):
+            loop = one.server
+            if isinstance(loop, LeaderLoop) and loop.elector is not None:
+                loop.resign(loop.elector)
+                return
+    raise NoProcess(f"{shown(server or pid)} is not a Leader process of {me.node.name}")
+
+
+def lease() -> Lease | global_.Lease:
+    """Return the lease of the term in which the current process works. It never waits.
+
+    It works in a ``Leader``, in a child with ``election=``, in a process that was started under a
+    name with a quorum, and in whatever these start with a link. The lease stays that of this term:
+    afterwards its ``valid()`` is False. Raises ``NotRegistered`` in any other process.
+    """
+    me = current()
+    for term in outwards(me.term):
+        if isinstance(term, ElectedTerm):
+            found: Lease = term.lease
+            return found
+        if isinstance(term, NameTerm) and term.is_leased and term.is_valid():
+            return global_.lease(term.name)
+    raise NotRegistered(
+        f"{me.pid!r} works under no election; expected a leader, a child with election=, or a "
+        "process that one of them has started with a link"
+    )

@@ -37,6 +37,7 @@ from otpy.global_._machines.lease_holders import Holders
 from otpy.global_._machines.lease_messages import Quorum
 from otpy.global_._machines.names import Freed
 from otpy.runtime._current import current
+from otpy.runtime._term import check_holder
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import From
 from otpy.terms.errors import NotSendable
@@ -338,6 +339,7 @@ class Candidates:
         candidacy = self.holding(name)
         if candidacy is not None:
             self.end(candidacy, "unregistered")
+            check_holder(self.node.procs.get(candidacy.candidate.pid))
 
     # The end of the lease server, and of the node.
 

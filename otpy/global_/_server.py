@@ -34,6 +34,7 @@ from otpy.global_._machines.names import (
 )
 from otpy.global_._machines.rate_alarm import RateAlarm
 from otpy.runtime._current import current
+from otpy.runtime._term import check_holder
 from otpy.runtime.connections import SessionUp
 from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.node import Node
@@ -222,6 +223,9 @@ class State:
                         lost=pid_text(lost),
                         resolver=resolver,
                     )
+        for effect in effects:  # last, so that the loser of a conflict has its exit signal
+            if isinstance(effect, Unwatch):
+                check_holder(self.node.procs.get(effect.pid))
 
     def registered(self, name: Any) -> None:
         """Count a name that this node has registered, and warn if there are too many."""

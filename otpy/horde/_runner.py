@@ -37,6 +37,7 @@ from otpy.dynamic_supervisor import ID
 from otpy.horde._registry_server import Registries
 from otpy.horde._tenure import TENURE, ChildName, Tenure, callback, is_standby, tenure_of
 from otpy.runtime._current import current
+from otpy.runtime._term import TermPerChild
 from otpy.runtime.logger import logger
 from otpy.runtime.reports import shown_reason
 from otpy.terms.backoff import Backoff, backoff_of
@@ -128,6 +129,8 @@ class Runner(InternalServer[Running]):
         parent, tenure, again, rules = arg
         self._otpy_reports_as, spec = rules.horde, tenure.spec
         process.put(TENURE, tenure)
+        me = current()
+        me.term = TermPerChild(me, rules.horde)
         option = rules.backoff if spec.backoff is None else spec.backoff
         child = Child(spec.id if is_hashable(spec.id) else ID, spec.restart, spec=spec)
         child.backoff = backoff_of(option, DEFAULT_BACKOFF)

@@ -64,6 +64,7 @@ MISSING: Any = object()
 # Attributes that ``Via`` reads from a name service.
 scope = "node"
 waits = False
+_otpy_spans_nodes = True  # its names begin terms, although they have no standbys
 
 
 class HordeRegistryOptions(TypedDict, total=False):

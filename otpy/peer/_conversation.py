@@ -69,7 +69,10 @@ class Side:
         """Return a proxy for a lent value, or the original if it comes back; else the value."""
         if type(value) is not Lent:
             return value
-        return self.lent[value.number] if value.identity is None else Proxy(self, value)
+        if value.identity is None:
+            return self.lent[value.number]
+        is_lease = value.name.startswith("otpy.") and value.name.endswith(".Lease")
+        return (LeaseProxy if is_lease else Proxy)(self, value)
 
     def _use_lent(self, talk: "Conversation", value: Packed, number: int, method: str) -> Result:
         function = self.lent[number] if method == "call" else getattr(self.lent[number], method)
@@ -126,6 +129,19 @@ class Proxy:
 
     def __del__(self) -> None:
         self.side.dropped.append(self.lent.number)
+
+
+class LeaseProxy(Proxy):
+    """Stands for a lease, which only the parent can keep up to date."""
+
+    def valid(self) -> bool:
+        """Return whether the lease is valid now."""
+        return bool(self._use("valid"))
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        return self._use("__getattribute__", name)
 
 
 class Conversation:

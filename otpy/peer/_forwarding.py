@@ -43,7 +43,7 @@ LOCAL = ("child_spec", "enter_loop", "hms", "hours", "init", "minutes", "seconds
 AT_IMPORT = frozenset(("get_env", "fetch_env", "fetch_env_", "get_all_env"))  # a module may call
 FUNCTIONS = ("fn", "callback", "where")  # the parameters that are lent
 NO_RESULT = ("spawn", "start", "apply", "dispatch")  # these ignore what ``fn`` returns
-LENT_CLASSES = ("RequestIds", "Stream", "Table")  # of otpy: results that stay in the parent
+LENT_CLASSES = ("Lease", "RequestIds", "Stream", "Table")  # of otpy: they stay in the parent
 INTERNAL = {"otpy.gen_server": ("_me",)}  # what the default callbacks need
 
 

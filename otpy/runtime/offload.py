@@ -202,6 +202,8 @@ def start_offload(me: Process, begin: Starter[T], code: bool = False) -> None:
             value = (False, error)
         if counted:
             resources.offload_over(me.pid)
+        if me.offload_tag == tag:
+            me.offload_tag = 0
         me.submit(ReplySignal(me.pid, ref, True, value))
         if me.part_of is not None:  # it counts this call if the process has died meanwhile
             me.part_of.over(tag)
@@ -211,7 +213,7 @@ def start_offload(me: Process, begin: Starter[T], code: bool = False) -> None:
     except BaseException:
         if counted:
             resources.offload_over(me.pid)
-        me.call_tag = 0
+        me.call_tag = me.offload_tag = 0
         if me.part_of is not None:
             me.part_of.over(tag)
         raise

@@ -15,12 +15,14 @@ starting meanwhile:
   code or that of processes that end with it (``LingeringWork``). Its names are released, and
   its links and monitors notified, when that code has stopped or ``orphan_grace`` has expired. If a
   supervisor shuts the process down, ``orphan_grace`` begins only when the supervisor kills it.
+  The holder of a term lingers in the same way for the members of that term (``_term.py``).
 """
 
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator, Reversible
 from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol, TypeGuard
 
 import msgspec
@@ -31,7 +33,7 @@ from otpy.terms.handover import PROVES, tag_with, unhandled
 from otpy.terms.messages import Down, Exit, Response, SpawnReply
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import KILL, KILLED, NOCONNECTION, NOPROC, NORMAL, is_word
+from otpy.terms.reasons import KILL, KILLED, NOCONNECTION, NOPROC, NORMAL, is_shutdown, is_word
 from otpy.terms.signals import (
     CallSignal,
     CancelCallSignal,
@@ -52,6 +54,7 @@ from otpy.terms.signals import (
 from otpy.terms.signals import From as From
 
 if TYPE_CHECKING:
+    from otpy.runtime._term import Term
     from otpy.runtime.limits import Limit
     from otpy.runtime.node import Node
     from otpy.runtime.scheduler import Scheduler
@@ -192,7 +195,7 @@ class LingeringWork:
             return list(self._who)
 
     def add(self, who: Any) -> None:
-        """Add a pool call, given by its number, or the holder itself, given by its pid."""
+        """Add a term, a pool call by its number, or the holder itself by its pid."""
         with self._lock:
             self._who.add(who)
 
@@ -259,7 +262,7 @@ class Leave(msgspec.Struct, frozen=True, gc=False):
 
 
 class Overflowed(msgspec.Struct, frozen=True, gc=False):
-    """The signal that ends a process whose mailbox is full; it cannot be trapped."""
+    """The signal that ends a process with a reason, as for a full mailbox; it cannot be trapped."""
 
     dest: Pid
     reason: Any
@@ -395,6 +398,7 @@ class Process:
         "standby_allowed",
         "suspended_calls",
         "taken",
+        "term",
         "trap_exit",
         "unlinking",
         "waiting",
@@ -421,9 +425,10 @@ class Process:
         self.at_work: LingeringWork | None = None
         # Of a dead process that waits for this one's code, too.
         self.part_of: LingeringWork | None = None
-        self.offload_tag = 0  # the tag of the latest offloaded call that runs user code
+        self.offload_tag = 0  # the tag of the offloaded call that runs user code now
         self.spared = False  # True if a supervisor shuts it down, and will kill it if it is late
         self.trap_exit = False
+        self.term: Term | None = None  # the innermost one that it holds or is a member of
         self.mailbox: deque[Any] = deque()
         self.held: deque[Any] | None = None  # while it holds its messages: see ``mailbox.py``
         self.limit: Limit | None = None
@@ -627,7 +632,7 @@ class Process:
         """Apply a signal to a lingering process if it affects the lingering, else reject it."""
         match signal:
             case WorkOver():
-                return self.end_lingering()
+                return None if self.at_work else self.end_lingering()
             case ReplySignal(ref=ref) if self.at_work is not None:
                 return self.end_lingering() if self.at_work.discard(ref.number) else None
             case ExitSignal(reason=reason, link=False) if self.spared and is_word(reason, KILL):
@@ -691,7 +696,11 @@ class Process:
             self.spared = False
             return self.die(KILLED)
         if self._traps(sender):
-            self.append(Exit(sender, reason))
+            item: Any = Exit(sender, reason)
+            if self.term is not None and not signal.link:
+                for term in self.term.held_by(self):
+                    item = term.trapped(item)
+            self.append(item)
             return None
         if is_word(reason, NORMAL) and (signal.link or sender != self.pid):
             return None
@@ -893,7 +902,10 @@ class Process:
         if self._names_wait(effects):
             if not self.spared:
                 self.linger()
+            stopper = self._stopper()
+            self.handling = None if stopper is not None else self.handling
             self._fail_calls(reason, effects)
+            self.handling = stopper
         else:
             self._announce(effects)
         self.call_tag = 0
@@ -901,6 +913,13 @@ class Process:
             self.limit.close()
         self.abandon()
         return effects
+
+    def _stopper(self) -> From | None:
+        """Return the caller that has stopped the holder of a term, and may wait for its members."""
+        asker, term = self.handling, self.term
+        if asker is None or term is None or not is_shutdown(self.reason) or self.runs_elsewhere():
+            return None
+        return None if self.node.procs.get(asker.pid) in term.members else asker
 
     def _names_wait(self, effects: list[Signal]) -> bool:
         """Return whether the process must linger: it has names in the cluster and running code.
@@ -914,6 +933,9 @@ class Process:
         held: list[Any] = []
         if midst or offload_tag or self.links or self.node.orphans:
             held = self.node.cluster_names(self.pid)
+        terms = [one for one in self.term.held_by(self) if one.close()] if self.term else ()
+        if terms and not held:
+            held = [term.name for term in terms]
         at_work = LingeringWork(self) if held else self.part_of
         if at_work is None:
             return False
@@ -931,10 +953,14 @@ class Process:
             return False
         if midst:
             at_work.add(self.pid)
+        for term in terms:
+            at_work.add(term)
         if not at_work:
             return False
         self.at_work = at_work
         self.held_names = held
+        for term in terms:
+            term.end(partial(at_work.over, term))
         return True
 
     def linger(self) -> None:
@@ -970,6 +996,8 @@ class Process:
         """Release the names, then add the signals that announce the death to ``effects``."""
         reason, pid = self.reason, self.pid
         self.node.clean_up(self)
+        if self.term is not None:
+            self.term.remove(self)
         for listener in list(self.node.end_listeners.values()):
             effects.extend(listener(pid))
         self._fail_calls(reason, effects)

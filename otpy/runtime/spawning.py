@@ -129,6 +129,8 @@ def launch(
                 if me.links is None:
                     me.links = {}
                 me.links[pid] = None
+                if me.term is not None:
+                    me.term.admit(me, proc)
             if ref is not None:
                 if me.monitors is None:
                     me.monitors = {}

@@ -319,7 +319,7 @@ class TaskProcess(LockedProcess):
         finally:
             self.task = None
             TASK_PROCESS.set(None)
-            if not (self.part_of or self.node.cluster_names(self.pid)):
+            if not (self.part_of or self.term or self.node.cluster_names(self.pid)):
                 self._jobs.clear()
             self._over_after_jobs(reason)
 

@@ -334,6 +334,8 @@ def adopt(me: Process, pid: Pid, fn: Callable[..., T], link: bool) -> Task[T]:
     try:
         if link:
             process.link(pid)
+            if me.term is not None:
+                me.term.adopt(me, pid)
         ref = process.monitor(pid, alias="demonitor")
         with me.owned:
             if me.aliases is not None and ref in me.aliases:
@@ -359,7 +361,7 @@ def end(pid: Pid, reason: Any) -> None:
     """Unlink a task, so that its end does not end the caller, and send it an exit signal."""
     me = current()
     try:
-        process.unlink(pid)
+        process._unlink_to_end(pid)
         process.exit(pid, reason)
     except ProcessExit:
         # The caller has just ended. The task is unlinked, so nothing else would end it.

@@ -243,7 +243,7 @@ def is_demotion(reason: Any) -> bool:
     if not is_tuple(reason):
         return False
     return (len(reason) >= 3 and is_word(reason[0], "name_conflict")) or (
-        len(reason) == 2 and is_word(reason[0], "lease_lost")
+        len(reason) == 2 and is_word(reason[0], "lease_lost", "name_lost")
     )
 
 

@@ -1,0 +1,116 @@
+"""The term of a behaviour that was started under a cluster-wide name, and the loss of that name.
+
+| the process | when it loses the name |
+|---|---|
+| does not trap exits | the exit signal ends it |
+| traps them, and no code of the user would see the ``Exit`` | it stops through ``terminate`` |
+| traps them, with a callback of the user | gets the ``Exit``, and ``HAND_OVER_TIME`` before that |
+
+A supervised child whose name is unregistered, or given to another process, gets no signal and is
+treated as in the last two rows. A process that has the name again by then goes on. One that has not
+stopped ``TERMINATE_TIME`` later is ended, together with the members of its term.
+"""
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from otpy.behaviours._machines.supervision import is_demotion
+from otpy.runtime._term import HAND_OVER_TIME, Term
+from otpy.runtime.logger import logger
+from otpy.runtime.process_state import From, Overflowed, System
+from otpy.terms.messages import Exit
+from otpy.terms.names import Global
+from otpy.terms.values import same
+
+if TYPE_CHECKING:
+    from otpy.behaviours._loop import BehaviourLoop
+    from otpy.behaviours._standby import Standby
+
+LOG = logger("otpy.supervisor")
+NAME_LOST = "$name_lost"  # the kind of the ``System`` item by which such a behaviour stops
+TERMINATE_TIME = 1.0  # seconds
+
+
+class NameTerm(Term):
+    """The term of a behaviour under the name that it was started with."""
+
+    __slots__ = ("given", "hands_over", "loss", "service", "stands_by")
+
+    def __init__(self, loop: "BehaviourLoop", standby: "Standby") -> None:
+        super().__init__(loop.proc, standby.key)
+        self.given = loop.name
+        self.service = standby.service
+        self.stands_by = standby.allowed
+        self.hands_over = loop.module._otpy_sees_messages()
+        self.loss: System | None = None  # the request to stop, while the name is lost
+
+    @property
+    def is_leased(self) -> bool:
+        """True if the name has a quorum."""
+        return isinstance(self.given, Global) and self.given.quorum is not None
+
+    def _has_global_name(self) -> bool:
+        """Return False for a ``Via`` name, whose registry only a process may ask."""
+        pid = self.holder.pid
+        if self.is_leased:
+            return bool(self.service.whereis_name(self.name) == pid)  # which reads the lease
+        return isinstance(self.given, Global) and self.name in self.service.names_of(pid)
+
+    def is_valid(self) -> bool:
+        in_doubt = self.loss is not None or (self.is_leased and self.stands_by)
+        return not self.is_over and (not in_doubt or self._has_global_name())
+
+    def check(self) -> None:
+        is_watched = self.stands_by and isinstance(self.given, Global)
+        if is_watched and self.loss is None and not self._has_global_name():
+            request = self._lose(("name_lost", self.name))
+            if not self.hands_over:
+                self.holder.put(request)
+
+    def trapped(self, signal: Exit) -> Any:
+        reason = signal.reason
+        if not is_demotion(reason):
+            return signal
+        if isinstance(self.given, Global) and not same(reason[1], self.name):
+            return signal
+        request = self._lose(reason)
+        return signal if self.hands_over else request
+
+    def _lose(self, reason: Any) -> System:
+        """Begin the time for a hand-over; return the request to stop."""
+        pid, node = self.holder.pid, self.holder.node
+        self.loss = request = System(From(pid, 0, pid), NAME_LOST, reason)
+        due = node.clock.now() + HAND_OVER_TIME
+        node.timers.arm(due, node.new_ref(), pid, request)
+        force = partial(self._force, request)
+        node.timers.arm(due + TERMINATE_TIME, node.new_ref(), None, action=force)
+        return request
+
+    def must_stop(self, request: System) -> bool:
+        """Return whether the holder still lacks its name. Called by the holder."""
+        if request is not self.loss:
+            return False
+        if self.service.whereis_name(self.name) == self.holder.pid:
+            self.loss = None
+            return False
+        level = LOG.warning if self.hands_over else LOG.info
+        level("%r has lost the name %r, and is stopped", self.holder.pid, self.name)
+        return True
+
+    def _force(self, request: System) -> None:
+        holder = self.holder
+        if request is not self.loss or self._has_global_name():
+            return
+        if holder.alive:
+            LOG.warning("%r has lost the name %r, and did not stop in time", holder.pid, self.name)
+            holder.submit(Overflowed(holder.pid, request.request))
+            self.kill()
+
+
+def stop_if_lost(loop: "BehaviourLoop", request: System) -> None:
+    """Stop a behaviour, unless it has got its name again."""
+    proc = loop.proc
+    proc.handling = None
+    held = [] if proc.term is None else proc.term.held_by(proc)
+    if any(isinstance(term, NameTerm) and term.must_stop(request) for term in held):
+        loop.stop(request.request, None)

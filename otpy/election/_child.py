@@ -1,0 +1,154 @@
+"""The candidate for a child with ``election=``: it runs the child below itself while it leads.
+
+The candidate has the child's place in the supervisor. It ends when the child does, with the same
+reason, so ``restart``, ``backoff`` and ``significant`` mean what they always do, and another node
+takes over meanwhile. When a term ends, it stops the child and stays a candidate.
+"""
+
+from typing import Any
+
+from otpy import gen_server, process
+from otpy.behaviours import _children
+from otpy.behaviours._handover import decline
+from otpy.behaviours._internal_server import InternalServer
+from otpy.behaviours._machines.supervision import Child
+from otpy.behaviours.child_spec import ChildSpec, ElectedSpec
+from otpy.behaviours.results import NoReply, Ok, Stop
+from otpy.election._elector import LOG, Options, Resign
+from otpy.election.behaviour import Election, Leader, LeaderLoop, store_election
+from otpy.election.store import StoreElection
+from otpy.runtime._current import current
+from otpy.runtime.process_state import From
+from otpy.runtime.traces import TRACING
+from otpy.terms.errors import BadChildSpec
+from otpy.terms.messages import Exit
+from otpy.terms.names import Global
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import NORMAL
+from otpy.terms.signals import CallSignal, CastSignal
+from otpy.terms.texts import shown
+from otpy.terms.values import same
+
+SAME_NAME = "a child's name= and election= are the same Global; keep one of the two"
+
+
+def check_election(election: object) -> None:
+    """Raise ``BadChildSpec`` unless the value is an election."""
+    if not isinstance(election, (StoreElection, Global)):
+        raise BadChildSpec(
+            ("invalid_election", shown(election)),
+            f'election={shown(election)}; expected an election such as Global("name") or '
+            'Postgres("name", url)',
+        )
+
+
+def check_child(spec: ElectedSpec) -> None:
+    """Raise ``BadChildSpec`` if a child cannot run under its election."""
+    election = spec.election
+    check_election(election)
+    if spec.restart == "temporary":
+        raise BadChildSpec(
+            ("bad_combination", ["election", ("restart", "temporary")]),
+            "a child with election= starts again in each term, so it cannot be temporary; to run a "
+            "function at the start, use election.once",
+        )
+    for module in spec.code if isinstance(election, Global) else ():
+        (name,) = getattr(module, "_otpy_name", (None,))
+        if isinstance(name, Global) and same(name.name, election.name):
+            raise BadChildSpec(("bad_combination", ["election", "name"]), SAME_NAME)
+
+
+def start_link(election: Election, spec: ChildSpec, *extra: Any) -> Pid:
+    """Start the candidate for a child; ``extra`` comes before the child's own arguments."""
+    return gen_server.start_link(Candidate, (election, spec, extra))
+
+
+class CandidateLoop(LeaderLoop):
+    """The loop of a candidate, whose election is an argument and not a class option."""
+
+    __slots__ = ()
+
+    def election_options(self) -> Options:
+        return Options(store_election(self.arg[0]))
+
+    def resign(self, elector: Pid) -> None:
+        """Let the candidate stop its child first, while the lease is still renewed."""
+        self.proc.put((Resign(), elector))
+
+    def end_with(self, reason: Any) -> None:
+        """End for the reason of the child, which has reported its own crash."""
+        self.quit(reason, reason)
+
+
+class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
+    """The process that takes part in the election for a child."""
+
+    _otpy_loop = CandidateLoop
+    _otpy_kind = "pooled"
+    supervises = True
+    log = LOG
+    title = "The candidate for a child with election=, which passes on only calls and casts,"
+
+    def init(self, arg: tuple[Election, ChildSpec, tuple[Any, ...]], /) -> Any:
+        process.flag(trap_exit=True)
+        election, spec, self.extra = arg
+        self._otpy_reports_as = f"election {shown(election.name)}"
+        self.loop: Any = current().server
+        return Ok(Child(spec.id, spec.restart, spec=spec))
+
+    def children(self, state: Child, /) -> list[Child]:
+        return [] if state.pid is None else [state]
+
+    def elected(self, state: Child, lease: Any, /) -> Any:
+        if not lease.valid():
+            return None  # the notice of its end is on the way
+        state.starts = 0  # a new term is no restart
+        ok, value = _children.start(state, self.extra)
+        if not ok and lease.valid():
+            _children.report(state, "start_error", value, "failed to start", self.extra)
+            self.loop.end_with(("failed_to_start_child", state.id, _children.failure_reason(value)))
+        state.pid = value[0] if ok else None
+        if _children.child_info(state).standby == current().pid:  # it would wait forever
+            return Stop(("election_refused", SAME_NAME))
+        return Stop(NORMAL) if ok and state.pid is None else None
+
+    def surrendered(self, state: Child, /) -> None:
+        if state.pid is not None:
+            for child, reason in _children.stop_children([state]):
+                _children.report(child, "shutdown_error", reason, "shut down abnormally")
+            state.pid = None
+
+    def handle_call(self, request: Any, from_: From, state: Child, /) -> Any:
+        me = current()
+        if state.pid is None:
+            decline(me, from_, ("standby", None))
+        else:
+            call = CallSignal(from_.pid, state.pid, from_.ref, "call", request, _trace(state.pid))
+            me.node.delivery.signal(call)
+            me.handling = None  # the child answers
+        return NoReply()
+
+    def handle_cast(self, request: Any, state: Child, /) -> None:
+        me = current()
+        if state.pid is None:
+            LOG.warning("A cast to %s was dropped: this node does not lead", shown(state.id))
+        else:
+            me.node.delivery.signal(CastSignal(me.pid, state.pid, request, _trace(state.pid)))
+
+    def handle_info(self, message: Any, state: Child, /) -> Any:
+        match message:
+            case Exit(Pid() as pid, reason):
+                if pid == state.pid:
+                    self.loop.end_with(reason)
+            case (Resign() as request, Pid() as elector):
+                if state.pid is not None:
+                    self.surrendered(state)
+                    process.send(elector, request)
+            case _:
+                super().handle_info(message, state)
+
+
+def _trace(child: Pid) -> Any:
+    """Return the trace context for a request that is passed on."""
+    sending = None if TRACING.tracer is None else TRACING.tracer.sending(current())
+    return None if sending is None else sending.to(child)

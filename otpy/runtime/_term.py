@@ -1,0 +1,254 @@
+"""A term: the time in which a process is the one in the cluster, and the processes that it has.
+
+The *holder* has a cluster-wide name, has won an election or is a child of a horde. A *member* is a
+process that the holder or another member has started with a link. It stays one when its starter
+ends, and leaves when that link is removed. A member may hold a term of its own.
+
+When a term is over, its members end from the top down: each gets its signal when its starter has
+ended, so supervisors stop their children in the usual order. Those that are still alive after
+``orphan_grace`` are killed. The successor waits until their code has stopped, or for that long.
+"""
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from otpy.runtime.logger import logger
+from otpy.runtime.process_state import Leave, Process
+from otpy.terms.messages import Exit
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_word
+from otpy.terms.signals import DownSignal, ExitSignal, UnlinkSignal
+
+LOG = logger("otpy.process")
+HAND_OVER_TIME = 5.0  # seconds in which a holder that has lost its term may clean up by itself
+FIRST_PAUSE, LAST_PAUSE = 0.001, 0.05  # seconds between two checks of the members that end
+
+
+class Term:
+    """One term of a holder. Any thread may use it, so loops run over copies of its dicts."""
+
+    __slots__ = ("elsewhere", "holder", "is_over", "members", "name", "outer", "unfinished")
+
+    def __init__(self, holder: Process, name: Any) -> None:
+        self.holder = holder
+        self.name = name
+        self.outer = holder.term  # the term in which the holder works
+        self.is_over = False
+        self.members: dict[Process, Process] = {}  # the starter of each member
+        self.unfinished: dict[Process, None] = {}  # dead members whose code may still run
+        self.elsewhere: dict[Pid, Process] = {}  # the owners of linked tasks on other nodes
+
+    # Each kind of term may override these.
+
+    def is_valid(self) -> bool:
+        """Return whether the holder may work now. It never waits."""
+        return not self.is_over
+
+    def check(self) -> None:
+        """React to the news that the holder may have lost its global name."""
+
+    def trapped(self, signal: Exit) -> Any:
+        """Return the item that enters the holder's mailbox for an exit signal that it traps."""
+        return signal
+
+    # Members.
+
+    def admit(self, starter: Process, proc: Process) -> None:
+        """Add a process that ``starter``, which works in this term, starts with a link."""
+        if not (self.is_over and starter is self.holder):
+            proc.term = self
+            self.members[proc] = starter
+        elif self.outer is not None:
+            self.outer.admit(starter, proc)
+
+    def adopt(self, owner: Process, pid: Pid) -> None:
+        """Add a supervised task to which its owner has linked."""
+        proc = owner.node.procs.get(pid)
+        if proc is not None:
+            _release(proc)
+            self.admit(owner, proc)
+        elif not self.is_over:
+            for other, its_owner in self.elsewhere.copy().items():
+                if other not in (its_owner.links or ()):
+                    self.elsewhere.pop(other, None)
+            self.elsewhere[pid] = owner
+
+    def unlinked(self, proc: Process, pid: Pid) -> None:
+        """Release a member if ``proc`` has removed the link between it and its starter."""
+        self.elsewhere.pop(pid, None)
+        other = proc.node.procs.get(pid)
+        if other is None or not other.alive:
+            return
+        for member, starter in ((proc, other), (other, proc)):
+            if _starter_of(member) is starter:
+                _release(member)
+
+    def remove(self, dead: Process) -> None:
+        """Forget a process of this term whose death is announced, unless its code still runs."""
+        term = _joined_by(dead)
+        if term is not None:
+            if _runs_code(dead):
+                term.running()  # which drops those that have finished
+                term.unfinished[dead] = None
+            term.members.pop(dead, None)
+
+    def running(self) -> list[Process]:
+        """Return the dead members whose code still runs."""
+        for proc in self.unfinished.copy():
+            if not _runs_code(proc):
+                self.unfinished.pop(proc, None)
+        return list(self.unfinished.copy())
+
+    # The end.
+
+    def held_by(self, proc: Process) -> "list[Term]":
+        """Return the terms of which a process that works in this one is the holder."""
+        return [term for term in outwards(self) if term.holder is proc]
+
+    def close(self) -> bool:
+        """Mark the term as over; return whether anything is left for ``end``."""
+        self.is_over = True
+        return bool(self.members or self.elsewhere or self.running())
+
+    def end(self, done: Callable[[], None]) -> None:
+        """End the members; call ``done()`` on the kernel's thread when a successor may begin."""
+        self.holder.node.kernel.post(None, _Ending(self, done).begin)
+
+    def kill(self) -> None:
+        """Kill the members, because their time has expired. The holder gets no exit signal."""
+        self.is_over = True
+        living = [proc for proc in self.members.copy() if proc.alive]
+        if living:
+            pids = ", ".join(repr(proc.pid) for proc in living[:10])
+            LOG.warning("Killing what still runs after the term of %r: %s", self.name, pids)
+        self.part()
+        for proc in living:
+            proc.submit(ExitSignal(self.holder.pid, proc.pid, KILL, False))
+
+    def part(self) -> None:
+        """Remove the holder's end of its links to the members, and end the tasks on other nodes."""
+        holder = self.holder
+        elsewhere, self.elsewhere = self.elsewhere, {}
+        for pid in [*(proc.pid for proc in self.members.copy()), *elsewhere]:
+            if pid in (holder.links or ()):
+                holder.submit(UnlinkSignal(pid, holder.pid, 0))
+        for pid, owner in elsewhere.items():
+            holder.node.delivery.signal(ExitSignal(owner.pid, pid, SHUTDOWN, False))
+
+
+class TermPerChild(Term):
+    """The place of a supervisor whose children each hold a term of their own, as in a horde."""
+
+    __slots__ = ()
+
+    def admit(self, starter: Process, proc: Process) -> None:
+        if self.outer is not None:
+            self.outer.admit(starter, proc)
+        proc.term = Term(proc, self.name)
+
+
+def outwards(term: Term | None) -> Iterator[Term]:
+    """Yield a term and those around it."""
+    while term is not None:
+        yield term
+        term = term.outer
+
+
+def may_work(proc: Process) -> bool:
+    """Return whether all terms in which a process works are valid."""
+    return all(term.is_valid() for term in outwards(proc.term))
+
+
+def check_holder(proc: Process | None) -> None:
+    """Let the terms of a process check whether it still has its global name."""
+    if proc is not None and proc.alive and proc.term is not None:
+        for term in proc.term.held_by(proc):
+            term.check()
+
+
+def _joined_by(proc: Process) -> Term | None:
+    """Return the term of which a process is a member."""
+    return next((term for term in outwards(proc.term) if term.holder is not proc), None)
+
+
+def _starter_of(proc: Process) -> Process | None:
+    term = _joined_by(proc)
+    return None if term is None else term.members.get(proc)
+
+
+def _release(member: Process) -> None:
+    """Take a process out of its term, together with the processes that it has started."""
+    term, procs = _joined_by(member), member.node.procs
+    if term is None:
+        return
+    leaving = [member]
+    for proc in leaving:  # the loop appends to this list
+        term.members.pop(proc, None)
+        for inner in outwards(proc.term):
+            if inner.outer is term:
+                inner.outer = None
+        if proc.term is term:
+            proc.term = None
+        linked = map(procs.get, list(proc.links or ()))
+        leaving += [one for one in linked if one is not None and term.members.get(one) is proc]
+
+
+def _runs_code(dead: Process) -> bool:
+    if dead.node.simulated:
+        return False
+    has_body = dead.is_task or dead.pid in dead.node.orphans
+    return bool(dead.offload_tag) or (has_body and not dead.body_over)
+
+
+class _Ending:
+    """The end of the members of a term. It runs on the kernel's thread."""
+
+    def __init__(self, term: Term, done: Callable[[], None]) -> None:
+        self.term = term
+        self.done = done
+        self.node = term.holder.node
+        self.deadline = self.node.clock.now() + self.node.orphan_grace
+        self.pause = FIRST_PAUSE
+        self.signalled: set[Process] = set()
+
+    def begin(self) -> None:
+        """Notify the members of the holder's death, which all others learn only after their end."""
+        term, holder = self.term, self.term.holder
+        term.part()
+        if not holder.alive:
+            for ref, (pid, _) in (holder.monitored_by or {}).copy().items():
+                if self.node.procs.get(pid) in term.members:
+                    self.node.delivery.signal(DownSignal(pid, ref, holder.reason))
+        self.step()
+
+    def step(self) -> None:
+        """Signal the members whose turn has come, and finish if none is left."""
+        term, node, holder = self.term, self.node, self.term.holder
+        for proc, starter in term.members.copy().items():
+            if proc not in self.signalled and (starter is holder or not starter.alive):
+                self.signalled.add(proc)
+                self.signal(starter, proc)
+        now = node.clock.now()
+        if now >= self.deadline:
+            term.kill()
+        left = [*term.members.copy(), *term.running()]
+        # A holder that its supervisor shuts down lingers for its ``shutdown`` time, too.
+        if left and (now < self.deadline or holder.held_names is not None):
+            node.timers.arm(now + self.pause, node.new_ref(), None, action=self.step)
+            self.pause = min(2 * self.pause, LAST_PAUSE)
+            return
+        for proc in term.running():
+            if proc.part_of is None:  # else the holder has reported it
+                node.orphans.name_part(holder.pid, proc.offload_tag or proc.pid, [term.name])
+        self.done()
+
+    def signal(self, starter: Process, proc: Process) -> None:
+        """End a member by its starter's exit signal, or by "shutdown" if that would not do it."""
+        server = proc.server
+        obeys = server is not None and (proc.trap_exit or server.ends_in_order(starter.pid))
+        if not starter.alive and (obeys or not is_word(starter.reason, NORMAL)):
+            proc.submit(ExitSignal(starter.pid, proc.pid, starter.reason, True))
+        elif server is not None:
+            proc.submit(Leave(starter.pid, proc.pid, SHUTDOWN, self.node.orphan_grace))
+        else:
+            proc.submit(ExitSignal(starter.pid, proc.pid, SHUTDOWN, False))
