@@ -23,7 +23,7 @@ from otpy.behaviours._children import (
 from otpy.behaviours._internal_server import as_request
 from otpy.behaviours._machines.supervision import Dynamic
 from otpy.behaviours._requests import waits_as
-from otpy.behaviours.child_spec import ChildSpec, child_spec, of_class
+from otpy.behaviours.child_spec import ChildSpec, check_not_elected, child_spec, of_class
 from otpy.behaviours.results import Ignore, NoReply, Reply
 from otpy.dynamic_supervisor import Driver
 from otpy.dynamic_supervisor import init as check_flags
@@ -78,6 +78,7 @@ def init(
     max_seconds = in_seconds(max_seconds)
     check_flags(strategy=strategy, max_restarts=max_restarts, max_seconds=max_seconds)
     spec = child_spec(child)
+    check_not_elected(spec, "it starts for each event; give the option to its supervisor")
     if isinstance(child, type):
         spec = replace(spec, start=(spec.start[0], ()))
     if spec.restart == "permanent":

@@ -33,6 +33,7 @@ from otpy.behaviours._children import (
     note_surrender,
     report,
     start,
+    start_or_stand_by,
     start_result,
     stop_children,
 )
@@ -218,7 +219,7 @@ class Driver(InternalServer[Dynamic]):
         for step in steps:
             match step:
                 case StartChild(child):
-                    ok, value = start(child, self.extra)
+                    ok, value = start_or_stand_by(child, self.extra)
                     if ok:
                         state.started(child, value[0])
                         continue

@@ -20,7 +20,7 @@ from otpy.behaviours._callback_module import SupervisorClass
 from otpy.behaviours._children import ChildCount, ChildInfo, accepted, ask
 from otpy.behaviours._internal_server import as_request
 from otpy.behaviours._machines.supervision import Restarts, Strategy
-from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords
+from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_not_elected, keywords
 from otpy.behaviours.child_spec import child_spec as checked
 from otpy.behaviours.results import Reply
 from otpy.runtime._current import current, current_for_blocking
@@ -168,6 +168,7 @@ def start_link(
             "arguments and the partition"
         )
     spec = checked(child_spec)
+    check_not_elected(spec, "it has many partitions; give the option to their supervisor")
     children = [_partition(spec, number, with_arguments) for number in range(count)]
     flags = supervisor.init(
         children, strategy=strategy, max_restarts=max_restarts, max_seconds=max_seconds

@@ -7,7 +7,8 @@ When a supervisor is killed, its children may take a while to end, and keep thei
 The next supervisor waits up to a second for each of them, which does not count as a restart.
 
 A child whose ``Global`` name is taken waits as a *standby*. So does one with a ``Via`` name whose
-registry has ``scope = "cluster"`` and ``monitor_name``.
+registry has ``scope = "cluster"`` and ``monitor_name``. With a name in a ``horde.registry`` it
+waits for a holder on another node, except in ``start_child`` and ``restart_child``.
 
 - ``which_children`` has the holder of the name in the field ``standby``: the last known one while
   there is none. A standby keeps its pid when it takes over.
@@ -21,7 +22,7 @@ registry has ``scope = "cluster"`` and ``monitor_name``.
   at once may move from node to node until all supervisors have given up.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, get_args
@@ -46,6 +47,7 @@ from otpy.behaviours._children import (
     note_surrender,
     progress,
     report,
+    start_or_stand_by,
     start_result,
 )
 from otpy.behaviours._children import start as start_child_process
@@ -279,7 +281,7 @@ class Driver(InternalServer[Restarts]):
             if held_back:
                 state.waits(child)
                 continue
-            ok, value = _start(child)
+            ok, value = _start(child, start_or_stand_by)
             if ok:
                 _began(child, value[0], state)
                 continue
@@ -328,7 +330,7 @@ class Driver(InternalServer[Restarts]):
                     _stop(child)
                     state.stopped(child)
                 case StartChild(child):
-                    ok, value = _start(child)
+                    ok, value = _start(child, start_or_stand_by)
                     if ok:
                         _began(child, value[0], state)
                         continue
@@ -427,8 +429,10 @@ def _new_child(spec: ChildSpec) -> Child:
     )
 
 
-def _start(child: Child) -> tuple[bool, Any]:
-    ok, value = start_child_process(child)
+def _start(
+    child: Child, how: Callable[[Child], tuple[bool, Any]] = start_child_process
+) -> tuple[bool, Any]:
+    ok, value = how(child)
     return ok, ("EXIT", value.reason) if isinstance(value, StartCrash) else value
 
 

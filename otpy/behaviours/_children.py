@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from otpy import gen_server, process
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Child, Dynamic, Restarts, is_demotion
+from otpy.behaviours._standby import MUST_START
 from otpy.behaviours._start import await_end
 from otpy.behaviours.child_spec import ChildSpec, Modules, hides_arguments
 from otpy.behaviours.results import Ignore
@@ -321,6 +322,22 @@ def start(child: Child, extra: tuple[Any, ...] = ()) -> tuple[bool, Any]:
             return result
         await_end(holder, deadline - now())
         before = holder
+
+
+def start_or_stand_by(child: Child, extra: tuple[Any, ...] = ()) -> tuple[bool, Any]:
+    """Do as ``start`` where a failure would count against the supervisor itself.
+
+    A child whose name in a horde's registry is held on another node then becomes a standby.
+    """
+    result = start(child, extra)
+    holder = _holder_of_name(result)
+    if holder is None or current().node.is_here(holder) or child.restart == "temporary":
+        return result
+    process.put(MUST_START, True)
+    try:
+        return start(child, extra)
+    finally:
+        process.delete(MUST_START)
 
 
 def _holder_of_name(result: tuple[bool, Any]) -> Pid | None:

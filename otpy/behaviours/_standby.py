@@ -5,10 +5,15 @@ becomes a standby: it has a pid and is linked, but runs ``init`` only after it g
 
 A standby takes over at once from a holder that crashed. After a graceful end it first waits for the
 ``takeover_pause`` of its node, because the standby's own stop may be on its way as well.
+
+A name of a horde's registry is usually one of many, and callers of ``start_child`` expect
+"already_started" for it. So such a child waits only where that failure would end its supervisor.
+The registry notifies nobody, so this standby polls.
 """
 
 from typing import TYPE_CHECKING, Any
 
+from otpy import process
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._handover import decline
 from otpy.behaviours._name_term import NameTerm
@@ -19,7 +24,7 @@ from otpy.runtime.offload import as_own_process, offload
 from otpy.runtime.process_state import Call, Process, is_task
 from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import NotAName
-from otpy.terms.messages import NameFree
+from otpy.terms.messages import Down, NameFree
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NORMAL, is_shutdown, is_word
@@ -31,6 +36,7 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.supervisor")
 FIRST_PAUSE, LAST_PAUSE = 0.01, 1.0  # seconds between repeated tries to get a free name
+MUST_START = "$must_start"  # in the dictionary of a supervisor that cannot do without this child
 
 
 class Standby:
@@ -43,9 +49,11 @@ class Standby:
         "_paused_for",
         "key",
         "pid",
+        "polls",
         "ref",
         "restart",
         "service",
+        "watch",
     )
 
     def __init__(self, proc: Process, service: Any, key: Any, restart: str | None) -> None:
@@ -54,6 +62,8 @@ class Standby:
         self.pid = proc.pid
         self.restart = restart
         self.ref = proc.node.new_ref(proc.pid.number)
+        self.polls = False  # True if it may wait although the service has no monitors
+        self.watch: Ref | None = None  # while it polls: its monitor of the holder
         self._last: Pid | None = None
         self._pause = 0.0
         self._not_before = float("-inf")
@@ -83,7 +93,7 @@ class Standby:
     def allowed(self) -> bool:
         """True if the process may wait as a standby."""
         scope = getattr(self.service, "scope", "node")
-        return self.restart not in (None, "temporary") and scope == "cluster"
+        return self.restart not in (None, "temporary") and (scope == "cluster" or self.polls)
 
     @property
     def holder(self) -> Pid | None:
@@ -99,7 +109,7 @@ class Standby:
         If not, a process that may wait will receive a ``NameFree`` with ``self.ref``.
         """
         service, key, pid = self.service, self.key, self.pid
-        if not self.allowed:
+        if not self.allowed or self.polls:
             return bool(service.register_name(key, pid))
         if hasattr(service, "register_or_monitor"):
             return bool(service.register_or_monitor(key, pid, self.ref))
@@ -127,6 +137,9 @@ def begin(loop: "BehaviourLoop") -> Any:
     """Register the name and run ``init``, or wait as a standby."""
     service, key = service_of(loop.proc, loop.name)
     standby = Standby(loop.proc, service, key, loop.restart)
+    if hasattr(service, "_otpy_spans_nodes") and loop.parent is not None:
+        parent = loop.proc.node.procs.get(loop.parent)
+        standby.polls = parent is not None and MUST_START in (parent.dictionary or ())
     if getattr(service, "scope", "node") == "cluster":
         loop.proc.node.own(Departures).hook(loop.proc.node)
     if is_task(loop.proc) and getattr(service, "waits", True):
@@ -150,7 +163,16 @@ def _begun(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
     loop.standby = standby
     loop.mark()
     loop.answer_starter(True, loop.proc.pid)
+    _poll_later(loop, standby)
     return None
+
+
+def _poll_later(loop: "BehaviourLoop", standby: Standby) -> None:
+    """Let a standby that polls try again after a pause, and learn why the holder ends."""
+    if standby.polls:
+        if standby.watch is None and (holder := standby.holder) is not None:
+            standby.watch = process.monitor(holder)
+        loop.proc.put(NameFree(standby.ref, standby.key, None))
 
 
 async def _register_async(proc: "TaskProcess", standby: Standby) -> bool:
@@ -175,7 +197,11 @@ def handle(loop: "BehaviourLoop", item: Any) -> Any:
     assert standby is not None
     if isinstance(item, NameFree):
         return _free(loop, standby, item) if item.ref == standby.ref else None
-    if isinstance(item, Call):
+    if isinstance(item, Down) and item.ref == standby.watch:
+        standby.watch = None
+        if standby.restart == "transient" and is_word(item.reason, NORMAL):
+            loop.stop(NORMAL, None)
+    elif isinstance(item, Call):
         decline(loop.proc, item.from_, ("standby", standby.holder))
     else:
         hold(loop.proc, item)
@@ -210,7 +236,10 @@ async def _try_async(loop: "BehaviourLoop", proc: "TaskProcess", standby: Standb
 
 def _tried(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
     if not won:
+        _poll_later(loop, standby)
         return None
+    if standby.watch is not None:
+        process.demonitor(standby.watch, flush=True)
     LOG.info("%r takes over the name %r", loop.proc.pid, standby.key)
     loop.standby = None
     loop.mark()

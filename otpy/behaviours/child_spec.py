@@ -184,6 +184,13 @@ def _candidates() -> Any:
     return import_module("otpy.election._child")
 
 
+def check_not_elected(spec: ChildSpec, why: str) -> None:
+    """Raise ``BadChildSpec`` for ``election=`` under a supervisor where it cannot work."""
+    if isinstance(spec, ElectedSpec):
+        text = f"child {shown(spec.id)} cannot have election=, because {why}"
+        raise BadChildSpec(("bad_combination", ["election"]), text)
+
+
 def _with_fields(spec: ChildSpec, fields: dict[str, Any]) -> ChildSpec:
     """Return a specification with some fields replaced, which may include ``election``."""
     if "election" not in fields:

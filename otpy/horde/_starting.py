@@ -4,7 +4,7 @@ from typing import Any
 
 from otpy import gen_server, process
 from otpy.behaviours._children import start_error
-from otpy.behaviours.child_spec import ChildSpec
+from otpy.behaviours.child_spec import ChildSpec, check_not_elected
 from otpy.horde._registry_server import Registries
 from otpy.horde._supervisor_server import NOT_READABLE, Horde
 from otpy.horde._values import named_spec, stored_spec
@@ -20,6 +20,7 @@ def add_child(
 ) -> Pid | None:
     """Do as ``start_child``. A child without a ``key`` gets one that no other has ever had."""
     me = current()
+    check_not_elected(spec, "a horde runs each child on one node already")
     encoded, named = stored_spec(spec), named_spec(spec)
     now = me.node.clock.now
     until = float("inf") if timeout is None else now() + timeout

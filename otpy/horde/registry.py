@@ -14,8 +14,8 @@ each other. Then all nodes choose the same one, unless ``resolve`` decides other
 
 The loser receives one exit signal with the reason ``("name_conflict", (key, value), registry,
 winner)``. If it was started with the key as its name, it ends even if it traps exits. A supervisor
-starts it again without counting that as a restart. A horde ends such a child permanently, with a
-warning.
+starts it again as a standby, without counting that as a restart. A horde ends such a child
+permanently, with a warning.
 
 Keys and values must be values that can be sent to other nodes. Each read returns a new copy of a
 value that is a container.
@@ -64,7 +64,7 @@ MISSING: Any = object()
 # Attributes that ``Via`` reads from a name service.
 scope = "node"
 waits = False
-_otpy_spans_nodes = True  # its names begin terms, although they have no standbys
+_otpy_spans_nodes = True  # its names begin terms; ``behaviours/_standby.py`` says who waits
 
 
 class HordeRegistryOptions(TypedDict, total=False):

@@ -21,6 +21,7 @@ from otpy.terms.signals import DownSignal, ExitSignal, UnlinkSignal
 
 LOG = logger("otpy.process")
 HAND_OVER_TIME = 5.0  # seconds in which a holder that has lost its term may clean up by itself
+KILL_TIME = 0.2  # the last seconds of ``orphan_grace``, in which killed members end
 FIRST_PAUSE, LAST_PAUSE = 0.001, 0.05  # seconds between two checks of the members that end
 
 
@@ -229,7 +230,7 @@ class _Ending:
                 self.signalled.add(proc)
                 self.signal(starter, proc)
         now = node.clock.now()
-        if now >= self.deadline:
+        if now >= self.deadline - min(KILL_TIME, node.orphan_grace / 2):
             term.kill()
         left = [*term.members.copy(), *term.running()]
         # A holder that its supervisor shuts down lingers for its ``shutdown`` time, too.
