@@ -615,11 +615,6 @@ def test_a_process_that_does_not_lead_cannot_resign(nodes):
 def test_mistakes_are_named_where_they_are_made(nodes):
     with pytest.raises(BadArgument, match="expected an election"):
         type("Job", (Leader,), {}, election="job")
-    with pytest.raises(BadArgument, match="surrendered is a coroutine"):
-
-        class Job(Leader, election=Global("job")):
-            async def surrendered(self, state):
-                pass
 
     class Without(Leader):
         def init(self, arg):

@@ -516,14 +516,12 @@ def test_only_a_supervisor_starts_standbys_and_not_its_children() -> None:
     sim.close()
 
 
-def test_a_demoted_server_that_goes_on_logs_a_warning() -> None:
+def test_a_demoted_server_that_goes_on_is_stopped_with_a_warning() -> None:
     with capture_log(logging.WARNING, "otpy.supervisor") as log:
         it = Simulated(5, Caught)
         _, loser = split_and_heal(it)
-        it.sim.wait(lambda: len(it.logs[C]) > 1)
-    warnings = [line for line in log.text.splitlines() if "goes on" in line]
-    assert len(warnings) == 1
-    assert f"Caught {loser!r} has lost the name 'leader'" in warnings[0]
+        it.sim.wait(lambda: loser not in it.sim.nodes[C].procs)
+    assert log.text.count(f"{loser!r} has lost the name 'leader', and is stopped") == 1
 
 
 class Obedient(Caught, green=True):

@@ -1,0 +1,275 @@
+"""Any child under an election: ``child_spec(child, election=...)`` and ``election.once``."""
+
+import asyncio
+
+import pytest
+
+from otpy import (
+    BadArgument,
+    BadChildSpec,
+    CallExit,
+    GenServer,
+    Global,
+    NotRegistered,
+    Ok,
+    Reply,
+    StartError,
+    Supervisor,
+    Task,
+    dynamic_supervisor,
+    election,
+    gen_server,
+    horde,
+    partition_supervisor,
+    process,
+    self_pid,
+    supervisor,
+    task,
+)
+from otpy.supervisor import child_spec
+from otpy.testing import eventually
+from tests.simulations import simulated as simulated
+
+A, B = "a@sim", "b@sim"
+
+
+class Doer(GenServer):
+    def handle_call(self, fn, from_, state):
+        return Reply(fn())
+
+    def handle_cast(self, fn, state):
+        fn()
+
+
+class Isolated(Doer, isolated=True):
+    pass
+
+
+def facts():
+    lease = election.lease()
+    return lease.name, lease.token, lease.valid()
+
+
+@pytest.fixture
+def sim(simulated):
+    return simulated(2)
+
+
+@pytest.fixture
+def store(sim):
+    return election.Memory("job", election.MemoryServer(lambda: sim.elapsed))
+
+
+def begin(sim, node, *children, **flags):
+    """Start a tree without waiting for it; the list gets its pid or the reason of its failure."""
+    outcome = []
+
+    def run():
+        process.flag(trap_exit=True)
+        try:
+            outcome.append(supervisor.start_link(list(children), name="tree", **flags))
+        except StartError as error:
+            outcome.append(error.reason)
+        process.sleep(float("inf"))
+
+    sim.call(node, process.spawn, run)
+    sim.let_pass(0.5)
+    return outcome
+
+
+def candidate(sim, node):
+    return sim.call(node, supervisor.which_children, "tree")[0].pid
+
+
+def test_calls_reach_the_child_and_each_term_has_a_greater_token(sim, store):
+    for node in (A, B):
+        begin(sim, node, child_spec(Doer, election=store))
+    assert sim.call(B, election.call, store, facts) == ("job", 1, True)
+    with pytest.raises(CallExit, match="standby"):
+        sim.call(B, gen_server.call, candidate(sim, B), facts)
+    sim.call(A, gen_server.cast, candidate(sim, A), election.resign)
+    sim.let_pass(0.5)
+    assert sim.call(A, election.call, store, facts) == ("job", 2, True)
+    assert sim.call(A, election.call, store, self_pid).node == B
+
+
+def test_the_lease_is_known_deep_in_a_tree_and_nowhere_else(sim, store):
+    leases = []
+
+    class Tree(Supervisor):
+        def init(self, arg):
+            deep = (Task, lambda: leases.append(task.await_(task.async_(election.lease))))
+            return supervisor.init([deep])
+
+    begin(sim, A, child_spec(Tree, election=store))
+    sim.call(A, election.resign, candidate(sim, A))
+    sim.let_pass(5)
+    assert [(one.token, one.valid()) for one in leases] == [(1, False), (2, True)]
+    with pytest.raises(NotRegistered, match="under no election"):
+        sim.call(A, election.lease)
+
+
+def test_a_name_with_a_quorum_has_a_lease_too(sim):
+    name = Global("job", quorum=[A, B])
+    begin(sim, A, type("Job", (Doer,), {}, name=name))
+    sim.let_pass(30)
+    assert sim.call(A, gen_server.call, name, facts)[::2] == ("job", True)
+
+
+def test_an_isolated_child_reads_its_lease(start_supervised):
+    store = election.Memory("job", ttl=60)
+    start_supervised(Isolated, election=store)
+    assert election.call(store, facts, timeout=60) == ("job", 1, True)
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_task_that_ends_starts_again_after_pauses(sim, store, fails):
+    runs = []
+
+    async def listen():
+        runs.append(sim.elapsed)
+        assert not fails
+
+    [tree] = begin(sim, A, child_spec((Task, listen), election=store))
+    sim.let_pass(120)
+    assert 5 < len(runs) < 30
+    assert tree in sim.nodes[A].procs
+
+
+def test_crashes_count_in_the_supervisor_and_lost_terms_do_not(sim, store):
+    [tree] = begin(sim, A, child_spec(Doer, election=store), max_restarts=0)
+    store.server.delete("job")
+    sim.let_pass(5)
+    child = sim.call(A, election.call, store, self_pid)
+    assert sim.call(A, election.call, store, facts)[1] == 2
+    sim.call(A, process.exit, child, "boom")
+    sim.wait(lambda: tree not in sim.nodes[A].procs)
+
+
+def test_a_child_that_cannot_start_leaves_the_term_to_another_node(sim, store):
+    class Picky(Doer, backoff=10):
+        def init(self, arg):
+            assert self_pid().node == B
+            return Ok(arg)
+
+    for node in (A, B):
+        begin(sim, node, child_spec(Picky, election=store))
+    assert sim.call(A, election.call, store, self_pid).node == B
+
+
+@pytest.mark.parametrize("resigns", [False, True])
+@pytest.mark.parametrize(("shutdown", "ends"), [(60, ["ends"]), (10, []), ("brutal_kill", [])])
+def test_the_lease_lasts_while_the_child_uses_its_shutdown(sim, store, shutdown, ends, resigns):
+    steps = []
+
+    class Slow(GenServer):
+        def init(self, arg):
+            process.flag(trap_exit=True)
+            return Ok(steps.append("begins"))
+
+        def terminate(self, reason, state):
+            process.sleep(30)
+            steps.append("ends")
+
+    for node in (A, B):
+        begin(sim, node, child_spec(child_spec(Slow, election=store), shutdown=shutdown))
+    if resigns:
+        sim.call(A, election.resign, candidate(sim, A))
+    else:
+        sim.call(A, supervisor.stop, "tree")
+    sim.let_pass(90)
+    assert steps == ["begins", *ends, "begins"]
+
+
+def test_a_dict_under_a_dynamic_supervisor_gets_its_extra_arguments(node):
+    store = election.Memory("job", ttl=60)
+    tree = dynamic_supervisor.start_link(extra_arguments=[Doer])
+    child = {"id": 1, "start": (gen_server.start_link, (None,)), "election": store}
+    dynamic_supervisor.start_child(tree, child)
+    assert election.call(store, facts) == ("job", 1, True)
+    dynamic_supervisor.stop(tree)
+    assert eventually(lambda: election.leader(store) is None)
+
+
+def test_combinations_that_cannot_work_are_refused(start_supervised):
+    job = Global("job")
+    with pytest.raises(BadChildSpec, match="expected an election"):
+        child_spec(Doer, election="job")
+    with pytest.raises(BadChildSpec, match="cannot be temporary"):
+        child_spec(Doer, election=job, restart="temporary")
+    with pytest.raises(BadChildSpec, match="keep one of the two"):
+        child_spec(type("Job", (Doer,), {}, name=job), election=job)
+    with pytest.raises(BadArgument, match=r"child_spec\(Jobs, election="):
+        type("Jobs", (Supervisor,), {}, election=job)
+    elected = child_spec(Doer, election=job)
+    assert child_spec(elected, election=None) == child_spec(Doer)
+    start_supervised(horde.child_spec(name="horde"))
+    with pytest.raises(BadChildSpec, match="on one node already"):
+        horde.dynamic_supervisor.start_child("horde", elected)
+    with pytest.raises(BadChildSpec, match="many partitions"):
+        partition_supervisor.start_link(name="parts", child_spec=elected)
+
+
+# ``election.once``.
+
+
+def migrate(steps):
+    steps.append((self_pid().node, "begins"))
+    process.sleep(20)
+    steps.append((self_pid().node, "ends"))
+
+
+async def migrate_async(steps):
+    steps.append((self_pid().node, "begins"))
+    await asyncio.sleep(20)
+    steps.append((self_pid().node, "ends"))
+
+
+def migrating(sim, chosen, fn=migrate, nodes=(A, B)):
+    steps = []
+    later = (Task, lambda: steps.append((self_pid().node, "later child")))
+    return steps, [begin(sim, node, election.once(chosen, fn, steps), later) for node in nodes]
+
+
+def of(node, steps):
+    return [what for where, what in steps if where == node]
+
+
+@pytest.mark.parametrize("fn", [migrate, migrate_async])
+@pytest.mark.parametrize("chosen", [None, Global("m"), Global("m", quorum=2), election.Pg("m")])
+def test_one_node_at_a_time_runs_the_function_before_its_later_children(sim, store, chosen, fn):
+    steps, _ = migrating(sim, chosen or store, fn)
+    sim.let_pass(90)
+    assert of(A, steps) == of(B, steps) == ["begins", "ends", "later child"]
+    assert [what for _, what in steps if what != "later child"] == ["begins", "ends"] * 2
+    assert sim.call(A, supervisor.which_children, "tree") == []
+
+
+def test_a_function_that_raises_fails_the_start(sim, store):
+    steps, [first, second] = migrating(sim, store, lambda _: 1 / (self_pid().node == B))
+    assert "ZeroDivisionError" in str(first)
+    assert second[0].node == B
+    assert steps == [(B, "later child")]
+
+
+def test_the_next_node_goes_on_when_one_dies(sim, store):
+    steps, _ = migrating(sim, store)
+    sim.kill(A)
+    sim.let_pass(60)
+    assert steps == [(A, "begins"), (B, "begins"), (B, "ends"), (B, "later child")]
+
+
+def test_a_function_that_loses_its_term_runs_again(sim, store):
+    steps, _ = migrating(sim, store, nodes=[A])
+    store.server.delete("job")
+    sim.let_pass(60)
+    assert of(A, steps) == ["begins", "begins", "ends", "later child"]
+
+
+def test_a_supervisor_that_waits_for_its_turn_ends_with_its_parent(sim, store):
+    steps, _ = migrating(sim, store)
+    tree = sim.call(B, process.whereis, "tree")
+    sim.call(B, process.exit, sim.nodes[B].procs[tree].server.parent, "kill")
+    assert sim.wait(lambda: tree not in sim.nodes[B].procs) < 1
+    sim.let_pass(60)
+    assert of(B, steps) == []
