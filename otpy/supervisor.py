@@ -8,7 +8,7 @@ The next supervisor waits up to a second for each of them, which does not count 
 
 A child whose ``Global`` name is taken waits as a *standby*. So does one with a ``Via`` name whose
 registry has ``scope = "cluster"`` and ``monitor_name``. With a name in a ``horde.registry`` it
-waits for a holder on another node, except in ``start_child`` and ``restart_child``.
+waits only when it is restarted; its first start fails with "already_started".
 
 - ``which_children`` has the holder of the name in the field ``standby``: the last known one while
   there is none. A standby keeps its pid when it takes over.
@@ -281,7 +281,7 @@ class Driver(InternalServer[Restarts]):
             if held_back:
                 state.waits(child)
                 continue
-            ok, value = _start(child, start_or_stand_by)
+            ok, value = _start(child)
             if ok:
                 _began(child, value[0], state)
                 continue

@@ -319,7 +319,7 @@ MODULES = [
         election,
         """
         BeamGlobal Consul Election Etcd KubernetesLease Leader LeaderChanged Lease Memory
-        MemoryServer MySQL Pg Postgres Redis StoreElection call leader resign
+        MemoryServer MySQL Pg Postgres Redis StoreElection call leader lease once resign
         """,
     ),
     (
@@ -504,6 +504,7 @@ MODULES = [
 
 # Functions that name one which waits, and do not wait themselves.
 DO_NOT_WAIT = {
+    "election.once",  # it returns a child specification
     "Cron.init",  # a callback, which otpy calls in a process of its own
     "pykka_child",  # as ``child_spec``: the supervisor calls the function
     "ra.Raft.known_token",  # a callback, as the next one: otpy calls it in a process of its own

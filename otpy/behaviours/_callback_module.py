@@ -94,7 +94,10 @@ def _is_slip(letters: str) -> bool:
 
 def _check_name(cls: "type[ChildClass]", name: object) -> None:
     if not cls._otpy_takes_name:
-        raise BadArgument(f"class {cls.__name__}: this kind of class takes no option name=")
+        raise BadArgument(
+            f"class {cls.__name__}: this kind of class takes no option name=; to run it on one "
+            f"node only, use supervisor.child_spec({cls.__name__}, election=...)"
+        )
     if not (name is None or isinstance(name, (str, Global, Via)) or callable(name)):
         raise BadArgument(
             f"class {cls.__name__}: name={shown(name)}; expected a str, a class, Global(...), "

@@ -325,7 +325,7 @@ def start(child: Child, extra: tuple[Any, ...] = ()) -> tuple[bool, Any]:
 
 
 def start_or_stand_by(child: Child, extra: tuple[Any, ...] = ()) -> tuple[bool, Any]:
-    """Do as ``start`` where a failure would count against the supervisor itself.
+    """Do as ``start`` for a restart, whose failure would count against the supervisor.
 
     A child whose name in a horde's registry is held on another node then becomes a standby.
     """
@@ -360,7 +360,7 @@ def _is_ending(pid: Pid) -> bool:
     if not node.is_here(pid):
         return False
     proc = node.procs.get(pid)
-    if proc is None:
+    if proc is None or not proc.alive:
         return True
     parent: Pid | None = getattr(proc.server, "parent", None)
     if parent is None or not node.is_here(parent):

@@ -228,7 +228,7 @@ class BehaviourLoop:
     def __init__(
         self, module: CallbackModule, arg: Any, parent: Pid | None, starter: From | None, name: Any
     ) -> None:
-        self.arg = arg
+        self.arg: Any = arg
         self.parent = parent
         self.starter = starter
         self.name = name

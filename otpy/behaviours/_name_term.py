@@ -74,7 +74,8 @@ class NameTerm(Term):
         if isinstance(self.given, Global) and not same(reason[1], self.name):
             return signal
         request = self._lose(reason)
-        return signal if self.hands_over else request
+        of_parent = signal.pid == getattr(self.holder.server, "parent", None)  # it stops the loop
+        return signal if self.hands_over or of_parent else request
 
     def _lose(self, reason: Any) -> System:
         """Begin the time for a hand-over; return the request to stop."""

@@ -6,9 +6,9 @@ becomes a standby: it has a pid and is linked, but runs ``init`` only after it g
 A standby takes over at once from a holder that crashed. After a graceful end it first waits for the
 ``takeover_pause`` of its node, because the standby's own stop may be on its way as well.
 
-A name of a horde's registry is usually one of many, and callers of ``start_child`` expect
-"already_started" for it. So such a child waits only where that failure would end its supervisor.
-The registry notifies nobody, so this standby polls.
+A name of a horde's registry is usually one of many, and whoever starts its process expects
+"already_started". So such a child waits only in a restart, where that failure would end its
+supervisor. The registry notifies nobody, so this standby polls.
 """
 
 from typing import TYPE_CHECKING, Any

@@ -16,7 +16,7 @@ from typing import (
     overload,
 )
 
-from msgspec.structs import astuple, force_setattr, replace
+from msgspec.structs import asdict, astuple, force_setattr, replace
 
 from otpy.behaviours._machines.supervision import Restart
 from otpy.runtime._current import check_may_wait
@@ -202,7 +202,7 @@ def _with_fields(spec: ChildSpec, fields: dict[str, Any]) -> ChildSpec:
     if spec.restart == "temporary":  # the default of a task, which would leave nobody to take over
         backoff = True if spec.backoff is None else spec.backoff
         fields = {"restart": "permanent", "backoff": backoff, **fields}
-    return ElectedSpec(*astuple(replace(spec, **fields)), election)
+    return ElectedSpec(**asdict(replace(spec, **fields)), election=election)
 
 
 def hides_arguments(start: Any) -> bool:

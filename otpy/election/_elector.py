@@ -281,6 +281,7 @@ class Elector:
         self.seen: tuple[Any, ...] | None = None  # the holder that an observer was notified of
         self.heard = self.now()  # when the candidate last handled a message
         self.since = self.heard  # when its latest term began
+        self.kept_until = self.heard  # after a resignation: until when no other can be elected
 
     @property
     def leads(self) -> bool:
@@ -398,6 +399,8 @@ class Elector:
             case Surrendered():
                 self.candidate.surrendered(now)
             case Resign():
+                if (term := self.candidate.term) is not None:
+                    self.kept_until = term.until
                 self.notify_candidate(self.candidate.resign(now))
             case Here():
                 self.heard = now
@@ -499,14 +502,15 @@ class Elector:
                 case Ended(term, why):
                     process.send(self.leader, LostTerm(self.pid, why))
                     self.surrendered(term, why)
-                    self.limit_members()
+                    self.limit_members(self.kept_until - self.now() if why == "resigned" else 0.0)
 
-    def limit_members(self) -> None:
-        """Have the processes of a lost term killed, in case the leader is too busy to end them."""
+    def limit_members(self, safe_seconds: float) -> None:
+        """Have the processes of a past term killed, in case the leader is too busy to end them."""
         node = self.node
         proc = node.procs.get(self.leader)
-        if proc is not None and isinstance(term := proc.term, ElectedTerm) and term.holder is proc:
-            due = node.clock.now() + _term.HAND_OVER_TIME
+        term = None if proc is None else proc.term
+        if isinstance(term, ElectedTerm) and term.holder is proc and safe_seconds < FOREVER:
+            due = node.clock.now() + max(safe_seconds, _term.HAND_OVER_TIME)
             node.timers.arm(due, node.new_ref(), None, action=term.kill)
 
     def check_token(self, token: int | None) -> None:

@@ -33,7 +33,7 @@ class Term:
     def __init__(self, holder: Process, name: Any) -> None:
         self.holder = holder
         self.name = name
-        self.outer = holder.term  # the term in which the holder works
+        self.outer: Term | None = holder.term  # the term in which the holder works
         self.is_over = False
         self.members: dict[Process, Process] = {}  # the starter of each member
         self.unfinished: dict[Process, None] = {}  # dead members whose code may still run

@@ -17,6 +17,7 @@ from otpy import (
     Stop,
     election,
     gen_server,
+    global_,
     process,
     self_pid,
     supervisor,
@@ -132,7 +133,7 @@ def test_a_leader_that_is_busy_loses_its_tasks_all_the_same(sim):
     first = leading(sim)
     pid = run_in(sim, first, OF_THE_TERM["task"])
     sim.call(A, gen_server.send_request, first, lambda *_: forever())
-    sim.call(A, election.resign, first)
+    sim.call(A, global_.unregister_name, "job")
     assert sim.wait(lambda: not lives(sim, pid)) == pytest.approx(HAND_OVER_TIME, abs=0.2)
     assert lives(sim, first)
 
@@ -143,7 +144,7 @@ def test_surrendered_can_still_stop_the_processes_of_its_term(sim):
             self.tree = supervisor.start_link([GenServer])
 
         def surrendered(self, state):
-            process.sleep(1)
+            process.sleep(2 * HAND_OVER_TIME)  # nobody else can lead meanwhile
             supervisor.stop(self.tree)
             return NoReply(["stopped"])
 
