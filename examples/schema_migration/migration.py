@@ -1,40 +1,35 @@
 """The nodes of a cluster start together; one migrates the database, the others wait for it.
 
-A lock of ``global_`` lets one node migrate at a time. It is free again when its holder has given
-it back or ended, by ``kill -9`` too, and then the next one goes on. The lock saves work and keeps
-the log readable. It is not what keeps the data right: in a netsplit each side locks for itself,
-and a node that is cut off goes on with what it does. So each step is a transaction that checks
-whether the step was made, and writes down that it is. Any node may migrate, at any time, again.
+``election.once`` lets one node migrate at a time, and holds back the later children. If that node
+dies, the next one goes on. With a database server, let it decide: ``Postgres("migration", url)``.
+A ``Global`` name needs no server, but has a holder on each side of a network split. Every node
+runs the function in its turn, so each step is a transaction that checks whether the step was made,
+and records that it is.
 """
 
 import logging
 import sqlite3
-from collections.abc import Callable
 from contextlib import closing
-from functools import partial
 from typing import Any
 
 from otpy import (
-    IGNORE,
     ClusterReady,
     From,
     GenServer,
+    Global,
     InitResult,
     Ok,
     Pid,
     Reply,
     Request,
-    Stop,
+    election,
     gen_server,
-    global_,
     process,
-    self_pid,
     supervisor,
 )
 
 LOG = logging.getLogger("migration")
-LOCK = "schema migration"
-RETRIES = 100  # at most 8 s apart: some seven minutes
+ELECTION = Global("schema migration")
 BUSY_TIMEOUT = 60.0  # seconds that the database may be busy
 STEPS = (
     "create table orders (id integer primary key, price integer, amount integer)",
@@ -63,22 +58,6 @@ def migrate(file: str, steps: tuple[str, ...] = STEPS) -> None:
             database.execute("commit")
 
 
-class Migrator(GenServer[None]):
-    """``(Migrator, (migrate, retries))``: the children after it start when ``migrate()`` is done.
-
-    No process is left of it. It is like ``Ecto.Migrator`` in a list of children.
-    """
-
-    def init(self, arg: tuple[Callable[[], None], int]) -> InitResult[None]:
-        run, retries = arg
-        lock = (LOCK, self_pid())
-        if global_.trans(lock, run, retries=0) == "aborted":
-            LOG.info("another node migrates; this one waits")
-            if global_.trans(lock, run, retries=retries) == "aborted":
-                return Stop("migration_locked")
-        return IGNORE
-
-
 class Turnover(Request[int]):
     """A request for the value of all sales, in cents."""
 
@@ -100,14 +79,14 @@ class Orders(GenServer[sqlite3.Connection]):
         return Reply(int(cents))
 
 
-def children(file: str, min_nodes: int = 2, retries: int = RETRIES) -> list[Any]:
+def children(file: str, min_nodes: int = 2) -> list[Any]:
     """The same list on every node; ``min_nodes`` is a majority of three.
 
-    A lock is taken on the nodes that are connected, so the cluster comes before the migration.
+    A global name is unique among the nodes that are connected, so the cluster comes first.
     """
     return [
         (ClusterReady, {"min_nodes": min_nodes, "timeout": 30.0}),
-        (Migrator, (partial(migrate, file), retries)),
+        election.once(ELECTION, migrate, file),
         (Orders, file),
     ]
 

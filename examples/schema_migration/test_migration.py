@@ -1,4 +1,4 @@
-"""The migration: its steps, the lock, and nodes that are killed or cut off in the middle."""
+"""The migration: its steps, the election, and nodes that are killed or cut off in the middle."""
 
 import sqlite3
 from collections.abc import Callable, Iterator
@@ -8,9 +8,8 @@ from pathlib import Path
 import pytest
 
 from examples.schema_migration.migration import (
-    LOCK,
+    ELECTION,
     STEPS,
-    Migrator,
     Orders,
     Turnover,
     connect,
@@ -21,8 +20,8 @@ from otpy import (
     ClusterReady,
     Node,
     StartError,
+    election,
     gen_server,
-    global_,
     process,
     self_pid,
     supervisor,
@@ -65,13 +64,13 @@ def test_a_step_that_fails_leaves_nothing_behind_and_what_needs_it_does_not_star
     assert turnover() == 3600
 
 
-def test_who_cannot_have_the_lock_gives_up_and_says_so(node: Node, file: str) -> None:
-    assert global_.set_lock((LOCK, "somebody else"))
+def test_a_migration_that_raises_fails_the_start(node: Node, file: str) -> None:
+    with closing(connect(file)) as database:
+        database.execute("drop table orders")
     process.flag(trap_exit=True)
-    with pytest.raises(StartError) as refused:
-        start_link(file, retries=1, **ALONE)
-    why = ("failed_to_start_child", Migrator, "migration_locked")
-    assert refused.value.reason == ("shutdown", why)
+    with pytest.raises(StartError, match="no such table"):
+        start_link(file, **ALONE)
+    assert process.whereis(Orders) is None
 
 
 # Three OS processes.
@@ -102,7 +101,7 @@ def started(c: Cluster, version: int) -> list[str]:
 
 
 def waiting(c: Cluster) -> list[str]:
-    return [name for name in c.nodes if "another node migrates" in c.logs(name)]
+    return [name for name in c.nodes if "follows in" in c.logs(name)]
 
 
 @pytest.fixture
@@ -125,7 +124,7 @@ def test_one_node_migrates_and_all_start(cluster: Callable[..., Cluster], file: 
 
 
 def in_the_middle(three: Cluster, file: str) -> str:
-    """Start all; who migrates, and has not committed, while the others wait for the lock."""
+    """Start all; who migrates, and has not committed, while the others wait."""
     for name in three.nodes:
         three.call(name, begin, file)
     [migrating] = three.wait_for(lambda: started(three, 2))
@@ -154,14 +153,14 @@ def test_when_the_one_that_migrates_is_killed_another_makes_its_step_anew(
     assert len(started(three, 3)) == 1
 
 
-def test_what_one_finishes_that_was_cut_off_is_not_made_again_by_those_that_took_its_lock(
+def test_what_one_finishes_that_was_cut_off_is_not_made_again_by_those_that_took_over(
     cluster: Callable[..., Cluster], file: str, reading: Callable[[], None]
 ) -> None:
     three = cluster(3)
     alone = in_the_middle(three, file)
     others = [name for name in three.nodes if name != alone]
     three.partition({alone}, others)
-    three.wait_for(lambda: three.call(others[0], locked))
+    three.wait_for(lambda: three.call(others[0], migrating_node) in others)
     reading()
     three.wait_for(lambda: up(three, three.nodes))
     assert started(three, 2) == [alone]
@@ -169,13 +168,10 @@ def test_what_one_finishes_that_was_cut_off_is_not_made_again_by_those_that_took
     assert {three.call(name, turnover) for name in three.nodes} == {3600}
 
 
-def locked() -> bool:
-    """Return whether a process on this side has the lock."""
-    mine = (LOCK, self_pid())
-    if not global_.set_lock(mine, retries=0):
-        return True
-    global_.del_lock(mine)
-    return False
+def migrating_node() -> str | None:
+    """Return the node that has its turn on this side."""
+    pid = gen_server.whereis(ELECTION)
+    return None if pid is None else pid.node
 
 
 # A simulation.
@@ -192,7 +188,7 @@ def test_never_two_migrate_at_a_time_and_the_next_one_begins_when_one_dies(seed:
 
     def start() -> None:
         ready = (ClusterReady, {"min_nodes": 3, "timeout": 30.0})
-        supervisor.start_link([ready, (Migrator, (work, 100))], strategy="one_for_one")
+        supervisor.start_link([ready, election.once(ELECTION, work)], strategy="one_for_one")
 
     sim = ClusterSimulation(seed, start=start)
     sim.wait(lambda: bool(log))

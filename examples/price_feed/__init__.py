@@ -1,0 +1,1 @@
+"""A WebSocket feed to which exactly one node listens."""
