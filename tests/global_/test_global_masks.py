@@ -63,7 +63,7 @@ def one_round(name: Any, hears: Callable[[Pid, Callable[[], None]], None], holde
     """Hear of the holder's end, then ask for the name at once, and take it."""
     assert gen_server.whereis(Global(name)) == holder
     hears(holder, lambda: process.exit(holder, "kill"))
-    assert gen_server.whereis(Global(name)) is None
+    assert gen_server.whereis(Global(name)) is None, "the dead pid was found"
     assert name not in global_.registered_names()
 
 
@@ -103,7 +103,7 @@ def test_without_the_mask_the_dead_pid_is_found(monkeypatch: pytest.MonkeyPatch)
         """Forget it."""
 
     monkeypatch.setattr(DeadPids, "mark_dead", no_mask)
-    with pytest.raises(AssertionError, match="is None"):
+    with pytest.raises(AssertionError, match="the dead pid was found"):
         test_whereis_after_a_down_never_gives_the_dead_pid_in_the_simulator(hears_by_monitor)
 
 
