@@ -168,6 +168,21 @@ def test_a_restarted_cron_waits_for_what_its_predecessor_has_left(
     assert (driver.calls, driver.most) == (2, 1)
 
 
+@pytest.mark.second_tier
+def test_a_new_slot_waits_for_the_code_that_a_killed_cron_has_left(
+    start_supervised, options, driver, node
+):
+    pid = start_supervised((Cron, options(RARELY, driver.query, {}, claim_time=1)))
+    cron.run_now("job")
+    eventually(lambda: driver.calls, PATIENCE)
+    cron.run_now("job")
+    process.exit(pid, "kill")
+    assert "waits, because the code of job!" in hanging(node)
+    driver.may_end.set()
+    eventually(lambda: driver.calls == 2, PATIENCE)
+    assert driver.most == 1
+
+
 def test_a_job_that_computes_past_its_timeout_is_interrupted(options):
     def spin():
         while True:

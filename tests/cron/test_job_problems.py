@@ -109,6 +109,8 @@ def test_a_job_whose_nodes_keep_dying_is_reported(expression, promise, caplog):
     assert "its node died (export@" in problems(world)["cron_job_failing", "export"]
     lines = [one for one in caplog.messages if "interrupted" in one and "export@2026" in one]
     assert len(lines) == 2
+    if promise == "at_least_once":
+        assert "its node died (a@sim); attempt 2 begins here" in lines[0]
     world.kill()
     world.start(crontab)
     assert "export@" in problems(world)["cron_job_failing", "export"]

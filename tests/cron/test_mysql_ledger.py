@@ -86,6 +86,13 @@ def test_the_transaction_of_a_slot_lasts_while_its_program_runs_and_no_longer(be
     assert sql("SELECT number FROM effect") == [(1,)]
 
 
+def test_the_transaction_of_a_slot_reaches_a_distant_server(behind_proxy):
+    proxy, of_job = behind_proxy
+    proxy.slow(0.02)
+    with of_job.transaction(exclusive=False) as made:
+        assert made.connection.cursor().execute("SELECT 1") == 1
+
+
 def test_a_transaction_that_loses_its_connection_is_interrupted_and_runs_again(
     start,  # noqa: F811
     sql,

@@ -263,6 +263,14 @@ def test_a_ledger_that_loses_its_rows_kills_no_job_and_repeats_no_slot(statement
     assert world.ask("last_run", "long").state == "done"
 
 
+def test_a_job_whose_row_was_lost_still_makes_overlapping_slots_be_skipped():
+    job, world = Ran(1.5 * MINUTE), World()
+    job_on_a(world, [(MINUTELY, job, {"overlap": "skip", "catch_up": "all"})], others=())
+    change(world, "DELETE FROM otpy_cron_slot")
+    world.until("2026-01-01T00:03:10")
+    assert job.slots == ["01-01T00:01:00Z", "01-01T00:03:00Z"]
+
+
 def test_a_ledger_that_is_set_back_repeats_no_slot_that_a_node_remembers():
     job, world = Ran(), World()
     world.start([(MINUTELY, job)])

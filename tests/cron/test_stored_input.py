@@ -7,6 +7,7 @@ import subprocess
 import sys
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from functools import wraps
 from queue import Queue
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -16,6 +17,7 @@ import pytest
 from otpy import cron, process
 from otpy.cron import Call, Cron, Entry, MemoryLedger
 from otpy.cron.arguments import bind, decode, encode
+from otpy.cron.definition import Definition
 from otpy.cron.entry import read_crontab, read_jobs
 from otpy.distribution import codec
 from otpy.terms.errors import BadArgument
@@ -178,3 +180,17 @@ def test_a_web_server_may_fork_after_it_has_used_the_ledger(ledger):
 def test_an_entry_with_an_interval_travels(write):
     entry = Entry(job=remind, every=timedelta(minutes=90), queue="mail")
     assert codec.decode(write(entry)) == entry == Entry("@every 1h30m", remind, queue="mail")
+
+
+def test_a_decorator_may_supply_arguments_of_a_job():
+    @wraps(remind)
+    def remind_admin(**options):
+        remind(0, **options)
+
+    assert bind(remind_admin, [], {"text": "hi"}, "slot") == ([], {"text": "hi"})
+
+
+@pytest.mark.parametrize("text", ["null", "7", "[]", "{}"])
+def test_a_row_with_json_that_is_no_entry_is_called_damaged(text):
+    with pytest.raises(BadArgument, match="its row in the ledger is damaged"):
+        Definition.read(text)

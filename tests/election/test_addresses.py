@@ -8,6 +8,7 @@ from otpy.election._http import endpoints_of
 from otpy.election._mysql_url import mysql_url
 from otpy.election._redis_url import redis_url
 from otpy.terms.errors import BadArgument
+from tests.election.servers.programs import certificate
 
 
 @pytest.mark.parametrize(
@@ -70,3 +71,9 @@ def test_the_tls_options_of_mysql_decide_what_is_verified(query, needs_tls, veri
 def test_the_tls_options_of_redis_decide_what_is_verified(url, mode, checks_name):
     context = redis_url(url).tls.context()
     assert (context.verify_mode, context.check_hostname) == (mode, checks_name)
+
+
+def test_a_url_that_names_no_authority_trusts_those_of_the_system(tmp_path, monkeypatch):
+    monkeypatch.setenv("SSL_CERT_FILE", str(certificate(tmp_path)))
+    trusted = redis_url("rediss://a").tls.context().get_ca_certs()
+    assert ((("commonName", "test"),),) in [one["subject"] for one in trusted]

@@ -110,6 +110,28 @@ def test_a_lookup_names_every_server_that_has_failed(store, port):
         election.leader(election_at(store, "job", hosts))
 
 
+def test_a_host_that_answers_at_its_second_address_stays_the_first_choice(node, resolver):
+    asked = []
+
+    class NobodyLeads(BaseHTTPRequestHandler):
+        def do_GET(self):
+            asked.append(self.headers["Host"])
+            self.send_response(404)
+            self.end_headers()
+
+    resolver.update({"first.test": [DOWN, "127.0.0.1"], "second.test": ["127.0.0.1"]})
+    with HTTPServer(("127.0.0.1", 0), NobodyLeads) as server, socket.socket() as refusing:
+        refusing.bind((DOWN, server.server_port))
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        hosts = [f"{name}:{server.server_port}" for name in resolver]
+        try:
+            for _ in range(2):
+                assert election.leader(Consul("job", hosts), timeout=30.0) is None
+        finally:
+            server.shutdown()
+    assert asked == [hosts[0]] * 2
+
+
 def test_a_name_keeps_its_addresses_while_the_resolver_fails_and_follows_it_otherwise(resolver):
     name = Name("db.test")
 

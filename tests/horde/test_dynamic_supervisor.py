@@ -481,6 +481,18 @@ def test_hbet_06_hsup_36_37_hmem_08_09_the_minority_has_stopped_before_the_major
     assert {pid for pid in pids if pid.node != A} <= children(sim)
 
 
+def test_the_children_of_a_minority_stop_as_soon_as_takeover_after_has_passed(simulated):
+    sim = simulated(quorum=list(NODES), takeover_after=2.2)
+    pids = [add(sim, A, (Nameless, n)) for n in range(20)]
+    sim.kill(B)
+    sim.kill(C)
+    sim.wait(lambda: members(sim, A) == [A])
+    sim.let_pass(2.0)
+    assert any(pid in sim.nodes[A].procs for pid in pids)
+    sim.let_pass(0.3)
+    assert not any(pid in sim.nodes[A].procs for pid in pids)
+
+
 def test_a_short_split_stops_nothing_with_a_quorum(simulated):
     sim = simulated(quorum=list(NODES))
     pids = {add(sim, A, (Nameless, n)) for n in range(20)}

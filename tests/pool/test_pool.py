@@ -58,6 +58,12 @@ def test_a_cast_occupies_a_worker_too(node):
     assert process.receive(timeout=60) == "second"
 
 
+def test_an_unexpected_message_is_logged_and_the_pool_goes_on(node, caplog):
+    process.send(pool.start_link(Plain, name="ocr", size=1), "stray")
+    assert gen_server.call("ocr", "next", 60) == "next"
+    assert "Pool 'ocr' received unexpected message: 'stray'" in caplog.text
+
+
 def test_waiting_requests_are_bounded(node):
     pool.start_link(Plain, name="ocr", size=1, max_waiting=1)
     first, worker = occupy("ocr")

@@ -3,6 +3,7 @@
 import shutil
 from contextlib import closing
 
+from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.messages import pack
 from otpy.ra._sqlite import FILE, SqliteStore
 from otpy.ra._store import MemberConfig
@@ -23,6 +24,16 @@ def test_a_write_that_only_adds_entries_is_one_statement(tmp_path):
         store.write([("bank", write(1, entries(3)))])
         store.write([("bank", write(4, entries(1), commit=3))])
         assert [text.split()[0] for text in statements] == ["INSERT", "INSERT"]
+
+
+def test_a_write_is_one_statement_again_when_the_entries_before_a_snapshot_are_gone(tmp_path):
+    with opened(tmp_path) as store:
+        store.write([("bank", write(1, entries(3)))])
+        store.write([("bank", write(4, commit=3, snapshot=Snapshot(3, 1, CONFIG.members)))])
+        statements = []
+        store._connected().set_trace_callback(statements.append)
+        store.write([("bank", write(4, entries(1), commit=3))])
+        assert [text.split()[0] for text in statements] == ["INSERT"]
 
 
 def test_the_write_ahead_log_is_neither_cut_at_a_checkpoint_nor_does_it_grow_on(tmp_path):

@@ -323,6 +323,8 @@ def test_cron_09_an_expression_in_words():
     words = {
         "0 9 * * 1-5": "at 09:00, on Monday, Tuesday, Wednesday, Thursday and Friday",
         "*/5 * * * *": "every 5 minutes from 0 to 55 of every hour, every day",
+        "1,2,40 * * * *": "minutes 1, 2 and 40 of every hour, every day",
+        "1-3 * * * *": "minutes 1 to 3 of every hour, every day",
         "30 2 13 * FRI": "at 02:30, on day 13 of the month or Friday",
         "0 0 LW 1 *": "at 00:00, on the last weekday of the month in January",
         "0 12 * * MON#2,5L": "at 12:00, on the last Friday and the second Monday",

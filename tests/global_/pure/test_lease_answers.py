@@ -3,7 +3,7 @@
 import pytest
 
 from otpy.global_._machines.lease import ASKING, HOLDING, WAITING, Candidate, Won
-from otpy.global_._machines.lease_messages import BEHIND, HELD, Granted, Quorum, Refused
+from otpy.global_._machines.lease_messages import BEHIND, HELD, STALE, Granted, Quorum, Refused
 from otpy.terms.pid import Pid
 
 FOUR = Quorum.of(tuple("abcd"))
@@ -70,3 +70,11 @@ def test_a_lease_grows_when_more_than_half_have_renewed_it():
         holder.message(node, GRANTED._replace(sent=later), later, 0.0)
         holder.message(node, GRANTED, later, 0.0)  # a late copy of the first answer
     assert holder.until == later + LEASE
+
+
+def test_a_holder_adopts_new_members_once_however_many_granters_tell_it_of_them():
+    holder, newer = granted_by("abc"), FOUR._replace(version=FOUR.version + 1)
+    stale = Refused("x", ME, 1, STALE, 1, 0.0, newer, LEASE, 4)
+    holder.message("b", stale, NOW, 0.0)
+    assert holder.quorum == newer
+    assert holder.message("c", stale, NOW, 0.0) == []

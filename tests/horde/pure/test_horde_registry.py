@@ -1,4 +1,4 @@
-"""The registry of a horde as a machine: what a registration costs."""
+"""The registry of a horde as a machine: what a registration costs, and a conflict leaves."""
 
 import pytest
 
@@ -26,3 +26,16 @@ def test_hbet_23_ten_thousand_registrations_cost_at_most_twice_as_much_each_as_a
     few = steps_of_one(1_000, 1_000 if each else 1)
     many = steps_of_one(10_000, 10_000 if each else 1)
     assert many < 2 * few
+
+
+def test_the_loser_of_a_conflict_does_not_get_the_name_back_when_the_winner_ends():
+    loser, winner = Pid(1, "a", 0, 2), Pid(1, "b", 0, 2)
+    a = Names(ReplicatedMap(Pid(1, "a", 0, 1)), lambda pid: pid == loser)
+    b = Names(ReplicatedMap(Pid(1, "b", 0, 1)), lambda pid: pid == winner)
+    a.register("x", loser, None, lambda pid: True)
+    b.register("x", winner, None, lambda pid: True, epoch=1)
+    a.changed(a.map.receive(b.map.changes_since(a.map.vector)))
+    assert a.keys_of(winner) == ["x"]
+    b.pid_down(winner)
+    a.changed(a.map.receive(b.map.changes_since(a.map.vector)))
+    assert a.rows == {}

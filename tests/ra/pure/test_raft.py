@@ -712,6 +712,13 @@ def test_an_empty_member_does_not_stand_by_a_membership_of_the_past():
     assert (bench.raft.role, bench.raft.term) == ("follower", 3)
 
 
+@pytest.mark.parametrize(("born", "role"), [(1, "removed"), (2, "follower")])
+def test_a_restarted_member_tells_its_own_removal_from_that_of_its_predecessor(born, role):
+    removal = (1, MEMBERS, pack(Membership(("a", "b"))))
+    bench = Bench([command(1), removal], commit=2, me=Identity("c", 1, born))
+    assert bench.raft.role == role
+
+
 def test_a_member_that_was_restored_from_a_backup_catches_up():
     group = Group()
     group.elect("a")
