@@ -71,6 +71,8 @@ class Agent(FunctionClass):
         """Return the child specification for a supervisor."""
         if cls is Agent:
             check_function("Agent.child_spec", arg)
+        # With ``election=`` the start, which checks this too, may come much later.
+        request("start_link", arg if cls is Agent else cls.first, ())
         return of_class(cls, arg)
 
 

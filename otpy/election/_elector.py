@@ -502,15 +502,16 @@ class Elector:
                 case Ended(term, why):
                     process.send(self.leader, LostTerm(self.pid, why))
                     self.surrendered(term, why)
-                    self.limit_members(self.kept_until - self.now() if why == "resigned" else 0.0)
+                    left = self.kept_until - self.now()
+                    self.limit_members(left if why == "resigned" else _term.HAND_OVER_TIME)
 
-    def limit_members(self, safe_seconds: float) -> None:
+    def limit_members(self, seconds: float) -> None:
         """Have the processes of a past term killed, in case the leader is too busy to end them."""
         node = self.node
         proc = node.procs.get(self.leader)
         term = None if proc is None else proc.term
-        if isinstance(term, ElectedTerm) and term.holder is proc and safe_seconds < FOREVER:
-            due = node.clock.now() + max(safe_seconds, _term.HAND_OVER_TIME)
+        if isinstance(term, ElectedTerm) and term.holder is proc and seconds < FOREVER:
+            due = node.clock.now() + seconds
             node.timers.arm(due, node.new_ref(), None, action=term.kill)
 
     def check_token(self, token: int | None) -> None:

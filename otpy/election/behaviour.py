@@ -325,7 +325,8 @@ class Leader(GenServer[S], Generic[S]):
         process is killed, it is not called. It may be ``async def``.
 
         The processes of the term still run, so that it can stop them in its own way. They end when
-        it returns, and 5 seconds after a lost term at the latest.
+        it returns. At the latest they are killed 5 seconds after a lost term, or when the lease of
+        a resigned one would have expired.
         """
         return None
 

@@ -635,9 +635,12 @@ class Process:
                 return None if self.at_work else self.end_lingering()
             case ReplySignal(ref=ref) if self.at_work is not None:
                 return self.end_lingering() if self.at_work.discard(ref.number) else None
-            case ExitSignal(reason=reason, link=False) if self.spared and is_word(reason, KILL):
-                self.spared = False
-                self.linger()
+            case ExitSignal(reason=reason, link=False) if is_word(reason, KILL):
+                for term in self.term.held_by(self) if self.term is not None else ():
+                    self.node.kernel.post(None, term.kill)
+                if self.spared:
+                    self.spared = False
+                    self.linger()
                 return None
             case _:
                 return absent(signal, NOPROC)
