@@ -25,6 +25,7 @@ waits only when it is restarted; its first start fails with "already_started".
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, get_args
 
 from msgspec.structs import replace
@@ -66,6 +67,7 @@ from otpy.behaviours._machines.supervision import (
     Wait,
 )
 from otpy.behaviours._pauses import begin_pause, draw_for, forget_failures
+from otpy.behaviours._stop_limits import StopLimits
 from otpy.behaviours.child_spec import ChildSpec, check, child_spec, keyed, of_class
 from otpy.behaviours.results import Ignore, Ok, Reply, Stop
 from otpy.process import Dest
@@ -85,7 +87,7 @@ from otpy.terms.messages import Down, Exit
 from otpy.terms.names import Global, Via
 from otpy.terms.patterns import Asking, guarded
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import KILL, KILLED, NOPROC, SHUTDOWN, is_word
+from otpy.terms.reasons import KILLED, NOPROC, SHUTDOWN, is_word
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds, is_hashable
 
@@ -447,16 +449,12 @@ def _stop(child: Child) -> None:
     if pid is None:
         return
     ref = process.monitor(pid)
-    if timeout == 0.0:
-        process.exit(pid, KILL)
-    else:
-        process._shut_down(pid, timeout)
     expected = KILLED if timeout == 0.0 else SHUTDOWN
-    try:
-        down = _down(ref, None if timeout == 0.0 else timeout)
-    except ReceiveTimeout:
-        process.exit(pid, KILL)
-        down = _down(ref, None)
+    down = _shut_down(child, ref)
+    if down is None:
+        process.demonitor(ref, flush=True)
+        process.unlink(pid)
+        return
     # If the child ended by itself just before, the mailbox has its ``Exit`` with the real reason,
     # or gets it when the child's name has been given back.
     if is_word(down.reason, NOPROC):
@@ -471,8 +469,20 @@ def _stop(child: Child) -> None:
         report(child, "shutdown_error", reason, "shut down abnormally")
 
 
-def _down(ref: Ref, timeout: float | None) -> Any:
-    return process.receive(Down, where=lambda down: down.ref == ref, timeout=timeout)
+def _shut_down(child: Child, ref: Ref) -> Any:
+    """Return the ``Down`` of a child, or None if a program that stops cannot wait for it."""
+    limits = StopLimits(current())
+    kill_at = limits.shut_down(child) + _now()
+    while True:
+        until = min(kill_at, limits.next_check())
+        timeout = None if until == inf else max(0.0, until - _now())
+        with suppress(ReceiveTimeout):
+            return process.receive(Down, where=lambda down: down.ref == ref, timeout=timeout)
+        if until == kill_at:
+            limits.kill(child)
+            kill_at = inf
+        elif not limits.check(child):
+            return None
 
 
 def _count(state: Restarts) -> ChildCount:

@@ -192,13 +192,14 @@ class Master(InternalServer[RunningApplication], green=False):
                 return None  # for example the exit of a process that a callback linked
 
     def terminate(self, reason: Any, held: RunningApplication) -> None:
+        me = current()
         if held.top is not None:
             _prepare_stop(held)
+            me.node.deadline.pass_on(me.pid, held.top)
             process.exit(held.top, SHUTDOWN)
             process.receive(Exit, where=lambda exit_: exit_.pid == held.top)
         if held.started:
             _safely(held.app.stop, held.state)
-        me = current()
         for pid in descendants(me.node, me.pid):
             process.exit(pid, KILL)
 
@@ -333,7 +334,8 @@ class Controller(InternalServer[ControllerState], kernel=True):
             case Exit(Pid() as pid, reason) if pid in state.masters:
                 _ended(state, state.masters.pop(pid), end_reason(reason))
             case (str("$kill"), str(name), Pid() as pid) if state.masters.get(pid) == name:
-                LOG.error("application %s did not stop in time; what is left is killed", name)
+                text = f"application {name} did not stop in time; what is left is killed"
+                current().node.deadline.report_loss(LOG, text)
                 for one in (*descendants(current().node, pid), pid):
                     process.exit(one, KILL)
             case _:
@@ -423,6 +425,7 @@ def _begin_stop(
         _forget(state, name)
         return False
     state.stoppers[name] = from_
+    current().node.deadline.pass_on(process.self_pid(), pid, timeout)
     gen_server.cast(pid, "stop")
     if timeout is not None:
         process.send_after(process.self_pid(), ("$kill", name, pid), timeout)

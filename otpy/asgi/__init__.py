@@ -10,7 +10,7 @@ within a time limit. Starlette and FastAPI take it as their lifespan::
         return await aio.call(Counter, "next")
 
 Any other ASGI application is wrapped: ``app = asgi.Lifespan(app, [...])``. Servers end the
-lifespan on SIGTERM and SIGINT.
+lifespan on SIGTERM and SIGINT. A SIGHUP that would kill the server is turned into SIGTERM.
 
 ``node="web"`` makes each worker process of the server a node of one cluster. There a child with a
 ``Global`` name runs once, and not once in every worker::
@@ -61,10 +61,12 @@ from otpy.aio import _run, receive, supervisor
 from otpy.asgi._server_exit import ServerExit
 from otpy.asgi._successors import Successors
 from otpy.asgi._worker_node import Starter, worker_node
+from otpy.behaviours._stop_limits import report_awaited
 from otpy.behaviours._withdrawal import withdraw
 from otpy.inspection.overview import why_gave_up
 from otpy.runtime._current import TASK_PROCESS, current_in_task
 from otpy.runtime._default import check_node, default_or_none, set_default_node
+from otpy.runtime._terminal import stop_on_hangup
 from otpy.runtime.arguments import check_function, check_seconds
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
@@ -228,6 +230,8 @@ class _Tree:
         node.outer_loop = outer or asyncio.get_running_loop()
         set_default_node(node)
         exit_ = ServerExit()
+        if callable(signal.getsignal(signal.SIGTERM)):  # the server stops gracefully on it
+            stop_on_hangup(partial(signal.raise_signal, signal.SIGTERM))
         try:
             async with _process_of(node):
                 begun: asyncio.Future[Pid] = asyncio.get_running_loop().create_future()
@@ -240,7 +244,7 @@ class _Tree:
                             yield node
                     finally:
                         keeper.cancel()
-                        await _stop(node, top_supervisor, budget)
+                        await _stop(node, top_supervisor, budget, with_node=near is None)
                 finally:
                     keeper.cancel()
                     await asyncio.wait({keeper}, timeout=LEAST_STEP_TIME)
@@ -396,9 +400,10 @@ async def _keep(
         on_end(end.reason)
 
 
-async def _stop(node: Node, top_supervisor: Pid, budget: _Budget) -> None:
+async def _stop(node: Node, top_supervisor: Pid, budget: _Budget, with_node: bool) -> None:
     # The inner application stops before the tree, and may have used up the time.
     seconds = max(min(LEAST_STEP_TIME, budget.seconds), budget.left())
+    node.deadline.begin(seconds, None if with_node else top_supervisor)
     # The two halves of an async fixture need not run as the same process.
     async with _process_of(node):
         if not process.alive(top_supervisor):
@@ -406,8 +411,9 @@ async def _stop(node: Node, top_supervisor: Pid, budget: _Budget) -> None:
         try:
             await supervisor.stop(top_supervisor, SHUTDOWN, seconds)
         except CallTimeout:
-            text = "the supervision tree did not stop within %s s; what is left is killed"
-            LOG.error(text, budget.seconds)
+            report_awaited(node, top_supervisor)
+            late = f"the supervision tree did not stop within {budget.seconds} s"
+            node.deadline.report_loss(LOG, f"{late}; what is left is killed")
             process.exit(top_supervisor, KILL)
 
 

@@ -3,6 +3,7 @@
 import logging
 import threading
 from collections.abc import Iterable, Iterator
+from math import inf
 from typing import Any, NamedTuple
 
 from otpy import gen_server, process
@@ -10,6 +11,7 @@ from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Child, Dynamic, Restarts, is_demotion
 from otpy.behaviours._standby import MUST_START
 from otpy.behaviours._start import await_end
+from otpy.behaviours._stop_limits import StopLimits, report_awaited
 from otpy.behaviours.child_spec import ChildSpec, Modules, hides_arguments
 from otpy.behaviours.results import Ignore
 from otpy.process import Dest
@@ -42,7 +44,6 @@ from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import class_name, name_text, pid_text, plain, reason_text
 from otpy.terms.reasons import (
-    KILL,
     KILLED,
     NORMAL,
     SHUTDOWN,
@@ -481,6 +482,7 @@ def stop_children(children: Iterable[Child]) -> list[tuple[Child, Any]]:
 class _Stopping:
     def __init__(self, me: Process, children: list[Child]) -> None:
         self.me = me
+        self.limits = StopLimits(me)
         self.children = children
         self.pids: dict[Pid, Child] = {}
         self.waiting: dict[Ref, Child] = {}
@@ -504,13 +506,8 @@ class _Stopping:
                 if not child.restarting:
                     ref = process.monitor(child.pid)
                     self.waiting[ref] = child
-                    if child.spec.shutdown_timeout:
-                        self.by_timeout.setdefault(child.spec.shutdown_timeout, []).append(ref)
-                    process._unlink_to_end(child.pid)
-                    if child.spec.shutdown_timeout == 0.0:
-                        process.exit(child.pid, KILL)
-                    else:
-                        process._shut_down(child.pid, child.spec.shutdown_timeout)
+                    process.unlink(child.pid)
+                    self.by_timeout.setdefault(self.limits.shut_down(child), []).append(ref)
             self.collect()  # after each batch, so that no pass takes long
 
     def find(self) -> None:
@@ -533,24 +530,38 @@ class _Stopping:
         """Wait until all children have ended, and kill those whose time expires."""
         now = self.me.node.clock.now
         began = now()
-        timeouts = sorted(self.by_timeout)
+        timeouts = sorted({*self.by_timeout, inf})
+        check_at = self.limits.next_check()
         while True:
             self.collect()
             if not self.waiting:
                 return
-            while timeouts and now() >= began + timeouts[0]:
+            while now() >= began + timeouts[0]:
                 self.kill(self.by_timeout[timeouts.pop(0)])
+            if now() >= check_at:
+                self.check()
+                check_at = self.limits.next_check()
             if not self.waiting:
                 return  # a killed child may have ended before ``kill`` returned
             if self.seen == end_position(self.me):
-                self.me.park(ANY, began + timeouts[0] if timeouts else None, self.seen)
+                until = min(began + timeouts[0], check_at)
+                self.me.park(ANY, None if until == inf else until, self.seen)
+
+    def check(self) -> None:
+        """Give up the children for which the stop of the program has no more time."""
+        for part in self.parts(list(self.waiting)):
+            for ref in part:
+                if ref in self.waiting and not self.limits.check(self.waiting[ref]):
+                    del self.waiting[ref]
+                    process.demonitor(ref)
+            self.collect()
 
     def kill(self, refs: list[Ref]) -> None:
         """Kill those of the children that still run, because their time has expired."""
         for part in self.parts(refs):
             for ref in part:
                 if ref in self.waiting:
-                    process.exit(self.waiting[ref].pid, KILL)
+                    self.limits.kill(self.waiting[ref])
             self.collect()
 
     def collect(self) -> None:
@@ -613,12 +624,9 @@ def stop_trees(node: Node, seconds: float) -> None:
         try:
             gen_server.stop(pid, SHUTDOWN, max(0.0, until - node.clock.now()))
         except CallTimeout:
-            LOG.error(
-                "%s: the supervisor %r did not stop within %.1f s; what is left of it is killed",
-                node.name,
-                pid,
-                seconds,
-            )
+            report_awaited(node, pid)
+            late = f"the supervisor {pid!r} did not stop within {seconds:.1f} s"
+            node.deadline.report_loss(LOG, f"{node.name}: {late}; what is left of it is killed")
         except CallExit:
             pass  # it has already ended, for example with the process that started it
 

@@ -13,6 +13,7 @@ from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
+from logging import WARNING
 from typing import Any
 
 from otpy import process
@@ -30,6 +31,7 @@ from otpy.cron.options import CronOptions
 from otpy.cron.slot import Effect, Slot, SlotTransaction
 from otpy.cron.stored_entries import StoredEntries
 from otpy.runtime._current import current
+from otpy.runtime._deadline import WORK
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.spawning import launch
@@ -410,8 +412,10 @@ class Jobs:
         """Kill the remaining jobs because ``Cron`` stops, and hand on those that may run again.
 
         The claim of a job whose code runs on is left to lapse, so that its successor begins as late
-        as after the death of this node.
+        as after the death of this node. But if the program stops, which ends that code, the outcome
+        is recorded unless that would start another run at once.
         """
+        deadline = self.node.deadline
         self.held.clear()
         self.monitors.clear()
         for job in self.running.values():
@@ -422,18 +426,28 @@ class Jobs:
             if job.pid is not None:
                 process.exit(job.pid, KILL)
                 self.emit("interrupted", job.claim.name, job.claim.id, STOPPED, job)
+                fate = "runs again" if again else "is not repeated"
+                text = f"{self.node.name}: cron stops and kills {job.claim.id}, which {fate}"
+                deadline.report_loss(LOG, text, WARNING, killed=job.pid)
         for job in list(self.running.values()):
             if not (job.is_in_the_way and self.waits_for_code(job)):
                 self.release(job)
-        until = self.node.clock.now() + UNWIND_TIME
+        until = min(self.node.clock.now() + UNWIND_TIME, deadline.end_of(WORK, self.me.pid))
         while self.running and (left := until - self.node.clock.now()) > 0:
             self.wait(left)
         for claim in self.claims():
+            job, when = self.running[claim], "When its claim has lapsed"
+            assert job.outcome is not None
+            has_successor = job.outcome.pause is not None or job.planned.entry.overlap != "skip"
+            if deadline.applies_to(self.me.pid) and not has_successor:
+                self.record_outcome(job, job.outcome)
+                when = "Until this program has ended"
             LOG.warning(
-                "%s: cron stops, but the code of %s runs on. When its claim has lapsed, another "
-                "node may run the job beside it",
+                "%s: cron stops, but the code of %s runs on. %s, another node may run the job "
+                "beside it",
                 self.node.name,
                 claim.id,
+                when,
             )
 
     # Jobs that hold up others.

@@ -10,6 +10,7 @@ import time
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from logging import ERROR, WARNING
+from math import inf
 from typing import Any
 
 from otpy import gen_server, process
@@ -35,6 +36,7 @@ from otpy.cron.urls import ledger_of
 from otpy.gen_server import GenServer
 from otpy.runtime import resources
 from otpy.runtime._current import current
+from otpy.runtime._deadline import RECORDING, SAVING, WORK
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import Call, From
@@ -53,10 +55,11 @@ RETRY_INTERVAL = 1.0  # between two attempts to use a ledger that does not answe
 CLAIM_TIME = 15.0  # after which another node takes over the slots of one that is silent
 KEEP_ROWS_TIME = 30 * 86_400.0  # for which rows of slots that have ended are kept
 QUICK_TURN = 2.0  # a transaction that takes less may have more work the next time
-SHUTDOWN_TIMEOUT = 30.0  # for which jobs may go on when the process is shut down
+SHUTDOWN_TIMEOUT = 30.0  # for which jobs may go on when the process stops without its program
 LAST_SECOND = 1.0  # of these, kept for the ledger
 GATHERING_TIME = 0.1  # for which a transaction may wait for the ends of more jobs
 LAST_ATTEMPTS_TIME = 5.0  # for which a process that stops tries to record the ends of its jobs
+LEAST_REQUEST_TIME = 0.05  # for a request to the ledger, however near the deadline is
 SET_BACK = timedelta(seconds=1)  # by which a clock goes back before that is taken for a change
 
 LEAST_STEP = 10  # entries or slots of one transaction
@@ -80,7 +83,8 @@ class Cron(GenServer["Scheduler"]):
     - ``claim_time``: the seconds after which a silent node's slots are taken over; 15 by default.
     - ``keep``: the seconds for which the ledger keeps finished slots; 30 days by default. The last
       slot of each entry is always kept.
-    - ``shutdown``: the seconds for which jobs may continue when ``Cron`` stops; 30 by default.
+    - ``shutdown``: the seconds for which jobs may continue when ``Cron`` stops. By default they
+      have the time of the program's stop, or 30 seconds if only ``Cron`` is stopped.
     - ``wait_for_killed``: whether a killed job counts as running until its thread has ended; True
       by default. With False, its next attempt and later slots may run beside that thread.
 
@@ -92,6 +96,8 @@ class Cron(GenServer["Scheduler"]):
     """
 
     _otpy_takes_name = False  # its name is in its argument
+    _otpy_needs_reserve = True
+    _otpy_default_shutdown = SHUTDOWN_TIMEOUT
 
     @classmethod
     def child_spec(cls, arg: CronOptions | AnyOptions, /) -> ChildSpec:
@@ -172,7 +178,7 @@ class Scheduler:
         self.planned = planned = entries.crontab
         self.terms = {name: one.entry.terms for name, one in self.planned.items()}
         self.poll_time = in_seconds(options.get("poll", POLL_INTERVAL))
-        self.shutdown = in_seconds(options.get("shutdown", SHUTDOWN_TIMEOUT))
+        self.shutdown = in_seconds(options.get("shutdown"))
         claim_time = in_seconds(options.get("claim_time", CLAIM_TIME))
         self.renewal = claim_time / 3
         self.database: Database = ledger_of(options, entries.all)
@@ -387,6 +393,8 @@ class Scheduler:
         if not (agenda.settles or any(added)):
             return None
         room, load = self.jobs.room(), self.stored.load
+        if self.node.deadline.applies_to(self.pid):  # a job that began now might be cut short
+            room = dict.fromkeys(room, 0)
         return turn.settle(
             agenda.claims, self.terms, room, polls=agenda.polls, step=self.step, load=load
         )
@@ -444,21 +452,26 @@ class Scheduler:
 
     def end(self) -> None:
         """Let the jobs finish, and hand on those that cannot."""
-        clock = self.node.clock
-        until = clock.now() + self.shutdown - LAST_SECOND
+        clock, deadline = self.node.clock, self.node.deadline
+        has_deadline = deadline.keep(self.pid)
+        default = inf if has_deadline else SHUTDOWN_TIMEOUT
+        limit = clock.now() + (default if self.shutdown is None else self.shutdown) - LAST_SECOND
+        until = min(limit, deadline.end_of(WORK, self.pid))
         while self.jobs.claims() and (left := until - clock.now()) > 0:
             self.wait_and_answer(min(left, self.renewal, RETRY_INTERVAL if self.silent else left))
             self.gather_ends(min(GATHERING_TIME, left / 2))
-            self.write_down()
+            if clock.now() < until:
+                self.write_down()
         self.jobs.give_up()
-        until = min(until, clock.now() + LAST_ATTEMPTS_TIME)
+        until = min(limit, deadline.end_of(SAVING, self.pid), clock.now() + LAST_ATTEMPTS_TIME)
         if not self.ends:  # the others notice that this node has left, at the latest by its silence
             self.database.request_timeout = LAST_SECOND
         while not self.write_down(leave=True) and (self.ends or self.ledger.is_unsure):
             if clock.now() + RETRY_INTERVAL > until:
                 ended = ", ".join(f"{end.claim.id} ({end.state})" for end in self.ends[:10])
-                text = "%s: cron stops, but its ledger will take these for interrupted: %s"
-                LOG.error(text, self.node.name, ended or "slots that it has claimed just now")
+                ended = ended or "slots that it has claimed just now"
+                text = f"cron stops, but its ledger will take these for interrupted: {ended}"
+                deadline.report_loss(LOG, f"{self.node.name}: {text}")
                 break
             process.sleep(RETRY_INTERVAL)
         self.database.close()
@@ -480,6 +493,9 @@ class Scheduler:
 
     def write_down(self, leave: bool = False) -> bool:
         """Record ends, and keep the claims of the jobs that go on while this process stops."""
+        until = self.node.deadline.end_of(RECORDING if leave else SAVING, self.pid)
+        left = max(LEAST_REQUEST_TIME, until - self.node.clock.now())
+        self.database.request_timeout = min(self.database.request_timeout, left)
         try:
             self.check_job_transactions()
             with self.ledger.turn() as turn:

@@ -12,6 +12,7 @@ whether this process will serve:
 | a test                                               | never                            |
 
 It stops when the interpreter begins to exit. A server that would end by SIGTERM stops it first.
+A SIGHUP that would kill the worker is turned into SIGTERM.
 """
 
 import asyncio
@@ -34,6 +35,7 @@ from django.core.signals import request_started
 from otpy import asgi
 from otpy.asgi._server_exit import FAILURE
 from otpy.django._settings import EXAMPLE, Settings, is_testing, read_settings
+from otpy.runtime._terminal import stop_on_hangup
 from otpy.runtime.handlers import HANDLERS_TIMEOUT
 from otpy.runtime.logger import LOG_THREAD, logger
 
@@ -104,6 +106,7 @@ class Worker:
             # This runs before the handler of the executors, which the start has registered.
             threading._register_atexit(tree.stop)  # type: ignore[attr-defined]
             _stop_before_sigterm(tree)
+            stop_on_hangup(lambda: signal.raise_signal(signal.SIGTERM))
 
 
 class Tree:

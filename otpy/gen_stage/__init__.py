@@ -82,6 +82,7 @@ class GenStage(GenServer[S], Generic[S]):
     "infinity", as for a ``ConsumerSupervisor``, it drains until nothing has happened for two
     seconds. A consumer that is stopped alone handles what it has received, and its producer keeps
     the rest. A producer that drains refuses calls with ``wait=True``, so these go to its successor.
+    When the program stops, its deadline limits the drain, and replaces the default ``shutdown``.
     A class with ``drain=False`` does not drain, and stops as a ``GenServer`` does.
 
     An event that a consumer's node cannot read is not confirmed, and does not count as a delivery.
@@ -92,6 +93,7 @@ class GenStage(GenServer[S], Generic[S]):
 
     _otpy_loop = StageLoop
     _otpy_drains = True
+    _otpy_needs_reserve = True
     _otpy_own_options = (*GenServer._otpy_own_options, "drain")
 
     def __init_subclass__(

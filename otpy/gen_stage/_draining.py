@@ -13,6 +13,7 @@ batch. A stage gives up shortly before its supervisor would kill it, and logs th
 left.
 """
 
+from logging import WARNING
 from typing import Any, NoReturn
 
 from otpy import process
@@ -24,6 +25,7 @@ from otpy.gen_stage._messages import Cancel, Drain, Flush
 from otpy.gen_stage._producing import ProducingLoop
 from otpy.gen_stage._subscriptions import Upstream
 from otpy.runtime import process_state
+from otpy.runtime._deadline import WORK
 from otpy.runtime.process_state import LEAVE, Effects, System
 from otpy.terms.errors import ProcessExit
 from otpy.terms.plain import pid_text
@@ -56,7 +58,8 @@ class DrainingLoop(ProducingLoop):
         if (proc.trap_exit and signal.sender != self.parent) or self._waits_for_its_source():
             return None
         if signal.seconds is not None and signal.seconds < NO_LIMIT and self.stop_by is None:
-            self.stop_by = self._now() + DRAIN_SHARE * signal.seconds
+            own = self._now() + DRAIN_SHARE * signal.seconds
+            self.stop_by = min(own, proc.node.deadline.end_of(WORK, proc.pid))
         return [
             Message(proc.pid, upstream.subscription.pid, self._drain_of(upstream))
             for upstream in list(self.upstreams.values())
@@ -103,7 +106,10 @@ class DrainingLoop(ProducingLoop):
             process.send_after(
                 self.proc.pid, DrainCheck(self.number + self.progress), STALL_TIMEOUT
             )
-            if item.kind != LEAVE:
+            deadline = self.proc.node.deadline
+            if deadline.applies_to(self.proc.pid):
+                self.stop_by = deadline.end_of(WORK, self.proc.pid)
+            elif item.kind != LEAVE:
                 self.stop_by = self._now() + STOP_TIMEOUT
         if self.stop_by is not None:
             process.send_after(self.proc.pid, DrainCheck(-1), self.stop_by, abs=True)
@@ -224,6 +230,6 @@ class DrainingLoop(ProducingLoop):
 
     def _warn_of_events_left(self) -> None:
         if left := self.events_left():
-            name = type(self.module).__qualname__
-            text = "%s %s stops with %d events that no consumer is known to have finished"
-            LOG.warning(text, name, pid_text(self.proc.pid), left)
+            stage = f"{type(self.module).__qualname__} {pid_text(self.proc.pid)}"
+            text = f"{stage} stops with {left} events that no consumer is known to have finished"
+            self.proc.node.deadline.report_loss(LOG, text, WARNING)

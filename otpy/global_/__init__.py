@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from otpy import gen_server, process
+from otpy.behaviours._stop_limits import shown_process
 from otpy.distribution.codec import encode, function_text
 from otpy.global_ import _listing
 from otpy.global_._lease import (
@@ -95,9 +96,13 @@ def _end_holders(holders: list[Pid], seconds: float) -> None:
     node = current().node
     waiting = {process.monitor(pid): pid for pid in holders}
     for pid in holders:
+        node.deadline.pass_on(process.self_pid(), pid, seconds / 2)
         process._shut_down(pid, seconds / 2)
     _wait(waiting, seconds / 2)
     for pid in waiting.values():
+        if (proc := node.procs.get(pid)) is not None and proc.alive:
+            text = f"killed {shown_process(proc)} after {seconds / 2:.1f} s, because its node stops"
+            node.deadline.report_loss(LOG, text, killed=pid)
         process.exit(pid, "kill")
     _wait(waiting, seconds / 2)
     for pid in waiting.values():

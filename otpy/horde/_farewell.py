@@ -1,13 +1,23 @@
 """The end of a horde's server: it waits until another node has its children, and logs any loss."""
 
+from collections.abc import Iterator
+from contextlib import suppress
+from logging import WARNING
+
 from otpy.crdt._machines.exchange import Exchange
+from otpy.distribution.codec import DecodeError, decode
+from otpy.horde._key_saving import HAND_OFF
+from otpy.horde._key_values import key_text
 from otpy.horde._machines.supervisor import Children
 from otpy.horde._moves import Moves
 from otpy.horde._reports import LOG, counted
+from otpy.terms.reasons import is_word
+from otpy.terms.values import is_tuple
 
 FAREWELL_TIMEOUT = 1.0  # seconds to wait for another node, if no state is at stake
 STATE_TIMEOUT = 5.0  # seconds to wait for it otherwise
 RETURN_TIMEOUT = 3.0  # seconds to wait for a node that was just lost, if there is no other
+NAMED_KEYS = 10  # unsaved keys that one line of the log names
 
 
 class Farewell:
@@ -53,23 +63,37 @@ class Farewell:
 
     def report(self) -> None:
         """Log what is lost with this server. It may have been killed."""
-        moves = self.moves.all.values()
+        moves, report_loss = self.moves.all.values(), self.moves.node.deadline.report_loss
         left = [move for move in moves if not move.secured and move.tenure.data is None]
         if left:
-            LOG.error(
-                "%s ran out of time while it stopped: %d of its %s have moved, and %d start "
-                "elsewhere without their state",
-                self.title,
-                self.total - len(left),
-                counted(self.total),
-                len(left),
+            report_loss(
+                LOG,
+                f"{self.title} ran out of time while it stopped: {self.total - len(left)} of its "
+                f"{counted(self.total)} have moved, and {len(left)} start elsewhere without their "
+                "state",
             )
-            return
         states = 0 if self._is_known(to_leaving=False) else self._states()
         if not states:
             return
+        stopped, hand_offs = f"{self.title} has stopped", f"the hand-offs of {counted(states)}"
+        if unsaved := list(self._unsaved_keys()):
+            keys = f"{len(unsaved)} of its keys, such as {', '.join(unsaved[:NAMED_KEYS])}"
+            report_loss(LOG, f"{stopped} without saving {keys}")
         if self.children.able(peer.pid for peer in self.exchange.peers.values()):
-            text = "%s has stopped before another node confirmed the hand-offs of %s"
-        else:
-            text = "%s has stopped with the hand-offs of %s, and no other node goes on with them"
-        LOG.warning(text, self.title, counted(states))
+            report_loss(LOG, f"{stopped} before another node confirmed {hand_offs}", WARNING)
+        else:  # a state that is only in memory is expected to end with the last node
+            LOG.warning("%s with %s, and no other node goes on with them", stopped, hand_offs)
+
+    def _unsaved_keys(self) -> Iterator[str]:
+        """Yield the keys with ``save_state`` whose hand-offs have changes that the store lacks."""
+        for identity, (_, entry) in self.children.entries.items():
+            if entry.hand_off is None:
+                continue
+            with suppress(DecodeError):  # this node has declined the child, and reported that
+                match decode(self.children.spec(identity, entry)).start[1]:
+                    case (str(), (type() as cls, key)) if hasattr(cls, "save_state"):
+                        state = decode(entry.hand_off)
+                        if is_tuple(state) and state and is_word(state[0], HAND_OFF):
+                            yield f"{cls.__qualname__} {key_text(key)}"
+                    case _:
+                        pass

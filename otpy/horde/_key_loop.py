@@ -20,7 +20,14 @@ from otpy.behaviours._server_loop import Loop
 from otpy.behaviours._start import LOOP_MAKER
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply
 from otpy.distribution.codec import DecodeError, decode, decode_exact, encode_stored
-from otpy.horde._key_saving import Saving, StoreFailed, Superseded, digest_of
+from otpy.horde._key_saving import (
+    HAND_OFF,
+    SAVED_HAND_OFF,
+    Saving,
+    StoreFailed,
+    Superseded,
+    digest_of,
+)
 from otpy.horde._key_values import Displaced, KeyedChild, Posted, described, key_text
 from otpy.horde._supervisor_server import Horde, find
 from otpy.horde._tenure import tenure_of
@@ -36,14 +43,11 @@ from otpy.terms.errors import BadArgument, NotSendable
 from otpy.terms.messages import Notice
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN, is_shutdown, is_word
+from otpy.terms.texts import text_of
 from otpy.terms.values import type_of
 
 LOG = logger("otpy.horde")
 TAKEN = "$horde_taken"  # begins the acknowledgement of a ``Posted``
-HAND_OFF = "otpy key 1"  # begins a hand-off
-SAVED_HAND_OFF = (
-    "otpy saved key 1"  # begins one whose state is encoded again, and also in the store
-)
 LOAD_FAILED = "load_failed"  # begins the reason of a start that is worth repeating
 IDLE, OUTDATED, SUPERSEDED = (SHUTDOWN, "idle"), (SHUTDOWN, "outdated"), (SHUTDOWN, "superseded")
 FIRST_PAUSE = 0.1  # seconds between a failed save and the next attempt
@@ -360,11 +364,11 @@ class KeyLoop(Loop):
 
     def _report_superseded(self, error: Superseded) -> None:
         self.saving = None
-        LOG.error(
-            "%s ends and loses its unsaved changes, because another process has saved the key: %s",
-            self._described(),
-            error,
-        )
+        why = f"another process has saved the key: {error}"
+        self._report_loss(f"ends and loses its unsaved changes, because {why}")
+
+    def _report_loss(self, what: str) -> None:
+        self.proc.node.deadline.report_loss(LOG, f"{self._described()} {what}")
 
     # The end.
 
@@ -434,16 +438,20 @@ class KeyLoop(Loop):
             self._report_superseded(error)
             self._fail_call(SUPERSEDED)
             return
+        except Exception as error:
+            self._report_loss(f"ends; its unsaved changes are lost: {text_of(error)}")
+            raise
         if failure is not None:
             self._fail_call(("not_saved", str(failure)))
         if self.refuses_from is not None and is_word(reason, SHUTDOWN):
             self._encode(failure is not None)
         else:
             self._tell_winner()
-        if failure is not None:
-            fate = "are lost" if self.handed_off is None else "are lost unless it has a successor"
-            level = logging.ERROR if self.handed_off is None else logging.WARNING
-            LOG.log(level, "%s ends; its unsaved changes %s: %s", self._described(), fate, failure)
+        if failure is not None and self.handed_off is None:
+            self._report_loss(f"ends; its unsaved changes are lost: {failure}")
+        elif failure is not None:  # the horde reports the loss if there is no successor
+            text = "%s ends; its unsaved changes are lost unless it has a successor: %s"
+            LOG.warning(text, self._described(), failure)
 
     def _fail_call(self, reason: Any) -> None:
         """Fail the request that has ended the process, because its effect is not saved."""

@@ -292,7 +292,7 @@ def _cause(route: Route) -> str:
 def _report(dropped: Dropped) -> None:
     what = described(dropped.route.key[0], dropped.route.child)
     count, verb = ("1 cast", "is") if dropped.count == 1 else (f"{dropped.count} casts", "are")
-    LOG.error("%s to %s %s given up: %s", count, what, verb, dropped.why)
+    current().node.deadline.report_loss(LOG, f"{count} to {what} {verb} given up: {dropped.why}")
 
 
 def _drain(is_last: bool, _reason: Any, seconds: float) -> None:

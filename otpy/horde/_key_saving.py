@@ -16,6 +16,8 @@ from otpy.terms.errors import NotSendable, OtpyError
 from otpy.terms.texts import text_of
 from otpy.terms.values import is_tuple, is_whole
 
+HAND_OFF = "otpy key 1"  # begins a hand-off
+SAVED_HAND_OFF = "otpy saved key 1"  # begins one whose state is encoded again, and is in the store
 MAX_ATTEMPTS = 100  # failed saves that are remembered, because one of them may have succeeded
 
 

@@ -11,7 +11,8 @@ for each of thousands of runners takes too long. A move has these phases:
 | stopping | it has ended. If that is slow, its hand-off is sent ahead | ``shutdown`` |
 
 A child that exceeds a limit is killed. The horde's ``hand_off_timeout`` replaces the limit of
-"asked", and a child that exceeds that one goes on to "stopping".
+"asked", and a child that exceeds that one goes on to "stopping". When the program stops, its
+deadline ends every phase, and replaces the default ``shutdown``.
 
 Only ``AT_ONCE`` children move at a time, so that the first ones are done early and keep their state
 if the node runs out of time. Slow ones do not count, and get more collectors.
@@ -92,6 +93,7 @@ class Moves:
         self.over: list[Move] = []
         self.spent: list[Pid] = []
         self.armed = False
+        self.until = FOREVER  # when children are killed, because the program stops
 
     def add(self, tenure: Tenure, why: Why) -> None:
         """Let a child move. If it only had an offer so far, it can no longer refuse."""
@@ -181,28 +183,29 @@ class Moves:
         now, collecting = self.node.clock.now(), 0
         for move in self.begun:
             tenure, waited = move.tenure, now - move.since
-            limit = (
-                FOREVER if tenure.spec.shutdown_timeout is None else tenure.spec.shutdown_timeout
-            )
+            limit = tenure.spec.shutdown_timeout
+            if limit is None or (tenure.spec.shutdown is None and self.until < FOREVER):
+                limit = FOREVER
             collecting += move.collector is not None
             if move.killed:
                 continue
+            is_late = now >= self.until and waited >= CHECK_INTERVAL
             if move.phase in ("offered", "blocked"):
                 if move.phase == "blocked":
                     self._take(move)
-                if tenure.starting and waited >= INIT_TIMEOUT:
+                if tenure.starting and (is_late or waited >= INIT_TIMEOUT):
                     self.kill(move)
             elif move.phase == "asked":
-                self._check_asked(move, waited, limit)
+                self._check_asked(move, waited, limit, is_late)
             elif move.phase == "stopping":
-                self._check_stopping(move, waited, limit)
+                self._check_stopping(move, waited, limit, is_late)
         if self.suspended and collecting == len(self.collectors):
             more = min(collecting, len(self.suspended), MAX_COLLECTORS - collecting)
             self._add_collectors(more)
 
-    def _check_asked(self, move: Move, waited: float, limit: float) -> None:
-        if self.hand_off_timeout is None:
-            if waited >= max(limit, HAND_OFF_TIMEOUT):
+    def _check_asked(self, move: Move, waited: float, limit: float, is_late: bool) -> None:
+        if is_late or self.hand_off_timeout is None:
+            if is_late or waited >= max(limit, HAND_OFF_TIMEOUT):
                 self.reports.lost(move.tenure.key, BUSY)
                 self.kill(move)
         elif waited >= self.hand_off_timeout:
@@ -212,7 +215,7 @@ class Moves:
                 process.exit(collector, KILL)
             _stop(move)
 
-    def _check_stopping(self, move: Move, waited: float, limit: float) -> None:
+    def _check_stopping(self, move: Move, waited: float, limit: float, is_late: bool) -> None:
         key, is_key = move.tenure.key, hasattr(move.loop, "handed_off")
         if waited >= SLOW and not move.secured and (data := move.data) is not None:
             move.secured = True
@@ -222,7 +225,7 @@ class Moves:
             move.save_secured = True
             if move.why != "no_quorum" and (data := move.loop.hand_off_during_save()) is not None:
                 self.children.secure(key, data)
-        if waited >= limit > 0:
+        if is_late or waited >= limit > 0:
             if is_key and move.data is None:
                 move.collected = move.loop.hand_off_during_save()
             if is_key and move.data is None:
@@ -312,8 +315,8 @@ def _collect(suspended: deque[Move]) -> None:
         except BaseException as error:  # the child must move all the same
             if ends_caller(error):
                 raise
-            text = "the hand-off of %r is lost, and its successor starts anew: %s"
-            LOG.error(text, move.tenure.pid, shown_reason(reason_of(error)))
+            text = f"the hand-off of {move.tenure.pid!r} is lost, and its successor starts anew"
+            current().node.deadline.report_loss(LOG, f"{text}: {shown_reason(reason_of(error))}")
         _stop(move)
 
 

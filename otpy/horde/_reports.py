@@ -36,6 +36,7 @@ class Reports:
     def __init__(self, name: str, children: Children, store_calls: StoreCalls) -> None:
         node = current().node
         self.name, self.children, self.store_calls = name, children, store_calls
+        self.deadline = node.deadline
         self.title = f"the horde {name}"
         text = f"{self.title} has children that do not run, because no node can read them"
         self.unread: Unread[Key] = Unread(
@@ -62,10 +63,14 @@ class Reports:
         self.lines[level, text] = number + 1, example
 
     def flush(self) -> None:
-        """Log what was counted."""
+        """Log what was counted. Each error is a loss."""
         lines, self.lines = self.lines, {}
         for (level, text), (number, example) in lines.items():
-            LOG.log(level, "%s " + text, self.title, counted(number), example)
+            line = f"{self.title} {text % (counted(number), example)}"
+            if level >= logging.ERROR:
+                self.deadline.report_loss(LOG, line)
+            else:
+                LOG.log(level, "%s", line)
 
     def _name(self, key: Key) -> str:
         entry = self.children.entry(key)

@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import cache, partial
 from itertools import islice
+from math import inf
 from typing import Any, Literal
 from weakref import WeakValueDictionary
 
@@ -52,6 +53,7 @@ from otpy.horde._runner import Report, Rules, Runner
 from otpy.horde._tenure import ChildName, Tenure
 from otpy.horde._values import named_spec
 from otpy.runtime._current import current
+from otpy.runtime._deadline import RECORDING, SAVING
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
@@ -181,6 +183,7 @@ class HordeServer(InternalServer[State]):
 
     _otpy_kind = "pooled"
     supervises = True
+    _otpy_needs_reserve = True
     log = LOG
     title = "Horde.DynamicSupervisor"
 
@@ -657,6 +660,10 @@ class HordeServer(InternalServer[State]):
         horde, now = state.horde, current().node.clock.now
         children = horde.children
         farewell = Farewell(state.reports.title, children, horde.replica.exchange, state.moves)
+        deadline = current().node.deadline
+        deadline.keep(horde.pid)
+        state.moves.until = deadline.end_of(SAVING, horde.pid)
+        until = deadline.end_of(RECORDING, horde.pid)
         children.leave()
         horde.replica.discover()
         early, state.early = state.early, {}
@@ -669,13 +676,15 @@ class HordeServer(InternalServer[State]):
             self._settle(state)
             while True:
                 busy = state.tenures or state.changed or state.choosing.keys or state.settles
-                left = None if busy else farewell.time_left(now())
-                if left is not None and left <= 0:
+                left = min(until - now(), inf if busy else farewell.time_left(now()))
+                if left <= 0:
                     break
-                self._serve(state, left)
+                self._serve(state, None if left == inf else left)
         finally:
             state.reports.flush()
             farewell.report()
+        for move in state.moves.all.values():  # the deadline has left no time for them
+            state.moves.kill(move)
         state.moves.end_runners()
 
     def _serve(self, state: State, timeout: float | None) -> None:

@@ -6,6 +6,7 @@ It never waits for a worker, not even for its start. Answers and the results of 
 
 from collections.abc import Iterable
 from contextlib import suppress
+from logging import WARNING
 from typing import Any
 
 import msgspec
@@ -21,6 +22,7 @@ from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
 from otpy.inspection.rows import frames_now
 from otpy.pool._machine import Dispatcher, Effects, Give, Retire
 from otpy.runtime._current import current
+from otpy.runtime._deadline import WORK
 from otpy.runtime.delivery import answer
 from otpy.runtime.interrupt import shown_stack
 from otpy.runtime.logger import logger
@@ -37,7 +39,7 @@ from otpy.terms.handover import Proof, Unhandled, unhandled
 from otpy.terms.messages import Exit, Response
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import reason_text
-from otpy.terms.reasons import KILL, NORMAL
+from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_word
 from otpy.terms.signals import CallSignal
 from otpy.terms.values import in_seconds, is_seconds, type_of
 
@@ -95,6 +97,7 @@ class Pool(InternalServer[Dispatcher], green=False):
     title = "Pool"
     log = LOG
     supervises = True
+    _otpy_needs_reserve = True
 
     def init(self, arg: Options, /) -> Any:
         process.flag(trap_exit=True)
@@ -163,14 +166,21 @@ class Pool(InternalServer[Dispatcher], green=False):
 
     def terminate(self, reason: Any, state: Dispatcher, /) -> None:
         if casts := sum(job.from_ is None for job in state.waiting):
-            LOG.warning(
-                "The pool %s stops, and drops its waiting casts: %d", called(self.me), casts
-            )
+            self._report_loss(f"drops its waiting casts: {casts}")
         while state.waiting:
             job = state.waiting.popleft()
             if job.from_ is not None:
                 self._fail(job.from_, unhandled(job.from_.tag, reason))
-        self._stop_workers(self.shutdown)
+        node, seconds = self.me.node, self.shutdown
+        if node.deadline.keep(self.me.pid):
+            left = max(0.0, node.deadline.end_of(WORK, self.me.pid) - node.clock.now())
+            is_default = self.options.module._otpy_child_options.get("shutdown") is None
+            seconds = left if is_default else min(seconds, left)
+        self._stop_workers(seconds)
+
+    def _report_loss(self, what: str, killed: Pid | None = None) -> None:
+        text = f"The pool {self.me.name or self.options.module.__qualname__} stops, and {what}"
+        self.me.node.deadline.report_loss(LOG, text, WARNING, killed)
 
     def _status(self) -> dict[str, Any]:
         state = self.dispatcher
@@ -426,8 +436,12 @@ class Pool(InternalServer[Dispatcher], green=False):
         with suppress(ReceiveTimeout):
             while self.by_pid and seconds:
                 self._take_end(None if seconds == float("inf") else max(0.0, deadline - now()))
-        for pid in self.by_pid:
+        for pid, worker in self.by_pid.items():
             process.exit(pid, KILL)
+            is_busy = worker.number in self.dispatcher.busy
+            if is_busy or seconds:
+                when = "in a request" if is_busy else f"after {seconds:.1f} s"
+                self._report_loss(f"kills its worker {pid!r} {when}", pid)
         while self.by_pid:
             self._take_end(None)
 
@@ -436,6 +450,10 @@ class Pool(InternalServer[Dispatcher], green=False):
         if isinstance(message, Exit):
             self.by_pid.pop(message.pid, None)
         elif (worker := self.asked.get(message.ref)) is not None and not worker.starting:
+            job: Job | None = self.dispatcher.busy.get(worker.number)
+            is_call = job is not None and job.from_ is not None
+            if is_call and not message.ok and is_word(message.value, SHUTDOWN):
+                self._report_loss(f"ends its worker {worker.child.pid!r} in a request")
             self._answered(message)
 
 

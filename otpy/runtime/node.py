@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from otpy.runtime._current import THREAD, forked_from, running_loop
+from otpy.runtime._deadline import Deadline
 from otpy.runtime.arguments import LONGEST_WAIT, check_number, check_seconds
 from otpy.runtime.connections import Connections
 from otpy.runtime.counts import Counts
@@ -163,6 +164,7 @@ class Node:
         self._owned: dict[type, Any] = {}
         self.on_demand: dict[str, float] = {}  # servers that otpy started as it needed them: when
         self.stopping = Stopping(self)
+        self.deadline = Deadline(self)
         self._pid_of_os = os.getpid()
         self.state = "new"
 
@@ -215,7 +217,8 @@ class Node:
 
         The node drains first (``drain``). Then the ``before_stop`` hooks run, which also stop the
         applications; together they have ``timeout`` seconds. Then every process is killed.
-        ``reason`` is passed to the hooks.
+        ``reason`` is passed to the hooks. Cron, hordes, stages and pools take their time from
+        ``timeout``, and the log names what they cannot finish.
 
         In a coroutine it blocks the event loop; use ``await aio.Node.stop(node)``.
 

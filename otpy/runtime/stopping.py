@@ -69,8 +69,9 @@ class Stopping:
         return self.node.state == "running" and bool(self.before)
 
     def prepare(self, reason: Any, timeout: float) -> None:
-        """Drain the node and run the ``before_stop`` hooks."""
+        """Set the deadline, drain the node and run the ``before_stop`` hooks."""
         node = self.node
+        node.deadline.begin(timeout)
         node.readiness.enter("stopping", reason)
         node.drain()
         if self._hooks():
@@ -97,7 +98,8 @@ class Stopping:
             return
         thread.join(timeout + 1.0)  # an extra second, so that a hook on time can return
         if thread.is_alive():
-            LOG.error("%s: the before_stop hooks did not finish within %s s", node.name, timeout)
+            text = f"{node.name}: the before_stop hooks did not finish within {timeout} s"
+            node.deadline.report_loss(LOG, text)
 
     def _run_hooks(self, reason: Any, timeout: float) -> None:
         clock = self.node.clock

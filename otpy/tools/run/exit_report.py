@@ -3,10 +3,10 @@
 import logging
 from typing import Any
 
-from otpy.behaviours._machines.supervision import Dynamic, Restarts
+from otpy.behaviours._stop_limits import shown_child, shown_process
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
-from otpy.runtime.reports import function_name, initial_call, name_of, shown_reason
+from otpy.runtime.reports import initial_call, name_of, shown_reason
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILLED, SHUTDOWN, Crash, is_shutdown, is_word, start_failure
 from otpy.terms.signals import From
@@ -24,7 +24,6 @@ class Causes(logging.Handler):
         self.node: Node | None = None
         self.gave_up = False  # whether a supervisor has ended because of too many restarts
         self.text = ""  # which child failed last, and why
-        self.killed: dict[Any, str] = {}  # children that exceeded their own limit, by pid
 
     def emit(self, record: logging.LogRecord) -> None:
         """Read one report."""
@@ -32,16 +31,11 @@ class Causes(logging.Handler):
         label, reason = report.get("label"), report.get("reason")
         if label == "shutdown":
             self.gave_up = True
-        elif label == "shutdown_error" and is_word(reason, KILLED):
-            proc = self.node.orphans.get(report["pid"]) if self.node is not None else None
-            runs = f" ({_code_of(proc)})" if proc is not None else ""
-            limit = f"{report['shutdown']:g} s, its own limit"
-            self.killed[report["pid"]] = f"{_shown_child(report['child'])}{runs} after {limit}"
-        elif "child" in report:
+        elif "child" in report and not (label == "shutdown_error" and is_word(reason, KILLED)):
             child, why = _innermost(report["child"], reason)
             # A supervisor that gave up or could not start has named its own child before.
             if not (self.text and is_shutdown(why)):
-                self.text = f"{_shown_child(child)}: {self._shown(why, label)}"
+                self.text = f"{shown_child(child)}: {self._shown(why, label)}"
 
     def _shown(self, why: Any, label: Any) -> str:
         match why:
@@ -52,11 +46,6 @@ class Causes(logging.Handler):
             case _:
                 failed = start_failure(why) if label == "start_error" else None
                 return one_line(failed or shown_reason(why))
-
-
-def _shown_child(child: Any) -> str:
-    """Return the text for a child: its id, which is its class if it was given none."""
-    return f"child {function_name(child) if isinstance(child, type) else shown(child)}"
 
 
 def _innermost(child: Any, reason: Any) -> tuple[Any, Any]:
@@ -80,33 +69,6 @@ def one_line(text: str) -> str:
 def shown_error(error: BaseException) -> str:
     """Return the type and the text of an exception as one line."""
     return one_line(str(Crash(type_name(error), text_of(error))))
-
-
-def shown_process(proc: Process) -> str:
-    """Return the name or pid of a process, and what it runs."""
-    name = name_of(proc)
-    return f"{shown(name) if name is not None else repr(proc.pid)} ({_code_of(proc)})"
-
-
-def _code_of(proc: Process) -> str:
-    """Return the class or function of a process. ``Mailer.init`` would read as where it hangs."""
-    return str(initial_call(proc)).removesuffix(".init")
-
-
-def awaited(node: Node, supervisor: Pid) -> Process | None:
-    """Return the process that a stopping tree waits for, or None if that is not known.
-
-    Supervisors stop their latest child first, so it is the last one that is still there.
-    """
-    proc = node.procs.get(supervisor)
-    while proc is not None:
-        state: object = getattr(proc.server, "state", None)
-        if not isinstance(state, Restarts):
-            return None if isinstance(state, Dynamic) or proc.pid == supervisor else proc
-        pids = [child.pid for child in list(state.children.values())]
-        children = [node.procs.get(pid) for pid in pids if pid is not None]
-        proc = next((child for child in reversed(children) if child is not None), None)
-    return None
 
 
 def beginners(node: Node) -> list[Process]:

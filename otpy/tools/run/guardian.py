@@ -11,6 +11,8 @@ user code, so it always can:
 Ctrl-C and systemd send a signal to the guardian and to each program, ``kill`` to one of them only.
 So each program reports its signals, through a socket to which Python's C code writes even while the
 interpreter is locked. The process with the most signals says how often a stop was asked for.
+SIGHUP stops a program that neither ignores nor handles it. It never counts as a second signal,
+because a closing terminal sends several.
 """
 
 import os
@@ -21,6 +23,7 @@ import sys
 import time
 from typing import Any
 
+from otpy.runtime._terminal import discard_failing_output
 from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, STACKS, STOPS, Pipe, ignore
 from otpy.tools.run.stacks import places
 from otpy.tools.run.systemd import Notifier
@@ -73,6 +76,7 @@ class Member:
         self.pid, self.channel, self.stacks = pid, channel, stacks
         self.due = None
         self.heard = StopRequests()  # signals that reached it, by its own account
+        self.stops_on_hangup = False
         self.passed = 0  # signals that the guardian sent to it
         self.budget: float | None = None  # seconds for its stop; None until it handles signals
         self.deadline = float("inf")  # of its stop
@@ -110,6 +114,7 @@ class Guardian:
         self.asked = StopRequests()  # signals that reached the guardian
         self.last: int = signal.SIGTERM  # the latest signal that asked for a stop
         self.stopping = False
+        self.has_hung_up = False  # whether a SIGHUP has asked for a stop
         self.inbox, self.outbox = socket.socketpair()
         self.handlers: dict[int, Any] = {number: signal.getsignal(number) for number in FORWARDED}
         self._listen()
@@ -202,6 +207,8 @@ class Guardian:
                     member.deadline = until if first else max(member.deadline, until)
                 case "ends":  # with this exit code; Python no longer handles signals then
                     member.reported_code = int(value)
+                case "hangup":  # is a request to stop for it
+                    member.stops_on_hangup = True
                 case "nodes":  # are wanted, of which it is the first
                     known = len(self.members)
                     self.members += map(Member, range(known + 1, int(value) + 1))
@@ -210,6 +217,8 @@ class Guardian:
                 case _ if report[0] in STOPS:
                     member.heard.add(report[0], time.monotonic())
                     self.last = report[0]
+                case _ if report[0] == signal.SIGHUP and member.stops_on_hangup:
+                    self.has_hung_up = True
                 case _ if report[0] == signal.SIGQUIT:
                     self._end_all(report[0])
                 case _:
@@ -241,6 +250,8 @@ class Guardian:
             numbers = self.inbox.recv(MAX_REPORT_BYTES)
         except BlockingIOError:
             return
+        if signal.SIGHUP in numbers:
+            discard_failing_output(has_hung_up=True)
         for number in numbers:
             if number in STOPS:
                 self.asked.add(number, time.monotonic())
@@ -284,7 +295,7 @@ class Guardian:
             if self.stopping or len(self.members) == 1:
                 say(f"the program {how}")
         member.code = code
-        if self.stopping:
+        if self.stopping or self.has_hung_up:
             return
         hopeless = code in (MISUSED, NOT_STARTED) and member.up is None and not member.restarts
         if len(self.members) == 1 or code == 0 or hopeless:
@@ -308,6 +319,8 @@ class Guardian:
             self._end_all(self.last)
         elif asked and not self.stopping:
             self._stop(self.last)
+        elif self.has_hung_up and not self.stopping:
+            self._stop(signal.SIGHUP)
         for member in running:
             if member.deadline <= time.monotonic():
                 where = places(self._stacks(member))
@@ -330,7 +343,7 @@ class Guardian:
             if member.deadline == float("inf"):
                 member.deadline = time.monotonic() + member.budget
             if not member.heard.count:
-                member.passed += 1
+                member.passed += number in STOPS
                 os.kill(member.pid, number)
 
     def _end_all(self, number: int) -> None:

@@ -14,12 +14,14 @@ import time
 from typing import Any
 
 from otpy import application, process, supervisor
+from otpy.behaviours._stop_limits import awaited, shown_process
 from otpy.behaviours._withdrawal import withdraw
 from otpy.cluster.options import NodeOptions
 from otpy.cluster.ready import join_cluster
 from otpy.cluster.start import open_node
 from otpy.distribution.directory import NoDirectory
-from otpy.runtime.logger import LOG_THREAD
+from otpy.runtime._terminal import stop_on_hangup
+from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.node import Node
 from otpy.runtime.reports import shown_reason
 from otpy.terms.errors import (
@@ -38,11 +40,9 @@ from otpy.tools.run.dump import write_dump
 from otpy.tools.run.exit_report import (
     SHOWN_PROCESSES,
     Causes,
-    awaited,
     beginners,
     one_line,
     shown_error,
-    shown_process,
     user_processes,
 )
 from otpy.tools.run.health import Health, serve
@@ -121,6 +121,8 @@ class Program:
             return 0
         self.loading = False
         self._listen()  # the module may have changed the handlers of signals
+        if stop_on_hangup(lambda: self._signalled(signal.SIGHUP, None)):
+            self.pipe.report("hangup", "stops")
         self._read_reports()
         self.pipe.report("nodes", options.nodes)
         if options.ops is not None:
@@ -279,7 +281,7 @@ class Program:
             return 0
         if drain and self.up:
             self._drain(node)
-        self.causes.killed.clear()  # those of earlier restarts
+        node.deadline.begin(seconds)
         until = time.monotonic() + seconds
         done = threading.Event()
         threading.Thread(target=self._end_late, args=(until + EXIT_TIME, done), daemon=True).start()
@@ -318,19 +320,20 @@ class Program:
                 pass
 
     def _say_late(self, over: bool) -> int:
-        """Name in the last line what was killed; return the exit code.
+        """Name in the last line what was killed or not saved; return the exit code.
 
         ``over`` says whether the time for the stop is over.
         """
         self.pipe.report("stops", LOG_TIMEOUT)
         LOG_THREAD.settle(LOG_TIMEOUT)
-        killed = self.causes.killed
-        late = [text for pid, text in self.late.items() if pid not in killed]
-        texts = list(killed.values())[:SHOWN_PROCESSES]
+        assert self.node is not None
+        deadline = self.node.deadline
+        late = [text for pid, text in self.late.items() if pid not in deadline.killed]
+        texts = [one_line(text) for text in deadline.losses]
         if late or (over and not texts):
             what = ", ".join(late[:SHOWN_PROCESSES]) or self._unnamed()
-            texts.insert(0, f"after {self.options.shutdown:g} s: {what}")
-        return self._say(LATE, f"killed {'; '.join(texts)}") if texts else 0
+            texts.insert(0, f"killed after {self.options.shutdown:g} s: {what}")
+        return self._say(LATE, "; ".join(texts)) if texts else 0
 
     def _unnamed(self) -> str:
         target = self.options.target
@@ -414,5 +417,6 @@ class Program:
         """Kill the processes for whose ``init`` a supervisor waits."""
         assert self.node is not None
         for proc in beginners(self.node):
-            self.causes.killed[proc.pid] = f"{shown_process(proc)}, which was still starting"
+            text = f"killed {shown_process(proc)}, which was still starting"
             process.exit(proc.pid, KILL)
+            self.node.deadline.report_loss(logger(LOG.name), text, killed=proc.pid)

@@ -1,0 +1,137 @@
+"""The time that a supervisor gives its children to stop, within the deadline of the program.
+
+A child has its ``shutdown`` time. It is killed earlier only if it would use up the reserve that
+another process needs (``runtime/_deadline.py``). A supervisor that is stopping its own children is
+spared, so the depth of a tree costs no time.
+"""
+
+from math import inf
+from typing import Any
+
+from otpy import process
+from otpy.behaviours._machines.supervision import Child, Dynamic, Restarts
+from otpy.runtime._deadline import ALL, SAVING, WORK, needs_reserve
+from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
+from otpy.runtime.process_state import Process
+from otpy.runtime.reports import function_name, initial_call, name_of
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import KILL
+from otpy.terms.texts import shown
+
+LOG = logger("otpy.supervisor")
+CHECK_INTERVAL = 0.02  # seconds between two checks of children that are in the reserve
+
+
+class StopLimits:
+    """The limits of the children that a supervisor begins to stop now."""
+
+    def __init__(self, me: Process) -> None:
+        self.pid, self.node, self.deadline = me.pid, me.node, me.node.deadline
+        self.began = me.node.clock.now()
+        self.has_deadline = self.deadline.keep(me.pid)
+        self.work_ends = self.saving_ends = inf
+        self.killed: set[Pid] = set()
+        if self.has_deadline and self.deadline.is_reserve_needed():
+            self.work_ends = self.deadline.end_of(WORK, me.pid)
+            self.saving_ends = self.deadline.end_of(SAVING, me.pid)
+
+    def shut_down(self, child: Child) -> float:
+        """Ask a child to stop; return the seconds after which the caller must call ``kill``."""
+        pid, seconds = child.pid, child.spec.shutdown_timeout
+        assert pid is not None
+        if seconds == 0.0:
+            process.exit(pid, KILL)
+            return inf
+        if self.has_deadline and seconds and _takes_all_time(self.node.procs.get(pid), child):
+            self.deadline.pass_on(self.pid, pid)
+            process._shut_down(pid, max(0.0, self.deadline.end_of(ALL, pid) - self.began))
+            return inf
+        self.deadline.pass_on(self.pid, pid, seconds)
+        process._shut_down(pid, seconds)
+        return inf if seconds is None else seconds
+
+    def next_check(self) -> float:
+        """Return when to call ``check`` for the children that have not ended by then."""
+        return max(self.work_ends, self.node.clock.now() + CHECK_INTERVAL)
+
+    def check(self, child: Child) -> bool:
+        """Kill a child that uses up the reserve; return whether to go on waiting for its ``Down``.
+
+        That message may be seconds late if the code of a killed child runs on.
+        """
+        pid, now = child.pid, self.node.clock.now()
+        assert pid is not None
+        proc = self.node.procs.get(pid)
+        if pid in self.killed or self._has_ended(pid):
+            return False
+        if pid not in self.deadline.kept_by and (
+            now >= self.saving_ends or not needs_reserve(proc)
+        ):
+            self.kill(child, f"{now - self.began:.1f} s, because the program's time ran out")
+        return True
+
+    def _has_ended(self, pid: Pid) -> bool:
+        proc = self.node.procs.get(pid)
+        return self.node.is_here(pid) and (proc is None or not proc.alive)
+
+    def kill(self, child: Child, after: str | None = None) -> None:
+        """Kill a child whose time is over. In the stop of a program, that is a loss."""
+        pid = child.pid
+        assert pid is not None
+        proc = self.node.procs.get(pid)
+        is_loss = pid not in self.killed and not self._has_ended(pid)
+        self.killed.add(pid)
+        process.exit(pid, KILL)
+        if is_loss and self.deadline.applies_to(self.pid):
+            runs = "" if proc is None else f" ({code_of(proc)})"
+            after = after or f"{child.spec.shutdown_timeout:g} s, its own limit"
+            text = f"killed {shown_child(child.id)}{runs} after {after}"
+            self.deadline.report_loss(LOG, text, killed=pid)
+
+
+def _takes_all_time(proc: Process | None, child: Child) -> bool:
+    """Return whether the deadline replaces the ``shutdown`` of a child, which is only a default."""
+    module: object = getattr(proc and proc.server, "module", None)
+    # The comparison is by identity, because an equal number from the user is a limit.
+    default = getattr(type(module), "_otpy_default_shutdown", None)
+    return needs_reserve(proc) and child.spec.shutdown is default
+
+
+def report_awaited(node: Node, supervisor: Pid) -> None:
+    """Name the process that a tree still waits for when the deadline has passed."""
+    if (proc := awaited(node, supervisor)) is not None:
+        text = f"{shown_process(proc)} has held up the stop, and is killed"
+        node.deadline.report_loss(LOG, text, killed=proc.pid)
+
+
+def shown_process(proc: Process) -> str:
+    """Return the name or pid of a process, and what it runs."""
+    name = name_of(proc)
+    return f"{shown(name) if name is not None else repr(proc.pid)} ({code_of(proc)})"
+
+
+def code_of(proc: Process) -> str:
+    """Return the class or function of a process. ``Mailer.init`` would read as where it hangs."""
+    return str(initial_call(proc)).removesuffix(".init")
+
+
+def awaited(node: Node, supervisor: Pid) -> Process | None:
+    """Return the process that a stopping tree waits for, or None if that is not known.
+
+    Supervisors stop their latest child first, so it is the last one that is still there.
+    """
+    proc = node.procs.get(supervisor)
+    while proc is not None:
+        state: object = getattr(proc.server, "state", None)
+        if not isinstance(state, Restarts):
+            return None if isinstance(state, Dynamic) or proc.pid == supervisor else proc
+        pids = [child.pid for child in list(state.children.values())]
+        children = [node.procs.get(pid) for pid in pids if pid is not None]
+        proc = next((child for child in reversed(children) if child is not None), None)
+    return None
+
+
+def shown_child(child: Any) -> str:
+    """Return the text for a child: its id, which is its class if it was given none."""
+    return f"child {function_name(child) if isinstance(child, type) else shown(child)}"

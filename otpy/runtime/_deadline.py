@@ -1,0 +1,119 @@
+"""The deadline of a program's stop, and the list of what the stop has cut short or not saved.
+
+The host of a tree sets the deadline when its stop begins. Cron, hordes, stages and pools take their
+time from it. They must give up early enough to record and report what is left, so the last part of
+the time is a reserve. No step may use all of the reserve that remains. So time is left for the next
+child, however many have hung before it.
+
+A process with an earlier limit of its own has that as its deadline, and so have its children.
+"""
+
+import logging
+from math import inf
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from otpy.runtime.logger import Logger
+from otpy.terms.pid import Pid
+
+if TYPE_CHECKING:
+    from otpy.runtime.node import Node
+    from otpy.runtime.process_state import Process
+
+RESERVE_SHARE = 0.25  # of the time for a stop
+LONGEST_RESERVE = 2.0  # seconds
+# The part of the remaining reserve that a step may use.
+WORK: Final = 0.25  # finishing a job, a request or events
+SAVING: Final = 0.5  # saving a state
+RECORDING: Final = 0.75  # telling a ledger or other nodes the outcome
+ALL: Final = 1.0
+KEPT_LOSSES = 10  # texts that the host gets; the log has all
+
+
+class Limit(NamedTuple):
+    """An instant on the node's clock, and the seconds of reserve before it."""
+
+    until: float
+    reserve: float
+
+
+NO_LIMIT = Limit(inf, 0.0)
+
+
+def needs_reserve(proc: "Process | None") -> bool:
+    """Return whether a process takes its time from the deadline, as cron does."""
+    module: object = getattr(proc and proc.server, "module", None)
+    return getattr(type(module), "_otpy_needs_reserve", False)
+
+
+class Deadline:
+    """The deadline of one node. Until a stop begins, every step has infinite time."""
+
+    def __init__(self, node: "Node") -> None:
+        self._node = node
+        self._limit = NO_LIMIT
+        self._earlier: dict[Pid, Limit] = {}
+        self._needing_reserve: list[Process] = []
+        self.kept_by: set[Pid] = set()  # processes that are stopping, and limit all their waits
+        self.losses: list[str] = []
+        self.killed: set[Pid] = set()  # processes that a loss has named
+
+    def begin(self, seconds: float, tree: Pid | None = None) -> None:
+        """Set the deadline, unless an earlier one is set.
+
+        With ``tree`` it applies only to that supervisor, because the node runs on.
+        """
+        procs = self._node.procs
+        self._needing_reserve = list(filter(needs_reserve, list(procs.values())))
+        for pid in list(self._earlier):  # of trees that have stopped before
+            if pid not in procs:
+                self._earlier.pop(pid, None)
+                self.kept_by.discard(pid)
+        if tree is None:
+            self._limit = min(self._limit, self._after(seconds))
+        else:
+            self._earlier[tree] = self._after(seconds)
+
+    def _after(self, seconds: float) -> Limit:
+        reserve = min(LONGEST_RESERVE, RESERVE_SHARE * seconds)
+        return Limit(self._node.clock.now() + seconds, reserve)
+
+    def _of(self, pid: Pid) -> Limit:
+        return min(self._limit, self._earlier.get(pid, NO_LIMIT))
+
+    def applies_to(self, pid: Pid) -> bool:
+        """Return whether a process is part of a stop that has a deadline."""
+        return self._of(pid).until < inf
+
+    def pass_on(self, parent: Pid, child: Pid, seconds: float | None = None) -> None:
+        """Give a child the deadline of its parent, or an earlier one in ``seconds``."""
+        if self.applies_to(parent):
+            own = NO_LIMIT if seconds is None else self._after(seconds)
+            self._earlier[child] = min(self._of(parent), own)
+
+    def keep(self, pid: Pid) -> bool:
+        """Promise that a process ends in time by itself; return whether it has a deadline."""
+        applies = self.applies_to(pid)
+        if applies:
+            self.kept_by.add(pid)
+        return applies
+
+    def end_of(self, step: float, pid: Pid) -> float:
+        """Return when a step must end that a process begins now, such as ``WORK``."""
+        until, reserve = self._of(pid)
+        left = max(0.0, until - self._node.clock.now())
+        return until - (1 - step) * min(reserve, left)
+
+    def is_reserve_needed(self) -> bool:
+        """Return whether a process that needs the reserve has yet to stop."""
+        return any(proc.alive for proc in self._needing_reserve)
+
+    def report_loss(
+        self, log: Logger, text: str, level: int = logging.ERROR, killed: Pid | None = None
+    ) -> None:
+        """Log that something was cut short or not saved. If the node stops, tell its host, too."""
+        if self._limit.until < inf:
+            if len(self.losses) < KEPT_LOSSES:
+                self.losses.append(text)
+            if killed is not None:
+                self.killed.add(killed)
+        log.log(level, "%s", text)

@@ -1,0 +1,64 @@
+"""A terminal that is closed: the program gets SIGHUP, and its output fails from then on."""
+
+import errno
+import io
+import os
+import signal
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+
+def stop_on_hangup(stop: Callable[[], object]) -> bool:
+    """Call ``stop`` at the first SIGHUP, if that signal would kill the program; return whether so.
+
+    It would not under ``nohup``, or if the program has a handler of its own.
+    """
+    is_main = threading.current_thread() is threading.main_thread()
+    if not is_main or signal.getsignal(signal.SIGHUP) is not signal.SIG_DFL:
+        return False
+    owner, is_first = os.getpid(), True
+
+    def hung_up(number: int, _frame: object) -> None:
+        nonlocal is_first
+        if os.getpid() != owner:  # a forked child has nothing to stop
+            signal.signal(number, signal.SIG_DFL)
+            signal.raise_signal(number)
+        elif is_first:  # both the shell and the kernel send one
+            is_first = False
+            discard_failing_output(has_hung_up=True)
+            stop()
+
+    discard_failing_output(has_hung_up=False)  # a write may fail before the signal arrives
+    signal.signal(signal.SIGHUP, hung_up)
+    return True
+
+
+def discard_failing_output(has_hung_up: bool) -> None:
+    """Send stdout and stderr to the null device once their terminal is gone, so ``print`` works.
+
+    After a hangup this includes pipes, because a reader such as ``tee`` ends with the terminal.
+    """
+    for stream in (sys.__stdout__, sys.__stderr__):
+        with suppress(OSError, ValueError):  # the program has closed it
+            buffer = getattr(stream, "buffer", None)
+            file: Any = getattr(buffer, "raw", buffer)
+            if isinstance(file, io.FileIO) and (has_hung_up or file.isatty()):
+                # The stream is changed in place, because log handlers refer to it.
+                vars(file)["write"] = partial(_write, file)
+                if has_hung_up:
+                    file.write(b"")  # for C code and new programs, which use the descriptor
+
+
+def _write(file: io.FileIO, data: bytes) -> int:
+    try:
+        return io.FileIO.write(file, data)
+    except OSError as error:
+        if error.errno not in (errno.EIO, errno.EPIPE):
+            raise
+    with open(os.devnull, "wb") as null:
+        os.dup2(null.fileno(), file.fileno())
+    return len(data)
