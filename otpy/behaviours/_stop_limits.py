@@ -62,12 +62,10 @@ class StopLimits:
         """
         pid, now = child.pid, self.node.clock.now()
         assert pid is not None
-        proc = self.node.procs.get(pid)
         if pid in self.killed or self._has_ended(pid):
             return False
-        if pid not in self.deadline.kept_by and (
-            now >= self.saving_ends or not needs_reserve(proc)
-        ):
+        is_late = now >= self.saving_ends or not needs_reserve(self.node.procs.get(pid))
+        if is_late and pid not in self.deadline.kept_by:
             self.kill(child, f"{now - self.began:.1f} s, because the program's time ran out")
         return True
 

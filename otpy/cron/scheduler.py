@@ -495,7 +495,8 @@ class Scheduler:
         """Record ends, and keep the claims of the jobs that go on while this process stops."""
         until = self.node.deadline.end_of(RECORDING if leave else SAVING, self.pid)
         left = max(LEAST_REQUEST_TIME, until - self.node.clock.now())
-        self.database.request_timeout = min(self.database.request_timeout, left)
+        usual = self.database.request_timeout
+        self.database.request_timeout = min(usual, left)
         try:
             self.check_job_transactions()
             with self.ledger.turn() as turn:
@@ -508,6 +509,8 @@ class Scheduler:
         except StoreError as error:
             self.failed(error)
             return False
+        finally:
+            self.database.request_timeout = usual  # the ledger may outlive this node
         self.silent = False
         self.ends.clear()
         self.committed()

@@ -17,8 +17,9 @@ def stop_on_hangup(stop: Callable[[], object]) -> bool:
 
     It would not under ``nohup``, or if the program has a handler of its own.
     """
-    is_main = threading.current_thread() is threading.main_thread()
-    if not is_main or signal.getsignal(signal.SIGHUP) is not signal.SIG_DFL:
+    if not hasattr(signal, "SIGHUP") or threading.current_thread() is not threading.main_thread():
+        return False
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_DFL:
         return False
     owner, is_first = os.getpid(), True
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from otpy import cron
 from tests.django.projects import WAIT, fetch, soon
 from tests.ports import free_port
 
@@ -124,3 +125,16 @@ def test_a_tree_that_cannot_start_fails_the_start_of_the_server(probe):
     words = ["-m", "gunicorn", "-b", f"127.0.0.1:{free_port()}", "billing.wsgi"]
     output = probe.run(*words, check=False, SETTING='{"CHILDREN": "probe_tree.none"}')
     assert "'probe_tree.none' cannot be imported" in output
+
+
+@pytest.mark.parametrize(
+    ("server", "number"), [("gunicorn", signal.SIGTERM), ("uvicorn", signal.SIGHUP)]
+)
+def test_a_job_that_a_stopping_worker_kills_is_recorded_and_named(probe, server, number):
+    port, setting = free_port(), json.dumps({"CHILDREN": "probe_tree.exporting", "SHUTDOWN": 3})
+    program = probe.start((USUAL | OTHERS)[server].format(port=port), SETTING=setting)
+    soon(lambda: events(probe) and fetch(port, "/up"))
+    program.send_signal(number)
+    program.wait(WAIT)
+    assert [run.state for run in cron.runs(ledger=probe.home / "billing.db")] == ["interrupted"]
+    assert "cron stops and kills export" in probe.log

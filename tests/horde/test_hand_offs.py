@@ -109,9 +109,7 @@ def test_a_stop_that_runs_out_of_time_keeps_what_it_can_and_counts_the_rest(shop
     sim.call(A, process.spawn, sim.nodes[A].stop, 2.0)
     sim.let_pass(10.0)
     assert [sim.items(user) for user in range(10)] == [[]] * 3 + [["tea"]] * 7
-    assert logged(
-        caplog, "ran out of time while it stopped: 7 of its 10 children have moved, and 3"
-    )
+    assert logged(caplog, "has lost the state of 3 children")
 
 
 def test_another_node_counts_the_states_if_a_node_is_killed_while_it_stops(shop, caplog):

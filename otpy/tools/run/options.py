@@ -51,7 +51,7 @@ FORMATS = ("text", "json", "raw")
 HELP = "'otpy run --help' lists the options"
 EPILOG = """\
 exit codes: 0 stopped by a signal or finished, 1 the tree gave up, 2 usage error,
-3 it did not start, 4 it or a child did not stop in time, 128+N ended at once by signal N.
+3 it did not start, 4 the stop cut work short or lost data, 128+N ended at once by signal N.
 
 A second signal, or SIGQUIT, ends the program at once; the same signal again within 0.25 s is
 ignored. SIGUSR1 writes what each process is doing to stderr. A child that hangs in init is

@@ -1,6 +1,7 @@
 """A server that writes down its start and its end, and views that call it."""
 
 import os
+import threading
 from pathlib import Path
 
 from django.db import connection
@@ -47,6 +48,14 @@ def children():
     return [(Probe, None), (cron.Cron, {"jobs": [job]})]
 
 
+def export():
+    note("exports")
+    threading.Event().wait()
+
+
+exporting = [(cron.Cron, {"crontab": [("@reboot", export, {"name": "export"})]})]
+
+
 def plain(request):
     return HttpResponse(f"{gen_server.call(Global('probe'), 'pid')} {os.getpid()}")
 
@@ -62,3 +71,4 @@ def give_up(request):
 
 
 urlpatterns = [path("plain", plain), path("async", awaiting), path("give-up", give_up)]
+urlpatterns.append(path("up", lambda request: HttpResponse("up")))
