@@ -453,7 +453,7 @@ def _stop(child: Child) -> None:
     down = _shut_down(child, ref)
     if down is None:
         process.demonitor(ref, flush=True)
-        process.unlink(pid)
+        process._unlink_to_end(pid)
         return
     # If the child ended by itself just before, the mailbox has its ``Exit`` with the real reason,
     # or gets it when the child's name has been given back.

@@ -506,7 +506,7 @@ class _Stopping:
                 if not child.restarting:
                     ref = process.monitor(child.pid)
                     self.waiting[ref] = child
-                    process.unlink(child.pid)
+                    process._unlink_to_end(child.pid)
                     self.by_timeout.setdefault(self.limits.shut_down(child), []).append(ref)
             self.collect()  # after each batch, so that no pass takes long
 

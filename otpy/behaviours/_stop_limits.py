@@ -10,6 +10,7 @@ from typing import Any
 
 from otpy import process
 from otpy.behaviours._machines.supervision import Child, Dynamic, Restarts
+from otpy.behaviours.child_spec import ElectedSpec
 from otpy.runtime._deadline import ALL, SAVING, WORK, needs_reserve
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
@@ -29,10 +30,9 @@ class StopLimits:
     def __init__(self, me: Process) -> None:
         self.pid, self.node, self.deadline = me.pid, me.node, me.node.deadline
         self.began = me.node.clock.now()
-        self.has_deadline = self.deadline.keep(me.pid)
         self.work_ends = self.saving_ends = inf
         self.killed: set[Pid] = set()
-        if self.has_deadline and self.deadline.is_reserve_needed():
+        if self.deadline.keep(me.pid) and self.deadline.is_reserve_needed():
             self.work_ends = self.deadline.end_of(WORK, me.pid)
             self.saving_ends = self.deadline.end_of(SAVING, me.pid)
 
@@ -43,7 +43,7 @@ class StopLimits:
         if seconds == 0.0:
             process.exit(pid, KILL)
             return inf
-        if self.has_deadline and seconds and _takes_all_time(self.node.procs.get(pid), child):
+        if self.work_ends < inf and seconds and _takes_all_time(self.node.procs.get(pid), child):
             self.deadline.pass_on(self.pid, pid)
             process._shut_down(pid, max(0.0, self.deadline.end_of(ALL, pid) - self.began))
             return inf
@@ -90,6 +90,8 @@ class StopLimits:
 
 def _takes_all_time(proc: Process | None, child: Child) -> bool:
     """Return whether the deadline replaces the ``shutdown`` of a child, which is only a default."""
+    if isinstance(child.spec, ElectedSpec):
+        return True  # the candidate applies the limit to the child below it
     module: object = getattr(proc and proc.server, "module", None)
     # The comparison is by identity, because an equal number from the user is a limit.
     default = getattr(type(module), "_otpy_default_shutdown", None)

@@ -98,6 +98,13 @@ def test_a_job_has_the_time_of_the_host_at_any_depth(program, depth):
     assert (program.stop(60), program.states()) == ("", ["done"])
 
 
+@pytest.mark.parametrize(("seconds", "state"), [(40, "done"), (HOUR, "interrupted")])
+def test_an_elected_child_has_the_time_of_the_host_too(program, seconds, state):
+    program.start(child_spec(program.cron(seconds), election=Global("cron")))
+    assert "killed child" not in program.stop(50)
+    assert program.states() == [state]
+
+
 @pytest.mark.parametrize("seconds", [1, 8, 25])
 def test_cron_records_and_names_a_job_that_outlasts_the_deadline(program, caplog, seconds):
     program.start(program.cron(HOUR))
