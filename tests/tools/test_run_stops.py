@@ -127,7 +127,7 @@ def test_the_guardian_keeps_the_deadline_after_a_hangup(run, tmp_path):
 
 def test_a_hangup_stops_nothing_under_nohup(run):
     program = run("shop:children", prefix=("nohup",))
-    program.until(" runs shop:")
+    os.kill(int(program.until(" runs shop:").split()[-1]), signal.SIGHUP)
     program.tell(signal.SIGHUP)
     assert program.end(signal.SIGTERM) == 0
     assert "SIGTERM: stopping" in program.text
