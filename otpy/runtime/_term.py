@@ -10,6 +10,7 @@ ended, so supervisors stop their children in the usual order. Those that are sti
 """
 
 from collections.abc import Callable, Iterator
+from logging import WARNING
 from typing import Any
 
 from otpy.runtime.logger import logger
@@ -18,6 +19,7 @@ from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_word
 from otpy.terms.signals import DownSignal, ExitSignal, UnlinkSignal
+from otpy.terms.texts import shown
 
 LOG = logger("otpy.process")
 HAND_OVER_TIME = 5.0  # seconds in which a holder that has lost its term may clean up by itself
@@ -121,7 +123,8 @@ class Term:
         living = [proc for proc in self.members.copy() if proc.alive]
         if living:
             pids = ", ".join(repr(proc.pid) for proc in living[:10])
-            LOG.warning("Killing what still runs after the term of %r: %s", self.name, pids)
+            text = f"killed what still ran after the term of {shown(self.name)}: {pids}"
+            self.holder.node.deadline.report_loss(LOG, text, WARNING)
         self.part()
         for proc in living:
             proc.submit(ExitSignal(self.holder.pid, proc.pid, KILL, False))
