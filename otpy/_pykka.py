@@ -315,6 +315,7 @@ class ToFuture(Answer):
 class ActorServer(GenServer[pykka.ThreadingActor]):
     """The process that runs a Pykka actor; ``sys`` shows the actor as its state."""
 
+    _otpy_runs_user_code = True
     _otpy_ends_in_order = True  # so that its supervisor's "shutdown" leads to ``on_stop``
     attended: ActorRecord
 

@@ -9,10 +9,15 @@ coroutine; use ``await aio.agent.get(...)`` there.
 
 import inspect
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar, Unpack
 
 from otpy import gen_server
-from otpy.behaviours._callback_module import FunctionClass, name_of
+from otpy.behaviours._callback_module import (
+    FunctionClass,
+    ProcessOptions,
+    checked_stall_limit,
+    name_of,
+)
 from otpy.behaviours._internal_server import refuse
 from otpy.behaviours._published import PublishedFunctions
 from otpy.behaviours.child_spec import ChildSpec, of_class
@@ -41,11 +46,20 @@ class Agent(FunctionClass):
     """Elixir's ``use Agent``: a class whose ``start_link(arg)`` starts an agent as a child.
 
     Class options as for GenServer: ``restart`` ("permanent" unless given), ``shutdown``, ``id``,
-    ``green``, ``name``, ``hide_state``. ``first(arg)`` runs in the agent and returns its first
-    state. ``(Agent, fn)`` is a child whose first state is ``fn()``.
+    ``green``, ``name``, ``hide_state``, ``stall_limit``. ``first(arg)`` runs in the agent and
+    returns its first state. ``(Agent, fn)`` is a child whose first state is ``fn()``.
     """
 
     _otpy_takes_name = True
+    _otpy_own_options = ("stall_limit",)
+    _otpy_stall_limit: ClassVar[float | None] = None
+
+    def __init_subclass__(
+        cls, *, stall_limit: Seconds | None = None, **options: Unpack[ProcessOptions]
+    ) -> None:
+        super().__init_subclass__(**options)
+        if stall_limit is not None:
+            cls._otpy_stall_limit = checked_stall_limit(cls, stall_limit)
 
     @classmethod
     def first(cls, arg: Any, /) -> Any:
@@ -61,6 +75,7 @@ class Agent(FunctionClass):
         module, planned = _plan("start_link", cls.first, (arg,), cls.green)
         if cls._otpy_hides_state:
             module = _HidingGreenAgentServer if cls.green else _HidingAgentServer
+        planned = (*planned, cls._otpy_stall_limit)
         max_queue, overflow = cls._otpy_limit or (None, None)
         return gen_server.start_link(
             module, planned, name=name_of(cls, arg), max_queue=max_queue, overflow=overflow
@@ -80,6 +95,7 @@ class AgentServer(GenServer[Any]):
     """The process behind an agent."""
 
     began: str | None = None
+    _otpy_runs_user_code = True
 
     def _otpy_initial_call(self) -> str:
         return self.began or super()._otpy_initial_call()
@@ -87,8 +103,11 @@ class AgentServer(GenServer[Any]):
     def _otpy_callback_class(self) -> type:
         return Agent
 
-    def init(self, arg: tuple[Callable[..., Any], tuple[Any, ...]]) -> Any:
-        fn, args = arg
+    def init(self, arg: tuple[Any, ...]) -> Any:
+        fn, args, *of_class = arg
+        if of_class:
+            (self._otpy_stall_limit,) = of_class
+            current().node.stalls.expect(self._otpy_stall_limit)
         self.began = function_name(fn)
         return Ok(fn(*args))
 

@@ -173,10 +173,24 @@ def _flags_of(module: type[Any] | None, given: Any, kind: type[F]) -> F | Ignore
     If ``init`` returns ``Ignore``, so does this function. For any other value it returns ``Stop``
     with OTP's ``{bad_return, ...}``.
     """
-    flags = given if module is None else module().init(given)
+    flags = given if module is None else _timed_init(module, given)
     if isinstance(flags, (kind, Ignore)):
         return flags
     return Stop(("bad_return", (module, "init", flags)))
+
+
+def _timed_init(module: type[Any], given: Any) -> Any:
+    """Take over the ``stall_limit`` of a supervisor's class, and call its ``init`` under it."""
+    me = current()
+    loop: Any = me.server
+    driver = loop.module
+    driver._otpy_stall_limit = getattr(module, "_otpy_stall_limit", None)
+    me.node.stalls.expect(driver._otpy_stall_limit)
+    driver._otpy_runs_user_code = True
+    try:
+        return module().init(given)
+    finally:
+        driver._otpy_runs_user_code, me.timing = False, None
 
 
 # ``sys.change_code`` for supervisors: new flags and specifications, the same running children.
@@ -224,7 +238,11 @@ def _apply(flags: Flags, state: Restarts) -> None:
 
 
 class Supervisor(SupervisorClass, kernel=True):
-    """A module-based supervisor: ``init(arg)`` returns ``supervisor.init(children, ...)``."""
+    """A module-based supervisor: ``init(arg)`` returns ``supervisor.init(children, ...)``.
+
+    The class option ``stall_limit`` applies to this ``init``, and to each behaviour below the
+    supervisor that has no limit of its own.
+    """
 
     def init(self, arg: Any, /) -> Flags | Ignore:
         """Return ``supervisor.init(children, ...)`` or ``IGNORE``."""

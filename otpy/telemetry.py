@@ -386,6 +386,10 @@ EVENTS: dict[str, Event] = {
 
 # The subject and the meaning of each kind of lasting problem.
 PROBLEMS: dict[str, tuple[str, str]] = {
+    "callback_stalled": (
+        "the class",
+        "A tick, or a callback of a key or of the holder of a name, runs far too long",
+    ),
     "child_failing": (
         "the child and its supervisor",
         "A child with `backoff=` has failed three times in a row",

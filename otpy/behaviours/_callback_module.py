@@ -17,7 +17,7 @@ from otpy.terms.errors import BadArgument, BadChildSpec, OtpyError
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of
-from otpy.terms.values import UNSET, all_in_seconds
+from otpy.terms.values import UNSET, Seconds, all_in_seconds, in_seconds, is_seconds
 
 CHILD_OPTIONS = ("restart", "shutdown", "backoff", "significant", "id")
 OPTIONS = ("name", "hide_state", "max_queue", "overflow", "green", *CHILD_OPTIONS)
@@ -38,6 +38,7 @@ class ClassOptions(ProcessOptions, total=False):
     """The class options that all behaviours have."""
 
     interrupt: Interrupt
+    stall_limit: Seconds | None
     kernel: bool  # for otpy's own servers
 
 
@@ -105,6 +106,17 @@ def _check_name(cls: "type[ChildClass]", name: object) -> None:
         )
 
 
+def checked_stall_limit(cls: type, limit: Any) -> float:
+    """Return the class option ``stall_limit`` in seconds. Raises ``BadArgument``."""
+    seconds = in_seconds(limit)
+    if not is_seconds(seconds) or seconds == 0:
+        raise BadArgument(
+            f"class {cls.__name__}: stall_limit={shown(limit)}; expected seconds above 0, or a "
+            "timedelta"
+        )
+    return seconds
+
+
 def name_of(cls: Any, arg: Any, given: Any = None) -> Any:
     """Return the name under which a class starts: ``given``, or else its class option."""
     name = cls._otpy_name[0]
@@ -117,6 +129,7 @@ class ChildClass:
     """A class that can be a supervisor's child; its class options set the child specification."""
 
     _otpy_child_options: ClassVar[dict[str, Any]] = {}
+    _otpy_given_options: ClassVar[dict[str, Any]] = {}  # those of them that are no defaults
     _otpy_own_options: ClassVar[tuple[str, ...]] = ()  # added by the behaviour, for the error text
     _otpy_limit: ClassVar[LimitOptions | None] = None
 
@@ -162,6 +175,7 @@ class ChildClass:
                 f"class {cls.__name__}: a supervisor takes no max_queue; limit its children"
             )
         cls._otpy_child_options = {**cls._otpy_child_options, **all_in_seconds(options)}
+        cls._otpy_given_options = {**cls._otpy_given_options, **all_in_seconds(options)}
         made: dict[str, Any] = {"id": cls, "start": (cls.start_link, ()), **cls._otpy_child_options}
         try:
             keyed(check(ChildSpec(**made)))
@@ -211,8 +225,12 @@ class CallbackModule(ChildClass):
     survives_bad_reply: ClassVar[bool] = False  # a reply that cannot be sent fails only the call
     _otpy_ends_in_order: ClassVar[bool] = False  # its parent's exit signal runs ``terminate``
     _otpy_interrupt: ClassVar[Interrupt] = "once"  # for a thread that outlives its process
-    _otpy_own_options: ClassVar[tuple[str, ...]] = ("interrupt",)
+    _otpy_own_options: ClassVar[tuple[str, ...]] = ("interrupt", "stall_limit")
     _otpy_takes_name = True
+    # See ``_holders.py``. A server of otpy sets the last two for the user's class that it runs.
+    _otpy_is_holder: ClassVar[bool] = False  # also between its terms
+    _otpy_runs_user_code = False
+    _otpy_stall_limit: float | None = None
 
     def __init_subclass__(
         cls,
@@ -220,6 +238,7 @@ class CallbackModule(ChildClass):
         green: bool | None = None,
         kernel: bool = False,
         interrupt: Interrupt | None = None,
+        stall_limit: Seconds | None = None,
         name: Any = UNSET,
         hide_state: bool | None = None,
         max_queue: int | None = None,
@@ -238,6 +257,8 @@ class CallbackModule(ChildClass):
                     "'never'"
                 )
             cls._otpy_interrupt = interrupt
+        if stall_limit is not None:
+            cls._otpy_stall_limit = checked_stall_limit(cls, stall_limit)
         cls._otpy_is_async = any(
             is_coroutine_function(getattr(cls, x)) for x in cls._otpy_callbacks()
         )

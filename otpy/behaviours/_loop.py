@@ -18,9 +18,11 @@ from typing import Any, ClassVar, NoReturn
 from otpy.behaviours import _standby, _sys_protocol
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._causes import pass_on_cause
+from otpy.behaviours._holders import allowance_of, is_cluster_wide
 from otpy.behaviours._machines.supervision import is_demotion
 from otpy.behaviours._sys_protocol import Debug
 from otpy.runtime._current import is_cancelled
+from otpy.runtime._stalls import Allowance
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import hold, put_back
@@ -31,6 +33,7 @@ from otpy.runtime.process_state import (
     From,
     LastWork,
     Leave,
+    Overflowed,
     Process,
     System,
     failed_call,
@@ -50,8 +53,10 @@ from otpy.runtime.scheduler import TimedOut
 from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import NotSendable, ProcessExit
 from otpy.terms.messages import Exit, TypedEvent
+from otpy.terms.names import Global
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import KILLED, Crash, is_shutdown, is_word
+from otpy.terms.plain import name_text
+from otpy.terms.reasons import KILLED, STALL_LIMIT, Crash, is_shutdown, is_word
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 
@@ -207,6 +212,7 @@ class BehaviourLoop:
     __slots__ = (
         "arg",
         "debug",
+        "holds_since",
         "idle_timeout",
         "is_async",
         "module",
@@ -236,6 +242,7 @@ class BehaviourLoop:
         self.idle_timeout: float | None = None
         self.paused_timeout: float | None = None  # ``idle_timeout`` as it was before ``suspend``
         self.restart: str | None = None  # of the child whose start function begins this process
+        self.holds_since: float | None = None  # when it got its cluster-wide name, or its term
         self.suspended = False
         self.standby: _standby.Standby | None = None
         self.debug: Debug | None = None
@@ -295,6 +302,29 @@ class BehaviourLoop:
         """
         return None
 
+    # Holders that hang or run twice. Other threads call these methods.
+
+    @property
+    def stall_limit(self) -> float | None:
+        """The class option of this name."""
+        limit: float | None = self.module._otpy_stall_limit
+        return limit
+
+    def allowance(self) -> Allowance:
+        """Return the time that the present callback may take."""
+        return allowance_of(self, None)
+
+    def end_stalled(self, limit: float) -> str | None:
+        """End the process, whose callback has exceeded ``stall_limit``; say so for the log."""
+        self.proc.submit(Overflowed(self.proc.pid, (STALL_LIMIT, limit)))
+        return "is ended"
+
+    def runs_as(self) -> list[tuple[str, str]]:
+        """Return the kind and text of each cluster-wide name or election whose work this does."""
+        if not is_cluster_wide(self.name):
+            return []
+        return [("global" if isinstance(self.name, Global) else "via", str(name_text(self.name)))]
+
     # Start.
 
     def attach(self, proc: Process) -> None:
@@ -314,8 +344,17 @@ class BehaviourLoop:
         if self.proc.limit is not None:
             self.proc.limit.is_holding = self.suspended or self.standby is not None
 
+    def begin_work(self) -> None:
+        """Note that the process has its name, and that its first callback begins."""
+        proc = self.proc
+        if self.name is not None and is_cluster_wide(self.name):
+            self.holds_since = proc.node.clock.now()
+        proc.timing, proc.is_busy = None, True
+        proc.node.stalls.expect(self.stall_limit)
+
     def run_init(self) -> Any:
         """Run ``init`` in the process itself."""
+        self.begin_work()
         arg, self.arg = self.arg, None
         try:
             result: Any = self.module.init(arg)
@@ -431,6 +470,7 @@ class BehaviourLoop:
         If one of them fails, that is the reason instead.
         """
         last: Any = None
+        self.proc.timing = None
         if self.suspended:
             put_back(self.proc)  # ``terminate`` may receive it, as that of a supervisor does
         try:

@@ -6,8 +6,9 @@ from typing import TYPE_CHECKING, Any
 
 from otpy.behaviours import _sys_protocol
 from otpy.behaviours._callback_module import CallbackModule
+from otpy.behaviours._holders import allowance_of
 from otpy.behaviours._loop import NOW, BehaviourLoop, Continued
-from otpy.behaviours._ticker import Ticker
+from otpy.behaviours._ticker import Ticker, stall_time
 from otpy.behaviours.results import (
     UNSET,
     CallResult,
@@ -19,6 +20,7 @@ from otpy.behaviours.results import (
     Reply,
     Stop,
 )
+from otpy.runtime._stalls import STALL_TIME, Allowance
 from otpy.runtime._term import may_work
 from otpy.runtime.delivery import answer
 from otpy.runtime.marks import handles_message
@@ -107,6 +109,12 @@ class Loop(BehaviourLoop):
         reason = ("bad_return_value", self.unless_hidden(result))
         self.quit(reason, reason)
 
+    def allowance(self) -> Allowance:
+        every, ticker = self.module._otpy_every, self.ticker
+        if every is None:
+            return super().allowance()
+        return allowance_of(self, stall_time(every) if ticker and ticker.is_running else STALL_TIME)
+
     def begin_ticks(self) -> None:
         """Begin to call ``handle_tick``, if the class has ``every=``."""
         if self.module._otpy_every is not None and self.ticker is None:
@@ -116,6 +124,7 @@ class Loop(BehaviourLoop):
         """Call ``handle_tick``, unless a term has expired; set the timer when it has returned."""
         if not may_work(self.proc):
             return self.next_tick(ticker)
+        ticker.is_running = True
         rest = self._run(lambda _, state: self.module.handle_tick(state), None, ticker)
         return self.next_tick(ticker) if rest is None else self._ticked(rest, ticker)
 
@@ -256,6 +265,7 @@ class Loop(BehaviourLoop):
         self.crash(error, item)
 
     def _run(self, callback: Callable[[Any, Any], Any], message: Any, item: Any) -> Any:
+        self.proc.timing = None  # one item may lead to many callbacks
         try:
             result = callback(message, self.state)
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report

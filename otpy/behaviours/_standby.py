@@ -153,6 +153,8 @@ async def _begin_async(loop: "BehaviourLoop", proc: "TaskProcess", standby: Stan
 
 def _begun(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
     if won:
+        if getattr(standby.service, "scope", "node") == "cluster":
+            LOG.info("%r leads: it has the name %r", loop.proc.pid, standby.key)
         return _lead(loop, standby)
     holder = standby.holder
     if not standby.allowed:

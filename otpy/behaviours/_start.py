@@ -281,6 +281,7 @@ def entered(me: Process, loop: type[L], module: type[CallbackModule], name: Any)
     made = loop(module(), None, _parent(me), None, name)
     made.proc = me
     me.server = made
+    made.begin_work()
     if module._otpy_limit is not None:
         limit_own(me, module._otpy_limit)
     return made

@@ -9,6 +9,7 @@ hangs ends the requester, and the next requester goes on with the same session.
 | ``Answer``                            | the requester                            |
 | ``CheckHolder``                       | the watcher, or a store in this node     |
 | ``Surrendered``, ``Resign``, ``Here`` | the candidate's process                  |
+| ``Stalled``                           | the node, when ``stall_limit`` is over   |
 | ``Down``                              | its end; its code has stopped by then    |
 
 The candidate gets ``Follows``, ``Refused``, ``Leads``, ``LostTerm``, ``AreYouHere`` and
@@ -175,6 +176,11 @@ class Resign:
 
 
 @dataclass(frozen=True, slots=True)
+class Stalled:
+    """A callback of the candidate has exceeded ``stall_limit``."""
+
+
+@dataclass(frozen=True, slots=True)
 class Here:
     """The candidate handles messages."""
 
@@ -279,9 +285,9 @@ class Elector:
         self.label = redacted(str(name_text(self.name)))
         self.problem = Problem(self.node, LOG, "election_store", self.label, owner=leader)
         self.seen: tuple[Any, ...] | None = None  # the holder that an observer was notified of
-        self.heard = self.now()  # when the candidate last handled a message
-        self.since = self.heard  # when its latest term began
-        self.kept_until = self.heard  # after a resignation: until when no other can be elected
+        self.unheard = FOREVER  # since when an ``AreYouHere`` waits for its answer
+        self.since = self.now()  # when its latest term began
+        self.kept_until = self.since  # after a resignation: until when no other can be elected
 
     @property
     def leads(self) -> bool:
@@ -377,12 +383,16 @@ class Elector:
         process.send(self.requester[0], (self.numbers, what, session, timeout))
 
     def stalls(self, now: float) -> bool:
-        """Return whether the candidate's callback runs for too long; ask it to show otherwise."""
+        """Return whether the candidate has not reacted for too long; ask it to show otherwise.
+
+        Unlike ``Stalled``, this also notices other code that blocks the candidate's event loop.
+        """
         limit = self.options.stall_limit
         if limit is None:
             return False
         process.send(self.leader, AreYouHere(self.pid))
-        return now - self.heard > limit
+        self.unheard = min(self.unheard, now)
+        return now - self.unheard > limit
 
     def handle(self, message: Any) -> None:
         """Handle a message."""
@@ -403,7 +413,9 @@ class Elector:
                     self.kept_until = term.until
                 self.notify_candidate(self.candidate.resign(now))
             case Here():
-                self.heard = now
+                self.unheard = FOREVER
+            case Stalled():
+                self.notify_candidate(self.candidate.stall(now))
             case Down(ref=ref, reason=reason) if (
                 self.requester is not None and ref == self.requester[1]
             ):
@@ -492,7 +504,7 @@ class Elector:
                 case Elected(term):
                     given = lease or Lease(self.name, term, self.now)
                     process.send(self.leader, Leads(self.pid, given))
-                    self.heard = self.since = self.now()
+                    self.unheard, self.since = FOREVER, self.now()
                     left = None if term.until == math.inf else term.until - self.now()
                     self.emit("elected", term.token, seconds_left=left)
                     self.follows = False

@@ -14,7 +14,9 @@ earlier than that: ``ttl`` less a margin after the instant *before* that renewal
 |           | no answer                                | ``renew`` again, until the term ends   |
 |           | no key, another holder, or time is up    | ``Ended``; leaving                     |
 |           | the process resigns                      | ``Ended``; leaving                     |
+|           | the process stalls                       | ``Ended``; leaving                     |
 | leaving   | ``surrendered`` has returned             | ``Ask("release")``, then following     |
+|           | it stalls, and the ttl is infinite       | ``Ask("release")``; still leaving      |
 | any       | the process has ended                    | ``Ask("release")``, then over          |
 
 A renewal that is answered after the end of the term does not revive it. The *session* is what the
@@ -84,6 +86,7 @@ class Candidate:
         self.session: Any = None
         self.due = now  # when the next request is due
         self.failures = 0  # requests without an answer since the last one that had one
+        self.is_stalled = False  # True if it gives the key back before ``surrendered``
         self.pause = 0.0  # seconds between this term and the next attempt
         self.not_before = now  # when the next attempt may be made
         self.last_try = FOREVER  # when the key is left to its ttl, after the process has ended
@@ -157,7 +160,9 @@ class Candidate:
         """The candidate has nothing in the store any more."""
         self.failures = 0
         self.session = None
-        if self.state == "leaving":
+        if self.state == "leaving" and self.is_stalled:
+            self.due = FOREVER  # until ``surrendered``
+        elif self.state == "leaving":
             self.state = "following"
             self.due = self.not_before = now + self.pause
 
@@ -171,7 +176,7 @@ class Candidate:
             return self.tick(now)
         wait = min(self.ttl, LAST_PAUSE, FIRST_PAUSE * 2.0 ** min(self.failures, 10))
         self.due = now + wait * (0.5 + draw)
-        if self.state == "leaving":  # the key is free when its time is up
+        if self.state == "leaving" and not self.is_stalled:  # the key is free when its time is up
             self.state, self.session = "following", None
         elif self.state == "over" and now >= self.last_try:
             self.session = None
@@ -205,12 +210,22 @@ class Candidate:
         self.pause = RESIGNED_PAUSE
         return effects
 
+    @property
+    def can_stall(self) -> bool:
+        """True if the candidate would keep the key for as long as its process does not react."""
+        waits = self.state == "leaving" and self.due == self.ttl == FOREVER
+        return self.state == "leading" or (waits and not self.is_stalled)
+
     def stall(self, now: float) -> list[Effect]:
-        """End the term, because its process does not react."""
-        return self._end("stalled") if self.state == "leading" else []
+        """End the term, because its process does not react; release a key that never expires."""
+        effects = self._end("stalled") if self.state == "leading" else []
+        if self.can_stall:
+            self.is_stalled, self.due = True, now
+        return effects
 
     def surrendered(self, now: float) -> None:
         """The process knows that its term is over, and has finished what belongs to it."""
+        self.is_stalled = False
         if self.state == "leaving":
             self.due = now
 

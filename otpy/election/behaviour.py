@@ -25,6 +25,7 @@ from otpy.election._calls import call_leader
 from otpy.election._elector import (
     AreYouHere,
     ElectedTerm,
+    Elections,
     Follows,
     FromElector,
     Here,
@@ -34,6 +35,7 @@ from otpy.election._elector import (
     Options,
     Refused,
     Resign,
+    Stalled,
     Surrendered,
 )
 from otpy.election._requests import CheckHolder, look_up
@@ -53,12 +55,16 @@ from otpy.terms.handover import Proof, proof_of
 from otpy.terms.messages import Exit
 from otpy.terms.names import Global, pid_from_stored
 from otpy.terms.pid import Pid
+from otpy.terms.plain import name_text
 from otpy.terms.reasons import NORMAL, is_word
+from otpy.terms.secrets import redacted
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds, same, type_of
 
 S = TypeVar("S")
 R = TypeVar("R")
+# Fields in which elections of one kind and name may differ. Addresses may vary from node to node.
+NAMESPACES = ("scope", "registry", "cluster", "namespace")
 Election = StoreElection | Global
 SIGNALS = frozenset((Follows, Refused, Leads, LostTerm, AreYouHere))
 
@@ -118,6 +124,30 @@ class LeaderLoop(Loop):
         if self.lease is not None:
             super().begin_ticks()
 
+    @property
+    def stall_limit(self) -> float | None:
+        return self.options.stall_limit
+
+    def end_stalled(self, limit: float) -> str | None:
+        """End the term and its processes, but not the leader."""
+        node = self.proc.node
+        elector = node.own(Elections).electors.get(self.proc.pid)
+        if elector is None or not elector.candidate.can_stall:
+            return None
+        term = self.proc.term
+        if isinstance(term, ElectedTerm) and term.holder is self.proc:
+            term.kill()  # the leader cannot stop them, and its successor may begin at once
+        node.delivery.put_message(elector.pid, Stalled())
+        return "loses its term, so it may run beside the next leader"
+
+    def runs_as(self) -> list[tuple[str, str]]:
+        if self.lease is None:
+            return super().runs_as()
+        election = self.options.election
+        kind = type(election).__name__.removesuffix("Election").lower()
+        kind += "".join(f" {getattr(election, x)}" for x in NAMESPACES if hasattr(election, x))
+        return [*super().runs_as(), (kind, redacted(str(name_text(election.name))))]
+
     def _is_for_another(self, tag: int) -> bool:
         """Return whether a call is meant for the leader, and this process does not lead now."""
         proof = proof_of(tag)
@@ -134,6 +164,7 @@ class LeaderLoop(Loop):
     def _elected(self, item: FromElector) -> Any:
         match item:
             case Leads(lease=lease):
+                self.holds_since = self.proc.node.clock.now()
                 self.lease = lease
                 name = self.options.election.name
                 self.proc.term = ElectedTerm(self.proc, name, item.elector, lease)
@@ -256,11 +287,11 @@ class Leader(GenServer[S], Generic[S]):
     """
 
     _otpy_loop = LeaderLoop
+    _otpy_is_holder = True
     _otpy_ends_in_order = True
     _otpy_own_options: ClassVar[tuple[str, ...]] = (
         "election",
         "candidate",
-        "stall_limit",
         *GenServer._otpy_own_options,
     )
     election: ClassVar[Election | None] = None
@@ -273,10 +304,10 @@ class Leader(GenServer[S], Generic[S]):
         *,
         election: Election | None = None,
         candidate: bool | None = None,
-        stall_limit: Seconds | None = None,
         every: Seconds | None = UNSET,
         **options: Unpack[ClassOptions],
     ) -> None:
+        stall_limit = options.pop("stall_limit", None)
         super().__init_subclass__(every=every, **options)
         if election is not None:
             given: object = election

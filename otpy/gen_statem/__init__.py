@@ -129,7 +129,7 @@ class GenStatem(CallbackModule, Generic[S, D]):
 
     callback_mode: ClassVar[str | None] = None
     state_enter: ClassVar[bool] = False
-    _otpy_own_options = ("callback_mode", "state_enter", "interrupt")
+    _otpy_own_options = ("callback_mode", "state_enter", "interrupt", "stall_limit")
 
     def __init_subclass__(
         cls,

@@ -249,6 +249,7 @@ class StatemLoop(BehaviourLoop):
         engine = self.engine
         assert engine is not None
         state, data = engine.next_state, engine.next_data
+        self.proc.timing = None  # one item may lead to many callbacks
         try:
             if self.module.callback_mode == "handle_event_function":
                 return self.module.handle_event(event.type, event.content, state, data)

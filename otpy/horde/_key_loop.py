@@ -182,6 +182,7 @@ class KeyLoop(Loop):
         # A predecessor without callbacks for saving does not know the version in the store.
         if self.saving is None or (self.inherited and (self.saving.version or self.save_is_due)):
             return Loop.run_init(self)
+        self.begin_work()
         return self._then(self._waiting(self._load), partial(Loop.run_init, self))
 
     def _load(self) -> None:

@@ -572,6 +572,8 @@ class HordeServer(InternalServer[State]):
             if type(key) is bytes and entry.data is None and entry.facts.moved[1] == "node_lost":
                 text = "has restarted %s of a lost node, such as %s; unsaved state is lost"
                 state.reports.count(key, text)
+            elif type(key) is not bytes:  # a child of ``start_child``
+                state.reports.count(key, "takes over %s, such as %s", logging.INFO)
 
     def _decline(self, state: State, key: Key, error: Exception) -> None:
         LOG.info("%r leaves a child to other nodes: %s", current().name, error)

@@ -17,6 +17,9 @@ EXTENTS = {  # of kinds that nobody leads: the figure for how much there is, and
 }
 PARTS = frozenset(("table", "pubsub"))  # kinds of which each node has a part of its own
 ASCENDING = frozenset(("name", "class", "pid"))  # columns of processes that begin with the smallest
+# Seconds for which two holders must have run. The answers of two nodes may be nearly that far
+# apart, with a hand-over between them.
+LEAST_OVERLAP = 5.0
 LEAST_SHOWN_BUSY = 0.005  # a smaller share of the time is shown as 0%
 
 
@@ -144,6 +147,21 @@ def unled(answers: Iterable[Answer]) -> list[str]:
         for name, has_leader in one.get("elections", {}).items():
             known[name] = has_leader or known.get(name, False)
     return sorted(name for name, has_leader in known.items() if not has_leader)
+
+
+def held_twice(answers: Iterable[Answer]) -> list[tuple[str, list[str]]]:
+    """Return each name as whose holder several nodes run a process, with the pids of these.
+
+    It takes the answers to "node". Those of otpy 0.3 name no holders.
+    """
+    found: dict[tuple[str, str], dict[str, str]] = {}
+    for one in answers:
+        for holder in one.get("holders", ()):
+            if holder["seconds"] >= LEAST_OVERLAP:
+                found.setdefault((holder["name"], holder["kind"]), {})[one["node"]] = holder["pid"]
+    return sorted(
+        (name, sorted(pids.values())) for (name, _), pids in found.items() if len(pids) > 1
+    )
 
 
 def lost(answers: Iterable[Answer]) -> dict[str, dict[str, Any]]:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
+from otpy.behaviours._loop import BehaviourLoop
 from otpy.inspection.rows import in_parts, living, process_class_text
 from otpy.runtime.events import KeptEvent
 from otpy.runtime.mailbox import queue_length
@@ -12,6 +13,7 @@ from otpy.runtime.problems import duration_text
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import name_of
 from otpy.runtime.vitals import LONG_QUEUE, NOTICED_QUEUE
+from otpy.terms.names import Via
 from otpy.terms.pid import Pid
 from otpy.terms.plain import name_text, pid_text
 from otpy.terms.texts import shown
@@ -25,6 +27,7 @@ CRASH_LOOP_PERIOD = 60.0  # seconds
 CRASH_LOOP_COUNT = 3  # crashes of one child in a row within that period that cause a warning
 MAX_WARNINGS = 20  # warnings of one kind
 MAX_LED_NAMES = 50  # names that a node leads
+MAX_HOLDERS = 1_000  # of a node that are compared with those of other nodes
 GRACEFUL = ("bye", "stopped")  # reasons of a disconnection that the other node has asked for
 # Events that cause a warning for a while, and the text about them.
 WARNING_TEXTS = {
@@ -57,6 +60,25 @@ def _elections(node: Node) -> dict[str, bool]:
         except Exception:  # noqa: BLE001 - what it lists may end meanwhile
             continue
     return found
+
+
+def _holders(node: Node, procs: list[Process]) -> list[dict[str, Any]]:
+    """Return the behaviours that run as the holder of a name or term, even if they have lost it.
+
+    The thread of a process that has ended counts, too. Names of registries come last.
+    """
+    found: list[tuple[BehaviourLoop, float]] = []
+    for part in in_parts([*list(node.orphans.values()), *procs], PROCESSES_AT_ONCE):
+        for loop in [proc.server for proc in part]:
+            if isinstance(loop, BehaviourLoop) and loop.holds_since is not None:
+                found.append((loop, loop.holds_since))
+    found.sort(key=lambda one: isinstance(one[0].name, Via))
+    now = node.clock.now()
+    return [
+        {"name": name, "kind": kind, "pid": pid_text(loop.proc.pid), "seconds": now - since}
+        for loop, since in found[:MAX_HOLDERS]
+        for kind, name in loop.runs_as()
+    ]
 
 
 def _nothing(own: bool) -> Iterator[dict[str, Any]]:
@@ -99,6 +121,7 @@ def overview(node: Node) -> dict[str, Any]:
         "leads": leads(node),
         "sees": sorted(node.connections.visible()),
         "elections": _elections(node),
+        "holders": _holders(node, procs),
         "lost": _lost(node),
         "warnings": [
             *_problems(node),

@@ -3,7 +3,6 @@
 Other threads change the records meanwhile, so the values of a row may be of different instants.
 """
 
-import threading
 from collections.abc import Iterable, Iterator, Sequence
 from types import FrameType
 from typing import Any, TypeVar
@@ -11,8 +10,8 @@ from typing import Any, TypeVar
 from otpy import process
 from otpy.behaviours._loop import callback_for
 from otpy.runtime._current import current
-from otpy.runtime.frames import frames
-from otpy.runtime.interrupt import callback_of, frames_of, is_own, package_of
+from otpy.runtime.frames import frames_now, is_frame_of_loop
+from otpy.runtime.interrupt import callback_of, is_own, package_of
 from otpy.runtime.mailbox import Sealed, queue_length
 from otpy.runtime.marks import handles_message
 from otpy.runtime.node import Node
@@ -20,7 +19,7 @@ from otpy.runtime.process_state import ANY, Call, Cast, Process
 from otpy.runtime.reports import class_of, key_of, name_of, user_function
 from otpy.runtime.sampling import IDLE, Interval
 from otpy.runtime.scheduler import GreenProcess
-from otpy.runtime.source_lines import OTPY, place
+from otpy.runtime.source_lines import place
 from otpy.runtime.threads import ThreadProcess
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
@@ -64,17 +63,6 @@ def described(proc: Process) -> str:
     return pid_text(proc.pid) + ("" if name is None else f" ({shown(name)})")
 
 
-def frames_now(proc: Process) -> list[FrameType]:
-    """Return the frames of the code that a process runs or waits in, the innermost first."""
-    if isinstance(proc, GreenProcess) and proc.body is None:
-        sched = proc.sched
-        if sched.running is not proc:
-            return []
-        turn, found = sched.turn, frames_of(sched.thread)
-        return found if sched.turn == turn and sched.running is proc else []
-    return list(frames(proc))
-
-
 def is_idle(proc: Process) -> bool:
     """Return whether a behaviour waits for its next message."""
     return (
@@ -95,13 +83,6 @@ def message_text(message: Any) -> str:
     if kind.__module__ == "builtins":
         return sendable(shown(message, MAX_TEXT))
     return sendable(str(kind.__name__))
-
-
-def _is_frame_of_loop(frame: FrameType) -> bool:
-    """Return whether a frame belongs to otpy, or to the beginning of a thread."""
-    file, function = frame.f_code.co_filename, frame.f_code.co_name
-    begins = function in ("run", "_bootstrap", "_bootstrap_inner")
-    return file.startswith(OTPY) or (begins and file == threading.__file__)
 
 
 def _in_hand(stack: Iterable[FrameType]) -> Any:
@@ -128,7 +109,7 @@ def work(node: Node, proc: Process) -> dict[str, Any]:
         return found
     stack = frames_now(proc)
     kind = class_of(proc)
-    own = [frame for frame in stack if not _is_frame_of_loop(frame)]
+    own = [frame for frame in stack if not is_frame_of_loop(frame)]
     code = [frame for frame in own if is_own(frame, package_of(kind))] or own
     doing = "running" if not proc.waiting else "waiting"
     if server is not None and (own or not proc.waiting):

@@ -62,7 +62,7 @@ def _span(histories: Iterable[list[list[Any]]], now: float) -> float:
 
 
 def _node_row(row: Data, history: list[list[Any]], now: float, span: float) -> Data:
-    shown = {key: value for key, value in row.items() if key != "warnings"}
+    shown = {key: value for key, value in row.items() if key not in ("warnings", "holders")}
     return shown | {
         "busy_graph": _graph(history, "busy_ratio", now, span),
         "memory_graph": _graph(history, "memory_bytes", now, span),

@@ -7,7 +7,7 @@ what is no problem but worth knowing; and ``link``: the page, its query and the 
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from otpy.inspection.merging import disputed, hangs, lost, unconnected_pairs
+from otpy.inspection.merging import disputed, hangs, held_twice, lost, unconnected_pairs
 from otpy.inspection.overview import GRACEFUL
 from otpy.observer.texts import duration, listed, number, short_node, short_pid
 from otpy.runtime.problems import NUMBER
@@ -21,11 +21,13 @@ def list_problems(
 ) -> list[Item]:
     """Return the warnings, from the nodes and events of a ``ClusterPoller`` and merged names."""
     silent = [row["node"] for row in rows if row["silent_since"] is not None]
+    twice = dict(held_twice(row for row in rows if row["silent_since"] is None))
     found = [
         *_silent(rows, _stopped(events), now),
         *_lost(rows, now),
         *_unconnected(rows),
-        *_disputed(names, hangs(rows, silent)),
+        *_held_twice(twice),
+        *_disputed((one for one in names if one["name"] not in twice), hangs(rows, silent)),
         *_problems(rows),
         *_warnings(rows),
     ]
@@ -79,6 +81,12 @@ def holder(one: Item) -> str:
     """Return the short text for the holder of a name: a process, or a member of a Raft cluster."""
     found: str = one["holder"]
     return short_node(found) if found == one["node"] else short_pid(found)
+
+
+def _held_twice(twice: dict[str, list[str]]) -> Iterator[Item]:
+    for name, pids in twice.items():
+        text = f"has {len(pids)} holders: {listed([short_pid(pid) for pid in pids])}."
+        yield _item(name, text, link=_link("names", "See who has it", match=name))
 
 
 def _disputed(names: Iterable[Item], one_hangs: bool) -> Iterator[Item]:

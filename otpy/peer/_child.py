@@ -23,7 +23,9 @@ from otpy.peer._conversation import NOTE, Conversation, Gone, Result, Side
 from otpy.peer._fork_server import DUMP_SIGNAL
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
 from otpy.runtime import _current
+from otpy.runtime.frames import frames_of_task, user_places
 from otpy.runtime.framework import JOINED, in_scope
+from otpy.runtime.interrupt import frames_of
 from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import NodeForked, ProcessExit
 from otpy.terms.pid import Pid
@@ -97,16 +99,25 @@ class Child(Side):
     # Serving the parent.
 
     def accept(self) -> None:
-        """Start a thread for each conversation that the parent begins."""
+        """Start a thread for each conversation that the parent begins, and report stacks."""
         while True:
             try:
-                sock = socket.socket(fileno=self._control.receive().fds[0])
+                frame = self._control.receive()
+                if frame.head[0] == "stack":
+                    self.notify_watcher(("stack", *self._stack()))
+                    continue
+                sock = socket.socket(fileno=frame.fds[0])
             except EOFError:  # the parent has ended, and perhaps the fork server with it
                 os.killpg(os.getpid(), signal.SIGKILL)
             except OSError as error:
                 print(f"a process cannot run in OS process {os.getpid()}: {error}", file=sys.stderr)
             else:
                 threading.Thread(target=self.serve, args=(sock,), daemon=True).start()
+
+    def _stack(self) -> list[str]:
+        """Return the places of the owner's callback."""
+        task = self.coroutines.oldest_task() if "coroutines" in vars(self) else None
+        return user_places(frames_of_task(task) or frames_of(threading.main_thread()))
 
     def serve(self, sock: socket.socket) -> None:
         """Do what the parent asks in a conversation, until it ends that."""

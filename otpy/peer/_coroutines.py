@@ -65,6 +65,10 @@ class Coroutines:
             raise error
         return result
 
+    def oldest_task(self) -> "asyncio.Task[Any] | None":
+        """Return the task for which a thread has waited longest."""
+        return next(iter(self._given.copy()), None)
+
     def starter(self) -> Pid | None:
         """Return the process whose coroutine runs, or has started the running task."""
         return self._starter.get()

@@ -129,6 +129,7 @@ class Program(Side):
         self._lock = threading.RLock()  # a leaf; a death may take it under a process's lock
         self._sending = threading.Lock()
         self._wanted = True
+        self._stack: list[str] | None = []  # None while the child has not answered
         self._limit = limit  # None once it has started
         self._late: tuple[str, str] | None = None  # the crash, if it has exceeded a time limit
         self._requests = 0  # of the owner that are under way; they nest
@@ -207,6 +208,14 @@ class Program(Side):
     def usage(self) -> _system.Usage | None:
         """Return its memory and processor time; None if it has ended."""
         return _system.usage(self.os_pid) if self._waiters is not None else None
+
+    def poll_stack(self) -> list[str]:
+        """Ask where its code is, without waiting; return the answer to the question before."""
+        stack = self._stack
+        if stack is not None and self.runs and not self._sending.locked():
+            self._stack = None
+            self._tell("stack")
+        return stack or []
 
     # Conversations.
 
@@ -291,6 +300,8 @@ class Program(Side):
                 _output.log(frame.value)
             case [_, "write", str(stream)]:
                 _output.write(stream, frame.value.open())
+            case [_, "stack", *places]:
+                self._stack = places
             case [_, "began"]:
                 self.began()
             case [_, "thread"]:

@@ -19,11 +19,11 @@ from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours._start import begin_start
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
-from otpy.inspection.rows import frames_now
 from otpy.pool._machine import Dispatcher, Effects, Give, Retire
 from otpy.runtime._current import current
 from otpy.runtime._deadline import WORK
 from otpy.runtime.delivery import answer
+from otpy.runtime.frames import frames_now
 from otpy.runtime.interrupt import shown_stack
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import Sealed, queue_length

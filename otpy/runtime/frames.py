@@ -1,16 +1,18 @@
 """The places where a process runs or waits: the frames of its code."""
 
+import threading
 from collections.abc import Iterator
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
-from otpy.runtime.interrupt import callers_of, frames_of
+from otpy.runtime.interrupt import callers_of, frames_of, frames_within
 from otpy.runtime.process_state import Process, is_task
 from otpy.runtime.scheduler import GreenProcess
+from otpy.runtime.source_lines import MAX_PLACES, OTPY, place
 from otpy.runtime.threads import ThreadProcess
 
 if TYPE_CHECKING:
-    from otpy.runtime.tasks import TaskProcess
+    import asyncio
 
 
 def frames(proc: Process) -> Iterator[FrameType]:
@@ -18,15 +20,45 @@ def frames(proc: Process) -> Iterator[FrameType]:
     if isinstance(proc, ThreadProcess):
         yield from frames_of(proc.thread)
     elif is_task(proc):
-        yield from _awaiting(proc)
+        yield from frames_of_task(proc.task)
     elif isinstance(proc, GreenProcess):
         body = proc.body
         yield from callers_of(body.gr_frame if body is not None else None)
 
 
-def _awaiting(proc: "TaskProcess") -> list[FrameType]:
+def frames_now(proc: Process) -> list[FrameType]:
+    """Return the frames of the code that a process runs or waits in, the innermost first."""
+    if isinstance(proc, GreenProcess) and proc.body is None:
+        sched = proc.sched
+        if sched.running is not proc:
+            return []
+        turn, found = sched.turn, frames_of(sched.thread)
+        return found if sched.turn == turn and sched.running is proc else []
+    return list(frames(proc))
+
+
+def is_frame_of_loop(frame: FrameType) -> bool:
+    """Return whether a frame belongs to otpy, or to the beginning of a thread."""
+    file, function = frame.f_code.co_filename, frame.f_code.co_name
+    begins = function in ("run", "_bootstrap", "_bootstrap_inner")
+    return file.startswith(OTPY) or (begins and file == threading.__file__)
+
+
+def user_places(stack: list[FrameType]) -> list[str]:
+    """Return the texts for the frames of a stack that otpy has called, the innermost first."""
+    while stack and not stack[-1].f_code.co_filename.startswith(OTPY):
+        stack = stack[:-1]
+    own = [place(one.f_code, one.f_lineno) for one in stack if not is_frame_of_loop(one)]
+    half = MAX_PLACES // 2  # of a deep stack the ends matter: the user's code, and the wait
+    return own if len(own) <= MAX_PLACES else [*own[:half], "...", *own[-half:]]
+
+
+def frames_of_task(task: "asyncio.Task[Any] | None") -> list[FrameType]:
+    """Return the frames of a task, which awaits or holds its event loop; the innermost first."""
     found: list[FrameType] = []
-    coro: Any = proc.task.get_coro() if proc.task is not None else None
+    coro: Any = task.get_coro() if task is not None else None
+    if getattr(coro, "cr_running", False):
+        return frames_within(coro.cr_frame)
     while coro is not None:
         frame = getattr(coro, "cr_frame", None)
         if frame is not None:

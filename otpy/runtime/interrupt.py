@@ -93,14 +93,25 @@ _RESUME = opcode.opmap.get("RESUME", -1)
 
 
 def frames_of(thread: threading.Thread | None) -> list[FrameType]:
-    """Return the Python frames of a thread, the innermost first; none if the thread has ended.
+    """Return the Python frames of a thread, the innermost first; none if the thread has ended."""
+    return [] if thread is None else callers_of(_top_frames().get(thread.ident or 0))
+
+
+def frames_within(outer: FrameType) -> list[FrameType]:
+    """Return the frames of the thread that runs ``outer``, from the innermost to that one."""
+    for stack in map(callers_of, _top_frames().values()):
+        if outer in stack:
+            return stack[: stack.index(outer) + 1]
+    return []
+
+
+def _top_frames() -> dict[int, FrameType]:
+    """Return the innermost frame of each thread.
 
     The young garbage is collected first (``() * n`` is ``()``); ``callers_of`` says why.
     """
-    if thread is None:
-        return []
     (tops,) = starmap(current_frames, map(mul, repeat((), 1), map(gc.collect, repeat(0))))
-    return callers_of(tops.get(thread.ident or 0))
+    return tops
 
 
 def callers_of(top: FrameType | None) -> list[FrameType]:

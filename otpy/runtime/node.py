@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from otpy.runtime._current import THREAD, forked_from, running_loop
 from otpy.runtime._deadline import Deadline
+from otpy.runtime._stalls import Stalls
 from otpy.runtime.arguments import LONGEST_WAIT, check_number, check_seconds
 from otpy.runtime.connections import Connections
 from otpy.runtime.counts import Counts
@@ -156,6 +157,9 @@ class Node:
         self.cluster = scheduler or Scheduler(f"otpy-mesh-{name}", self.clock, every=4)
         self.schedulers = {"green": self.user, "kernel": self.kernel, "cluster": self.cluster}
         self.kernel.sources.append(self.timers)
+        self.stalls = Stalls(self)
+        if not self.simulated:
+            self.kernel.sources.append(self.stalls)
         self.vitals = Vitals(self)
         self.watchdog = self._new_watchdog(green_limit) if watchdog else None
         self._loop: LoopThread | None = None

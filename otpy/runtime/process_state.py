@@ -54,6 +54,7 @@ from otpy.terms.signals import (
 from otpy.terms.signals import From as From
 
 if TYPE_CHECKING:
+    from otpy.runtime._stalls import Timing
     from otpy.runtime._term import Term
     from otpy.runtime.limits import Limit
     from otpy.runtime.node import Node
@@ -377,6 +378,7 @@ class Process:
         "handling",
         "held",
         "held_names",
+        "is_busy",
         "kind",
         "leaving",
         "limit",
@@ -399,6 +401,7 @@ class Process:
         "suspended_calls",
         "taken",
         "term",
+        "timing",
         "trap_exit",
         "unlinking",
         "waiting",
@@ -445,6 +448,8 @@ class Process:
         self.handled = 0  # messages that its behaviour has handled, added up once per dispatch
         self.counted = 0  # the value of ``handled`` at the last reading: see ``sampling.py``
         self.taken = 0  # counts selective receives, because each shifts positions in the mailbox
+        self.is_busy = False  # True while its behaviour works: see ``_stalls.py``
+        self.timing: Timing | None = None  # of the present callback, if a check has seen it
         self.handling: From | None = None
         self.deferred: dict[Ref, From] | None = None
         # Calls that were given up while they were in the mailbox. Only a pool records them.
@@ -710,6 +715,7 @@ class Process:
         return self.die(reason)
 
     def _on_overflowed(self, signal: Overflowed) -> Effects:
+        self.spared = False  # as after a kill: its supervisor may wait without a limit
         return self.die(signal.reason)
 
     def _on_leave(self, signal: Leave) -> Effects:

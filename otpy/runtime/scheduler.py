@@ -198,12 +198,15 @@ class GreenProcess(Process):
             if self.turn_is_over():
                 self.yield_now()
             if mailbox:
+                self.timing = None
                 server.handle(self.next_item())
                 self.handled += 1
                 continue
             idle = server.idle_timeout
             deadline = None if idle is None else now() + idle
+            self.is_busy = False
             self.park(ANY, deadline)
+            self.timing, self.is_busy = None, True
             if deadline is not None and not mailbox and now() >= deadline:
                 server.handle(TIMED_OUT)
 
@@ -498,7 +501,9 @@ class Scheduler:
             if not proc.alive:
                 pass
             elif proc.server is not None:
+                proc.timing, proc.is_busy = None, True
                 if self._serve(proc):
+                    proc.is_busy = False
                     return
             elif proc.fn is not None and not proc.started:
                 proc.started = True
@@ -518,6 +523,7 @@ class Scheduler:
         if new := not proc.started:
             proc.started = True
             server.begin()
+            proc.timing = None
             if mailbox and now() >= self.turn_ends:
                 self.ready.append(proc)
                 return True
@@ -526,6 +532,7 @@ class Scheduler:
             while mailbox and proc.alive:
                 budget -= 1
                 server.handle(mailbox.popleft() if proc.limit is None else proc.next_item())
+                proc.timing = None
                 # A callback that has waited is in a later turn, so ``turn_ends`` is read anew.
                 if not budget or (mailbox and now() >= self.turn_ends):
                     self.ready.append(proc)

@@ -358,6 +358,7 @@ class TaskProcess(LockedProcess):
                 self.leave()
             if self.mailbox and (item := self.next_item()) is not NOTHING:
                 self.handled += 1
+                self.timing, self.is_busy = None, True
                 try:  # as ``await_step``, without a coroutine for each item
                     result = server.handle(item)
                     if result is not None and is_awaitable(result):
@@ -367,8 +368,10 @@ class TaskProcess(LockedProcess):
                 if self.mailbox:  # ``turn_is_over``, inlined
                     self._steps = steps = self._steps + 1
                     if steps >= MAX_DISPATCH_MESSAGES or now() - self._turn_began >= TIME_SLICE:
+                        self.is_busy = False
                         await self.yield_async()
                 continue
+            self.is_busy = False
             idle = server.idle_timeout
             deadline = None if idle is None else now() + idle
             # A loop's timers may fire early by the resolution of its clock.
@@ -377,6 +380,7 @@ class TaskProcess(LockedProcess):
             if idle is not None and self.turn_is_over():  # a timeout of 0 has not waited
                 await self.yield_async()
             if deadline is not None and not self.mailbox and now() >= deadline:
+                self.timing, self.is_busy = None, True
                 await await_step(server.handle, TIMED_OUT)
 
 

@@ -318,6 +318,10 @@ class OsProcess(Protocol):
         """Ask it to write its traceback and end; the reason is a ``Crash`` with these fields."""
         ...
 
+    def poll_stack(self) -> list[str]:
+        """Ask where its code is, without waiting; return the answer to the question before."""
+        ...
+
     def usage(self) -> tuple[int, float] | None:
         """Return its resident bytes and its processor time in seconds; None if it has ended."""
         ...
@@ -405,6 +409,7 @@ class ThreadProcess(Parking):
             item = self.next_item()
             if item is not NOTHING:
                 self.handled += 1
+                self.timing = None
                 server.handle(item)
             else:
                 self.wait_idle(server)
@@ -415,7 +420,9 @@ class ThreadProcess(Parking):
         idle = server.idle_timeout
         deadline = None if idle is None else clock.now() + idle
         if idle is None or idle > 0:
+            self.is_busy = False
             self.park(ANY, deadline)
+            self.timing, self.is_busy = None, True
         if deadline is not None and not self.mailbox and clock.now() >= deadline:
             server.handle(TIMED_OUT)
 
@@ -555,6 +562,7 @@ class PooledProcess(ThreadProcess):
             with self.lock:
                 if not self.mailbox and self.alive and server.idle_timeout is None:
                     self.waiting = ANY
+                    self.is_busy = False
                     self.thread = None
                     # A copy, because the next thread may enter it before this one has left its own.
                     self._context = contextvars.copy_context()
@@ -562,6 +570,7 @@ class PooledProcess(ThreadProcess):
             item = self.next_item()
             if item is not NOTHING:
                 self.handled += 1
+                self.timing, self.is_busy = None, True
                 server.handle(item)
             else:
                 self.wait_idle(server)

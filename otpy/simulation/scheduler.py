@@ -232,17 +232,31 @@ class SimulatedScheduler(Scheduler):
         if self.ready:
             return True
         for node in self._sources:
+            if node.stalls.heap[0][0] <= node.clock.now() and node not in self.drawn.paused:
+                node.stalls.fire(node.clock.now())
             if node.problems.open and node not in self.drawn.paused:
                 node.problems.check()  # it arms no timer, so that the simulation can go quiet
         if self.ready:
             return True  # a telemetry handler has sent a message
         if self.at_rest is not None:
             self.at_rest()
-        due = self.next_due()
+        due = self._next_instant()
         if due is None or due > self.limit:
             return False
         self.clock.time = max(self.clock.time, due)
         return True
+
+    def _next_instant(self) -> float | None:
+        """Return when a timer is due, or before that a check of a callback that has not ended."""
+        due = self.next_due()
+        for node in self._sources:
+            clock, check = node.clock, node.stalls.heap[0][0]
+            if isinstance(clock, NodeClock) and clock.skewed:
+                check = clock.instant(check)
+            is_next = (due is None or check < due) and node not in self.drawn.paused
+            if is_next and node.stalls.has_work():
+                due = check
+        return due
 
     def drive(self, until: Callable[[], bool], limit: float = float("inf")) -> None:
         """Run until nothing is ready and ``until()`` is true, or no event is due within ``limit``.

@@ -17,6 +17,7 @@ KILLED: Final = "killed"
 NOPROC: Final = "noproc"
 NOCONNECTION: Final = "noconnection"
 GREEN_LIMIT: Final = "green_limit"  # of a green process that blocked its scheduler for too long
+STALL_LIMIT: Final = "stall_limit"  # of a behaviour whose callback ran for too long
 MAILBOX_FULL: Final = "mailbox_full"  # of a call or a process, because of ``max_queue``
 same_reason = same  # compares reasons of any type
 MAX_TEXT = 10_000  # characters of an exception's text in a Crash

@@ -59,7 +59,7 @@ def test_a_busy_child_has_its_whole_shutdown_time_to_hand_over(shop, caplog, shu
     assert sim.stop(A) > 24.0
     sim.let_pass(1.0)
     assert sim.items("ann") == ["tea"]
-    assert not logged(caplog, "")
+    assert logged(caplog, "") == logged(caplog, "handle_cast of")  # it is reported as stalled
 
 
 def test_the_log_counts_the_children_that_are_busy_for_longer(shop, caplog):

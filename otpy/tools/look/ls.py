@@ -3,7 +3,7 @@
 import argparse
 from typing import TYPE_CHECKING, Any
 
-from otpy.inspection.merging import lost, unconnected_pairs, unled
+from otpy.inspection.merging import held_twice, lost, unconnected_pairs, unled
 from otpy.tools.look.errors import PROBLEM, SUCCESS, unanswered
 from otpy.tools.look.finding import Short
 from otpy.tools.look.output import RED, Output
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from otpy.inspection.cluster import Cluster
 
 HEAD = ("NODE", "STATE", "UP", "PROCS", "QUEUED", "BUSY", "MEMORY", "CRASHES/H", "LEADS")
-LEFT_OUT = ("warnings", "error", "elections", "lost")  # of a row in JSON, which has the warnings
+LEFT_OUT = ("warnings", "error", "elections", "holders", "lost")  # of a row in JSON
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -49,6 +49,9 @@ def warnings_of(answers: list[dict[str, Any]]) -> list[dict[str, Any]]:
         found.append(_warning(node, "node_lost", text))
     for node, other in unconnected_pairs(answers):
         found.append(_warning(node, "not_connected", f"does not see {other}"))
+    for name, pids in held_twice(answers):
+        text = f"{name} has {len(pids)} holders at once: {', '.join(pids)}"
+        found.append(_warning(None, "two_holders", text))
     for name in unled(answers):
         found.append(_warning(None, "no_leader", f"nobody leads {name}"))
     return found
@@ -86,7 +89,7 @@ def _cells(one: dict[str, Any]) -> tuple[str, ...]:
 def _line(warning: dict[str, Any], short: Short, width: int | None) -> tuple[str, str]:
     """Return the line of a warning, and its colour. It ends with the command that shows more."""
     who = short.node(warning["node"])
-    more = "      otpy names" if warning["kind"] == "no_leader" else ""
+    more = "      otpy names" if warning["kind"] in ("no_leader", "two_holders") else ""
     if warning["pid"]:
         who = short.pid(warning["pid"])
         more = f"      otpy inspect {who}"

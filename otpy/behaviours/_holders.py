@@ -1,0 +1,73 @@
+"""Holders: behaviours whose work no other process does while they run, and the time they may take.
+
+A holder has a cluster-wide name, takes part in an election, or is a child of a horde. A process is
+*below* another one if that has started it and is linked to it, directly or through others.
+
+Other threads call these functions while the processes run.
+"""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+from otpy.runtime._stalls import STALL_TIME, Allowance
+from otpy.runtime.process_state import Process
+from otpy.runtime.reports import stands_for_another
+from otpy.terms.names import Global, Via
+from otpy.terms.pid import Pid
+from otpy.terms.plain import class_name
+from otpy.terms.values import INFINITE, type_of
+
+if TYPE_CHECKING:
+    from otpy.behaviours._loop import BehaviourLoop
+
+MAX_DEPTH = 100  # of a tree; names that have passed to other processes could form a cycle
+
+
+def is_cluster_wide(name: Any) -> bool:
+    """Return whether one process in the whole cluster should have this name."""
+    if isinstance(name, Via):
+        scope = getattr(name.module, "scope", "node")
+        return scope == "cluster" or hasattr(name.module, "_otpy_spans_nodes")
+    return isinstance(name, Global)
+
+
+def allowance_of(loop: "BehaviourLoop", usual: float | None) -> Allowance:
+    """Return the time that the present callback may take.
+
+    After ``usual`` seconds it is a problem even if the process is no holder. otpy's own servers
+    have no limit: a supervisor, for example, waits for its children.
+    """
+    module = loop.module
+    is_own = stands_for_another(type_of(module)) and not module._otpy_runs_user_code
+    waits_for_name = is_cluster_wide(loop.name) and loop.holds_since is None
+    if is_own or waits_for_name:
+        return Allowance()
+    above = list(_above(loop.proc))
+    modules: list[Any] = [getattr(one.server, "module", None) for one in above]
+    inherited = [one._otpy_stall_limit for one in modules if getattr(one, "supervises", False)]
+    limit = next((one for one in (loop.stall_limit, *inherited) if one is not None), None)
+    subject = class_name(module._otpy_callback_class())
+    if limit is not None:
+        report_after = min(limit, max(usual or STALL_TIME, limit / 2))
+        return Allowance(subject, report_after, limit, loop.end_stalled)
+    is_watched = any(map(_is_holder, (loop.proc, *above)))
+    return Allowance(subject, usual or (STALL_TIME if is_watched else INFINITE))
+
+
+def _is_holder(proc: Process) -> bool:
+    return (
+        getattr(getattr(proc.server, "module", None), "_otpy_is_holder", False)
+        or proc.term is not None
+        or bool(proc.node.cluster_names(proc.pid))
+    )
+
+
+def _above(proc: Process) -> Iterator[Process]:
+    """Yield the processes that this one is below, the nearest first."""
+    node = proc.node
+    for _ in range(MAX_DEPTH):
+        starter = proc.ancestors[0] if proc.ancestors else None
+        pid = starter if isinstance(starter, Pid | None) else node.names.whereis(starter)
+        if pid is None or pid not in (proc.links or ()) or (parent := node.procs.get(pid)) is None:
+            return
+        yield (proc := parent)

@@ -1,0 +1,168 @@
+"""Callbacks that run far too long: the problem ``callback_stalled``, and ``stall_limit``.
+
+The executors read no clock for this. They set ``Process.is_busy`` while a behaviour works, and
+clear ``Process.timing`` before each callback. The node checks its processes every second, and
+gives each busy one a ``Timing``. If that is still there at a later check, the same callback still
+runs. Only then the behaviour is asked how long it may take (``behaviours/_holders.py``).
+
+A check counts at most two intervals, so a node that was frozen ends nothing when it wakes up. A
+simulated node has no timer. The simulator calls ``fire`` as its time passes.
+"""
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NamedTuple
+
+from otpy.runtime.frames import frames_now, user_places
+from otpy.runtime.interrupt import callback_of
+from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
+from otpy.runtime.process_state import Process
+from otpy.runtime.reports import class_of, name_of
+from otpy.runtime.threads import ThreadProcess
+from otpy.terms.plain import name_text, pid_text
+from otpy.terms.values import INFINITE
+
+if TYPE_CHECKING:
+    from otpy.runtime.node import Node
+
+LOG = logger("otpy.process")
+STALL_TIME = 10.0  # seconds after which a callback is a problem, by default
+CHECK_INTERVAL = 1.0  # seconds, unless a short ``stall_limit`` needs more checks
+SHORTEST_INTERVAL = 0.05  # seconds
+INTERVAL_PER_PROCESS = 1e-5  # seconds; so the checks take about 1% of the time at most
+MAX_ASKED = 2_000  # behaviours that one check asks for their allowance
+
+
+class Allowance(NamedTuple):
+    """The seconds after which a callback is a problem, and those after which ``end`` is called.
+
+    ``end(limit)`` returns what it has done, for the log, or None if it had nothing to end.
+    """
+
+    subject: str = ""  # of the problem: the name of the class
+    report_after: float = INFINITE
+    limit: float = INFINITE
+    end: Callable[[float], str | None] = lambda _: None
+
+
+class Timing:
+    """One callback that a check has found running."""
+
+    __slots__ = ("allowance", "isolated_stack", "seconds")
+
+    def __init__(self) -> None:
+        self.seconds = 0.0
+        self.allowance: Allowance | None = None
+        self.isolated_stack: list[str] | None = None
+
+    @property
+    def is_settled(self) -> bool:
+        """True if no report and no limit lies ahead."""
+        found = self.allowance
+        return found is not None and not any(
+            self.seconds < time < INFINITE for time in (found.report_after, found.limit)
+        )
+
+
+class Stalls:
+    """The checks of one node: a source of timed work for its kernel scheduler."""
+
+    def __init__(self, node: "Node") -> None:
+        self._node = node
+        self._shortest = STALL_TIME  # of all allowances
+        self._interval = CHECK_INTERVAL
+        self._checked_at = node.clock.now()
+        self._problems: dict[str, Problem] = {}  # one for each class, because keys are many
+        self.heap = [(self._checked_at + CHECK_INTERVAL,)]  # the time of the next check
+
+    def expect(self, limit: float | None) -> None:
+        """Check often enough for this ``stall_limit`` from now on."""
+        if limit is not None and limit < self._shortest:
+            self._shortest = limit
+            self.heap = [(self._node.clock.now(),)]
+            self._node.kernel.wakeup()
+
+    def has_work(self) -> bool:
+        """Return whether further checks would change something although no process runs."""
+        busy = self._busy()
+        if self._problems.keys() != self._overdue(busy).keys():
+            return True
+        return not all(proc.timing and proc.timing.is_settled for proc in busy)
+
+    def fire(self, now: float) -> None:
+        """Make the check that is due."""
+        passed, self._checked_at = min(now - self._checked_at, 2 * self._interval), now
+        least = max(SHORTEST_INTERVAL, len(self._node.procs) * INTERVAL_PER_PROCESS)
+        self._interval = max(least, min(CHECK_INTERVAL, self._shortest / 4))
+        self.heap = [(now + self._interval,)]
+        try:
+            if (busy := self._busy()) or self._problems:
+                self._time(busy, passed)
+                self._report(self._overdue(busy))
+        except Exception:  # the scheduler must go on
+            LOG.exception("%s: a check for stalled callbacks failed", self._node.name)
+
+    def _busy(self) -> list[Process]:
+        return [proc for proc in list(self._node.procs.values()) if proc.is_busy and proc.alive]
+
+    def _time(self, busy: list[Process], passed: float) -> None:
+        """Add the time since the last check to each callback that ran then, too."""
+        asked = 0
+        for proc in busy:
+            if (timing := proc.timing) is None:
+                proc.timing = Timing()
+                continue
+            timing.seconds += passed
+            if isinstance(proc, ThreadProcess) and (child := proc.os_process) is not None:
+                timing.isolated_stack = child.poll_stack()
+            if timing.allowance is None and timing.seconds >= self._shortest and asked < MAX_ASKED:
+                asked += 1
+                timing.allowance = getattr(proc.server, "allowance", Allowance)()
+
+    def _overdue(self, busy: list[Process]) -> dict[str, list[tuple[Process, Timing]]]:
+        """Return the callbacks that are a problem, by the name of their class."""
+        found: dict[str, list[tuple[Process, Timing]]] = {}
+        for proc in busy:
+            timing = proc.timing
+            if timing and timing.allowance and timing.seconds >= timing.allowance.report_after:
+                found.setdefault(timing.allowance.subject, []).append((proc, timing))
+        return found
+
+    def _report(self, overdue: dict[str, list[tuple[Process, Timing]]]) -> None:
+        for subject in [one for one in self._problems if one not in overdue]:
+            self._problems.pop(subject).clear(f"No callback of {subject} is stalled any more")
+        for subject, stalled in overdue.items():
+            # The stack is read before a limit ends the process.
+            text = _described(subject, *max(stalled, key=lambda one: one[1].seconds))
+            if len(stalled) > 1:
+                text += f". {len(stalled) - 1} more processes of this class are stalled"
+            outcomes = [outcome for one in stalled if (outcome := _enforce(*one))]
+            if outcomes:
+                more = f" (and {len(outcomes) - 1} more)" if outcomes[1:] else ""
+                LOG.error("%s%s: %s", outcomes[0], more, text)
+            if len(outcomes) < len(stalled):
+                problem = Problem(self._node, LOG, "callback_stalled", subject, outlives=True)
+                self._problems.setdefault(subject, problem).report(text)
+
+
+def _enforce(proc: Process, timing: Timing) -> str | None:
+    """Apply the limit of a callback that has exceeded it; return the sentence for the log."""
+    allowance = timing.allowance
+    assert allowance is not None
+    if timing.seconds < allowance.limit or not proc.is_busy or proc.timing is not timing:
+        return None
+    outcome = allowance.end(allowance.limit)
+    if outcome is None:
+        return None
+    timing.allowance = allowance._replace(limit=INFINITE)  # if it runs on, it is a problem
+    return f"{pid_text(proc.pid)} exceeds stall_limit={allowance.limit:g} and {outcome}"
+
+
+def _described(subject: str, proc: Process, timing: Timing) -> str:
+    """Return a sentence that says which callback of which process is stalled, and where."""
+    frames, kind = frames_now(proc), class_of(proc)
+    callback = callback_of(frames, kind if isinstance(kind, type) else None, None) or "A callback"
+    who = ", ".join(filter(None, (name_text(name_of(proc)), pid_text(proc.pid))))
+    text = f"{callback} of {subject} ({who}) has not returned for {timing.seconds:.1f} s"
+    stack = user_places(frames) if timing.isolated_stack is None else timing.isolated_stack
+    return f"{text}, at {', called from '.join(stack)}" if stack else text
