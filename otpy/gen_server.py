@@ -46,7 +46,7 @@ from otpy.behaviours._requests import (
 )
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours._start import TIMED_OUT, await_reply, enter_loop, start_and_wait
-from otpy.behaviours._ticker import checked_interval, ticking_child
+from otpy.behaviours._ticker import TICKING_CHILD, checked_interval
 from otpy.behaviours.isolation import isolation_of
 from otpy.behaviours.results import CallResult, InitResult, Next, Ok, Stop
 from otpy.process import Dest
@@ -96,9 +96,9 @@ class GenServer(CallbackModule, Generic[S]):
     - ``name``: a str or class (local), ``Global(...)``, ``Via(...)``, or a function that returns
       one of these for the start argument. Start functions use it unless they get another name.
     - ``every``: the interval of ``handle_tick``, in seconds or as a ``timedelta``. It changes two
-      defaults. ``backoff`` begins at a tenth of the interval, from 0.1 s up to a minute, so a
-      failing job does not make its supervisor give up. ``shutdown`` is "infinity": a supervisor
-      lets a running job finish, and then calls ``terminate``.
+      defaults. ``backoff`` is True, so a failing job does not make its supervisor give up; after a
+      failed tick the first pause is a tenth of the interval, and at most a minute. ``shutdown`` is
+      "infinity": a supervisor lets a running job finish, and then calls ``terminate``.
     - ``stall_limit``: the seconds that one callback may take, ``init`` included. After them the
       process exits with ``("stall_limit", seconds)``, without ``terminate``. By default the limit
       is that of the nearest supervisor class above it that has one; ``math.inf`` lifts that.
@@ -141,7 +141,7 @@ class GenServer(CallbackModule, Generic[S]):
         if every is not UNSET:
             cls._otpy_every = None if every is None else checked_interval(cls, every)
         if every is not UNSET and cls._otpy_every is not None:
-            cls._otpy_child_options = {**ticking_child(cls._otpy_every), **cls._otpy_given_options}
+            cls._otpy_child_options = {**TICKING_CHILD, **cls._otpy_child_options}
             cls._otpy_ends_in_order = True  # so that a shutdown does not cut a job that waits
         super().__init_subclass__(**options)
         what, green = f"class {cls.__name__}: ", options.get("green")

@@ -129,7 +129,6 @@ class ChildClass:
     """A class that can be a supervisor's child; its class options set the child specification."""
 
     _otpy_child_options: ClassVar[dict[str, Any]] = {}
-    _otpy_given_options: ClassVar[dict[str, Any]] = {}  # those of them that are no defaults
     _otpy_own_options: ClassVar[tuple[str, ...]] = ()  # added by the behaviour, for the error text
     _otpy_limit: ClassVar[LimitOptions | None] = None
 
@@ -175,7 +174,6 @@ class ChildClass:
                 f"class {cls.__name__}: a supervisor takes no max_queue; limit its children"
             )
         cls._otpy_child_options = {**cls._otpy_child_options, **all_in_seconds(options)}
-        cls._otpy_given_options = {**cls._otpy_given_options, **all_in_seconds(options)}
         made: dict[str, Any] = {"id": cls, "start": (cls.start_link, ()), **cls._otpy_child_options}
         try:
             keyed(check(ChildSpec(**made)))

@@ -12,6 +12,7 @@ from otpy.behaviours._machines.supervision import Child, Dynamic, Restarts, is_d
 from otpy.behaviours._standby import MUST_START
 from otpy.behaviours._start import await_end
 from otpy.behaviours._stop_limits import StopLimits, report_awaited
+from otpy.behaviours._ticker import UnfinishedTicks
 from otpy.behaviours.child_spec import ChildSpec, Modules, hides_arguments
 from otpy.behaviours.results import Ignore
 from otpy.process import Dest
@@ -202,6 +203,8 @@ def note_end(child: Child, reason: Any) -> None:
     """Remember why a child has ended by itself, and emit ``child_ended``."""
     me = current()
     node = me.node
+    if child.spec.backoff is True and child.pid is not None:
+        child.tick_backoff = node.own(UnfinishedTicks).backoff_after(child.pid)
     graceful = is_shutdown(reason)
     if graceful:
         child.crashes = 0

@@ -124,7 +124,7 @@ class Loop(BehaviourLoop):
         """Call ``handle_tick``, unless a term has expired; set the timer when it has returned."""
         if not may_work(self.proc):
             return self.next_tick(ticker)
-        ticker.is_running = True
+        ticker.begin(self.module._otpy_every)
         rest = self._run(lambda _, state: self.module.handle_tick(state), None, ticker)
         return self.next_tick(ticker) if rest is None else self._ticked(rest, ticker)
 

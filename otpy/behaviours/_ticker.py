@@ -1,12 +1,13 @@
 """The timer behind the class option ``every``."""
 
-from typing import Any
+from typing import Any, Final
 
 from otpy.behaviours._loop import OwnItem
 from otpy.runtime._stalls import STALL_TIME
 from otpy.runtime.process_state import Process
-from otpy.terms.backoff import FIRST_PAUSE
+from otpy.terms.backoff import FIRST_PAUSE, Backoff
 from otpy.terms.errors import BadArgument
+from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 from otpy.terms.values import INFINITE, in_seconds, is_seconds
 
@@ -14,15 +15,35 @@ PAUSE_SHARE = 0.1  # of the interval: the first pause before a restart
 LONGEST_FIRST_PAUSE = 60.0  # seconds
 STALL_INTERVALS = 10  # after which a tick is a problem
 LONGEST_STALL_TIME = 3600.0  # seconds after which any tick is one
+MIN_KEPT_TICKS = 1_000  # entries below which ``UnfinishedTicks`` is not pruned
+# The defaults of such a class: a job that fails is tried again later, and one that runs may finish.
+TICKING_CHILD: Final[dict[str, Any]] = {"backoff": True, "shutdown": "infinity"}
 
 
-def ticking_child(interval: float) -> dict[str, Any]:
-    """Return the defaults of such a class: a job that fails is retried, one that runs may finish.
+class UnfinishedTicks:
+    """The servers of a node that are in a tick, or have ended in one, with their intervals.
 
-    Each start begins with a tick, so the pause before a restart depends on the interval.
+    Each start begins with a tick, so a supervisor restarts those that ended in one after a pause
+    that depends on the interval. After any other crash their callers should not wait that long.
     """
-    pause = min(PAUSE_SHARE * interval, LONGEST_FIRST_PAUSE)
-    return {"backoff": pause if pause > FIRST_PAUSE else True, "shutdown": "infinity"}
+
+    def __init__(self) -> None:
+        self.intervals: dict[Pid, float] = {}
+        self._prune_at = MIN_KEPT_TICKS
+
+    def add(self, proc: Process, interval: float) -> None:
+        """Note that a tick begins. Forget dead servers for which no supervisor has asked."""
+        if len(self.intervals) >= self._prune_at:
+            for pid in self.intervals.copy():
+                if pid not in proc.node.procs:
+                    self.intervals.pop(pid, None)
+            self._prune_at = max(MIN_KEPT_TICKS, 2 * len(self.intervals))
+        self.intervals[proc.pid] = interval
+
+    def backoff_after(self, ended: Pid) -> Backoff | None:
+        """Return the pauses for a server that has ended in a tick; None for the usual ones."""
+        pause = min(PAUSE_SHARE * self.intervals.pop(ended, 0.0), LONGEST_FIRST_PAUSE)
+        return Backoff(pause) if pause > FIRST_PAUSE else None
 
 
 def stall_time(interval: float) -> float:
@@ -55,10 +76,16 @@ class Ticker(OwnItem):
     def __repr__(self) -> str:
         return "tick"
 
+    def begin(self, interval: float) -> None:
+        """Note that a tick begins."""
+        self.is_running = True
+        self.proc.node.own(UnfinishedTicks).add(self.proc, interval)
+
     def arm(self, interval: float) -> None:
         """Set the timer to the first tick that lies in the future."""
         node = self.proc.node
         self.is_running = False
+        node.own(UnfinishedTicks).intervals.pop(self.proc.pid, None)
         missed = max(0.0, node.clock.now() - self.due) // interval
         self.due += (missed + 1) * interval
         node.timers.arm(self.due, node.new_ref(), self.proc.pid, self)

@@ -12,6 +12,7 @@ from otpy.behaviours import _children
 from otpy.behaviours._handover import decline
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Child
+from otpy.behaviours._ticker import UnfinishedTicks
 from otpy.behaviours.child_spec import ChildSpec, ElectedSpec
 from otpy.behaviours.results import NoReply, Ok, Stop
 from otpy.election._elector import LOG, Options, Resign
@@ -139,6 +140,9 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
         match message:
             case Exit(Pid() as pid, reason):
                 if pid == state.pid:
+                    ticks = current().node.own(UnfinishedTicks)
+                    if (interval := ticks.intervals.pop(pid, None)) is not None:
+                        ticks.add(current(), interval)  # the supervisor knows only this process
                     self.loop.end_with(reason)
             case (Resign() as request, Pid() as elector):
                 if state.pid is not None:

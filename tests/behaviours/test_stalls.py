@@ -434,10 +434,27 @@ def test_a_daily_tick_that_raises_runs_once_on_each_node_and_then_pauses(base, o
     assert len(runs) == 6
 
 
-def test_the_first_pause_follows_the_interval_unless_a_class_gives_one():
-    def pause(inherited, every):
-        base = type("Base", (GenServer,), {}, every=DAY, **inherited)
-        return supervisor.child_spec(type("Job", (base,), {}, every=every)).backoff
+@pytest.mark.parametrize(("options", "most"), [({}, 3), ({"backoff": (10, 10)}, 18)])
+def test_an_elected_tick_pauses_by_its_interval_unless_a_backoff_is_given(options, most):
+    runs = []
 
-    assert [pause({}, every) for every in (0.5, 50, DAY)] == [True, 5, 60]
-    assert pause({"backoff": True}, DAY) is True
+    class Report(GenServer, every=DAY):
+        def handle_tick(self, state):
+            runs.append(process.self_pid())
+            raise ConnectionError
+
+    sim = cluster(supervisor.child_spec(Report, election=Global("report"), **options))
+    sim.let_pass(45)
+    assert most / 2 < len(runs) <= most + 2  # nodes that start together lead for a moment
+
+
+def test_a_ticking_server_that_crashes_outside_a_tick_is_back_at_once():
+    class Cache(GenServer, name="cache", every=DAY):
+        def handle_tick(self, state):
+            pass
+
+    sim = cluster(Cache)
+    before = sim.call(A, process.whereis, "cache")
+    sim.call(A, process.exit, before, "boom")
+    sim.let_pass(1)
+    assert sim.call(A, process.whereis, "cache") not in (None, before)

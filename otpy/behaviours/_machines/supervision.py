@@ -69,16 +69,18 @@ class Child(msgspec.Struct, eq=False):
     backoff: Backoff | None = None
     failures: int = 0  # in a row, if it has a backoff
     paused_until: float | None = None
+    tick_backoff: Backoff | None = None  # replaces ``backoff`` after an end within a tick
 
     def __post_init__(self) -> None:
         self.key = guarded(self.id)
 
     def pause(self, now: float, ran: float, draw: float) -> "Pause":
         """Begin the pause after a failure that ended a run of ``ran`` seconds."""
-        assert self.backoff is not None
-        self.failures = self.backoff.count(self.failures, ran)
+        backoff = self.tick_backoff or self.backoff
+        assert backoff is not None
+        self.failures = backoff.count(self.failures, ran)
         self.restarting = True
-        self.paused_until = now + self.backoff.pause(self.failures, draw)
+        self.paused_until = now + backoff.pause(self.failures, draw)
         return Pause(self, self.paused_until)
 
     def is_due(self, now: float) -> bool:

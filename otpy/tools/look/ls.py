@@ -13,7 +13,8 @@ if TYPE_CHECKING:
     from otpy.inspection.cluster import Cluster
 
 HEAD = ("NODE", "STATE", "UP", "PROCS", "QUEUED", "BUSY", "MEMORY", "CRASHES/H", "LEADS")
-LEFT_OUT = ("warnings", "error", "elections", "holders", "lost")  # of a row in JSON
+# The fields that a row omits in JSON, where the warnings are listed separately.
+LEFT_OUT = ("warnings", "error", "elections", "holders", "lost")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
