@@ -193,7 +193,7 @@ def _wait_call(
     asked = PendingResponse(what, _ask(what, me, node, fn, args, green), KINDS, delete=True)
     asked.seen = seen
     try:
-        message = await_answer(me, asked.find, deadline)
+        message = await_answer(me, asked, deadline)
     except BaseException:  # such as CancelledError
         if me.alive:
             asked.give_up(me, forget)
@@ -226,7 +226,7 @@ def _wait_multicall(
             requests.append(request)
             pending.add(request, None)
         while not asked.empty:
-            message = await_answer(me, asked.find, deadline)
+            message = await_answer(me, asked, deadline)
             if message is None:
                 break
             request, _ = asked.of(message)
@@ -362,7 +362,7 @@ def receive_response(source: Any, timeout: Within = None, delete: bool = True) -
     asked = PendingResponse("receive_response", source, KINDS, delete)
     if asked.empty:
         return "no_request"
-    message = await_answer(me, asked.find, deadline_of(me, timeout))
+    message = await_answer(me, asked, deadline_of(me, timeout))
     if message is None:
         message = asked.give_up(me, forget)
     return _value_of(("error", TIMEOUT)) if message is None else _value_in(asked, message)
@@ -388,7 +388,7 @@ def wait_response(source: Any, timeout: Within = 0.0, delete: bool = True) -> An
     asked = PendingResponse("wait_response", source, KINDS, delete)
     if asked.empty:
         return "no_request"
-    message = await_answer(me, asked.find, deadline_of(me, timeout))
+    message = await_answer(me, asked, deadline_of(me, timeout))
     return "no_response" if message is None else ("response", _value_in(asked, message))
 
 

@@ -142,7 +142,7 @@ class GenServer(CallbackModule, Generic[S]):
             cls._otpy_every = None if every is None else checked_interval(cls, every)
         if every is not UNSET and cls._otpy_every is not None:
             cls._otpy_child_options = {**TICKING_CHILD, **cls._otpy_child_options}
-            cls._otpy_ends_in_order = True  # so that a shutdown does not cut a job that waits
+            cls._otpy_ends_in_order = True  # a tick may ``sleep``, and ``terminate`` runs
         super().__init_subclass__(**options)
         what, green = f"class {cls.__name__}: ", options.get("green")
         inherited = cls._otpy_isolation
@@ -589,7 +589,7 @@ def multi_call(
         for number, server in enumerate(servers):
             requests.add(request_until(me, server, request, deadline), number)
         while not asked.empty:
-            response = await_answer(me, asked.find, deadline)
+            response = await_answer(me, asked, deadline)
             if response is None:
                 break
             _, number = asked.of(response)

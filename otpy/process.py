@@ -75,7 +75,7 @@ from otpy.runtime.mailbox import queue_length, queued
 from otpy.runtime.marks import expects_exit
 from otpy.runtime.names import register, registered, unregister, where, whereis
 from otpy.runtime.offload import await_coroutine, blocking, offload
-from otpy.runtime.process_state import ANY, Alias, Leave, Monitor, Process, timed
+from otpy.runtime.process_state import RECEIVE, SLEEP, Alias, Leave, Monitor, Process, timed
 from otpy.runtime.reports import initial_call
 from otpy.runtime.resources import controlling_process, disown, own
 from otpy.runtime.scheduler import GreenProcess
@@ -388,7 +388,7 @@ def receive(
             if not waited:
                 proc.yield_now()  # a polling process must yield, or the sender never runs
             raise no_message(types, timeout)
-        proc.park(ANY, deadline, seen)
+        proc.park(RECEIVE, deadline, seen)
         waited = True
 
 
@@ -400,7 +400,9 @@ def sleep(seconds: Seconds) -> None:
     seconds = check_seconds("seconds", seconds)
     proc = current_for_blocking("process.sleep")
     now = proc.node.clock.now
-    sleep_until(proc, now, now() + seconds)
+    sleep_until(proc, now, now() + seconds, SLEEP)
+    if proc.sched is not None:  # an endless green callback may yield with ``sleep(0)`` only
+        proc.leave(SLEEP)
 
 
 # Links and monitors.

@@ -160,7 +160,7 @@ def yield_(key: RequestId[Any]) -> Any:
     """
     me = current_for_blocking("rpc.yield_")
     asked = PendingResponse("yield_", key, KINDS, delete=True)
-    return _as_rpc(_outcome(key, await_answer(me, asked.find, None)))
+    return _as_rpc(_outcome(key, await_answer(me, asked, None)))
 
 
 def nb_yield(
@@ -174,7 +174,7 @@ def nb_yield(
     timeout = in_seconds(timeout)
     me = current_for_blocking("rpc.nb_yield")
     asked = PendingResponse("nb_yield", key, KINDS, delete=True)
-    message = await_answer(me, asked.find, deadline_of(me, timeout))
+    message = await_answer(me, asked, deadline_of(me, timeout))
     return "timeout" if message is None else ("value", _as_rpc(_outcome(key, message)))
 
 

@@ -30,7 +30,7 @@ from otpy.runtime.arguments import (
     check_wanted,
 )
 from otpy.runtime.node import Node
-from otpy.runtime.process_state import ANY, NO_REPLY, REPLY, Call, From
+from otpy.runtime.process_state import NO_REPLY, RECEIVE, REPLY, Call, From
 from otpy.runtime.tasks import TaskProcess, await_step, run_sync, task_process
 from otpy.runtime.threads import LockedProcess, put_from
 from otpy.runtime.traces import TRACING
@@ -194,7 +194,7 @@ async def receive(
             if not waited:
                 await me.yield_async()
             raise no_message(types, timeout)
-        await me.wait(ANY, deadline, seen)
+        await me.wait(RECEIVE, deadline, seen)
         waited = True
 
 

@@ -195,6 +195,9 @@ async def blocking(fn: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
     """
     check_function("aio.blocking", fn)
     async with process() as me:
-        return await run_sync(
-            offload, me, as_own_process(me.node, lambda: fn(*args, **kwargs)), code=True
-        )
+
+        def work() -> R:
+            with me.node.deadlocks.working_for(me):
+                return fn(*args, **kwargs)
+
+        return await run_sync(offload, me, as_own_process(me.node, work), code=True)

@@ -221,8 +221,9 @@ def stop(app: str, timeout: Seconds | None = None) -> None:
     """
     timeout = check_timeout(timeout)
     check_name(app)
-    current_for_blocking("application.stop")
-    _ask(app, "was not stopped", "stop", app, timeout)
+    me = current_for_blocking("application.stop")
+    with me.node.deadlocks.awaiting_end(me, tables().running.get(app)):
+        _ask(app, "was not stopped", "stop", app, timeout)
 
 
 def _check_type(type: object) -> None:

@@ -39,6 +39,7 @@ from otpy.global_._locks import check_retries, take_lock
 from otpy.global_._machines.locks import GONE, REFUSED, TAKEN
 from otpy.runtime._current import check_may_wait, current
 from otpy.runtime.arguments import checked_pid
+from otpy.runtime.waiting import pause_before_retry
 from otpy.terms.atom import Atom
 from otpy.terms.errors import BadArgument, CallExit, NodeError, NotRegistered
 from otpy.terms.names import At, is_node_name
@@ -86,7 +87,7 @@ def unregister_name(name: Any) -> None:
         if face is None:
             ask(peers[:1], ":global.unregister_name", key.value)
         while face in ask(peers, ":global.whereis_name", key.value):
-            process.sleep(CHECK_INTERVAL)
+            pause_before_retry(CHECK_INTERVAL)
     except NotNow:
         pass  # a node that is gone knows no name of this one
 

@@ -51,12 +51,12 @@ from otpy.runtime.reports import (
 )
 from otpy.runtime.scheduler import TimedOut
 from otpy.terms.awaitables import is_awaitable
-from otpy.terms.errors import NotSendable, ProcessExit
+from otpy.terms.errors import CallExit, NotSendable, ProcessExit
 from otpy.terms.messages import Exit, TypedEvent
 from otpy.terms.names import Global
 from otpy.terms.pid import Pid
 from otpy.terms.plain import name_text
-from otpy.terms.reasons import KILLED, STALL_LIMIT, Crash, is_shutdown, is_word
+from otpy.terms.reasons import KILLED, NOPROC, SHUTDOWN, STALL_LIMIT, Crash, is_shutdown, is_word
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 
@@ -456,6 +456,11 @@ class BehaviourLoop:
             raise ProcessExit(self.proc.reason)
         if self.proc.leaving is not None and is_cancelled(error):
             raise ProcessExit(self.proc.leaving)  # its supervisor cancelled the callback
+        stopped_too = isinstance(error, CallExit) and is_word(error.reason, SHUTDOWN, NOPROC)
+        if self.proc.leaving is not None and stopped_too:
+            text = "%s is shut down, and could not finish its callback: %s"
+            LOGS[self.label].warning(text, called(self.proc), shown_reason(reason_of(error)))
+            raise ProcessExit(self.proc.leaving)
         self.stop(reason_of(error), item, error=error)
 
     def stop(

@@ -11,9 +11,9 @@ from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_seconds
 from otpy.runtime.mailbox import end_position
 from otpy.runtime.names import where
-from otpy.runtime.process_state import ANY, CallRequest, Process
+from otpy.runtime.process_state import RECEIVE, CallRequest, Process
 from otpy.runtime.traces import TRACING
-from otpy.runtime.waiting import check_instant, scan
+from otpy.runtime.waiting import Awaiting, check_instant, scan
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument
 from otpy.terms.messages import Response
@@ -34,7 +34,6 @@ Untyped = (
     | Enum | Pid | Ref | type | Callable[..., Any] | None
 )  # fmt: skip
 Within = Seconds | tuple[str, float] | None  # seconds, ("abs", instant), None forever
-Find = Callable[[Process], Any]  # an answer taken from the mailbox, or None
 F = TypeVar("F", bound=Callable[..., Any])
 Failed = tuple[Literal["error"], tuple[Any, Any]]
 Answer = tuple[Literal["reply"], R] | Failed
@@ -217,21 +216,22 @@ def deadline_of(me: Process, timeout: Within) -> float | None:
     return check_seconds("timeout", timeout) + me.node.clock.now()
 
 
-def await_answer(me: Process, find: Find, deadline: float | None) -> Any:
-    """Wait until ``find`` returns an answer; return None if the deadline passes before."""
+def await_answer(me: Process, asked: PendingResponse, deadline: float | None) -> Any:
+    """Wait for an answer and return it; return None if the deadline passes before."""
     waited = False
     if me.mailbox and me.turn_is_over():
         me.yield_now()
     while True:
         seen = end_position(me)
-        answer = find(me)
+        answer = asked.find(me)
         if answer is not None:
             return answer
         if deadline is not None and me.node.clock.now() >= deadline:
             if not waited:
                 me.yield_now()
             return None
-        me.park(ANY, deadline, seen)
+        with Awaiting(me, asked.entries):
+            me.park(RECEIVE, deadline, seen)
         waited = True
 
 
@@ -329,7 +329,7 @@ def receive_response(source: Any, timeout: Within = None, delete: bool = True) -
     asked = PendingResponse("receive_response", source, KINDS, delete)
     if asked.empty:
         return "no_request"
-    return result_of(asked, await_answer(me, asked.find, deadline_of(me, timeout)), me)
+    return result_of(asked, await_answer(me, asked, deadline_of(me, timeout)), me)
 
 
 @overload
@@ -350,7 +350,7 @@ def wait_response(source: Any, timeout: Within = None, delete: bool = True) -> A
     asked = PendingResponse("wait_response", source, KINDS, delete)
     if asked.empty:
         return "no_request"
-    return result_of(asked, await_answer(me, asked.find, deadline_of(me, timeout)))
+    return result_of(asked, await_answer(me, asked, deadline_of(me, timeout)))
 
 
 @overload

@@ -25,6 +25,7 @@ from otpy.runtime._term import may_work
 from otpy.runtime.delivery import answer
 from otpy.runtime.marks import handles_message
 from otpy.runtime.process_state import (
+    SLEEP,
     Call,
     Cast,
     From,
@@ -310,7 +311,8 @@ class Loop(BehaviourLoop):
     def go_on(self, arg: Any) -> Any:
         """Call ``handle_continue(arg)``, and again for as long as it returns ``continue_=``.
 
-        No message is handled meanwhile, but other processes get their turns.
+        No message is handled meanwhile, but other processes get their turns. The chain may have no
+        end, so a shutdown treats the moment between two callbacks like a ``sleep``.
         """
         if self.continuations is not None:
             self.continuations.append(arg)
@@ -322,7 +324,7 @@ class Loop(BehaviourLoop):
         while pending:
             if proc.turn_is_over():
                 proc.yield_now()
-            proc.leave()
+            proc.leave(SLEEP)
             arg = pending.pop()
             self._run(self.module.handle_continue, arg, Continued(("continue", arg)))
         self.continuations = None
@@ -333,7 +335,7 @@ class Loop(BehaviourLoop):
         while pending:
             if proc.turn_is_over():
                 await proc.yield_async()
-            proc.leave()
+            proc.leave(SLEEP)
             arg = pending.pop()
             rest = self._run(self.module.handle_continue, arg, Continued(("continue", arg)))
             if rest is not None:

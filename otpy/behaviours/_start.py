@@ -12,12 +12,13 @@ from otpy.behaviours._loop import BehaviourLoop
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.results import UNSET, Ignore
 from otpy.runtime import waiting
-from otpy.runtime._current import current_for_blocking
+from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.limits import LimitOptions, limit_own
 from otpy.runtime.names import where
 from otpy.runtime.process_state import NO_REPLY, REPLY, From, Interrupted, Process
 from otpy.runtime.spawning import launch
+from otpy.runtime.waiting import Awaiting
 from otpy.terms.errors import (
     AlreadyStarted,
     BadArgument,
@@ -218,7 +219,8 @@ def await_end(pid: Pid, seconds: float) -> None:
     """Wait until a process has ended, for ``seconds`` at most."""
     ref = process.monitor(pid)
     try:
-        process.receive(Down, where=lambda down: down.ref == ref, timeout=seconds)
+        with Awaiting(current(), [ref]):
+            process.receive(Down, where=lambda down: down.ref == ref, timeout=seconds)
     except ReceiveTimeout:
         process.demonitor(ref, flush=True)
 

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Any
 
-from otpy import process, ra
+from otpy import ra
 from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes, whole
 from otpy.cron.database import Database, check_format, stored_format
 from otpy.cron.row_copy import changed_rows, new_copy, no_tables_of_jobs, remove_rows, write_rows
@@ -20,6 +20,7 @@ from otpy.cron.sqlite import SqliteTransaction
 from otpy.ra._requests import store_errors
 from otpy.runtime._current import current
 from otpy.runtime.ports import Clock
+from otpy.runtime.waiting import pause_before_retry
 from otpy.terms.errors import StoreError
 from otpy.terms.names import At
 
@@ -95,7 +96,7 @@ class RaftDatabase(Database):
             elif node.clock.now() > until:
                 raise StoreError(f"{self._name}: other nodes keep the ledger locked")
             else:
-                process.sleep(LOCK_PAUSE)
+                pause_before_retry(LOCK_PAUSE)
         time, missed = answer
         self._clock, self._ahead = node.clock, time - node.clock.now()
         copy = self._connected()

@@ -71,8 +71,11 @@ class DrainingLoop(ProducingLoop):
         return getattr(self.module, "_otpy_drains", True)
 
     def _waits_for_its_source(self) -> bool:
-        """Return whether this is a producer without events that waits, maybe forever."""
-        if self.role != "producer" or self.emitted is not None or not self.proc.waiting:
+        """Return whether this is a producer without events that is idle, sleeps or receives."""
+        mode = self.proc.waiting
+        if not mode or self.proc.is_for_answer(mode):
+            return False
+        if self.role != "producer" or self.emitted is not None:
             return False
         try:
             return self.is_empty()

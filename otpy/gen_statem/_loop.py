@@ -30,7 +30,16 @@ from otpy.gen_statem._machines.engine import (
 )
 from otpy.gen_statem._machines.types import Event
 from otpy.runtime.marks import handles_message
-from otpy.runtime.process_state import Call, Cast, From, System, Timed, TracedCall, TracedCast
+from otpy.runtime.process_state import (
+    SLEEP,
+    Call,
+    Cast,
+    From,
+    System,
+    Timed,
+    TracedCall,
+    TracedCast,
+)
 from otpy.runtime.traces import handled
 from otpy.terms.errors import BadArgument, NotSendable
 from otpy.terms.messages import Exit
@@ -188,6 +197,7 @@ class StatemLoop(BehaviourLoop):
                 if self.is_async:
                     return self._perform_after_yield(event)
                 self.proc.yield_now()
+                self.proc.leave(SLEEP)  # the chain of events may have no end
             result = self._call(event)
             if self.is_async and inspect.isawaitable(result):
                 return self._perform_async(result, event)

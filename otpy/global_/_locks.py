@@ -6,7 +6,7 @@ Users call the functions as ``global_.set_lock``, ``global_.del_lock`` and ``glo
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from otpy import gen_server, process
+from otpy import gen_server
 from otpy.distribution.codec import SIMPLE, encode, encode_key
 from otpy.global_._machines.locks import (
     GONE,
@@ -23,6 +23,7 @@ from otpy.global_._machines.locks import (
 )
 from otpy.global_._server import SERVER, server_of
 from otpy.runtime._current import check_may_wait, current
+from otpy.runtime.waiting import pause_before_retry
 from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.terms.names import At
@@ -90,7 +91,7 @@ def take_lock(
                 unlock(place)
                 event = Returned(place)
             case Wait(until):
-                process.sleep(max(0.0, until - node.clock.now()))
+                pause_before_retry(max(0.0, until - node.clock.now()))
                 event = Due(places())
             case Done(ok):
                 return ok

@@ -271,7 +271,9 @@ def terminate_child(
     me = current_for_blocking("horde.dynamic_supervisor.terminate_child")
     found = _running(me.node, horde)
     request = ("terminate_child", _key_of(found, pid, timeout))
-    ok, value = gen_server.call(found.pid, request, timeout=timeout)
+    child = gen_server.whereis(pid) if isinstance(pid, Via) else pid
+    with me.node.deadlocks.awaiting_end(me, child if isinstance(child, Pid) else None):
+        ok, value = gen_server.call(found.pid, request, timeout=timeout)
     if not ok:
         raise ChildError(value)
 

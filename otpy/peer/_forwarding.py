@@ -23,7 +23,7 @@ from otpy.peer._wire import NOTHING, Packed, pack
 from otpy.runtime import _default
 from otpy.runtime._current import current, current_or_none
 from otpy.runtime.mailbox import end_position
-from otpy.runtime.process_state import ANY, Call, Cast, System
+from otpy.runtime.process_state import RECEIVE, Call, Cast, System
 from otpy.runtime.signatures import signature
 from otpy.terms.errors import BadArgument, NodeError, NotSendable
 from otpy.terms.texts import shown
@@ -83,7 +83,7 @@ def _outward(side: Side, value: object) -> Any:
 def _await_mail(_talk: Conversation, _value: Packed, seen: int, seconds: float) -> Result:
     """Wait until the mailbox has items from position ``seen`` on, and return its end."""
     me = current()
-    me.park(ANY, me.node.clock.now() + seconds, seen)
+    me.park(RECEIVE, me.node.clock.now() + seconds, seen)
     return (), pack(end_position(me))
 
 

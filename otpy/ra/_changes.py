@@ -9,7 +9,6 @@ waived, with ``wait=False``, because to the others that is a member which never 
 from dataclasses import dataclass
 from typing import Any
 
-from otpy import process
 from otpy.ra._errors import MaybeDone, NotDone
 from otpy.ra._machines.membership import Vote
 from otpy.ra._machines.messages import Membership
@@ -20,6 +19,7 @@ from otpy.ra._store import MemberConfig
 from otpy.ra._system import call_system, manage
 from otpy.runtime._current import current
 from otpy.runtime.arguments import check_seconds
+from otpy.runtime.waiting import pause_before_retry
 from otpy.terms.names import At
 
 POLL_INTERVAL = 0.01  # seconds until a leader is asked again what it has committed
@@ -57,7 +57,7 @@ class Changes:
     def _pause(self) -> None:
         if not self.left:
             raise NotDone("timeout")
-        process.sleep(POLL_INTERVAL)
+        pause_before_retry(POLL_INTERVAL)
 
     def view(self) -> View:
         """Return the members as the leader has them."""

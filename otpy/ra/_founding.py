@@ -34,6 +34,7 @@ from otpy.ra._system import Create, Members, call_system, manage
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
+from otpy.runtime.waiting import pause_before_retry
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import At, is_node_name
 from otpy.terms.texts import shown
@@ -137,7 +138,7 @@ def found_cluster(cluster: str, setup: bytes, nodes: Sequence[str], timeout: flo
         elif _create_all(_new_config(cluster, setup, reached)):
             _elect(cluster, reached, deadline)
             return reached
-        process.sleep(LEADER_RETRY)
+        pause_before_retry(LEADER_RETRY)
 
 
 def _majority_of(asked: dict[str, tuple[bool, Any]]) -> list[str]:
@@ -184,7 +185,7 @@ def _elect(cluster: str, nodes: Sequence[str], deadline: float) -> None:
             if clock.now() >= deadline:
                 _delete(nodes, cluster)
                 raise
-            process.sleep(LEADER_RETRY)
+            pause_before_retry(LEADER_RETRY)
         else:
             return
 

@@ -18,6 +18,7 @@ from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import From
+from otpy.runtime.waiting import Awaiting
 from otpy.terms.errors import CallExit, ReceiveTimeout
 from otpy.terms.messages import Down
 
@@ -45,7 +46,8 @@ def connect(name: str, seconds: float) -> None:
     if current().node.router is not None:
         _, ref = process.spawn(node.connect, name, monitor=True, green=True)
         try:
-            process.receive(Down, where=lambda down: down.ref == ref, timeout=seconds)
+            with Awaiting(current(), [ref]):
+                process.receive(Down, where=lambda down: down.ref == ref, timeout=seconds)
         finally:
             process.demonitor(ref, flush=True)
     if not is_connected(name):

@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import Any
 
-from otpy import gen_server, process
+from otpy import gen_server
 from otpy.distribution._outdated import is_outdated
 from otpy.distribution.codec import MIN_SEPARATE_BYTES, DecodeError, decode, encode_stored
 from otpy.ra._answers import read_reply
@@ -27,6 +27,7 @@ from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_seconds
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
+from otpy.runtime.waiting import pause_before_retry
 from otpy.terms.errors import BadArgument, CallExit, CallTimeout, ReceiveTimeout, StoreError
 from otpy.terms.names import At, pid_to_stored
 from otpy.terms.texts import shown
@@ -256,7 +257,7 @@ class _Attempts:
                 return False
         # An attempt without time for its answer would turn ``NotDone`` into ``MaybeDone``.
         left = max(0.0, self.deadline - self.clock.now())
-        process.sleep(NO_LEADER_PAUSE if left > NO_LEADER_PAUSE + MIN_ATTEMPT_TIME else left)
+        pause_before_retry(NO_LEADER_PAUSE if left > NO_LEADER_PAUSE + MIN_ATTEMPT_TIME else left)
         answering = [one for one in self.targets if not self._is_silent(one.node)]
         self.queue = connected_first(answering or self.targets)
         return True

@@ -357,7 +357,8 @@ def _dispatch_in_parallel(
 
 
 def _ended(pid: Pid, ref: Ref) -> Any:
-    down: Down = process.receive(Down, where=lambda down: down.ref == ref)
+    with waiting.Awaiting(current(), [ref]):
+        down: Down = process.receive(Down, where=lambda down: down.ref == ref)
     if not is_word(down.reason, NORMAL):
         try:
             waiting.receive_nowait(Exit, where=lambda exit_: exit_.pid == pid)

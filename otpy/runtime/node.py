@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from otpy.runtime._current import THREAD, forked_from, running_loop
 from otpy.runtime._deadline import Deadline
+from otpy.runtime._deadlocks import Deadlocks
 from otpy.runtime._stalls import Stalls
 from otpy.runtime.arguments import LONGEST_WAIT, check_number, check_seconds
 from otpy.runtime.connections import Connections
@@ -169,6 +170,7 @@ class Node:
         self.on_demand: dict[str, float] = {}  # servers that otpy started as it needed them: when
         self.stopping = Stopping(self)
         self.deadline = Deadline(self)
+        self.deadlocks = Deadlocks(self)
         self._pid_of_os = os.getpid()
         self.state = "new"
 

@@ -20,6 +20,7 @@ from otpy.runtime.process_state import Process
 from otpy.runtime.reports import function_name
 from otpy.runtime.spawning import kind_of, launch, spawn_request
 from otpy.runtime.view import View, viewing
+from otpy.runtime.waiting import Awaiting
 from otpy.terms.errors import BadArgument, NotDistributed, ProcessExit
 from otpy.terms.messages import SpawnReply
 from otpy.terms.names import NODE_EXPECTED, At, is_node_name
@@ -253,7 +254,8 @@ def _spawn(
     if order.node == me.node.name:
         return order.carry_out(me)
     ref = order.send()
-    return order.settle(me, receive(SpawnReply, where=lambda reply: reply.ref == ref))
+    with Awaiting(current(), [ref]):
+        return order.settle(me, receive(SpawnReply, where=lambda reply: reply.ref == ref))
 
 
 class NodeSpawn:

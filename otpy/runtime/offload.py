@@ -105,7 +105,8 @@ def blocking(fn: Callable[..., T], *args: Any, **kwargs: Any) -> T:
     context = contextvars.copy_context()
 
     def work() -> T:
-        return context.run(fn, *args, **kwargs)
+        with me.node.deadlocks.working_for(me):
+            return context.run(fn, *args, **kwargs)
 
     def begin(done: Done[T]) -> None:
         me.node.pool.submit(lambda: done(lambda: closing(me.node, work)))

@@ -20,7 +20,7 @@ starting meanwhile:
 
 import threading
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterator, Reversible
+from collections.abc import Callable, Container, Coroutine, Iterator, Reversible
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol, TypeGuard
@@ -62,9 +62,14 @@ if TYPE_CHECKING:
     from otpy.runtime.tasks import TaskProcess
 
 NO_REPLY: tuple[bool, Any] | None = None  # typed: after a bare None, checkers assume no reply
-RUNNING, ANY, REPLY = 0, 1, 2  # what a process waits for: nothing, anything, its reply only
+# What a process waits for. A new message wakes it from ``ANY`` on.
+RUNNING = 0  # nothing
+REPLY = 1  # its reply, or the end of a pause before it asks again
+SLEEP = 2  # the end of ``process.sleep``
+ANY = 3  # any item, as a behaviour does between two callbacks
+RECEIVE = 4  # a message that its code selects
 Effects = list[Signal] | None
-LEAVE = "$leave"  # the kind of the ``System`` item by which a behaviour ends between two callbacks
+LEAVE = "$leave"  # the kind of the ``System`` item by which a stage begins to drain
 
 
 # Mailbox items other than plain messages: requests to behaviours.
@@ -362,6 +367,7 @@ class Process:
         "ancestors",
         "args",
         "at_work",
+        "awaited",
         "born",
         "call_tag",
         "call_to",
@@ -380,6 +386,7 @@ class Process:
         "held_names",
         "is_busy",
         "kind",
+        "leaves_when_idle",
         "leaving",
         "limit",
         "links",
@@ -423,6 +430,7 @@ class Process:
         self.alive = True
         self.reason: Any = None
         self.leaving: Any = None  # the exit reason to apply when the current callback returns
+        self.leaves_when_idle = False  # see ``may_leave_in``
         self.held_names: list[Any] | None = None  # while it lingers: its names in the cluster
         # While it lingers: the code that keeps its names taken.
         self.at_work: LingeringWork | None = None
@@ -437,6 +445,7 @@ class Process:
         self.limit: Limit | None = None
         self.dropped = 0  # messages that the limit has removed from the mailbox
         self.waiting = RUNNING
+        self.awaited: Container[Ref] | None = None  # the monitors whose answer it receives now
         self.deadline: float | None = None
         self.call_tag = 0
         self.call_to: tuple[int, Pid | At] | None = None  # the latest call's tag and destination
@@ -484,8 +493,9 @@ class Process:
     def park(self, mode: int, deadline: float | None, seen: int = 0) -> None:
         """Block the body until it is woken or ``deadline`` passes; wakeups may be spurious.
 
-        With ``ANY`` it returns at once if the mailbox has items from position ``seen`` on, which
-        the body has not examined. Raises ``ProcessExit`` if the process is dead.
+        With ``ANY`` or ``RECEIVE`` it returns at once if the mailbox has items from position
+        ``seen`` on, which the body has not examined. Raises ``ProcessExit`` if the process is dead,
+        or if a shutdown ends it in this wait.
         """
         raise NotImplementedError
 
@@ -609,7 +619,7 @@ class Process:
     def append(self, item: Any) -> None:
         """Append one item to the mailbox."""
         self.mailbox.append(item)
-        if self.waiting == ANY:
+        if self.waiting >= ANY:
             self.wake()
 
     def put_first(self, items: Reversible[Any]) -> None:
@@ -622,7 +632,7 @@ class Process:
         """Append items to the mailbox, unless the process is dead."""
         if self.alive:
             self.mailbox.extend(items)
-            if self.waiting == ANY:
+            if self.waiting >= ANY:
                 self.wake()
 
     def apply(self, signal: Internal) -> Effects:
@@ -722,38 +732,68 @@ class Process:
         self.spared = True
         effects = None if self.server is None else self.server.prepare_leave(signal)
         if effects is not None:
-            self._queue_leave(signal.reason)
-            return effects
-        calls = [self.handling, *list((self.deferred or {}).values())]
-        if not self._traps(signal.sender) and self.finishes_first(calls, signal.reason):
-            return None
-        if self.runs_elsewhere() and not self._traps(signal.sender):
+            self.append(System(From(self.pid, 0, self.pid), LEAVE, signal.reason))
+        elif self._traps(signal.sender):
+            self.append(Exit(signal.sender, signal.reason))
+        elif self._may_leave_now():
+            return self.die(signal.reason)
+        else:
             self.leaving = signal.reason
             self.interrupt_wait()
-            return None
-        return self._on_exit(ExitSignal(signal.sender, self.pid, signal.reason, False))
+        self.node.deadlocks.watch(self.pid, signal.sender)
+        return effects
 
-    def finishes_first(self, calls: list[From | None], reason: Any) -> bool:
-        """Queue a shutdown behind the waiting messages, if one of the calls asks for a proof.
+    def _may_leave_now(self) -> bool:
+        self._note_waiting_calls()
+        return self.may_leave_in(self.waiting) if self.waiting else not self.is_under_way()
 
-        Return whether it was queued. Otherwise a wait in the callback would fail that call.
+    def is_under_way(self) -> bool:
+        """Return whether a body that does not wait is in code that a shutdown lets finish."""
+        return self.runs_elsewhere()
+
+    def may_leave_in(self, mode: int) -> bool:
+        """Return whether a shutdown ends the process in a wait of this kind.
+
+        A plain function ends in any wait. A callback goes on while it waits for an answer, and ends
+        in ``sleep`` and ``receive``. It goes on there, too, if that would lose a call with
+        ``wait=True``, which cannot be sent to a successor once a callback has seen it.
         """
-        if self.server is None or not any(one is not None and one.tag < 0 for one in calls):
-            return False
-        self._queue_leave(reason)
-        return True
+        if self.server is None or mode == ANY:
+            return True
+        if self.node.stopping.caller is self:  # it waits until its node has stopped
+            return True
+        self._note_waiting_calls()
+        return not (self.leaves_when_idle or self.is_for_answer(mode))
 
-    def _queue_leave(self, reason: Any) -> None:
-        self.append(System(From(self.pid, 0, self.pid), LEAVE, reason))
+    def is_for_answer(self, mode: int) -> bool:
+        """Return whether a wait of this kind is for a reply, a task or work on another thread."""
+        return mode == REPLY or (mode == RECEIVE and self.awaited is not None)
+
+    def _note_waiting_calls(self) -> None:
+        if any(one.tag < 0 for one in self.taken_calls()):
+            self.leaves_when_idle = True
+
+    def taken_calls(self) -> list[From]:
+        """Return the calls that have left the mailbox and have no answer yet."""
+        return [one for one in (self.handling, *list((self.deferred or {}).values())) if one]
 
     def interrupt_wait(self) -> None:
         """Interrupt a wait outside otpy, such as on a socket, if the executor can."""
 
-    def leave(self) -> None:
-        """Terminate if the supervisor has asked for it.
+    def leave(self, mode: int = ANY) -> None:
+        """Terminate if the supervisor has asked for it, and a wait of this kind allows it.
 
-        Called when a callback has returned, or waits.
+        The body calls this before it waits, and between two callbacks.
         """
+        if self.leaving is not None and self.may_leave_in(mode):
+            with self.owned:
+                effects = self.die(self.leaving)
+            self.node.delivery.emit(effects)
+            self.raise_dead()
+
+    def exit_reason(self, reason: Any) -> Any:
+        """Return the exit reason of a body that is over; a shutdown replaces "normal"."""
+        return self.leaving if self.leaving is not None and is_word(reason, NORMAL) else reason
 
     def _traps(self, sender: Pid) -> bool:
         return self.trap_exit or (self.server is not None and self.server.ends_in_order(sender))
@@ -1033,8 +1073,7 @@ class Process:
     def _fail_calls(self, reason: Any, effects: list[Signal]) -> None:
         if not (self.mailbox or self.held or self.deferred) and self.handling is None:
             return
-        waiting = [self.handling] if self.handling is not None else []
-        waiting.extend((self.deferred or {}).values())
+        waiting = self.taken_calls()
         mailbox, self.mailbox = self.mailbox, deque()
         if self.held:
             mailbox.extendleft(reversed(self.held))

@@ -150,9 +150,14 @@ class GreenProcess(Process):
             self.waiting = RUNNING
             self.server = None
 
+    def is_under_way(self) -> bool:
+        return self.server is not None and self.body is not None
+
     def park(self, mode: int, deadline: float | None, seen: int = 0) -> None:
         if not self.alive:
             self.raise_dead()
+        if self.leaving is not None:
+            self.leave(mode)
         sched = self.sched
         if deadline is not None and deadline < self.armed:
             sched.arm(self, deadline)
@@ -197,6 +202,7 @@ class GreenProcess(Process):
         while self.alive:
             if self.turn_is_over():
                 self.yield_now()
+            self.leave()
             if mailbox:
                 self.timing = None
                 server.handle(self.next_item())
@@ -524,6 +530,7 @@ class Scheduler:
             proc.started = True
             server.begin()
             proc.timing = None
+            proc.leave()
             if mailbox and now() >= self.turn_ends:
                 self.ready.append(proc)
                 return True
@@ -533,6 +540,8 @@ class Scheduler:
                 budget -= 1
                 server.handle(mailbox.popleft() if proc.limit is None else proc.next_item())
                 proc.timing = None
+                if proc.leaving is not None:
+                    proc.leave()
                 # A callback that has waited is in a later turn, so ``turn_ends`` is read anew.
                 if not budget or (mailbox and now() >= self.turn_ends):
                     self.ready.append(proc)
@@ -548,6 +557,7 @@ class Scheduler:
             is_first_callback = budget == MAX_DISPATCH_MESSAGES and not new
             if now() < self.turn_ends or is_first_callback:
                 server.handle(TIMED_OUT)
+                proc.leave()
             if proc.alive:
                 self.ready.append(proc)
             return proc.alive
@@ -560,7 +570,7 @@ class Scheduler:
 
     def _ended(self, proc: GreenProcess, error: BaseException | None) -> None:
         try:
-            effects = proc.die(outcome(proc, error))
+            effects = proc.die(proc.exit_reason(outcome(proc, error)))
             proc.forget_body()  # only now: ``die`` fails the calls that the body still holds
             proc.node.delivery.emit(effects)
         except GreenletExit:

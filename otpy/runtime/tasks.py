@@ -116,7 +116,7 @@ class TaskProcess(LockedProcess):
     """A process that is a task; blocking calls in it are ``await aio.…``."""
 
     __slots__ = (
-        *("_alarm", "_due", "_future", "_jobs", "_steps", "_turn_began", "_until", "implicit"),
+        *("_alarm", "_due", "_future", "_jobs", "_steps", "_turn_began", "implicit"),
         *("is_temporary", "loop", "task"),
     )
     kind = "async"
@@ -133,9 +133,8 @@ class TaskProcess(LockedProcess):
         super().__init__(node, pid, fn, args)
         self.loop = loop
         self._future: asyncio.Future[None] | None = None
-        self._until: float | None = None  # when the present wait ends at the latest
-        # The timer for that. It may be due earlier and belong to a wait that is over: a timer for
-        # each wait would take as long as the rest of it.
+        # The timer for ``deadline``. It may be due earlier and belong to a wait that is over: a
+        # timer for each wait would take as long as the rest of it.
         self._alarm: asyncio.TimerHandle | None = None
         self._due = FOREVER  # when it is due, by the node's clock
         self.task: asyncio.Task[Any] | None = None
@@ -221,31 +220,30 @@ class TaskProcess(LockedProcess):
         with self.lock:
             if not self.alive:
                 self.raise_dead()
-            leaves = self.leaving is not None
+            leaves = self.leaving is not None and self.may_leave_in(mode)
             if not leaves:
                 if self.reply is not None or (
-                    mode == ANY and self.mailbox and self.has_unseen(seen)
+                    mode >= ANY and self.mailbox and self.has_unseen(seen)
                 ):
                     return
+                self.deadline = deadline
                 self.waiting = mode
                 self._future = future
         if leaves:
             self.leave()
             return
         new = None
-        if deadline is not None:
-            self._until = deadline
-            if deadline < self._due:
-                if self.is_temporary and deadline - self.node.clock.now() > ARM_DELAY:
-                    new = NewDeadlines.add(self)
-                else:
-                    self._arm(deadline)
+        if deadline is not None and deadline < self._due:
+            if self.is_temporary and deadline - self.node.clock.now() > ARM_DELAY:
+                new = NewDeadlines.add(self)
+            else:
+                self._arm(deadline)
         try:
             await future
         finally:
             if new is not None:
                 new.waiting.pop(self, None)
-            self._until = None
+            self.deadline = None
             self._steps, self._turn_began = 0, self.node.clock.now()
             if self.waiting:  # ``wake`` has not ended this wait
                 with self.lock:
@@ -267,7 +265,7 @@ class TaskProcess(LockedProcess):
 
     def check_wait(self) -> None:
         """End the wait if its deadline has passed, or else set the timer for it."""
-        future, until = self._future, self._until
+        future, until = self._future, self.deadline
         if future is None or until is None:
             return
         if until <= self.node.clock.now():

@@ -25,7 +25,6 @@ from otpy.runtime.process_state import (
 )
 from otpy.runtime.reports import outcome
 from otpy.runtime.scheduler import TIMED_OUT, own_cpu_clock
-from otpy.terms.reasons import NORMAL, is_word
 from otpy.terms.signals import Signal
 from otpy.terms.values import type_of
 
@@ -104,16 +103,6 @@ class LockedProcess(Process):
             self.send_lock.release()
         return free
 
-    def leave(self) -> None:
-        if self.leaving is not None:
-            with self.lock:
-                if self.finishes_first([self.handling], self.leaving):  # it was taken just now
-                    self.leaving = None
-                    return
-                effects = self.die(self.leaving)
-            self.node.delivery.emit(effects)
-            self.raise_dead()
-
     def wait_for_sends(self) -> None:
         """Wait until no send of this process is under way."""
         with self.send_lock:
@@ -168,9 +157,7 @@ class LockedProcess(Process):
         """End the process, because its body is over."""
         self.body_over = True
         with self.lock:
-            if self.leaving is not None and is_word(reason, NORMAL):
-                reason = self.leaving
-            effects = self.die(reason)
+            effects = self.die(self.exit_reason(reason))
         self.node.delivery.emit(effects)
         for at_work in (self.at_work, self.part_of):
             if at_work is not None:
@@ -259,14 +246,17 @@ class Parking(LockedProcess):
             self.node.resources.shut_down_sockets(self.pid)
 
     def park(self, mode: int, deadline: float | None, seen: int = 0) -> None:
-        self.leave()
+        if self.leaving is not None:
+            self.leave(mode)
+        self.deadline = deadline
         with self.lock:
             # A signal handler may wait while another wait of this thread is interrupted. The outer
             # wait is woken afterwards, because a wakeup for it may have been consumed here.
             nested = self.waiting != RUNNING or self._wakeup_lock.acquire(blocking=False)
             self.waiting = mode  # set before the check, so that an item added after it wakes it
-            ready = not self.alive or self.reply is not None or self.leaving is not None
-            if ready or (mode == ANY and self.mailbox and self.has_unseen(seen)):
+            leaves = self.leaving is not None and self.may_leave_in(mode)
+            ready = leaves or not self.alive or self.reply is not None
+            if ready or (mode >= ANY and self.mailbox and self.has_unseen(seen)):
                 deadline = PASSED
         if not was_interrupted(self):
             self._sleep(deadline)
@@ -559,8 +549,10 @@ class PooledProcess(ThreadProcess):
             self._started = True
             server.begin()
         while self.alive:
+            self.leave()
             with self.lock:
-                if not self.mailbox and self.alive and server.idle_timeout is None:
+                stays = self.alive and self.leaving is None
+                if stays and not self.mailbox and server.idle_timeout is None:
                     self.waiting = ANY
                     self.is_busy = False
                     self.thread = None

@@ -1,6 +1,6 @@
 """The parts of ``process`` that other modules of otpy use to wait and to receive."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from itertools import islice
 from typing import Any
 
@@ -22,14 +22,39 @@ def check_instant(value: object) -> None:
         raise BadArgument(f"abs: {shown(value)}; expected an instant of process.monotonic_time()")
 
 
-def sleep_until(me: Process, now: Callable[[], float], deadline: float) -> None:
+def sleep_until(me: Process, now: Callable[[], float], deadline: float, mode: int = REPLY) -> None:
     """Park ``me`` until ``now()`` reaches ``deadline``; yield once if it already has."""
     waited = False
     while now() < deadline:
-        me.park(REPLY, None if deadline == float("inf") else deadline)
+        me.park(mode, None if deadline == float("inf") else deadline)
         waited = True
     if not waited:
         me.yield_now()
+
+
+def pause_before_retry(seconds: float) -> None:
+    """Sleep between two attempts to get an answer; a shutdown lets a callback go on."""
+    me = current()
+    now = me.node.clock.now
+    sleep_until(me, now, now() + seconds)
+
+
+class Awaiting:
+    """Marks a ``receive`` as the wait for an answer, in which a shutdown ends no callback.
+
+    ``refs`` are the monitors or requests of which one is to be answered.
+    """
+
+    __slots__ = ("_me", "_outer", "_refs")
+
+    def __init__(self, me: Process, refs: Container[Ref]) -> None:
+        self._me, self._refs, self._outer = me, refs, me.awaited
+
+    def __enter__(self) -> None:
+        self._me.awaited = self._refs
+
+    def __exit__(self, *_: object) -> None:
+        self._me.awaited = self._outer
 
 
 @expects_exit

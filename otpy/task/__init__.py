@@ -127,7 +127,7 @@ def await_(task: Task[T], timeout: Seconds | None = 5.0) -> T:
     timeout = check_timeout(timeout)
     own(task, current_for_blocking("task.await_"))
     request = ("task", "await_", (task, timeout))
-    got = _receive(_of(task.ref), timeout)
+    got = _receive([task.ref], timeout)
     if got is NOTHING:
         _forget(task.ref)
         raise CallTimeout("timeout", request)
@@ -155,7 +155,7 @@ def await_many(tasks: Iterable[Task[T]], timeout: Seconds | None = 5.0) -> list[
     try:
         while waiting:
             left = None if deadline is None else max(0.0, deadline - now())
-            got = _receive(_of_any(waiting), left)
+            got = _receive(waiting, left)
             if got is NOTHING:
                 raise CallTimeout("timeout", request)
             if isinstance(got, Down):
@@ -177,7 +177,7 @@ def yield_(task: Task[T], timeout: Seconds | None = 5.0) -> Done[T] | Exited | N
     """
     timeout = check_timeout(timeout)
     own(task, current_for_blocking("task.yield_"))
-    got = _receive(_of(task.ref), timeout)
+    got = _receive([task.ref], timeout)
     if got is NOTHING:
         return None
     result: Done[T] | Exited = _result(got, ("task", "yield_", (task, timeout)))
@@ -212,7 +212,7 @@ def yield_many(
     results: dict[int, Any] = {}
     while waiting and (limit is None or len(results) < limit):
         left = None if deadline is None else max(0.0, deadline - now())
-        got = _receive(_of_any(waiting), left)
+        got = _receive(waiting, left)
         if got is NOTHING:
             break
         number = waiting.pop(got.ref if isinstance(got, Down) else got[0])
@@ -243,15 +243,15 @@ def shutdown(
         raise BadArgument(f"task {shown(task)} does not have an associated task process")
     watch = process.monitor(task.pid)
     end(task.pid, KILL if brutal else SHUTDOWN)
-    down = _receive(_of(watch), shutdown_timeout)
+    down = _receive([watch], shutdown_timeout)
     if down is NOTHING:
         process.exit(task.pid, KILL)
-        down = _receive(_of(watch), None)
+        down = _receive([watch], None)
     expected = KILLED if brutal else SHUTDOWN
     reason = down.reason
     if is_word(reason, NOPROC) and _is_active(task.ref):
         # It has just ended, and its reply or the ``Down`` of its own monitor is still on the way.
-        last = _receive(_of(task.ref), None)
+        last = _receive([task.ref], None)
         if type(last) is not Down:
             process.demonitor(task.ref, flush=True)
             return Done(last[1])
@@ -356,10 +356,11 @@ def child_spec(arg: Callable[[], Any]) -> ChildSpec:
 # Helpers for waiting.
 
 
-def _receive(where: Callable[[Any], bool], timeout: float | None) -> Any:
-    """Return the next message that satisfies ``where``, or ``NOTHING`` if none comes in time."""
+def _receive(refs: Container[Ref], timeout: float | None) -> Any:
+    """Return the next reply or ``Down`` of these tasks, or ``NOTHING`` if none comes in time."""
     try:
-        return process.receive(where=where, timeout=timeout)
+        with waiting.Awaiting(current(), refs):
+            return process.receive(where=_of_any(refs), timeout=timeout)
     except ReceiveTimeout:
         return NOTHING
 

@@ -24,6 +24,7 @@ from otpy import (
     sys,
     task,
 )
+from tests.behaviours.finishing import await_shutdown
 from tests.conformance.runner import run as run
 from tests.conformance.runner import until
 
@@ -122,7 +123,7 @@ def test_a_shutdown_lets_a_callback_finish_although_it_waits(run):
         held = calling(run, "hold")
         until(lambda: handled)
         stopping = task.async_(supervisor.stop, top, green=run.green)
-        queued(first, 1)
+        await_shutdown(first)
         process.send(first, "go on")
         assert task.await_(held) == first
         task.await_(stopping)

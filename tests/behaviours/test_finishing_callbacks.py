@@ -1,0 +1,143 @@
+"""A shutdown lets a callback finish that waits for an answer; the rest is as in OTP."""
+
+import logging
+from functools import partial
+
+import pytest
+
+from otpy import GenServer, NoReply, gen_server, horde, process, supervisor, task
+from otpy.testing import capture_log
+from tests.behaviours.finishing import (
+    BASES,
+    FOR_ANSWERS,
+    KINDS,
+    LONG,
+    WAITS,
+    await_shutdown,
+    await_waiting,
+    begin,
+    ending,
+    run_as,
+    stop_during,
+)
+
+TERMINATES = ("trapping", "ticking", "leader", "key")
+CHILDREN = [
+    *((behaviour, kind) for behaviour in (*BASES, "pool", "key") for kind in KINDS),
+    *(("agent", kind) for kind in KINDS if "async" not in kind),
+    ("pykka", "thread"),
+]
+
+
+def cells():
+    """Yield all waits for a plain server; the others need only one of each mechanism."""
+    for behaviour, kind in CHILDREN:
+        for wait in FOR_ANSWERS:
+            is_usual = behaviour == "server" or wait in ("call", "await_")
+            yield pytest.param(behaviour, kind, wait, marks=() if is_usual else pytest.mark.long)
+    for behaviour in ("server", "pool"):
+        yield pytest.param(behaviour, "isolated", "call", marks=pytest.mark.second_tier)
+
+
+def check_finishes(behaviour, job, kind):
+    if "horde.call" in job:
+        supervisor.start_link([horde.child_spec(name="relays")])
+    if job == "lock":
+        gen_server.call("gate", "lock")
+    pid = begin(behaviour, kind, job)
+    if job != "gather":
+        await_waiting(pid)
+    last = ["terminate"] if behaviour in TERMINATES else []
+    assert stop_during(pid, job) == ["finished", *last, "shutdown"]
+
+
+@pytest.mark.parametrize(("behaviour", "kind", "wait"), list(cells()))
+def test_a_callback_that_waits_for_an_answer_finishes(request, behaviour, kind, wait):
+    run_as(kind, request, partial(check_finishes, behaviour, wait))
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_callback_may_begin_further_waits_after_the_shutdown(request, kind):
+    run_as(kind, request, partial(check_finishes, "server", ", ".join(FOR_ANSWERS)))
+
+
+@pytest.mark.parametrize("kind", ["async", "simulated async"])
+def test_a_callback_that_awaits_something_of_asyncio_finishes(request, kind):
+    run_as(kind, request, partial(check_finishes, "server", "gather"))
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_the_next_message_is_not_handled(request, kind):
+    def body(kind):
+        pid = begin("server", kind, "call")
+        gen_server.cast(pid, "call")
+        assert stop_during(pid) == ["finished", "shutdown"]
+
+    run_as(kind, request, body)
+
+
+@pytest.mark.parametrize("job", ["sleep", "receive", "call, sleep", "await_, receive"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_callback_ends_at_once_in_sleep_and_receive(request, kind, job):
+    def body(kind):
+        pid = begin("server", kind, job)
+        await_waiting(pid)
+        assert stop_during(pid) == ["shutdown"]
+
+    run_as(kind, request, body)
+
+
+def test_a_green_callback_that_only_yields_ends_at_once(request):
+    def body(kind):
+        assert stop_during(begin("server", kind, "sleep(0)")) == ["shutdown"]
+
+    run_as("green", request, body)
+
+
+@pytest.mark.parametrize("shutdown", [0.01, "brutal_kill"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_callback_is_killed_when_its_time_is_over(request, kind, shutdown):
+    def body(kind):
+        pid = begin("server", kind, "call", shutdown=shutdown)
+        supervisor.stop("top")
+        assert ending(pid) == ["killed"]
+
+    run_as(kind, request, body)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_callback_whose_server_has_stopped_ends_with_a_warning(request, kind):
+    def body(kind):
+        pid = begin("server", kind, "call")
+        stopping = task.async_(supervisor.stop, "top")
+        await_shutdown(pid)
+        process.unlink(process.whereis("gate"))
+        gen_server.stop("gate", "shutdown")
+        assert ending(pid) == ["shutdown"]
+        task.await_(stopping, LONG)
+
+    with capture_log(logging.WARNING) as log:
+        run_as(kind, request, body)
+    assert "could not finish its callback" in log.text
+
+
+@pytest.mark.parametrize("kind", ["thread", "green", "simulated green"])
+def test_a_call_with_wait_is_answered_by_a_continuation_that_sleeps(request, kind):
+    class Later(GenServer, name="later", green=kind != "thread"):
+        def handle_call(self, request, from_, state):
+            process.send("test", process.self_pid())
+            WAITS["call"]()
+            return NoReply(continue_=from_)
+
+        def handle_continue(self, from_, state):
+            process.sleep(0.001)
+            gen_server.reply(from_, "answer")
+
+    def body(kind):
+        supervisor.start_link([Later], name="top")
+        asking = task.async_(lambda: gen_server.call("later", None, LONG, wait=True))
+        process.monitor(pid := process.receive(timeout=LONG))
+        assert stop_during(pid) == ["shutdown"]
+        assert task.await_(asking) == "answer"
+
+    run_as(kind, request, body)
