@@ -55,27 +55,33 @@ class DrainingLoop(ProducingLoop):
             return None
         if self.starter is not None or self.standby is not None or self.suspended:
             return None
-        if (proc.trap_exit and signal.sender != self.parent) or self._waits_for_its_source():
+        if proc.trap_exit and signal.sender != self.parent:
             return None
         if signal.seconds is not None and signal.seconds < NO_LIMIT and self.stop_by is None:
             own = self._now() + DRAIN_SHARE * signal.seconds
             self.stop_by = min(own, proc.node.deadline.end_of(WORK, proc.pid))
+        if self._waits_for_its_source():
+            return None  # it stops like a server, unless its callback still returns events
         return [
             Message(proc.pid, upstream.subscription.pid, self._drain_of(upstream))
             for upstream in list(self.upstreams.values())
             if upstream.subscription.pid is not None
         ]
 
+    def _emit(self, result: Any, item: Any) -> None:
+        super()._emit(result, item)
+        proc = self.proc
+        if proc.leaving is not None and result.events and self._may_drain():
+            reason, proc.leaving = proc.leaving, None
+            proc.put_first([proc.drain_item(reason)])
+
     def _may_drain(self) -> bool:
         """Return the class option ``drain``. After a change of code, the class may not have it."""
         return getattr(self.module, "_otpy_drains", True)
 
     def _waits_for_its_source(self) -> bool:
-        """Return whether this is a producer without events that is idle, sleeps or receives."""
-        mode = self.proc.waiting
-        if not mode or self.proc.is_for_answer(mode):
-            return False
-        if self.role != "producer" or self.emitted is not None:
+        """Return whether this is a producer without events that waits, maybe forever."""
+        if self.role != "producer" or self.emitted is not None or not self.proc.waiting:
             return False
         try:
             return self.is_empty()

@@ -732,7 +732,7 @@ class Process:
         self.spared = True
         effects = None if self.server is None else self.server.prepare_leave(signal)
         if effects is not None:
-            self.append(System(From(self.pid, 0, self.pid), LEAVE, signal.reason))
+            self.append(self.drain_item(signal.reason))
         elif self._traps(signal.sender):
             self.append(Exit(signal.sender, signal.reason))
         elif self._may_leave_now():
@@ -742,6 +742,10 @@ class Process:
             self.interrupt_wait()
         self.node.deadlocks.watch(self.pid, signal.sender)
         return effects
+
+    def drain_item(self, reason: Any) -> System:
+        """Return the item on which a stage drains, and then ends with ``reason``."""
+        return System(From(self.pid, 0, self.pid), LEAVE, reason)
 
     def _may_leave_now(self) -> bool:
         self._note_waiting_calls()

@@ -31,14 +31,10 @@ from otpy.runtime.process_state import (
     RUNNING,
     BehaviourLoop,
     Internal,
-    Leave,
-    NodeGone,
-    Overflowed,
     Process,
 )
 from otpy.runtime.reports import outcome
 from otpy.terms.errors import NodeError
-from otpy.terms.signals import Signal
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
@@ -51,7 +47,7 @@ MAX_POSTED = 1_000  # items that a poll takes beyond those that it found, while 
 MAX_IDLE_GREENLETS = 64  # greenlets kept for reuse
 MAX_DEADLINES = 1_000  # kept before those of dead processes are looked for
 FOREVER = float("inf")
-_SIGNAL_TYPES = frozenset((*get_args(Signal), NodeGone, Leave, Overflowed))
+_SIGNAL_TYPES = frozenset(get_args(Internal))
 
 
 # Starting a node's own threads.

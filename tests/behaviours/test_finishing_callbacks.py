@@ -1,11 +1,25 @@
 """A shutdown lets a callback finish that waits for an answer; the rest is as in OTP."""
 
 import logging
+import threading
 from functools import partial
 
 import pytest
 
-from otpy import GenServer, NoReply, gen_server, horde, process, supervisor, task
+from otpy import (
+    GenServer,
+    GenStage,
+    Global,
+    NoReply,
+    Ok,
+    Pid,
+    gen_server,
+    gen_stage,
+    horde,
+    process,
+    supervisor,
+    task,
+)
 from otpy.testing import capture_log
 from tests.behaviours.finishing import (
     BASES,
@@ -20,6 +34,7 @@ from tests.behaviours.finishing import (
     run_as,
     stop_during,
 )
+from tests.conformance.runner import until
 
 TERMINATES = ("trapping", "ticking", "leader", "key")
 CHILDREN = [
@@ -141,3 +156,51 @@ def test_a_call_with_wait_is_answered_by_a_continuation_that_sleeps(request, kin
         assert task.await_(asking) == "answer"
 
     run_as(kind, request, body)
+
+
+@pytest.mark.parametrize("kind", ["thread", "simulated green"])
+def test_a_producer_without_events_ends_in_its_next_sleep(request, kind):
+    def body(kind):
+        await_waiting(pid := begin("stage", kind, "call, sleep"))
+        assert stop_during(pid) == ["shutdown"]
+
+    run_as(kind, request, body)
+
+
+@pytest.mark.parametrize("kind", ["thread", "simulated green"])
+def test_a_producer_delivers_the_events_that_its_last_callback_has_waited_for(request, kind):
+    class Source(GenStage, name="source", green=kind != "thread"):
+        def init(self, arg):
+            return gen_stage.Producer(None)
+
+        def handle_demand(self, demand, state):
+            process.send("test", process.self_pid())
+            WAITS["call"]()
+            return gen_stage.Emit([*range(10)])
+
+    def body(kind):
+        supervisor.start_link([Source], name="top")
+        source = ("source", {"max_demand": 2, "cancel": "temporary"})
+        reading = task.async_(lambda: list(gen_stage.stream([source])))
+        process.monitor(pid := process.receive(Pid, timeout=LONG))
+        await_waiting(pid)
+        assert stop_during(pid) == ["shutdown"]
+        assert task.await_(reading, LONG) == [*range(10)]
+
+    run_as(kind, request, body)
+
+
+def test_a_green_holder_of_a_name_ends_when_the_thread_of_its_task_does(node):
+    began, may_end = threading.Event(), threading.Event()
+
+    class Holder(GenServer, name=Global("holder"), green=True, shutdown="infinity"):
+        def init(self, arg):
+            return Ok(task.start_link(lambda: (began.set(), may_end.wait(LONG))))
+
+    top = supervisor.start_link([Holder])
+    holder = node.procs[gen_server.whereis(Global("holder"))]
+    assert began.wait(LONG)
+    stopping = task.async_(supervisor.stop, top)
+    until(lambda: holder.held_names)
+    may_end.set()
+    task.await_(stopping, 4.0)  # less than ``orphan_grace``

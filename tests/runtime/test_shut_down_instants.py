@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from otpy import Down, GenServer, NoReply, Ok, aio, gen_server, process
-from otpy.runtime._current import TASK_PROCESS
+from otpy.runtime._current import TASK_PROCESS, THREAD
 from otpy.runtime.process_state import Leave
 from otpy.runtime.threads import LockedProcess
 
@@ -53,15 +53,15 @@ def test_a_shutdown_that_comes_as_a_task_begins_to_wait_is_heard(node, monkeypat
 
 def test_a_shutdown_that_comes_as_a_wait_begins_is_heard(node, monkeypatch):
     me = process.self_pid()
-    real, told = LockedProcess.leave, []
+    real, told = LockedProcess.deadline, []
 
-    def leave(proc):
-        real(proc)
-        if proc.fn is process.receive and not told:
+    def set_deadline(proc, deadline):  # ``park`` does this between its first check and its lock
+        real.__set__(proc, deadline)
+        if proc.fn is process.receive and THREAD.proc is proc and not told:
             told.append(proc.pid)
             shut_down(proc, me)
 
-    monkeypatch.setattr(LockedProcess, "leave", leave)
+    monkeypatch.setattr(LockedProcess, "deadline", property(real.__get__, set_deadline))
     pid, _ = process.spawn_monitor(process.receive)
     assert process.receive(Down, timeout=5.0).reason == "shutdown"
     assert told == [pid]
