@@ -204,3 +204,15 @@ def test_a_green_holder_of_a_name_ends_when_the_thread_of_its_task_does(node):
     until(lambda: holder.held_names)
     may_end.set()
     task.await_(stopping, 4.0)  # less than ``orphan_grace``
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize(
+    ("job", "words"),
+    [("await_, multi_call, retries", ["finished"]), ("call, sleep", []), ("call, top", [])],
+)
+def test_an_isolated_server_follows_the_same_rule(request, job, words):
+    def body(kind):
+        assert stop_during(begin("server", kind, job)) == [*words, "shutdown"]
+
+    run_as("isolated", request, body)
