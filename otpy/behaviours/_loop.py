@@ -458,8 +458,9 @@ class BehaviourLoop:
             raise ProcessExit(self.proc.leaving)  # its supervisor cancelled the callback
         stopped_too = isinstance(error, CallExit) and is_word(error.reason, SHUTDOWN, NOPROC)
         if self.proc.leaving is not None and stopped_too:
-            text = "%s is shut down, and could not finish its callback: %s"
-            LOGS[self.label].warning(text, called(self.proc), shown_reason(reason_of(error)))
+            why = shown_reason(reason_of(error))
+            text = f"{called(self.proc)} is shut down, and could not finish its callback: {why}"
+            self.proc.node.deadline.report_loss(LOGS[self.label], text, logging.WARNING)
             raise ProcessExit(self.proc.leaving)
         self.stop(reason_of(error), item, error=error)
 

@@ -13,6 +13,7 @@ only if no timeout will end the circle.
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from functools import partial
+from logging import WARNING
 from threading import Thread, current_thread
 from typing import TYPE_CHECKING
 
@@ -176,5 +177,5 @@ def _may_be_interrupted(child: Process) -> bool:
 def _report(child: Process, root: Process, call: From | None, outcome: str) -> None:
     """Log a deadlock, unless the child itself has asked for the stop."""
     if child is not root and call != root.handling:
-        text = "%s %s, because it waits for %s, which waits for it to stop"
-        LOG.warning(text, called(child), outcome, called(root))
+        why = f"it waits for {called(root)}, which waits for it to stop"
+        child.node.deadline.report_loss(LOG, f"{called(child)} {outcome}, because {why}", WARNING)

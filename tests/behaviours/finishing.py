@@ -80,6 +80,10 @@ def ask_top(*_):
     supervisor.which_children("top")
 
 
+def ask_top_in_vain():
+    assert task.yield_(task.async_(ask_top), 1.0) is None
+
+
 def on_this_node(fn):
     """Return ``fn`` for a thread of the pool, which belongs to no node."""
     node = current().node
@@ -121,7 +125,7 @@ WAITS |= {
     "receive": lambda: process.receive(float),
     "sleep(0)": yield_forever,
     "top": ask_top,
-    "top in vain": lambda: task.yield_(task.async_(ask_top), 1.0),
+    "top in vain": ask_top_in_vain,
     "top by task": lambda: task.await_(task.async_(ask_top), None),
     "top by stream": lambda: list(task.async_stream([1], ask_top, timeout=None)),
     "top by sibling": lambda: gen_server.call("relay", "top", None),
