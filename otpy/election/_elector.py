@@ -82,8 +82,11 @@ class Lease:
         """Return whether no other process can lead now.
 
         The lease may expire, at ``until``, while work is under way. If that work must not be done
-        twice, send the ``token`` with it.
+        twice, send the ``token`` with it. In a task on a thread it is also False once that task has
+        been told to stop, so that a loop on it ends.
         """
+        if _term.is_task_stopped():
+            return False
         term = self._term
         while True:
             until = term.until

@@ -16,6 +16,7 @@ from otpy.global_._lease_store import Folder, LeaseStore, StoredLeases, Unusable
 from otpy.global_._machines.lease import HOLDING
 from otpy.global_._machines.lease_holders import Holders
 from otpy.runtime._current import check_may_wait, current
+from otpy.runtime._term import is_task_stopped
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.terms.defaults import LEASE_TIME as LEASE_TIME
@@ -107,8 +108,12 @@ class Lease:
         """Return whether the lease is valid now, so that no other process can hold the name.
 
         The lease may expire, at ``until``, while work is under way. If that work must not be done
-        twice, send the ``token`` with it.
+        twice, send the ``token`` with it. In a task on a thread it is also False once that task has
+        been told to stop, so that a loop on it ends.
         """
+        return not is_task_stopped() and self._lasts()
+
+    def _lasts(self) -> bool:
         candidate = self._candidacy.candidate
         while True:
             # The clock is read last, so that a pause between the two lines is counted.
@@ -206,7 +211,7 @@ class Leases:
             if pid.node in self.node.connections.peers:
                 return pid
             candidacy = self.candidacies.get((name, pid))
-            if candidacy is not None and Lease(self.node, candidacy).valid():
+            if candidacy is not None and Lease(self.node, candidacy)._lasts():
                 return pid
         return None
 

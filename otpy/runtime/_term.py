@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from logging import WARNING
 from typing import Any
 
+from otpy.runtime._current import THREAD
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import Leave, Process
 from otpy.terms.messages import Exit
@@ -161,6 +162,17 @@ def outwards(term: Term | None) -> Iterator[Term]:
 def may_work(proc: Process) -> bool:
     """Return whether all terms in which a process works are valid."""
     return all(term.is_valid() for term in outwards(proc.term))
+
+
+def is_task_stopped() -> bool:
+    """Return whether this thread runs a plain function of a term that has been told to end.
+
+    Nothing can stop such a function but a lease that is no longer valid for it.
+    """
+    me = THREAD.proc
+    if me is None or me.term is None or me.server is not None:
+        return False
+    return me.leaving is not None or not me.alive
 
 
 def check_holder(proc: Process | None) -> None:

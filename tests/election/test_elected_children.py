@@ -1,6 +1,7 @@
 """Any child under an election: ``child_spec(child, election=...)`` and ``election.once``."""
 
 import asyncio
+import threading
 
 import pytest
 
@@ -120,6 +121,25 @@ def test_an_isolated_child_reads_its_lease(start_supervised):
     store = election.Memory("job", ttl=60)
     start_supervised(Isolated, election=store)
     assert election.call(store, facts, timeout=60) == ("job", 1, True)
+
+
+@pytest.mark.parametrize("end", [election.resign, lambda pid: gen_server.stop(pid, timeout=20)])
+def test_a_loop_on_the_lease_ends_when_its_task_is_stopped(start_supervised, end):
+    began, ended = threading.Event(), threading.Event()
+
+    def work():
+        lease = election.lease()
+        began.set()
+        while lease.valid() and not ended.wait(0.001):
+            pass
+        ended.set()
+
+    pid = start_supervised((Task, work), election=election.Memory("job", ttl=60), shutdown=60)
+    assert began.wait(30)
+    end(pid)
+    has_ended = ended.wait(20)
+    ended.set()
+    assert has_ended
 
 
 @pytest.mark.parametrize("fails", [False, True])
