@@ -317,6 +317,18 @@ class Stored(Memory):
         return super().watch(candidate, now)
 
 
+def of_elected_child() -> list[bool]:
+    answers = []
+
+    def start() -> Any:
+        answers.append(ends())
+        return otpy.IGNORE
+
+    child = {"id": 1, "start": (start, ()), "restart": "transient", "election": Memory("c")}
+    otpy.supervisor.start_link([child])
+    return eventually(lambda: answers)
+
+
 def of_store() -> list[bool]:
     stored = Stored("b", MemoryServer())
     of_class(otpy.Leader, lambda: Ok(0), election=stored)
@@ -355,6 +367,7 @@ PLACES: dict[str, Callable[[], Any]] = {
     "a cron job in an async hook": lambda: of_cron_job(around=AsyncExitStack),
     "a published function": of_function_of_a_beam,
     "a leader": lambda: of_class(otpy.Leader, lambda: Ok(0), election=Memory("a", MemoryServer())),
+    "the start function of an elected child": of_elected_child,
     "a stage": lambda: of_class(otpy.GenStage, lambda: gen_stage.Producer(0)),
     "a generator of events": lambda: list(gen_stage.stream([gen_stage.from_enumerable(events())])),
     "the process of a key": of_key,

@@ -46,6 +46,12 @@ def watched(green_limit: float, **options: Any) -> Generator[Node]:
         yield fresh
 
 
+def of_this_node(reports: Reports) -> list[dict[str, Any]]:
+    """Leave out a report of the previous test's node, which a thread may log after the stop."""
+    creation = process.self_pid().creation
+    return [report for report in reports.reports if report["pid"].creation == creation]
+
+
 def labelled(reports: Reports, label: str) -> list[dict[str, Any]]:
     return [report for report in reports.reports if report["label"] == label]
 
@@ -223,7 +229,7 @@ def test_busy_threads_beside_it_make_no_false_alarm(capture_reports: Reports) ->
 def test_a_green_process_that_waits_holds_nothing(capture_reports: Reports) -> None:
     with watched(LIMIT):
         assert end_of(process.sleep, 0.3) == "normal"
-        assert capture_reports.reports == []
+        assert of_this_node(capture_reports) == []
 
 
 # Ending.
@@ -312,7 +318,7 @@ def test_a_node_without_a_watchdog_reports_nothing(capture_reports: Reports) -> 
     with watched(LIMIT, watchdog=False) as node:
         assert node.watchdog is None
         assert end_of(compute, 0.3) == "normal"
-        assert capture_reports.reports == []
+        assert of_this_node(capture_reports) == []
 
 
 @pytest.mark.parametrize("limit", [0, -1.0, float("nan"), True, "5"])
