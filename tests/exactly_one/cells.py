@@ -102,7 +102,7 @@ def refusal(cell):
         return "takes no option name="
     reasons = []
     if cell.made_by == "name" and cell.elected_by in ("pg", "raft", "store"):
-        reasons.append(r"expected a str, a class, Global\(")
+        reasons.append(r"expected (None, )?a str, a class, Global\(")
     if cell.child == "agent" and cell.runs_as == "async":
         reasons.append("an agent calls its functions and awaits none")
     return "|".join(reasons) or None

@@ -70,9 +70,8 @@ class Witness:
 
     def successions(self):
         """Yield each worker that has worked, with the first later one that replaces it."""
-        workers = [one for one in self.workers if one.times]
-        for index, old in enumerate(workers):
-            for new in workers[index + 1 :]:
-                if new.node != old.node or new.role == old.role:
+        for index, old in enumerate(self.workers):
+            for new in self.workers[index + 1 :]:
+                if old.times and (new.node != old.node or new.role == old.role):
                     yield old, new
                     break
