@@ -31,6 +31,7 @@ from tests.exactly_one.witness import WINDOW, Witness
 NODES = ("a@sim", "b@sim", "c@sim")
 TTL = 4.0  # seconds, of leases and of the silence of a node
 GRACE = 5.0  # seconds that the manual gives a process which traps exits, before it is killed
+TERMINATE_TIME = 1.0  # seconds that the holder of a name has beyond that, for ``terminate``
 INSTANT = 0.01  # seconds; enough for work that was overdue, but not for the next piece
 PATIENCE = 40.0  # seconds within which the cluster must have recovered
 RAFT = ra.Timings(heartbeat=0.5, election=1.5)
@@ -240,7 +241,7 @@ class Play:
         if self.cell.event not in ("simultaneous_start", *LOSSES):
             self.until(lambda: first not in self.witness.working(), "the first worker to stop")
         self.sim.wait(self.sim.meshed)
-        self.one_works(seconds=GRACE + WINDOW)  # a forgotten time limit would strike meanwhile
+        self.one_works(seconds=GRACE + TERMINATE_TIME + WINDOW)  # longer than any time limit
         assert not self.start_errors, f"the start failed: {self.start_errors[0]!r}"
         for name, tree in self.trees.items():
             assert self.sim.call(name, process.alive, tree), f"the supervisor of {name} gave up"
@@ -268,7 +269,7 @@ class Play:
             return float("inf") if cell.event == "freeze" else 0.0
         is_tick = cell.child == "ticker" and old.role == "main"
         if cell.traps and not is_tick:
-            return GRACE + INSTANT
+            return GRACE + (TERMINATE_TIME if cell.is_named else INSTANT)
         return INSTANT if cell.event == "freeze" else 0.0
 
 
