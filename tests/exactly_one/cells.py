@@ -45,7 +45,7 @@ AXES = {
     "elected_by": tuple(ELECTIONS),
     "event": (
         *("simultaneous_start", "resignation", "normal_end", "crash", "process_kill"),
-        *("graceful_stop", "node_kill", "freeze", "split", "outage"),
+        *("graceful_stop", "node_kill", "freeze", "split", "silent_split", "outage"),
     ),
 }
 

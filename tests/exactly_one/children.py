@@ -58,7 +58,8 @@ def setting():
 
 
 def new_worker(role, lease=None):
-    if setting().cell.made_by == "child_spec":
+    cell = setting().cell
+    if cell.made_by == "child_spec" or (cell.made_by, cell.elected_by) == ("name", "quorum"):
         lease = election.lease()
     return setting().witness.new_worker(self_pid().node, role, lease)
 

@@ -35,7 +35,7 @@ TERMINATE_TIME = 1.0  # seconds that the holder of a name has beyond that, for `
 INSTANT = 0.01  # seconds; enough for work that was overdue, but not for the next piece
 PATIENCE = 40.0  # seconds within which the cluster must have recovered
 RAFT = ra.Timings(heartbeat=0.5, election=1.5)
-LOSSES = ("freeze", "split", "outage")  # the events in which a successor cannot wait for the holder
+LOSSES = ("freeze", "split", "silent_split", "outage")  # here no successor can wait for the holder
 
 
 class Store(election.MemoryServer):
@@ -206,6 +206,16 @@ class Play:
 
     def split(self, node):
         self.sim.partition([node], others(node))
+        self.go_on_without(node)
+
+    def silent_split(self, node):
+        """Split so that no connection breaks, and the nodes notice only by the silence."""
+        for other in others(node):
+            self.sim.network.cut_one_way(node, other)
+            self.sim.network.cut_one_way(other, node)
+        self.go_on_without(node)
+
+    def go_on_without(self, node):
         self.store.cut_off = [node]
         self.one_works(others(node))
         if self.cell.elected_by in EXCLUSIVE:
