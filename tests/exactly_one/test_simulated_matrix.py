@@ -4,11 +4,13 @@
 """
 
 import logging
+from contextlib import closing
 
 import pytest
 
-from tests.exactly_one.cells import CHILDREN, ELECTIONS, all_cells, pairwise
-from tests.exactly_one.play import fault_of
+from otpy import IGNORE, ChildSpec, process
+from tests.exactly_one.cells import CHILDREN, ELECTIONS, Cell, all_cells, pairwise
+from tests.exactly_one.play import Play, fault_of
 
 
 @pytest.fixture(autouse=True)
@@ -28,6 +30,23 @@ def check(cells):
 @pytest.mark.parametrize("child", CHILDREN)
 def test_each_pair_of_values_holds_or_is_refused(child):
     check([cell for cell in pairwise() if cell.child == child])
+
+
+def test_a_first_start_is_refused_if_the_registry_of_a_horde_knows_the_holder():
+    """In the matrix the child starts right after the registry, which is still empty then."""
+
+    def slow_start():
+        process.sleep(0.2)
+        return IGNORE
+
+    class Late(Play):
+        def services(self):
+            return [*super().services(), ChildSpec("slow", (slow_start, ()))]
+
+    with closing(Late(Cell("server", "plain", "alone", "green", "name", "horde", "crash"))) as play:
+        play.start()
+        assert play.one_works() == play.order[0]
+        assert ["already_started" in repr(one.reason) for one in play.start_errors] == [True, True]
 
 
 @pytest.mark.long
