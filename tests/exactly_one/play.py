@@ -32,6 +32,7 @@ NODES = ("a@sim", "b@sim", "c@sim")
 TTL = 4.0  # seconds, of leases and of the silence of a node
 GRACE = 5.0  # seconds that the manual gives a process which traps exits, before it is killed
 TERMINATE_TIME = 1.0  # seconds that the holder of a name has beyond that, for ``terminate``
+CALM = GRACE + TERMINATE_TIME  # seconds after a recovery, in which a forgotten limit would strike
 INSTANT = 0.01  # seconds; enough for work that was overdue, but not for the next piece
 PATIENCE = 40.0  # seconds within which the cluster must have recovered
 RAFT = ra.Timings(heartbeat=0.5, election=1.5)
@@ -146,9 +147,9 @@ class Play:
             assert not self.start_errors, f"the start failed: {self.start_errors[0]!r}"
         raise AssertionError(f"expected {what}, but these work: {self.witness.working()}")
 
-    def one_works(self, nodes=NODES, seconds=WINDOW):
+    def one_works(self, nodes=NODES):
         return self.until(
-            lambda: self.witness.only_node(self.roles, nodes, seconds),
+            lambda: self.witness.only_node(self.roles, nodes),
             f"one of {len(nodes)} nodes to work",
         )
 
@@ -251,7 +252,11 @@ class Play:
         if self.cell.event not in ("simultaneous_start", *LOSSES):
             self.until(lambda: first not in self.witness.working(), "the first worker to stop")
         self.sim.wait(self.sim.meshed)
-        self.one_works(seconds=GRACE + TERMINATE_TIME + WINDOW)  # longer than any time limit
+        self.one_works()
+        self.sim.let_pass(CALM)
+        assert self.witness.only_node(self.roles, NODES, CALM), (
+            f"the work was disturbed after the recovery: {self.witness.working(CALM)}"
+        )
         assert not self.start_errors, f"the start failed: {self.start_errors[0]!r}"
         for name, tree in self.trees.items():
             assert self.sim.call(name, process.alive, tree), f"the supervisor of {name} gave up"
@@ -278,7 +283,8 @@ class Play:
         if cell.is_in_horde:  # it has no lease by which a node that was frozen could know
             return float("inf") if cell.event == "freeze" else 0.0
         is_tick = cell.child == "ticker" and old.role == "main"
-        if cell.traps and not is_tick:
+        finishes_events = (cell.child, cell.made_by) == ("consumer_supervisor", "child_spec")
+        if finishes_events or (cell.traps and not is_tick):
             return GRACE + (TERMINATE_TIME if cell.is_named else INSTANT)
         return INSTANT if cell.event == "freeze" else 0.0
 

@@ -2,12 +2,13 @@
 
 import pytest
 
-from otpy import Global, process
+from otpy import Global, process, timer
 from tests.exactly_one import children
 from tests.exactly_one.cells import Cell
 from tests.exactly_one.play import Play, fault_of
 
-CELL = Cell("server", "plain", "alone", "green", "name", "quorum", "crash")
+CELL = Cell("server", "plain", "alone", "green", "name", "global", "crash")
+WITH_QUORUM = {"made_by": "leader", "elected_by": "quorum"}
 
 
 class NoElection(Play):
@@ -45,6 +46,11 @@ class NoQuorum(Play):
         return Global("job")
 
 
+class LateKill(Play):
+    def simultaneous_start(self, node):
+        self.sim.call(node, timer.kill_after, 5.0, self.child_on(node))
+
+
 class NoEvent(Play):
     def crash(self, node):
         pass
@@ -58,9 +64,10 @@ class NoEvent(Play):
         (LeftOverLoop, {}, "expected one of 3 nodes to work"),
         (SecondTimer, {"event": "simultaneous_start"}, "expected one of 3 nodes to work"),
         (OneLateWrite, {}, "two at once"),
-        (NoQuorum, {"event": "split"}, "expected one of 3 nodes to work"),
-        (NoQuorum, {"event": "outage"}, "expected no node to work"),
+        (NoQuorum, {**WITH_QUORUM, "event": "split"}, "expected one of 3 nodes to work"),
+        (NoQuorum, {**WITH_QUORUM, "event": "outage"}, "expected no node to work"),
         (NoQuorum, {"elected_by": "raft"}, "expected a refusal"),
+        (LateKill, {"event": "simultaneous_start"}, "disturbed after the recovery"),
         (NoEvent, {}, "expected the first worker to stop"),
     ],
 )

@@ -1,6 +1,7 @@
 """The witness of the matrix. It records work that is done, and knows nothing about names."""
 
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import Any
 
 PERIOD = 0.25  # seconds between two pieces of work of one worker
@@ -36,6 +37,12 @@ class Worker:
         if self.lease is not None and self.lease.valid():
             self.last_valid = self.times[-1]
 
+    def is_steady(self, since, until):
+        """Return whether it has worked once in each period of this time."""
+        times = [since, *(time for time in self.times if time > since), until]
+        gaps = [later - earlier for earlier, later in pairwise(times)]
+        return max(gaps) < 1.1 * PERIOD and min(gaps[1:-1]) > 0.9 * PERIOD
+
     def __repr__(self):
         last = f"{self.times[-1]:.3f}" if self.times else "never"
         return f"{self.role} on {self.node} (began {self.began:.3f}, last work {last})"
@@ -61,9 +68,7 @@ class Witness:
         Each role must have had one worker, which has neither paused nor worked at twice the rate.
         """
         workers = [one for one in self.working(seconds) if one.node in nodes]
-        since = self.now() - seconds
-        counts = [sum(time > since for time in one.times) for one in workers]
-        is_steady = all(abs(count - seconds / PERIOD) <= 1 for count in counts)
+        is_steady = all(one.is_steady(self.now() - seconds, self.now()) for one in workers)
         is_complete = sorted(one.role for one in workers) == sorted(roles)
         is_alone = len({one.node for one in workers}) == 1
         return workers[0].node if is_steady and is_complete and is_alone else None
