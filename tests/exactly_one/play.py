@@ -253,6 +253,8 @@ class Play:
             self.until(lambda: first not in self.witness.working(), "the first worker to stop")
         self.sim.wait(self.sim.meshed)
         self.one_works()
+        if self.cell.child == "ticker" and self.cell.traps and self.cell.is_named:
+            self.sim.let_pass(CALM)  # a loser is silent at once, but has this long to clean up
         self.sim.let_pass(CALM)
         assert self.witness.only_node(self.roles, NODES, CALM), (
             f"the work was disturbed after the recovery: {self.witness.working(CALM)}"
