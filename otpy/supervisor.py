@@ -34,6 +34,7 @@ from otpy import gen_server, process
 from otpy.behaviours._callback_module import CodeChangeRefused, SupervisorClass, name_of
 from otpy.behaviours._children import (
     LOG,
+    LOST_TERM_PAUSE,
     MANY_CHILDREN,
     ChildCount,
     ChildInfo,
@@ -50,6 +51,7 @@ from otpy.behaviours._children import (
     report,
     start_or_stand_by,
     start_result,
+    stop_children,
 )
 from otpy.behaviours._children import start as start_child_process
 from otpy.behaviours._flags import check_intensity, wrong_flag
@@ -73,6 +75,7 @@ from otpy.behaviours.results import Ignore, Ok, Reply, Stop
 from otpy.process import Dest
 from otpy.runtime import waiting
 from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime._term import has_lost_term
 from otpy.runtime.arguments import check_flag
 from otpy.terms.backoff import backoff_of
 from otpy.terms.data_class import DataClass
@@ -377,6 +380,10 @@ class Driver(InternalServer[Restarts]):
 
     def terminate(self, reason: Any, state: Restarts) -> None:
         self.is_stopping = True
+        if has_lost_term(current()):  # a successor may work already, so no child waits for long
+            for child, why in stop_children(reversed(state.running()), LOST_TERM_PAUSE):
+                report(child, "shutdown_error", why, "shut down abnormally")
+            return
         for child in reversed(state.running()):
             _stop(child)
             child.pid = None

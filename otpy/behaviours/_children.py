@@ -64,6 +64,9 @@ from otpy.terms.values import is_tuple
 LOG = logger("otpy.supervisor")
 ORPHANS_TIMEOUT = 1.0  # seconds that a start waits at most for orphans that hold the child's name
 CHILDREN_AT_ONCE = 100  # children that are handled before other processes may run
+LOST_TERM_PAUSE = 0.1  # seconds for which a slow child delays the next one after a lost term
+AWAITED_CANDIDATE = "$awaited_candidate"  # in the dictionary of a supervisor: see ``election.once``
+STOPPED_MEANWHILE = "supervisor_stopped"  # the reason if a supervisor is stopped during a start
 BACKOFF_HINT = "Give the child backoff=True to restart it after growing pauses instead"
 
 
@@ -72,7 +75,7 @@ def report(child: Child, label: str, reason: Any, what: str, extra: tuple[Any, .
 
     ``extra`` are the arguments that the supervisor puts before the child's own.
     """
-    if not LOG.isEnabledFor(logging.ERROR):
+    if not LOG.isEnabledFor(logging.ERROR) or is_word(reason, STOPPED_MEANWHILE):
         return
     failed = start_failure(reason) if label == "start_error" else None
     facts, trace = {"label": label, "reason": reason}, ""
@@ -471,13 +474,14 @@ def _holder(pid: Pid | None) -> Pid | None:
 # waiting messages, not with their product.
 
 
-def stop_children(children: Iterable[Child]) -> list[tuple[Child, Any]]:
+def stop_children(children: Iterable[Child], pause: float = 0.0) -> list[tuple[Child, Any]]:
     """Stop the children and return when all have ended: Elixir's ``terminate_children``.
 
-    Return those that did not end as requested, each with its exit reason.
+    Each child has ``pause`` seconds to end before the next gets its signal. Return those that did
+    not end as requested, each with its exit reason.
     """
     stopping = _Stopping(current(), list(children))
-    stopping.signal_children()
+    stopping.signal_children(pause)
     stopping.wait()
     return stopping.odd
 
@@ -501,7 +505,7 @@ class _Stopping:
                 self.yield_now()
             yield of[start : start + CHILDREN_AT_ONCE]
 
-    def signal_children(self) -> None:
+    def signal_children(self, pause: float) -> None:
         """Monitor and unlink each child, and shut it down or kill it, one by one as in OTP."""
         self.find()
         for part in self.parts(self.children):
@@ -511,6 +515,8 @@ class _Stopping:
                     self.waiting[ref] = child
                     process._unlink_to_end(child.pid)
                     self.by_timeout.setdefault(self.limits.shut_down(child), []).append(ref)
+                    if pause:
+                        await_end(child.pid, pause)
             self.collect()  # after each batch, so that no pass takes long
 
     def find(self) -> None:

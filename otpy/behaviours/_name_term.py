@@ -60,6 +60,9 @@ class NameTerm(Term):
         in_doubt = self.loss is not None or (self.is_leased and self.stands_by)
         return not self.is_over and (not in_doubt or self._has_global_name())
 
+    def is_lost(self) -> bool:
+        return self.loss is not None
+
     def check(self) -> None:
         is_watched = self.stands_by and isinstance(self.given, Global)
         if is_watched and self.loss is None and not self._has_global_name():

@@ -124,6 +124,11 @@ def awaited(node: Node, supervisor: Pid) -> Process | None:
     proc = node.procs.get(supervisor)
     while proc is not None:
         state: object = getattr(proc.server, "state", None)
+        if proc.server is None and proc.fn is None:
+            return None  # it has ended, and lingers for the code of others
+        if isinstance(state, Child):  # of the candidate for a child with ``election=``
+            proc = None if state.pid is None else node.procs.get(state.pid)
+            continue
         if not isinstance(state, Restarts):
             return None if isinstance(state, Dynamic) or proc.pid == supervisor else proc
         pids = [child.pid for child in list(state.children.values())]

@@ -15,7 +15,7 @@ from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours._ticker import UnfinishedTicks
 from otpy.behaviours.child_spec import ChildSpec, ElectedSpec
 from otpy.behaviours.results import NoReply, Ok, Stop
-from otpy.election._elector import LOG, Options, Resign
+from otpy.election._elector import LOG, Elections, Options, Resign
 from otpy.election.behaviour import Election, Leader, LeaderLoop, store_election
 from otpy.election.store import StoreElection
 from otpy.runtime._current import current
@@ -30,6 +30,7 @@ from otpy.terms.signals import CallSignal, CastSignal
 from otpy.terms.texts import shown
 from otpy.terms.values import same
 
+MAX_KNOWN = 1_000  # elections whose child a node remembers, for a warning
 SAME_NAME = "a child's name= and election= are the same Global; keep one of the two"
 
 
@@ -69,6 +70,11 @@ class CandidateLoop(LeaderLoop):
 
     __slots__ = ()
 
+    @property
+    def stands_by(self) -> bool:
+        """True while another node has the child, for inspection."""
+        return self.lease is None and self.state is not None and self.state.pid is None
+
     def election_options(self) -> Options:
         return Options(store_election(self.arg[0]))
 
@@ -94,6 +100,7 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
         process.flag(trap_exit=True)
         election, spec, self.extra = arg
         self._otpy_reports_as = f"election {shown(election.name)}"
+        _warn_if_shared(election, spec)
         self.loop: Any = current().server
         return Ok(Child(spec.id, spec.restart, spec=spec))
 
@@ -113,7 +120,7 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
             return Stop(("election_refused", SAME_NAME))
         return Stop(NORMAL) if ok and state.pid is None else None
 
-    def surrendered(self, state: Child, /) -> None:
+    def surrendered(self, state: Child, /) -> Any:
         if state.pid is not None:
             for child, reason in _children.stop_children([state]):
                 _children.report(child, "shutdown_error", reason, "shut down abnormally")
@@ -129,7 +136,7 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
             me.handling = None  # the child answers
         return NoReply()
 
-    def handle_cast(self, request: Any, state: Child, /) -> None:
+    def handle_cast(self, request: Any, state: Child, /) -> Any:
         me = current()
         if state.pid is None:
             LOG.warning("A cast to %s was dropped: this node does not lead", shown(state.id))
@@ -150,6 +157,23 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
                     process.send(elector, request)
             case _:
                 super().handle_info(message, state)
+
+
+def _warn_if_shared(election: Election, spec: ChildSpec) -> None:
+    """Warn of different children with one election, of which only one can run at a time."""
+    known = current().node.own(Elections).children
+    if len(known) > MAX_KNOWN:
+        known.clear()
+    child = shown(spec.id)
+    other, known[repr(election)] = known.get(repr(election), child), child
+    if other != child:
+        LOG.warning(
+            "The children %s and %s have the same election %s, so only one of them runs in the "
+            "cluster. Give each its own election, or give one to a supervisor of both",
+            other,
+            child,
+            shown(election.name),
+        )
 
 
 def _trace(child: Pid) -> Any:

@@ -99,7 +99,7 @@ class Lease:
 class ElectedTerm(_term.Term):
     """The term of a leader, with the processes that it starts meanwhile."""
 
-    __slots__ = ("elector", "lease")
+    __slots__ = ("elector", "has_resigned", "lease")
 
     def __init__(self, holder: Process, name: Any, elector: Pid, lease: Any) -> None:
         super().__init__(holder, name)
@@ -107,9 +107,13 @@ class ElectedTerm(_term.Term):
             self.outer = self.outer.outer  # that was its previous term
         self.elector = elector
         self.lease = lease
+        self.has_resigned = False
 
     def is_valid(self) -> bool:
         return not self.is_over and bool(self.lease.valid())
+
+    def is_lost(self) -> bool:
+        return not (self.has_resigned or self.lease.valid())
 
     def check(self) -> None:
         process.send(self.elector, CheckHolder())
@@ -202,6 +206,7 @@ class Elections:
 
     def __init__(self) -> None:
         self.electors: dict[Pid, Elector] = {}
+        self.children: dict[str, str] = {}  # the latest child with each ``election=``
         self._known = False
 
     def add(self, elector: "Elector") -> None:
@@ -235,7 +240,7 @@ class Elections:
                 )
             except ReceiveTimeout:
                 LOG.warning(
-                    "%s stops, and %d stores may not know yet that its leaders end",
+                    "%s stops before it has given back the leases of %d of its elections",
                     node.name,
                     len(ending),
                 )

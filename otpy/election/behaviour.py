@@ -170,7 +170,9 @@ class LeaderLoop(Loop):
                 self.proc.term = ElectedTerm(self.proc, name, item.elector, lease)
                 self.begin_ticks()
                 return self._run(lambda _, state: self.module.elected(state, lease), item, item)
-            case LostTerm():
+            case LostTerm(why=why):
+                if isinstance(term := self.proc.term, ElectedTerm):
+                    term.has_resigned = why == "resigned"
                 try:
                     result = self._surrender()
                 except BaseException as error:  # noqa: BLE001 - ends this process, with a report

@@ -101,7 +101,7 @@ def work(node: Node, proc: Process) -> dict[str, Any]:
     """
     server: Any = proc.server
     found: dict[str, Any] = {"doing": "waiting", "doing_seconds": None, "line": None, "stack": []}
-    if server is not None and server.standby is not None:
+    if server is not None and (server.standby is not None or getattr(server, "stands_by", False)):
         return found | {"doing": "standby"}
     if server is not None and server.suspended:
         return found | {"doing": "suspended"}

@@ -48,6 +48,10 @@ class Term:
         """Return whether the holder may work now. It never waits."""
         return not self.is_over
 
+    def is_lost(self) -> bool:
+        """Return whether it has ended in such a way that a successor does not wait."""
+        return False
+
     def check(self) -> None:
         """React to the news that the holder may have lost its global name."""
 
@@ -162,6 +166,11 @@ def outwards(term: Term | None) -> Iterator[Term]:
 def may_work(proc: Process) -> bool:
     """Return whether all terms in which a process works are valid."""
     return all(term.is_valid() for term in outwards(proc.term))
+
+
+def has_lost_term(proc: Process) -> bool:
+    """Return whether one of the terms in which a process works is lost."""
+    return any(term.is_lost() for term in outwards(proc.term))
 
 
 def is_task_stopped() -> bool:

@@ -201,6 +201,41 @@ def test_the_lease_lasts_while_the_child_uses_its_shutdown(sim, store, shutdown,
     assert steps == ["begins", *ends, "begins"]
 
 
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_only_after_a_lost_term_a_slow_child_holds_up_no_other(sim, store, is_lost):
+    ended = []
+
+    class Closing(GenServer):
+        def init(self, seconds):
+            process.flag(trap_exit=True)
+            return Ok(seconds)
+
+        def terminate(self, reason, seconds):
+            process.sleep(seconds)
+            ended.append(seconds)
+
+    class Tree(Supervisor):
+        def init(self, arg):
+            return supervisor.init([child_spec((Closing, one), id=one) for one in (0, 0.05, 3)])
+
+    begin(sim, A, child_spec(Tree, election=store))
+    if is_lost:
+        store.server.delete("job")
+    else:
+        sim.call(A, supervisor.stop, "tree")
+    sim.let_pass(10)
+    assert ended == ([0.05, 0, 3] if is_lost else [3, 0.05, 0])
+
+
+def test_two_children_with_one_election_are_warned_of(sim, store, caplog):
+    begin(sim, A, child_spec(Doer, election=store))
+    sim.call(A, process.exit, candidate(sim, A), "kill")
+    sim.let_pass(1)
+    assert "the same election" not in caplog.text
+    sim.call(A, supervisor.start_child, "tree", child_spec(GenServer, election=store))
+    assert "have the same election 'job'" in caplog.text
+
+
 def test_a_dict_under_a_dynamic_supervisor_gets_its_extra_arguments(node):
     store = election.Memory("job", ttl=60)
     tree = dynamic_supervisor.start_link(extra_arguments=[Doer])
@@ -293,3 +328,14 @@ def test_a_supervisor_that_waits_for_its_turn_ends_with_its_parent(sim, store):
     assert sim.wait(lambda: tree not in sim.nodes[B].procs) < 1
     sim.let_pass(60)
     assert of(B, steps) == []
+
+
+@pytest.mark.parametrize("fn", [migrate, migrate_async])
+def test_a_stop_lets_the_function_finish_and_starts_nothing_more(sim, store, fn, caplog):
+    steps, _ = migrating(sim, store, fn)
+    tree = sim.call(A, process.whereis, "tree")
+    sim.call(A, process.exit, sim.nodes[A].procs[tree].server.parent, "kill")
+    sim.let_pass(60)
+    assert steps == [(A, "begins"), (A, "ends"), (B, "begins"), (B, "ends"), (B, "later child")]
+    assert tree not in sim.nodes[A].procs
+    assert "failed to start" not in caplog.text

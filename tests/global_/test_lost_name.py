@@ -164,11 +164,11 @@ class Tree(Supervisor):
         return supervisor.init([(Ticking, log), (Slow, log)])
 
 
-def test_a_tree_stops_its_ticks_at_once_and_its_children_in_order(world):
+def test_a_tree_stops_its_ticks_at_once_and_no_child_waits_for_a_slow_one(world):
     it = world(Tree, LEASED)
     it.cut_off()
     it.seconds_until_its_end()
-    assert it.on_its_node() == ["slow one has ended", ("terminate", "shutdown")]
+    assert it.on_its_node() == [("terminate", "shutdown"), "slow one has ended"]
 
 
 @pytest.mark.parametrize("name", [PLAIN, LEASED])

@@ -3,7 +3,8 @@
 import logging
 from typing import Any
 
-from otpy.behaviours._stop_limits import shown_child, shown_process
+from otpy.behaviours._children import AWAITED_CANDIDATE
+from otpy.behaviours._stop_limits import awaited, shown_child, shown_process
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import initial_call, name_of, shown_reason
@@ -78,7 +79,13 @@ def beginners(node: Node) -> list[Process]:
         for proc in list(node.procs.values())
         if isinstance(starter := getattr(proc.server, "starter", None), From)
     }
-    return [proc for proc in starters if proc.pid not in starters.values()]
+    return [_or_its_task(proc) for proc in starters if proc.pid not in starters.values()]
+
+
+def _or_its_task(proc: Process) -> Process:
+    """Return the task of ``election.once`` for which a supervisor waits, or else the process."""
+    candidate = (proc.dictionary or {}).get(AWAITED_CANDIDATE)
+    return (None if candidate is None else awaited(proc.node, candidate)) or proc
 
 
 def user_processes(node: Node) -> dict[Pid, str]:
