@@ -225,7 +225,10 @@ def test_a_split_moves_and_holds_for_new_names(drill, network):
     assert {d.node("a"), d.node("c")}.isdisjoint(first)
     if network == "mesh":
         assert len({name.partition("@")[2] for name in [*first, d.node("a"), d.node("c")]}) == 5
-    assert any(first[0] in line or first[2] in line for line in d.problems())
+    # A cut of the mesh may reach the other side as a graceful disconnect, which is no problem.
+    killed = d.node("c")
+    d.kill("c")
+    assert eventually(lambda: any(killed in line for line in d.problems()), LONG)
 
 
 class Server(socketserver.ThreadingTCPServer):
