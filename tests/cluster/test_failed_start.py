@@ -6,6 +6,8 @@ import os
 import subprocess
 import sys
 import threading
+from collections import Counter
+from contextlib import suppress
 
 import pytest
 import zmq
@@ -22,8 +24,18 @@ A = "a@127.0.0.1"
 COOKIE = "the cookie of these tests"
 
 
-def open_files():
-    return len(os.listdir("/proc/self/fd"))
+def open_file_targets():
+    found = Counter()
+    for number in os.listdir("/proc/self/fd"):
+        with suppress(OSError):  # it has been closed meanwhile
+            found[os.readlink(f"/proc/self/fd/{number}")] += 1
+    return found
+
+
+def assert_no_more_than(before):
+    """Fewer files are fine: the garbage collector may close those of earlier tests."""
+    assert not open_file_targets() - before
+    return True
 
 
 def node_threads():
@@ -69,7 +81,7 @@ def test_nothing_stays_open_when_a_step_fails(step, tmp_path, monkeypatch):
     where, name = STEPS[step]
     options = {"cookie": COOKIE, "directory": tmp_path / "nodes", "state_dir": tmp_path / "leases"}
     start_node(A, **options).stop()
-    files = open_files()
+    files = open_file_targets()
     method = getattr(where, name)
     for number in range(1, 100):
         with monkeypatch.context() as patch:
@@ -83,7 +95,7 @@ def test_nothing_stays_open_when_a_step_fails(step, tmp_path, monkeypatch):
                 patch.undo()
                 node.stop()
         eventually(lambda: not node_threads())
-        eventually(lambda: open_files() == files)
+        eventually(lambda: assert_no_more_than(files))
         assert list((tmp_path / "nodes").iterdir()) == []
         if failing.left > 0:
             break
