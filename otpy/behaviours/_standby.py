@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from otpy import process
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._handover import decline
+from otpy.behaviours._holders import is_cluster_wide
 from otpy.behaviours._name_term import NameTerm
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import hold, put_back
@@ -251,7 +252,6 @@ def _tried(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
 
 def _lead(loop: "BehaviourLoop", standby: Standby) -> Any:
     """Run ``init`` of a process that has got its name; a cluster-wide one begins a term."""
-    service = standby.service
-    if getattr(service, "scope", "node") == "cluster" or hasattr(service, "_otpy_spans_nodes"):
+    if is_cluster_wide(loop.name):
         loop.proc.term = NameTerm(loop, standby)
     return loop.run_init()
