@@ -112,8 +112,9 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
             return None  # the notice of its end is on the way
         state.starts = 0  # a new term is no restart
         ok, value = _children.start(state, self.extra)
-        if not ok and lease.valid():
+        if not ok:
             _children.report(state, "start_error", value, "failed to start", self.extra)
+        if not ok and lease.valid():  # the end of the term may be the cause, which is no crash
             self.loop.end_with(("failed_to_start_child", state.id, _children.failure_reason(value)))
         state.pid = value[0] if ok else None
         if _children.child_info(state).standby == current().pid:  # it would wait forever

@@ -227,6 +227,19 @@ def test_only_after_a_lost_term_a_slow_child_holds_up_no_other(sim, store, is_lo
     assert ended == ([0.05, 0, 3] if is_lost else [3, 0.05, 0])
 
 
+def test_a_start_that_fails_after_its_term_is_logged(sim, store, caplog):
+    class Late(GenServer):
+        def init(self, arg):
+            process.sleep(2)
+            process.exit("no database")
+
+    [tree] = begin(sim, A, child_spec(Late, election=store), max_restarts=0)
+    store.server.delete("job")
+    sim.let_pass(2)
+    assert "no database" in caplog.text
+    assert tree in sim.nodes[A].procs
+
+
 def test_two_children_with_one_election_are_warned_of(sim, store, caplog):
     begin(sim, A, child_spec(Doer, election=store))
     sim.call(A, process.exit, candidate(sim, A), "kill")
