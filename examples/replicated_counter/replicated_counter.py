@@ -13,6 +13,8 @@ CLUSTER = "counters"
 
 
 class Counters(ra.Machine[Counts]):
+    raises_before_changes = True  # so a failed command needs no rebuild of the state
+
     def init(self, config: Any) -> Counts:
         return {}
 

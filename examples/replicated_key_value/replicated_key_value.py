@@ -9,6 +9,8 @@ CLUSTER = "key_value"
 
 
 class KeyValue(ra.Machine[Pairs]):
+    raises_before_changes = True  # so a failed command needs no rebuild of the state
+
     def init(self, config: Any) -> Pairs:
         return {}
 

@@ -4,7 +4,7 @@ They exchange one kind of message, the ``Status``, and only when there is a reas
 
 | subject                         | rules                                                          |
 |---------------------------------|----------------------------------------------------------------|
-| the results of commands         | ``ra/_machines/verdicts.py``                                  |
+| the results of commands         | ``ra/_machines/results.py``                                    |
 | the comparison of states        | ``ra/_machines/comparison.py``, ``_state_checks.py``          |
 | format 2, versions of a machine | the leader puts them in force when every member has them       |
 
@@ -25,7 +25,7 @@ from otpy.ra._applier_messages import HandOver
 from otpy.ra._machines.commands import marked
 from otpy.ra._machines.comparison import Digest
 from otpy.ra._machines.messages import pack
-from otpy.ra._machines.user_machine import Raised
+from otpy.ra._machines.results import Held, Results
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem
@@ -78,16 +78,13 @@ class Agreement:
         "code",
         "copy_after",
         "copy_at",
-        "deciding",
         "hand_over_at",
         "led_since",
         "node",
-        "proposed",
-        "raised",
+        "results",
         "retry_at",
         "statuses",
         "stopped",
-        "term",
         "tries",
         "verdicts",
         "version",
@@ -98,13 +95,10 @@ class Agreement:
         self.applying, self.code, self.node = applying, code, applying.node
         self.version = applying.origin.machine.version  # the newest that this member has
         self.verdicts = applying.replicated.verdicts
-        self.term = 0  # in which this member leads, or 0
+        self.results = Results(applying.replicated, code)
         self.led_since = 0.0
-        self.deciding = False  # it leads, and has seen all entries of earlier terms
         self.statuses: dict[str, Status] = {}  # of the members that are connected
         self.wanted: dict[str, int] = {}  # the indexes for which followers wait
-        self.proposed: set[tuple[str, int]] = set()  # entries of this term, each to be made once
-        self.raised: tuple[int, int, Raised] | None = None  # the next entry, with its term
         self.stopped = ""  # why the member applies nothing
         self.tries = 0  # of a stopped member, to hand leadership over or to get a copy
         self.copy_after = COPY_AFTER
@@ -113,6 +107,11 @@ class Agreement:
         self.asked_at = self.hand_over_at = float("-inf")
         self.retry_at = self.copy_at = float("inf")
 
+    @property
+    def term(self) -> int:
+        """The term in which this member leads, or 0."""
+        return self.results.term
+
     # Time.
 
     def check(self) -> None:
@@ -120,10 +119,9 @@ class Agreement:
         self.alarm.cancel()
         checks, now = self.applying.checks, self.node.clock.now()
         if now >= self.retry_at:
-            self.retry_at, self.raised = float("inf"), None
+            self.retry_at, self.results.held = float("inf"), None
             self.applying.retry()
-            failing = ("failed", self.applying.replicated.index + 1) in self.proposed
-            if self.stopped and not self.applying.diverged and not failing:
+            if self.stopped and not self.applying.diverged and not self.results.is_failing:
                 ended = self.node.clock.now()
                 self.retry_at = ended + max(RETRY_INTERVAL, PAUSE_FACTOR * (ended - now))
                 if not self.term and self.applying.leader is not None:
@@ -142,19 +140,8 @@ class Agreement:
 
     def send(self, to: str | None, **fields: Any) -> None:
         """Send the own status to a member, or to all others."""
-        applying, verdicts = self.applying, self.verdicts
-        replicated, me = applying.replicated, self.node.name
-        settled = max(verdicts.settled, replicated.index)
-        status = Status(
-            me,
-            self.version,
-            2,
-            settled,
-            verdicts.last_verdict,
-            verdicts.seals,
-            bool(self.stopped),
-            **fields,
-        )
+        applying, me, known = self.applying, self.node.name, self.results.knowledge()
+        status = Status(me, self.version, 2, *known, bool(self.stopped), **fields)
         awaited = 0 if status.digest is None else status.digest.index  # the member must not gather
         message = ("ra_status", applying.uid, awaited, pack(status))
         for name in applying.nodes if to is None else (to,):
@@ -212,28 +199,32 @@ class Agreement:
             if self.stopped and not applying.diverged:  # a verdict may be lost with the term
                 self.retry_at = min(self.retry_at, self.node.clock.now() + RETRY_INTERVAL)
                 self.alarm.set(self.retry_at)
-            self.seal()
-            self.term, self.deciding, self.led_since = term, False, self.node.clock.now()
+            self.change_term(term)
+            self.led_since = self.node.clock.now()
             self.statuses.clear()
             self.wanted.clear()
-            self.proposed.clear()
             self.applying.checks.start_over()
         if not term and leader is not None:
             self.send(leader, wants=0)
 
-    def seal(self) -> bool:
-        """Tell the others where this leader ends; return False if the member does not lead."""
-        if not self.term:
-            return False
-        self.verdicts.seals[self.term] = self.applying.replicated.index
-        self.send(None)
-        return True
+    def change_term(self, term: int) -> bool:
+        """Tell the others where this leader has ended; return False if the member did not lead."""
+        sealed = self.results.lead(term)
+        if sealed:
+            self.send(None)
+        return sealed
 
     def propose_once(self, kind: str, number: int, body: bytes) -> None:
         """Put an entry of the leader into the log, once in its term."""
-        if (kind, number) not in self.proposed:
-            self.proposed.add((kind, number))
-            self.applying.propose(kind, body, term=self.term)
+        self.results.propose_once(kind, number, body)
+        self.write_proposals()
+
+    def write_proposals(self) -> None:
+        """Put the leader's decisions into the log. A failing command is not tried again."""
+        while self.results.proposals:
+            self.applying.propose(*self.results.proposals.pop(0), term=self.term)
+        if self.results.is_failing:
+            self.retry_at = float("inf")
 
     def missing(self) -> list[str]:
         """Return the other members whose status this one lacks."""
@@ -268,8 +259,8 @@ class Agreement:
 
     def after_applying(self, blocked: bool, awaited: bool) -> None:
         """Act on the applier's progress. ``blocked``: entries wait; ``awaited``: queries do."""
-        if self.raised is not None:
-            self.decide(*self.raised)
+        if self.results.held is not None:
+            self.decide(self.results.held)
         if blocked and not self.term and not self.stopped:
             self.ask(awaited)
         if self.wanted:
@@ -310,56 +301,38 @@ class Agreement:
         if replicated.format == 2:
             self.propose_once("settled", replicated.index, pack(None))
 
-    def may_decide(self, index: int) -> bool:
-        """Return whether the result of a command is open, and this member has to decide it."""
-        return self.deciding and index > self.verdicts.settled and index not in self.verdicts.failed
-
-    def decide(self, index: int, term: int, raised: Raised) -> None:
+    def decide(self, held: Held) -> None:
         """Find out what it means that ``apply`` has raised here on the next command."""
-        if index <= self.verdicts.settled:
+        index, raised, until = held.at, held.raised, self.led_since + STATUS_TIMEOUT
+        is_new = self.results.deciding and self.node.clock.now() < until
+        expects_news = is_new and any(map(self.node.connections.sees, self.missing()))
+        decision = self.results.decide(expects_news)
+        self.write_proposals()
+        if decision == "has_succeeded":
             remedy = "install the leader's code here"
             if raised.passing:
-                remedy = "check the memory and the other resources of this node"
+                remedy = "check the memory, the files and the libraries of this node"
             self.stop(
                 index,
                 f"apply raised {raised.error}, but the command has succeeded on the leader. The "
                 f"member goes on when it can apply the command: {remedy}",
             )
-        elif not self.deciding or ("failed", index) in self.proposed:
-            return
-        elif term == self.term:
-            self.fail(index, raised)
-        elif self.node.clock.now() < self.led_since + STATUS_TIMEOUT and any(
-            self.node.connections.sees(name) for name in self.missing()
-        ):
-            self.alarm.set(self.led_since + STATUS_TIMEOUT)
-        elif not self.verdicts.doubts(
-            index, term, self.term, None if raised.passing else self.code
-        ):
-            self.fail(index, raised)
-        else:
-            if not raised.passing:
-                self.propose_once("undecided", index, pack((index, None)))
+        elif decision == "in_doubt":
             self.stop(
                 index,
                 f"apply raised {raised.error}, and an earlier leader may have answered the command "
-                "with success. Start a member with the code that this leader had, or declare the "
-                f"command failed: ra.fail_command({self.applying.cluster!r}, {index})",
+                "with success. Start a member with the release that this leader had. If that "
+                "release raises on the command too, you can declare it failed instead: "
+                f"ra.fail_command({self.applying.cluster!r}, {index})",
             )
-
-    def fail(self, index: int, raised: Raised) -> None:
-        """Write the verdict that a command has failed. It is not tried again meanwhile."""
-        self.retry_at = float("inf")
-        self.propose_once("failed", index, pack((index, raised.error)))
+        elif expects_news:
+            self.alarm.set(until)
 
     def fail_by_hand(self, index: int) -> str:
         """Do what ``ra.fail_command`` asks for; return "ok", or why not."""
-        if self.raised is None or self.raised[0] != index or not self.deciding:
-            return "not_undecided"
-        if index <= self.verdicts.settled:
-            return "has_succeeded"
-        self.fail(index, self.raised[2])
-        return "ok"
+        answer = self.results.fail(index)
+        self.write_proposals()
+        return answer
 
     # Stopping.
 
@@ -389,7 +362,7 @@ class Agreement:
     def go_on(self) -> None:
         """Note that the member applies commands again."""
         applying = self.applying
-        self.raised = None
+        self.results.held = None
         self.retry_at = self.copy_at = float("inf")
         if self.stopped:
             self.stopped, applying.activity.stopped, self.tries = "", None, 0
@@ -401,10 +374,9 @@ class Agreement:
         """Hand leadership to a member that has not stopped, or ask the leader for its state."""
         applying = self.applying
         voters = applying.addresses.nodes_of(applying.members.voters)
-        failing = applying.replicated.index + 1
         able = [name for name, one in self.statuses.items() if name in voters and not one.stopped]
         if self.term:
-            if able and now >= self.hand_over_at and ("failed", failing) not in self.proposed:
+            if able and now >= self.hand_over_at and not self.results.is_failing:
                 self.tries, self.hand_over_at = self.tries + 1, now + RETRY_INTERVAL
                 gen_server.cast(applying.member, HandOver(sorted(able)[self.tries % len(able)]))
         elif applying.leader is not None and now >= self.copy_at:

@@ -59,9 +59,11 @@ from otpy.ra._copies import Copies
 from otpy.ra._effects import Effects
 from otpy.ra._effects import MachineEvent as MachineEvent  # where old pickles look for it
 from otpy.ra._formats import Origin
+from otpy.ra._immutable import is_immutable
 from otpy.ra._machines.commands import BOOKKEEPING, Command, read_verdict
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.messages import MEMBERS, pack, read_membership
+from otpy.ra._machines.results import Held
 from otpy.ra._machines.state import Timings
 from otpy.ra._machines.user_machine import (
     LATER,
@@ -77,7 +79,6 @@ from otpy.ra._machines.user_machine import (
     error_text,
 )
 from otpy.ra._state_checks import StateChecks
-from otpy.ra._unchanged import Analysis
 from otpy.ra._watches import TimerDue, Watches
 from otpy.runtime._current import current, ends_caller
 from otpy.runtime.delivery import Together
@@ -172,7 +173,7 @@ class Applier(GenServer["Applying"]):
                 "state_enter", lambda machine: machine.state_enter("eol", state.state)
             )
         elif reason == SHUTDOWN:
-            state.copies.take_checkpoint(again=state.agreement.seal() and bool(state.queue))
+            state.copies.take_checkpoint(again=state.agreement.change_term(0))
 
 
 def end(applier: Pid, reason: Any) -> None:
@@ -203,16 +204,15 @@ class Applying:
                 encode_released,
             )
         self.replicated.ends_caller = ends_caller
-        self.replicated.changed_nothing = self.analysis = Analysis(self.origin.machine)
+        self.replicated.is_immutable = is_immutable
         self.verdicts = self.replicated.verdicts
         self.agreement = Agreement(self, setup.code)
+        self.results = self.agreement.results
         self.checks = StateChecks(self, is_new=not setup.snapshot.members.voters)
         self.watches = Watches(self.replicated, self.propose_value)
         self.queue: deque[Batch] = deque()  # with entries that are committed, and not yet applied
         self.unread: Snapshot | None = None  # the snapshot that they follow, if it cannot be read
         self.offered: Snapshot | None = None  # the leader's state, for a member that has stopped
-        self.skipped: set[int] = set()  # failed commands, until their verdicts are applied
-        self.loaded = 0  # the index of the last snapshot that was read
         self.diverged = False  # the state is wrong
         self.term = 0
         self.leads = False  # it leads, and has applied all entries of earlier terms
@@ -284,9 +284,9 @@ class Applying:
         """Go on from a snapshot, in place of the entries that wait; or stop until it is read."""
         if snapshot is not self.unread:
             self.queue.clear()
-            self.verdicts.received, self.members = snapshot.index, snapshot.members
-            self.verdicts.last_verdict = max(self.verdicts.last_verdict, snapshot.index)
-        self.agreement.raised = None
+            self.members = snapshot.members
+            self.verdicts.skip_to(snapshot.index)
+        self.results.held = None
         try:
             with self.reporting_old_code(snapshot.index):
                 self.load(snapshot)
@@ -303,10 +303,9 @@ class Applying:
         else:
             self.replicated.begin(decode_exact(self.origin.config))
             self.copies.report_shared()
-        self.verdicts.received = max(self.verdicts.received, snapshot.index)
-        self.verdicts.forget_until(snapshot.index)
+        self.results.note_loaded(snapshot.index)
         self.term, self.copies.weight, self.members = snapshot.term, 0, snapshot.members
-        self.copies.covered = self.loaded = snapshot.index
+        self.copies.covered = snapshot.index
         self.unread, self.diverged = None, False
         self.publish()
         self.agreement.go_on()
@@ -365,12 +364,10 @@ class Applying:
     def advance(self, again: bool = False) -> None:
         """Apply the entries that wait, and answer their callers. ``again``: even if stopped."""
         agreement, queue, replicated = self.agreement, self.queue, self.replicated
-        if agreement.term and not agreement.deciding:
-            agreement.deciding = agreement.term in self.verdicts.codes
         if self.offered is not None and self.offered.index <= self.verdicts.received:
             self.take_offered(self.offered)
         before = replicated.index
-        held = (agreement.stopped or agreement.raised) and not again
+        held = (agreement.stopped or self.results.held) and not again
         usable = self.unread is None and not self.diverged
         if queue and usable and (not held or before + 1 in self.verdicts.failed):
             self.apply_queue()
@@ -434,9 +431,9 @@ class Applying:
         posted: dict[Pid, Answers] = defaultdict(list)
         until, goes_on, codes = activity.began + ANSWER_DELAY, True, self.verdicts.codes
         # Up to here commands need no more than ``attempt``, as most do.
-        plain = (
-            0 if self.needs_care() else first + end if agreement.deciding else self.verdicts.settled
-        )
+        plain = first + end if self.results.deciding else self.verdicts.settled
+        if self.needs_care():
+            plain = 0
         share = zip(batch.entries[at:end], batch.commands[at:end], strict=True)
         for index, ((term, kind, data), command) in enumerate(share, first + at):
             if command is None:
@@ -499,41 +496,26 @@ class Applying:
 
     def needs_care(self) -> bool:
         """Return whether the next commands may have failed, be tried again, or have format 1."""
-        agreement = self.agreement
-        return bool(
-            self.verdicts.failed
-            or agreement.raised
-            or agreement.stopped
-            or self.activity.settled < 0
-        )
+        retries = self.results.held or self.agreement.stopped
+        return bool(self.verdicts.failed or retries or self.activity.settled < 0)
 
     def outcome_of(self, index: int, term: int, command: Command) -> Outcome | None:
         """Apply a command, or return None if it has to wait. Raises as ``attempt`` does."""
-        replicated, verdicts, agreement = self.replicated, self.verdicts, self.agreement
-        if replicated.format == 1:
-            outcome = replicated.apply(index, term, command)
-        elif index in verdicts.failed:
-            outcome = replicated.fail(index, term, command, verdicts.failed[index])
-            self.skipped.add(index)
-        elif agreement.deciding or index <= verdicts.settled or command.kind in BOOKKEEPING:
-            outcome = replicated.attempt(index, term, command)
-        else:
-            return None
-        if agreement.raised or agreement.stopped:
-            agreement.go_on()
+        outcome = self.results.outcome_of(index, term, command)
+        if outcome is not None and (self.results.held or self.agreement.stopped):
+            self.agreement.go_on()
         return outcome
 
     def hold_at(self, index: int, term: int, error: Raised | DecodeError | MachineTooOld) -> None:
         """Wait at a command that this member has not been able to apply."""
-        agreement = self.agreement
         if isinstance(error, MachineTooOld):
             self.report_old_code(index, error)
             raise error
         if isinstance(error, Raised):
-            agreement.raised = (index, term, error.with_traceback(None))
+            self.results.held = Held(index, term, error.with_traceback(None))
             self.report_rebuild(error)
-        elif self.replicated.format == 2 and agreement.may_decide(index):
-            agreement.raised = (index, term, Raised(error_text(error), True, False))
+        elif self.replicated.format == 2 and self.results.may_decide(index):
+            self.results.held = Held(index, term, Raised(error_text(error), True, False))
         else:
             self.stop_unreadable(index, "the command", error)
 
@@ -542,13 +524,13 @@ class Applying:
         seconds = self.node.clock.now() - self.activity.began
         if raised.rebuilt and seconds > SLOW_COMMAND:
             LOG.warning(
-                "%s: apply raised %s, and building the state again took %.1f s, because %s may "
-                "have changed it before. Raise before any change, and set raises_before_changes "
-                "= True if the machine does",
+                "%s: a command failed with %s, and rebuilding the state took %.1f s. If apply "
+                "never raises after it has changed the state, set raises_before_changes = True "
+                "in %s to skip the rebuild",
                 self.cluster,
                 raised.error,
                 seconds,
-                self.analysis.doubt or "apply",
+                type(self.replicated.machine).__qualname__,
             )
 
     def diverge(self, index: int, why: str, heals: bool = False) -> None:
@@ -585,11 +567,8 @@ class Applying:
 
     def check_verdict(self, index: int) -> None:
         """Stop if this member has applied a command that a later leader has declared failed."""
-        self.verdicts.failed.pop(index, None)
-        self.agreement.proposed.discard(("failed", index))
-        if index > self.loaded and index not in self.skipped:
+        if not self.results.accept_verdict(index):
             self.diverge(index, "it has applied the command, which has failed on a later leader")
-        self.skipped.discard(index)
 
     def note_conversion(self, reply: Any) -> None:
         """Report it if ``apply`` has raised on ``NewVersion``."""

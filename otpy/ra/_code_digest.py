@@ -1,126 +1,104 @@
-"""A digest of a machine's code, by which members know whether they run the same.
+"""The digest of a machine's release, by which a leader knows that an earlier one ran the same code.
 
-It covers the methods of the class, and the functions, classes and constants of the program that
-they name, however indirectly. It leaves out line numbers, files and all that may differ between two
-nodes with the same code, such as variables. Of Python's own library only the names count, and of
-other installed packages only what the program names itself.
+A needless difference can only stop a member, while a missed one can lose an answered command. So
+the digest covers whole files, whether ``apply`` uses them or not:
+
+- the top-level package or module of the machine, and those of its base classes;
+- the packages and modules beside them that they import, unless they are installed libraries;
+- ``Machine.release_name``, the versions of Python and otpy, and whether ``assert`` is enabled.
+
+The files are read when the machine is defined, because a deploy may replace them while it runs.
 """
 
 import hashlib
+import os
+import re
 import sys
-from collections.abc import Iterable, Iterator
-from contextlib import suppress
-from types import CodeType, FunctionType, ModuleType
-from typing import Any
+from collections.abc import Iterator
+from pathlib import Path
+from types import ModuleType
+from weakref import WeakKeyDictionary
 
-from otpy.terms.values import is_list, is_mapping, is_tuple, type_of
+import otpy
 
-MAX_PARTS = 2000  # functions and classes; those that are nearest to the machine come first
-MAX_TABLE = 500  # items of a list or dict in which functions are looked for
-LIBRARIES = ("otpy", "attr", "attrs", "msgspec", "pydantic")
-CONSTANTS = (int, float, str, bytes, bool, type(None))
+SUFFIXES = (".py", ".pyc", ".so", ".pyd")
+LIBRARY_FOLDERS = ("site-packages", "dist-packages")
+_IMPORT = re.compile(r"from\s+(\w+)[\w.]*\s+import\b|import\s+([\w., ]+)")
+# The digests of packages, or None for one without files. They belong to the loaded code, not to a
+# node.
+_packages: WeakKeyDictionary[ModuleType, bytes | None] = WeakKeyDictionary()
+_THIS_PROGRAM = os.urandom(8)
 
 
 def code_digest(machine: type) -> bytes:
-    """Return eight bytes that change with the code of a machine."""
-    digest = hashlib.blake2b(digest_size=8)
-    for part in parts_of(machine):
-        for name, value in _named_by(part):
-            if isinstance(value, CodeType) or (name.isupper() and _is_constant(value)):
-                digest.update(f"{name}={_text(value)};".encode(errors="replace"))
-    return digest.digest()
+    """Return eight bytes that change with the release of a machine.
+
+    Code without files or a ``release_name`` differs from that of every other program.
+    """
+    name = str(getattr(machine, "release_name", ""))
+    sources = source_digests(machine)
+    unique = (_THIS_PROGRAM, os.getpid()) if None in sources and not name else None
+    parts = (name, sources, unique, otpy.__version__, sys.version_info[:2], __debug__)
+    return hashlib.blake2b(ascii(parts).encode(), digest_size=8).digest()
 
 
-def parts_of(machine: type) -> list[Any]:
-    """Return a machine's class, and the functions and classes that it names, however indirectly."""
-    parts: list[Any] = [machine]
-    seen, home = {id(machine)}, _package(machine)
-    for part in parts:
-        if _package(part) != home and _is_installed(part):
+def source_digests(machine: type) -> list[bytes | None]:
+    """Return the digests of the packages of a class and its bases, as they were first read."""
+    digests: list[bytes | None] = []
+    for base in machine.__mro__:
+        # With ``python -m``, only the specification has the name of the package.
+        spec = getattr(sys.modules.get(base.__module__), "__spec__", None)
+        top = str(getattr(spec, "parent", "") or base.__module__).partition(".")[0]
+        if top == "otpy" or (top in sys.stdlib_module_names and base is not machine):
             continue
-        for _, value in _named_by(part):
-            for found in _definitions(value):
-                wanted = _package(found) == home or not is_library(found)
-                if wanted and id(found) not in seen and len(parts) < MAX_PARTS:
-                    seen.add(id(found))
-                    parts.append(found)
-    return parts
+        package = sys.modules.get(top)
+        if package is not None and package not in _packages:
+            _packages[package] = _package_digest(package)
+        digests.append(None if package is None else _packages[package])
+    return digests
 
 
-def is_library(part: Any) -> bool:
-    """Return whether a function or class belongs to Python, otpy or a library of data classes."""
-    return _package(part) in LIBRARIES or _package(part) in sys.stdlib_module_names
+def _package_digest(package: ModuleType) -> bytes | None:
+    places: list[str | None] = list(vars(package).get("__path__", [vars(package).get("__file__")]))
+    paths = [Path(place) for place in places if place]
+    digest, is_empty = hashlib.sha256(), True
+    try:
+        for path in paths:  # the list grows by what the files import
+            imported: set[str] = set()
+            for name, data in _sources(path):
+                digest.update(b"%a %d\n%b" % (name, len(data), data))
+                imported.update(_imports(data))
+                is_empty = False
+            if path.parent.name not in LIBRARY_FOLDERS:
+                paths += [one for one in _beside(path, imported - {"otpy"}) if one not in paths]
+    except OSError:
+        return None
+    return None if is_empty else digest.digest()
 
 
-def codes_in(code: CodeType) -> Iterator[CodeType]:
-    """Yield a code object, and all that are nested in it."""
-    yield code
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from codes_in(constant)
+def _sources(path: Path) -> Iterator[tuple[str, bytes]]:
+    """Yield the relative name and the content of each file of a package or module."""
+    if not path.is_dir():
+        yield "", path.read_bytes()
+    seen: set[str] = set()  # links can form a circle
+    for folder, folders, files in os.walk(path, followlinks=True):
+        seen.add(os.path.realpath(folder))
+        importable = sorted(one for one in folders if one.isidentifier() and one != "__pycache__")
+        folders[:] = [one for one in importable if os.path.realpath(Path(folder, one)) not in seen]
+        place = Path(folder).relative_to(path).as_posix()
+        for name in sorted(files):
+            if name.endswith(SUFFIXES) and not name.startswith("."):
+                yield f"{place}/{name}", Path(folder, name).read_bytes()
 
 
-def _package(part: Any) -> str:
-    return str(part.__module__).partition(".")[0]
+def _imports(source: bytes) -> Iterator[str]:
+    """Yield the top-level names of all text that looks like an import."""
+    lines = [line for line in source.decode(errors="replace").splitlines() if "import" in line]
+    for package, modules in _IMPORT.findall("\n".join(lines)):
+        yield from [package] if package else re.findall(r"(?:^|,) *(\w+)", modules)
 
 
-def _is_installed(part: Any) -> bool:
-    return "-packages" in (getattr(sys.modules.get(str(part.__module__)), "__file__", None) or "")
-
-
-def _named_by(part: Any) -> Iterator[tuple[str, Any]]:
-    return _members(part) if isinstance(part, type) else _uses(part)
-
-
-def _members(kind: type) -> Iterator[tuple[str, Any]]:
-    """Yield the bases and the attributes of a class."""
-    yield "", kind.__bases__
-    yield from sorted(vars(kind).items(), key=lambda item: item[0])
-
-
-def _uses(function: FunctionType) -> Iterator[tuple[str, Any]]:
-    """Yield the code of a function, and the values that it names."""
-    yield function.__qualname__, function.__code__
-    yield "DEFAULTS", function.__defaults__
-    names = sorted({name for code in codes_in(function.__code__) for name in code.co_names})
-    for name in names:
-        value = function.__globals__.get(name)
-        if isinstance(value, ModuleType):
-            if value.__name__.partition(".")[0] not in sys.stdlib_module_names:
-                yield from ((inner, vars(value)[inner]) for inner in names if inner in vars(value))
-        elif value is not None:
-            yield name, value
-    for cell in function.__closure__ or ():
-        with suppress(ValueError):  # the cell is empty
-            yield "", cell.cell_contents
-
-
-def _definitions(value: Any) -> Iterable[Any]:
-    """Return the functions and classes that a value is, wraps or lists."""
-    found: list[Any] = [value]
-    if type_of(value) in (staticmethod, classmethod):
-        found = [value.__func__]
-    elif type_of(value) is property:
-        found = [value.fget, value.fset]
-    elif type_of(value) is dict and is_mapping(value) and len(value) <= MAX_TABLE:
-        found = list(value.values())
-    elif (is_list(value) or is_tuple(value)) and len(value) <= MAX_TABLE:
-        found = list(value)
-    return [one for one in found if issubclass(type_of(one), (type, FunctionType))]
-
-
-def _is_constant(value: Any) -> bool:
-    kind = type_of(value)
-    return kind in CONSTANTS or (kind in (tuple, frozenset) and all(map(_is_constant, value)))
-
-
-def _text(value: Any) -> str:
-    """Return a constant or a code object as a string that does not depend on the hash seed."""
-    if isinstance(value, CodeType):
-        return _text((value.co_code, value.co_names, value.co_consts))
-    kind = type_of(value)
-    if kind is tuple:
-        return f"({','.join(map(_text, value))})"
-    if kind is frozenset:
-        return f"{{{','.join(sorted(map(_text, value)))}}}"
-    return hex(value) if kind is int else repr(value)
+def _beside(path: Path, names: set[str]) -> list[Path]:
+    """Return the packages and modules with these names in the folder of a package or module."""
+    found = (one for one in path.parent.iterdir() if one.name.partition(".")[0] in names)
+    return sorted(one for one in found if one.suffix in (("",) if one.is_dir() else SUFFIXES))

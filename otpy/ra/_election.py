@@ -44,6 +44,8 @@ class Elections(Machine[Keys]):
     | ``release, name, token``      | the key is free, if it has this token                      |
     """
 
+    raises_before_changes = True
+
     def init(self, config: Any, /) -> Keys:
         return {}
 

@@ -224,6 +224,8 @@ MERGED = {
     "otpy.machines.restart": "otpy.behaviours._machines.supervision",
     "otpy.machines.watching": "otpy.terms.node_messages",
     "otpy.ra._courier": "otpy.ra._batcher",
+    "otpy.ra._hidden_changes": "otpy.ra._immutable",
+    "otpy.ra._unchanged": "otpy.ra._immutable",
     "otpy.runtime.answers": "otpy.runtime.process_state",
     "otpy.runtime.awaiting": "otpy.behaviours._requests",
     "otpy.runtime.belongings": "otpy.runtime.resources",

@@ -155,7 +155,7 @@ def test_an_answered_command_is_not_failed_by_a_next_leader_without_memory(nodes
     lose_the_leader_after(nodes, monkeypatch, "new")
     eventually(lambda: stopped(nodes, "b") and stopped(nodes, "c"))
     follower = "c" if nodes.leader("b") == "b" else "b"
-    eventually(lambda: applying(nodes, follower).agreement.raised is None)  # it has tried again
+    eventually(lambda: applying(nodes, follower).results.held is None)  # it has tried again
     RAISES.clear()
     for short in "bc":
         has(nodes, short, ["new"])

@@ -35,9 +35,6 @@ class Stock(ra.Machine):
             case ("take first", what):
                 state[what] -= 1
                 raise ValueError("too late")
-            case ("take any", count):
-                with memoryview(b""):
-                    raise ValueError("behind something that may change anything")
         return state, None
 
 
@@ -45,26 +42,46 @@ class Promising(Stock):
     raises_before_changes = True
 
 
-def test_rbet_01_only_a_failure_that_may_have_changed_the_state_builds_it_again(nodes, monkeypatch):
+class Pair(ra.Machine):
+    def init(self, config):
+        return ("nails", 10)
+
+    def apply(self, meta, command, state):
+        raise ValueError("refused")
+
+
+class SlowStock(Stock):
+    def apply(self, meta, command, state):
+        process.sleep(0.11)  # stands in for a large state
+        return super().apply(meta, command, state)
+
+
+def test_rbet_01_a_failure_builds_the_state_again_on_the_leader_alone(nodes, monkeypatch):
     nodes.run("a", ra.start_cluster, "counter", Stock, nodes.names())
     nodes.add(("take", "nails", 1))
-    copies = counted(monkeypatch, Replicated, "_load", "dump")
-    for command in (("take", "nails", 99), ("take", "screws", 1), ("take", "nails", "one")):
+    loads = counted(monkeypatch, Replicated, "_load")
+    for command in (("take", "nails", 99), ("take first", "nails")):
         with pytest.raises(ra.CommandFailed):
             nodes.add(command)
-    assert not copies
-    with pytest.raises(ra.CommandFailed):
-        nodes.add(("take first", "nails"))
     assert [nodes.value(short) for short in "abc"] == [{"nails": 9}] * 3
-    assert len(copies) == 2  # on the leader alone
+    assert len(loads) == 2
 
 
-def test_rbet_01_a_machine_can_promise_that_it_raises_before_changes(nodes, monkeypatch):
-    nodes.run("a", ra.start_cluster, "counter", Promising, nodes.names("a"))
+@pytest.mark.parametrize("machine", [Promising, Pair])
+def test_rbet_01_a_promise_or_an_immutable_state_saves_the_rebuild(nodes, monkeypatch, machine):
+    nodes.run("a", ra.start_cluster, "counter", machine, nodes.names("a"))
     copies = counted(monkeypatch, Replicated, "_load", "dump")
     with pytest.raises(ra.CommandFailed):
-        nodes.add(("take any", 1))
+        nodes.add(("take", "nails", 99))
     assert not copies
+
+
+def test_the_log_names_the_promise_when_a_rebuild_is_slow(nodes, caplog):
+    nodes.run("a", ra.start_cluster, "counter", SlowStock, nodes.names("a"))
+    nodes.add(("take", "nails", 1))
+    with pytest.raises(ra.CommandFailed):
+        nodes.add(("take", "nails", 99))
+    eventually(lambda: "set raises_before_changes = True in SlowStock" in caplog.text)
 
 
 @pytest.mark.second_tier

@@ -66,6 +66,37 @@ def test_a_replay_under_other_code_has_the_results_that_were_answered(programs):
     programs.awaits("a", {"ann": 30})
 
 
+PLANS = """
+from otpy import ra
+
+PRICES = {"basic": 5}
+
+class Shop(ra.Machine):
+    def init(self, config):
+        return []
+
+    def apply(self, meta, plan, orders):
+        assert order(orders, plan), "unknown plan"
+        return orders, orders
+
+def order(orders, plan):
+    orders.append(plan)
+    return plan in PRICES
+"""
+
+
+def test_a_release_that_differs_only_in_a_dict_does_not_fail_an_answered_command(programs):
+    with_gold = PLANS.replace('"basic": 5', '"basic": 5, "gold": 9')
+    programs.start("a", with_gold)
+    programs.found("a")
+    assert programs.command("a", "'silver'")["error"] == "CommandFailed"
+    assert programs.command("a", "'gold'") == ["gold"], "the failed assert has changed nothing"
+    programs.deploy("a", PLANS, kill=True)
+    assert "may have answered" in eventually(lambda: programs.problems("a"))
+    programs.deploy("a", with_gold, kill=True)
+    programs.awaits("a", ["gold"])
+
+
 IGNORING = """
 from dataclasses import dataclass
 from otpy import ra

@@ -4,8 +4,9 @@ The user's machine gets each command in the order of the log. What must outlive 
 the replicated state, too: the timers and monitors that the machine has set, and the latest replies
 to each client, so that a command that is sent again counts once.
 
-A command on which ``apply`` raises leaves the state as it was. If ``apply`` may have changed it in
-place before it raised, it is built again from the last copy and the commands since.
+A command on which ``apply`` raises leaves the state as it was. Unless the state is immutable or
+the machine declares ``raises_before_changes``, it is rebuilt from the last copy and the commands
+since.
 
 A cluster has one of two formats, and changes from the first to the second by an entry in its log:
 
@@ -13,7 +14,7 @@ A cluster has one of two formats, and changes from the first to the second by an
 |----------------------|--------------------------------------------------|-----------------------|
 | fields of classes    | by position                                      | by name               |
 | an object held twice | is copied as two objects                         | stays one object      |
-| an exception         | is the result on that member                     | ``verdicts.py``       |
+| an exception         | is the result on that member                     | ``results.py``        |
 | a failed conversion  | puts the version in force                        | changes nothing       |
 | kept replies         | are limited in number                            | and in bytes          |
 
@@ -32,6 +33,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, TypeVar, get_
 import msgspec
 from msgspec.structs import force_setattr
 
+from otpy.ra._code_digest import source_digests
 from otpy.ra._machines.commands import BOOKKEEPING, Command, marked, unmarked
 from otpy.ra._machines.commands import read_command as read_command
 from otpy.ra._machines.commands import write_command as write_command
@@ -257,16 +259,19 @@ class Machine(Generic[S]):
     node that is not connected are dropped.
 
     **Failures.** If ``apply`` raises on the leader, the leader records that in the log. No other
-    member applies the command, and a replay under other code skips it too. otpy then checks in the
-    source of ``apply``, and of the functions that it called, whether the state can have changed
-    before the exception. If so, the leader rebuilds the state from its last snapshot, and a warning
-    names the line in doubt. The check doubts a ``with`` block, an item of a ``defaultdict``, a
-    method of a loop variable, and code without source. It assumes that operators such as ``==``
-    change nothing that their code does not show, and nothing in classes that the machine's modules
-    never name.
+    member applies the command, and a replay under other code skips it too. The leader undoes
+    any change by rebuilding the state from its last copy, which takes about as long as a restart.
+    It skips that if the state is immutable: scalars, tuples, frozen sets and frozen dataclasses or
+    structs of these. It also skips it with ``raises_before_changes = True``, which promises that
+    ``apply`` never raises after it has changed the state in place. ``ra.try_out`` tests that.
 
-    ``raises_before_changes = True`` replaces the check. It promises that ``apply`` never raises
-    after it has changed the state in place. ``ra.try_out`` tests the promise.
+    **Releases.** A leader may die before it has told anybody the result of a command. If ``apply``
+    raises on its successor, that declares the command failed only if both ran the same release;
+    otherwise it stops and asks. A release consists of the source files of the machine's top-level
+    package, those of the modules and packages beside it that it imports, the versions of Python
+    and otpy, and ``release_name``. Set that name if ``apply`` depends on anything else that a
+    deploy can change, such as a library, a data file or a setting. Code without source files and
+    without a name counts as a new release in every program.
 
     **Versions.** A class that changes what ``apply`` does with old commands gets a greater
     ``version``. It is in force as soon as all members have it, at the same command on each of them.
@@ -307,6 +312,11 @@ class Machine(Generic[S]):
     version: ClassVar[int] = 0
     keeps_log: ClassVar[bool] = False
     raises_before_changes: ClassVar[bool] = False
+    release_name: ClassVar[str] = ""
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        source_digests(cls)  # the files may be those of the next release when a member starts
 
     @classmethod
     def which_module(cls, version: int) -> "type[Machine[Any]]":
@@ -403,7 +413,6 @@ class Copy(msgspec.Struct, array_like=True, omit_defaults=True):
 
 
 _read_copy = msgspec.msgpack.Decoder(Copy).decode
-IMMUTABLE = (int, str, bytes, float, bool, type(None))
 LATER: Any = object()  # in place of a config: ``begin`` or ``load`` follows
 Replies = dict[int, bytes | Failure | None]  # to one client, by number; None if it was dropped
 
@@ -436,10 +445,12 @@ def error_text(error: BaseException) -> str:
 
 def _is_passing(error: BaseException) -> bool:
     """Return whether an error is one of the computer, and not one of the command."""
-    return isinstance(error, MemoryError) or (isinstance(error, OSError) and bool(error.errno))
+    if isinstance(error, OSError):
+        return bool(error.errno)
+    return isinstance(error, (MemoryError, ImportError))
 
 
-def _never(error: BaseException) -> bool:
+def _never(value: object) -> bool:
     return False
 
 
@@ -451,8 +462,8 @@ class Replicated:
 
     # Whether an exception is meant for the process that runs this, and is no fault of the machine.
     ends_caller: Callable[[BaseException], bool] = staticmethod(_never)
-    # Whether ``apply`` has surely changed nothing before it raised an exception.
-    changed_nothing: Callable[[BaseException], bool] = staticmethod(_never)
+    # Whether a state cannot be changed in place.
+    is_immutable: Callable[[object], bool] = staticmethod(_never)
 
     def __init__(
         self,
@@ -682,9 +693,8 @@ class Replicated:
         except BaseException as error:  # it may become the command's result
             if self.ends_caller(error):
                 raise
-            clean = type(self.state) in IMMUTABLE or (
-                not returned and (machine.raises_before_changes or self.changed_nothing(error))
-            )
+            promised = machine.raises_before_changes and not returned
+            clean = promised or self.is_immutable(self.state)
             raise Raised(error_text(error), _is_passing(error), not clean) from None
         self.state = state
         if kind:

@@ -1,18 +1,4 @@
-"""The success or failure of a committed command: one answer for all members and replays.
-
-``apply`` may raise on one member and not on another, because they run different code or one has no
-memory left. So the leader decides:
-
-1. A command on which ``apply`` raises there has failed as soon as a *verdict* that says so is
-   committed. Only then is its caller answered, and only then does the leader go on.
-2. All other commands that the leader has applied have succeeded. The index up to which that is
-   known is *settled*. It travels with later commands, and members ask for it when they need it.
-3. Other members apply settled commands only, and skip those that have a verdict. A member that
-   cannot apply a command that has succeeded stops.
-4. A new leader may find commands that are not settled, although an earlier leader has answered
-   them. It may declare one of them failed only if no leader since can have applied it: each had the
-   same code, or has said where it ended (a *seal*), or has said that it could not apply it either.
-"""
+"""The facts about the results of committed commands. ``results.py`` has the rules and terms."""
 
 from collections.abc import Mapping, Sequence
 
@@ -59,7 +45,7 @@ class Verdicts:
         self.failed: dict[int, str] = {}  # the errors of commands, until their verdicts are applied
         self.codes: dict[int, bytes] = {}  # by term: the digest of its leader's code
         self.seals: dict[int, int] = {}  # by term: the last entry that its leader has applied
-        self.undecided: list[tuple[int, int]] = []  # terms with an index; see rule 4
+        self.undecided: list[tuple[int, int]] = []  # terms with an index; see rule 4 of the results
 
     def receive(self, first: int, entries: Sequence[Entry]) -> list[Command | None]:
         """Note committed entries before they are applied; return the commands among them."""
@@ -117,6 +103,10 @@ class Verdicts:
             and self.seals.get(one, index) >= index
             and (one, index) not in self.undecided
         ]
+
+    def skip_to(self, index: int) -> None:
+        """Note that a snapshot stands in for the entries up to an index, and for their verdicts."""
+        self.received, self.last_verdict = index, max(self.last_verdict, index)
 
     def forget_until(self, index: int) -> None:
         """Forget the verdicts about commands that a snapshot has replaced."""

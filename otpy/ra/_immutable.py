@@ -1,0 +1,37 @@
+"""Recognizes the states that ``apply`` cannot have changed in place."""
+
+import datetime
+from dataclasses import fields
+from decimal import Decimal
+from enum import Enum
+from typing import Any
+from uuid import UUID
+
+import msgspec
+
+from otpy.terms.values import type_of
+
+TIMES = (datetime.date, datetime.datetime, datetime.time, datetime.timedelta)
+SCALARS = frozenset((int, str, bytes, float, bool, type(None), Decimal, UUID, *TIMES))
+
+
+def is_immutable(state: object) -> bool:
+    """Return whether a value has only scalars, tuples, frozen sets and frozen classes in it."""
+    waiting: list[Any] = [state]
+    seen: set[int] = set()
+    while waiting:
+        value = waiting.pop()
+        kind: Any = type_of(value)
+        if kind in SCALARS or issubclass(kind, Enum) or id(value) in seen:
+            continue
+        seen.add(id(value))
+        if issubclass(kind, (tuple, frozenset)) and not hasattr(value, "__dict__"):
+            waiting += value
+        elif issubclass(kind, msgspec.Struct) and value.__struct_config__.frozen:
+            waiting += msgspec.structs.astuple(value)
+        elif getattr(getattr(value, "__dataclass_params__", None), "frozen", False):
+            waiting += [getattr(value, field.name, None) for field in fields(value)]
+            waiting += getattr(value, "__dict__", {}).values()
+        else:
+            return False
+    return True
