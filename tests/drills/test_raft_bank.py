@@ -48,13 +48,14 @@ def form(request):
 class Bank:
     """The bank under traffic."""
 
-    def __init__(self, drill, form, withdraw="", **options):
+    def __init__(self, drill, form, withdraw="", failing="", **options):
         by_number = options.get("new_names") or options.get("network") == "netns"
         env = {
             "DATA": "{disk}",
             "NODES": "3" if by_number else NODES,
             "SNAPSHOT": form.snapshot_entries,
             "WITHDRAW": withdraw,
+            "FAILING": failing,
         }
         self.form = form
         self.d = drill("bank:children", releases=RELEASES, env=env, **options)
@@ -174,6 +175,38 @@ def test_a_member_that_is_rolled_back_behind_a_new_command_agrees_or_says_why(
         d.roll_back()
     bank.audit()
     assert [line for line in d.problems() if "Raft" in line] == []
+
+
+def test_a_leader_is_killed_in_a_deploy_while_a_third_of_the_commands_fail(drill, form):
+    """The old members raise on its withdrawals, too, and must not declare them failed."""
+    bank = Bank(drill, form, "tuple", failing="yes")
+    d = bank.d
+    d.deploy(2, "a")
+    for _ in bank.rounds():
+        eventually(lambda: bank.ask("a", "bank:lead"), PATIENT)
+        bank.clients.wait(form.answers)
+        d.kill("a")
+    d.deploy(2, ["b", "c"])
+    assert any(cents < 0 for _, cents in bank.audit())
+
+
+def test_an_operator_fails_what_the_last_leader_of_a_release_has_left_in_doubt(drill, form):
+    bank = Bank(drill, form, failing="yes")
+    d = bank.d
+
+    def goes_on(since):
+        for host in "ab":
+            bank.ask(host, "bank:operate")
+        return any(one.outcome == "answered" for one in bank.clients.requests if one.sent > since)
+
+    d.deploy(2, ["a", "b"])
+    for _ in bank.rounds():
+        eventually(lambda: bank.ask("c", "bank:lead"), PATIENT)
+        bank.ask("c", "bank:hang_before_a_failure")
+        d.kill("c", lambda: eventually(partial(goes_on, time.monotonic()), PATIENT))
+    d.deploy(2, "c")
+    bank.audit()
+    assert "ra.fail_command" in d.logs("a") + d.logs("b") or not form.is_strict
 
 
 @NAMES

@@ -6,6 +6,7 @@ Most of these mistakes have happened to somebody: in ra, in etcd, in Redis-Raft,
 from otpy.ra._machines.log import Log, Snapshot
 from otpy.ra._machines.messages import Appended, Vote
 from otpy.ra._machines.raft import Raft
+from otpy.ra._machines.results import Results
 from otpy.ra._machines.state import Done, Identity
 from otpy.ra._machines.user_machine import Replicated
 
@@ -150,3 +151,24 @@ class AppliesRepeatedCommands(Replicated):
     def _apply(self, index, term, command):
         self.index = index
         return self._run(index, term, command)
+
+
+class DecidesBeforeItHasSeenEarlierTerms(Results):
+    deciding = property(lambda self: bool(self.term))
+
+
+class SettlesBeforeTheVerdictsHaveArrived(Results):
+    def knowledge(self):
+        settled, _, seals = super().knowledge()
+        return settled, 0, seals
+
+
+class BlamesTheCommandForALackOfMemory(Results):
+    def decide(self, expects_news):
+        self.held.raised.passing = False
+        return super().decide(expects_news)
+
+
+class TakesTwoReleasesForOne(Results):
+    def __init__(self, replicated, code):
+        super().__init__(replicated, b"alike")

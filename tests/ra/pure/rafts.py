@@ -142,7 +142,7 @@ class Member:
         self.skew = world.dice.uniform(0.95, 1.05)  # clocks run apart
         self.asked, self.reads, self.writes = {}, [], []
         self.on_disk = 0  # a write that the core does not know to be on the disk
-        self.state = world.replicated(Register(), None, ENCODE, DECODE)
+        self.state = world.replicated(self.release()(), None, ENCODE, DECODE)
         if self.disk.snapshot.data:
             self.state.load(self.disk.snapshot.data)
         self.snapshot_at = self.disk.snapshot.index
@@ -157,8 +157,16 @@ class Member:
             index, term, data = self.checkpoint
             if self.raft.resume(index, term):
                 self.state.load(data)
+        self.start_applying()
         self.do("start")
         world.later(world.dice.random() * TICK, self.tick, self.life)
+
+    def release(self):
+        """Return the class of the machine with which the member starts."""
+        return Register
+
+    def start_applying(self):
+        """Let a subclass prepare for the first entries."""
 
     def stop(self):
         """Stop at any instant; in some worlds with a checkpoint that survives."""
@@ -228,6 +236,7 @@ class Member:
             self.do("read", [key])
         elif raft.takes_commands:
             self.asked[raft.log.last + 1] = (raft.term, key)
+            command = msgspec.structs.replace(command, settled=self.state.index)
             noise = [Command(0.0, ENCODE(0), answer=self.world.padding)] * self.world.noise
             self.do("propose", [write_command(one) for one in (command, *noise)])
 
@@ -325,17 +334,24 @@ class Member:
                 self.do("written", number)
 
     def apply(self, index, entry):
-        world = self.world
-        check(world.truth.setdefault(index, entry) == entry, "different entries at", index)
-        world.since.setdefault(index, self.raft.term)
+        self.note_committed(index, entry)
         if entry[1] != 1:
             self.state.index = index
             return
         outcome = self.state.apply(index, entry[0], read_command(entry[2]))
+        self.note_applied(index, entry[0], outcome)
+
+    def note_committed(self, index, entry):
+        world = self.world
+        check(world.truth.setdefault(index, entry) == entry, "different entries at", index)
+        world.since.setdefault(index, self.raft.term)
+
+    def note_applied(self, index, term, outcome):
+        world = self.world
         count = self.state.state[1]
         check(world.counts.setdefault(index, count) == count, "different states at", index)
         asked = self.asked.pop(index, None)
-        if asked is not None and asked[0] == entry[0]:
+        if asked is not None and asked[0] == term:
             world.later(world.dice.random() * 0.005, world.answer, asked[1], None, outcome.reply)
 
     def answer_reads(self):
@@ -350,6 +366,8 @@ class Member:
 
 class World:
     """A cluster of three members or more, three clients, and what breaks."""
+
+    member = Member
 
     def __init__(self, seed, kind=Raft, replicated=Replicated, size=3, forgets=False, **given):
         self.dice, self.kind, self.replicated = random.Random(seed), kind, replicated
@@ -397,7 +415,7 @@ class World:
 
     def add(self, name, membership, term=0, index=0):
         self.names += 1
-        member = Member(self, Identity(name, term, index), Disk(Snapshot(0, 0, membership)))
+        member = self.member(self, Identity(name, term, index), Disk(Snapshot(0, 0, membership)))
         if name in self.members:
             member.node = self.members[name].node
         self.members[name] = member

@@ -1,7 +1,7 @@
 """Raft clusters under faults: what must hold after every event, for any seed.
 
 ``OTPY_RAFT_SEEDS=100000 pytest tests/ra/pure/test_raft_search.py`` searches further. A failure
-names its seed; ``World(seed).run()`` plays it again.
+names its seed; ``World(seed).run()`` or ``Deploy(seed).run()`` plays it again.
 """
 
 import os
@@ -9,6 +9,7 @@ import os
 import pytest
 
 from tests.ra.pure import raft_mistakes as mistakes
+from tests.ra.pure.deploys import Deploy
 from tests.ra.pure.rafts import World
 from tests.tiers import batches
 
@@ -46,10 +47,11 @@ FOUND = [
 
 
 @pytest.mark.parametrize("batch", batches(BATCHES))
-def test_every_promise_holds_in_every_world(batch):
+@pytest.mark.parametrize("world", [World, Deploy])
+def test_every_promise_holds_in_every_world(world, batch):
     size = SEEDS // BATCHES
     for seed in range(batch * size, (batch + 1) * size):
-        assert World(seed).run() is None, f"seed {seed}"
+        assert world(seed).run() is None, f"seed {seed}"
 
 
 @pytest.mark.long
@@ -58,6 +60,20 @@ def test_a_mistake_is_found(mistake, first, given):
     seeds = range(first, first + MORE)
     seed = next(seed for seed in seeds if World(seed, kind=mistake, **given).run())
     assert World(seed, **given).run() is None
+
+
+@pytest.mark.parametrize(
+    ("mistake", "first"),
+    [
+        (mistakes.TakesTwoReleasesForOne, 4),
+        (mistakes.DecidesBeforeItHasSeenEarlierTerms, 8),
+        (mistakes.SettlesBeforeTheVerdictsHaveArrived, 6),
+        (mistakes.BlamesTheCommandForALackOfMemory, 220),
+    ],
+)
+def test_a_mistake_in_the_results_of_commands_is_found(mistake, first):
+    seed = next(seed for seed in range(first, first + MORE) if Deploy(seed, mistake).run())
+    assert Deploy(seed).run() is None
 
 
 def test_the_worlds_have_emptied_replaced_and_moved_members():

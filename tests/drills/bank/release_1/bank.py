@@ -1,6 +1,7 @@
 """A bank on Raft, in its first release. Every node runs the same children."""
 
 import os
+from contextlib import suppress
 from dataclasses import dataclass
 
 from otpy import node, process, ra
@@ -30,6 +31,9 @@ class Bank(ra.Machine):
         match command:
             case Deposit(number=number, account=account, cents=cents):
                 return book(state, number, account, cents)
+            case "overdraw":
+                book(state, 0, 0, -1)  # the failure must undo this
+                raise ValueError("overdrawn")
             case _:
                 raise ValueError(f"unknown command {command!r}")
 
@@ -51,6 +55,8 @@ def children():
 
 def request(number):
     """Book an amount; return it with the new balance."""
+    if os.environ.get("FAILING") and number % 3 == 1:
+        return ra.process_command("bank", "overdraw", timeout=TIMEOUT).reply
     deposit = Deposit(number=number, account=number % ACCOUNTS, cents=100 + number % 97)
     return ra.process_command("bank", deposit, timeout=TIMEOUT).reply
 
@@ -73,6 +79,14 @@ def lead():
     if leader() != node.self_():
         ra.transfer_leadership("bank", node.self_())
     return leader() == node.self_()
+
+
+def hang_before_a_failure():
+    """Block this node's machine, and put a command into the log on which it would raise."""
+    with suppress(ra.RaftError):
+        ra.local_query("bank", lambda state: process.sleep(3600), timeout=0.1)
+    with suppress(ra.RaftError):
+        ra.process_command("bank", "overdraw", timeout=0.5)
 
 
 def voters():

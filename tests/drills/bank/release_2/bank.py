@@ -4,6 +4,7 @@
 """
 
 import os
+import re
 from dataclasses import dataclass
 
 from otpy import node, process, ra
@@ -44,6 +45,9 @@ class Bank(ra.Machine):
                 return book(state, number, account, cents)
             case Withdraw(number, account, cents) | ("withdraw", number, account, cents):
                 return book(state, number, account, -cents)
+            case "overdraw":
+                book(state, 0, 0, -1)  # the failure must undo this
+                raise ValueError("overdrawn")
             case _:
                 raise ValueError(f"unknown command {command!r}")
 
@@ -65,6 +69,8 @@ def children():
 
 def request(number):
     """Book an amount; return it with the new balance."""
+    if os.environ.get("FAILING") and number % 3 == 1:
+        return ra.process_command("bank", "overdraw", timeout=TIMEOUT).reply
     account, cents, form = number % ACCOUNTS, 100 + number % 97, os.environ.get("WITHDRAW")
     if form and number % 3 == 0:
         fields = (number, account, cents)
@@ -92,6 +98,13 @@ def lead():
     if leader() != node.self_():
         ra.transfer_leadership("bank", node.self_())
     return leader() == node.self_()
+
+
+def operate():
+    """Fail an overdraft, which both releases refuse, if this node's member asks for that."""
+    stopped = ra.key_metrics("bank").get("stopped") or ""
+    if asked := re.search(r"overdrawn.*fail_command\('bank', (\d+)\)", stopped):
+        ra.fail_command("bank", int(asked[1]))
 
 
 def voters():
