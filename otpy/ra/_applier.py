@@ -110,6 +110,7 @@ class Setup:
     code: bytes  # the digest of the machine's code
     snapshot: Snapshot  # or a later checkpoint
     is_checkpoint: bool
+    uncompacted: tuple[int, int]  # the index of the snapshot, and the bytes up to the checkpoint
     replayed: int  # the last entry that was committed before the restart
     uid: str
     checkpoints: Checkpoints
@@ -232,6 +233,8 @@ class Applying:
             self.replicated.use_format_2()
         if setup.is_checkpoint:
             self.load(setup.snapshot)  # if this raises, the member starts with its log
+            if not self.replicated.machine.keeps_log:
+                self.copies.count_from(*setup.uncompacted)
         else:
             self.install(setup.snapshot)
         self.effects = Effects(self)
@@ -304,7 +307,8 @@ class Applying:
             self.replicated.begin(decode_exact(self.origin.config))
             self.copies.report_shared()
         self.results.note_loaded(snapshot.index)
-        self.term, self.copies.weight, self.members = snapshot.term, 0, snapshot.members
+        self.term, self.members = snapshot.term, snapshot.members
+        self.copies.count_from(snapshot.index)
         self.copies.covered = snapshot.index
         self.unread, self.diverged = None, False
         self.publish()
@@ -407,7 +411,7 @@ class Applying:
         if 0 < self.verdicts.last_unnamed <= self.activity.settled:
             self.verdicts.last_unnamed = 0
             self.copies.copy_state()  # in place of the entries that have fields by position
-        elif self.copies.weight >= self.snapshot_bytes:
+        elif self.copies.weight >= self.snapshot_bytes or self.replicated.index >= self.copies.due:
             self.copies.copy_state()
         if self.copies.wanted or self.copies.cursor:
             self.copies.copy_as_wanted()
@@ -470,7 +474,7 @@ class Applying:
                 self.follow_up(command, outcome, batch.leads, index > self.replayed)
                 if self.diverged:
                     break
-            if not index % self.snapshot_entries:
+            if index >= self.copies.due:
                 self.copies.copy_state(compare=True)
             now = clock()
             if now - activity.began > SLOW_COMMAND:

@@ -29,6 +29,7 @@ class Copies:
         "cluster",
         "covered",
         "cursor",
+        "due",
         "node",
         "replicated",
         "uid",
@@ -41,9 +42,15 @@ class Copies:
         self.cluster, self.uid = applying.cluster, applying.uid
         self.checkpoints = applying.checkpoints
         self.covered = 0  # the last entry that a snapshot or checkpoint covers
-        self.weight = 0  # bytes of the commands since the last copy
+        self.weight = 0  # bytes of the commands that count towards the next ``copy_state``
+        self.due = 0  # the index from which on that copy is due, whatever they weigh
         self.wanted: set[type[MachineEffect]] = set()  # the copies that the machine has asked for
         self.cursor = 0  # the greatest index of a ``ReleaseCursor``
+
+    def count_from(self, index: int, weight: int = 0) -> None:
+        """Begin to count towards the next copy at an entry, after which ``weight`` is applied."""
+        entries = self.applying.snapshot_entries
+        self.due, self.weight = (index // entries + 1) * entries, weight
 
     def copy_state(self, compare: bool = False) -> None:
         """Take a snapshot, or a checkpoint if the machine keeps its log.
@@ -70,7 +77,6 @@ class Copies:
 
     def saved(self) -> bytes | None:
         """Return a copy of everything; None if it cannot be encoded, or is not to be kept."""
-        self.weight = 0
         if self.applying.diverged or self.applying.unread is not None:
             return None
         try:
@@ -109,6 +115,7 @@ class Copies:
 
     def take_snapshot(self) -> bytes | None:
         """Give the member a copy of the state, which replaces the log up to here."""
+        self.count_from(self.replicated.index)
         data = self.saved()
         if data is not None:
             self.covered = self.replicated.index
@@ -119,6 +126,8 @@ class Copies:
     def take_checkpoint(self, again: bool = False) -> bytes | None:
         """Write a copy of the state beside the log; ``again``: even if there is one already."""
         index = self.replicated.index
+        if self.replicated.machine.keeps_log:  # for other machines only a snapshot counts
+            self.count_from(index)
         if index <= self.covered and not again:
             return None
         data = self.saved()

@@ -53,7 +53,7 @@ from otpy.ra._machines import user_machine as replicated
 from otpy.ra._machines.commands import Command, write_command
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.membership import Vote
-from otpy.ra._machines.messages import Append, Entry, Message, pack, read
+from otpy.ra._machines.messages import Append, Entry, Message, pack, read, weight_of
 from otpy.ra._machines.raft import Raft
 from otpy.ra._machines.state import (
     Apply,
@@ -394,7 +394,7 @@ class MemberState:
         self.raft = Raft(start.identity, start.stored, now, draw, start.timings)
         self.raft.greeting = code_digest(start.origin.machine)
         self.transfers = Transfers(self.addresses, self.raft, self.disk)
-        copy = start.checkpoint
+        copy, log = start.checkpoint, self.raft.log
         if copy is None or not self.raft.resume(copy.index, copy.term):
             copy = start.stored.snapshot
         self.applied = copy.index  # handed to the applier
@@ -416,6 +416,7 @@ class MemberState:
             self.raft.greeting,
             copy,
             copy is start.checkpoint,
+            (log.base, weight_of(log.between(log.base + 1, copy.index))),
             self.raft.commit,
             self.uid,
             self.disk.store.checkpoints,
