@@ -541,9 +541,8 @@ def leave_and_delete_server(
     check_flag("wait", wait)
     check_version(node)
     changes = Changes(members_of(server), timeout)
-    view = changes.view()
-    changes.remove(view, node, force or not wait)
-    changes.delete(changes.await_removal(node) if wait else view, node)
+    index, _ = changes.remove(changes.view(), node, force or not wait)
+    changes.delete(changes.await_removal(node).index if wait else index, node)
 
 
 def transfer_leadership(server: Server, node: str, *, timeout: Seconds = 5.0) -> None:

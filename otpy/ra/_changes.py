@@ -6,13 +6,14 @@ committed entry at which the cluster has no member of that name. Only the rule f
 waived, with ``wait=False``, because to the others that is a member which never returns.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
 from otpy.ra._errors import MaybeDone, NotDone
 from otpy.ra._machines.membership import Vote
 from otpy.ra._machines.messages import Membership
-from otpy.ra._member import Change, ForcedChange, ListMembers, ReadIndex
+from otpy.ra._member import Change, ForcedChange, ListMembers, ReadIndex, Transfer
 from otpy.ra._peers import check_version
 from otpy.ra._requests import ask
 from otpy.ra._store import MemberConfig
@@ -34,6 +35,9 @@ class View:
     index: int
     names: dict[str, str]  # of the members, by their nodes
     silent: tuple[str, ...]  # the nodes of those that the leader does not hear
+
+
+Check = Callable[[View], bool]  # whether a change is still wanted for these members
 
 
 class Changes:
@@ -85,8 +89,8 @@ class Changes:
                 self._pause()
             self._pause()
 
-    def add(self, node: str, vote: Vote, unique: bool = False) -> tuple[int, int]:
-        """Make an empty member and add it. ``unique``: with a name that no member has had."""
+    def add(self, node: str, vote: Vote, size: int | None = None) -> tuple[int, int]:
+        """Make an empty member and add it. With a ``size``: under a new name, if there is room."""
         view = self.committed()
         if node in view.names:
             raise NotDone("already_member")
@@ -94,19 +98,23 @@ class Changes:
         if not there or not isinstance(config, MemberConfig):
             raise NotDone(config)
         name = node
-        if unique or node in view.names.values():
+        if size or node in view.names.values():
             name = node.replace("@", f"-{current().node.entropy.getrandbits(32):08x}@")
         config = MemberConfig(self.cluster, config.uid, config.machine, Membership(()))
         answer = call_system(node, ("create", config, name, view.term, view.index))[1]
         if answer != "ok":
             raise NotDone(why_not_created(node, self.cluster, answer))
-        return self.request(Change(name, vote))
+        return self.request(Change(name, vote), view, lambda now: not size or len(now.names) < size)
 
-    def remove(self, view: View, node: str, force: bool = False) -> tuple[int, int]:
+    def remove(
+        self, view: View, node: str, force: bool = False, wanted: Check | None = None
+    ) -> tuple[int, int]:
         """Remove a member. Unless that is forced, return when it is committed."""
         if node not in view.names:
             raise NotDone("not_member")
-        return self.request((ForcedChange if force else Change)(view.names[node], None))
+        return self.request(
+            (ForcedChange if force else Change)(view.names[node], None), view, wanted
+        )
 
     def await_removal(self, node: str) -> View:
         """Return a committed view without the member that is being removed."""
@@ -118,9 +126,9 @@ class Changes:
             raise NotDone("the removal was undone by a new leader")
         return view
 
-    def delete(self, view: View, node: str) -> Any:
-        """Delete the data of a member unless it was added after a view; return the answer."""
-        return call_system(node, ("delete_removed", self.cluster, view.index))[1]
+    def delete(self, index: int, node: str) -> Any:
+        """Delete the data of a member unless it was added after an entry; return the answer."""
+        return call_system(node, ("delete_removed", self.cluster, index))[1]
 
     def replace(self, node: str, force: bool) -> tuple[int, int]:
         """Remove the member of a node, delete its data, and add an empty one."""
@@ -140,7 +148,7 @@ class Changes:
             self.remove(view, listed, force)
         view = self.await_removal(listed)
         try:
-            if (answer := self.delete(view, node)) != "ok":
+            if (answer := self.delete(view.index, node)) != "ok":
                 raise NotDone(answer)
             return self.add(node, "later")
         except NotDone as error:
@@ -150,17 +158,27 @@ class Changes:
                 "ra.replace_member again",
             ) from None
 
-    def request(self, request: Any) -> tuple[int, int]:
-        """Ask the leader for a change; return the index and the term of its entry."""
-        match ask(self.targets, request, self.left)[1]:
-            case ("ok", int(index), int(term)):
-                return index, term
-            case "ok":
-                return 0, 0
-            case ("no_majority", silent):
-                raise no_majority(silent)
-            case why:
-                raise NotDone(why)
+    def request(
+        self, request: Change | Transfer, view: View | None = None, wanted: Check | None = None
+    ) -> tuple[int, int]:
+        """Ask the leader for a change; return the index and the term of its entry.
+
+        If the members are not those of ``view`` any more, it is decided again on the present ones.
+        """
+        while view is None or wanted is None or wanted(view):
+            basis = (view.term, view.index, frozenset(view.names.values())) if view else None
+            match ask(self.targets, request, self.left, basis)[1]:
+                case ("ok", int(index), int(term)):
+                    return index, term
+                case "ok":
+                    return 0, 0
+                case "members_changed":
+                    view = self.view()
+                case ("no_majority", silent):
+                    raise no_majority(silent)
+                case why:
+                    raise NotDone(why)
+        raise NotDone("members_changed")
 
 
 def no_majority(silent: tuple[str, ...]) -> NotDone:

@@ -23,20 +23,6 @@ LOG = logger("otpy.ra")
 class Copies:
     """The part of an applier that copies the state."""
 
-    __slots__ = (
-        "applying",
-        "checkpoints",
-        "cluster",
-        "covered",
-        "cursor",
-        "due",
-        "node",
-        "replicated",
-        "uid",
-        "wanted",
-        "weight",
-    )
-
     def __init__(self, applying: "Applying") -> None:
         self.applying, self.replicated, self.node = applying, applying.replicated, applying.node
         self.cluster, self.uid = applying.cluster, applying.uid

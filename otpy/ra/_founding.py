@@ -341,14 +341,15 @@ class Joining:
         if replaced is not None:
             if self.node.own(Members).metrics(self.cluster) is not None:
                 return "the member that another node has just added"
-            changes.remove(view, replaced)
+            # If the members change meanwhile, the next round decides again.
+            changes.remove(view, replaced, wanted=lambda now: now is view)
             LOG.warning(
                 "the member of the Raft cluster %r on %s has lost its data or is gone; an empty "
                 "member on this node replaces it",
                 self.cluster,
                 replaced,
             )
-        changes.add(me, "later", unique=not self.listed)
+        changes.add(me, "later", size=None if self.listed else self.size)
         return "the leader's log"
 
     def stay(self, changes: Changes, own: About) -> str | None:
@@ -357,11 +358,11 @@ class Joining:
         view = changes.committed()
         if own.name not in view.names.values():
             LOG.warning("this node's member of %r has been removed; it is deleted", self.cluster)
-            changes.delete(view, self.node.name)
+            changes.delete(view.index, self.node.name)
             return "an empty member"
         if (surplus := self.surplus(view)) is None:
             return None
-        changes.remove(view, surplus)
+        changes.remove(view, surplus, wanted=lambda now: self.surplus(now) == surplus)
         return "the removal of a member"
 
     def surplus(self, view: View) -> str | None:

@@ -19,7 +19,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
-from typing import Any, Literal
+from typing import Any, Literal, cast
 
 import msgspec
 
@@ -52,7 +52,7 @@ from otpy.ra._formats import Origin, Unfit, admitted
 from otpy.ra._machines import user_machine as replicated
 from otpy.ra._machines.commands import Command, write_command
 from otpy.ra._machines.log import Snapshot
-from otpy.ra._machines.membership import Vote
+from otpy.ra._machines.membership import Basis, Vote, Wanted
 from otpy.ra._machines.messages import Append, Entry, Message, pack, read, weight_of
 from otpy.ra._machines.raft import Raft
 from otpy.ra._machines.state import (
@@ -165,6 +165,7 @@ class Change:
 
     ``node`` is the name of its identity. ``again``: an earlier request of the same call may have
     done it. A removal is refused if it would cost the majority, and answered when it is committed.
+    It travels as ``(change, basis)``, except from and to otpy 0.3.
     """
 
     node: str
@@ -210,7 +211,7 @@ class Written:
 
 
 DONE_BEFORE = ("already_member", "not_member", "already_leader")  # if a request is repeated
-TO_LEADER = (Propose, Ask, ReadIndex, Change, Transfer, ListMembers, FailCommand)
+TO_LEADER = (Propose, Ask, ReadIndex, Change, Transfer, ListMembers, FailCommand, tuple)
 
 
 @dataclass(slots=True)
@@ -362,6 +363,7 @@ class MemberState:
         "on_disk",
         "proposed",
         "raft",
+        "reporter",
         "rng",
         "sources",
         "system",
@@ -397,6 +399,7 @@ class MemberState:
         copy, log = start.checkpoint, self.raft.log
         if copy is None or not self.raft.resume(copy.index, copy.term):
             copy = start.stored.snapshot
+        self.reporter = _events.Reporter(self.raft, self.addresses)
         self.applied = copy.index  # handed to the applier
         self.gathered: list[Entry] = []  # committed entries that follow, to be handed over together
         # A machine that keeps its log asks for a checkpoint after the commands that it chooses.
@@ -485,8 +488,10 @@ class MemberState:
         if self.on_disk != self.noted:
             self.noted = self.on_disk
             raft.note_written(self.noted, now, draw)
-        self.acting = True
-        for effect in handler(*args, now, draw):
+        self.acting, effects = True, handler(*args, now, draw)
+        if raft.log.members is not self.reporter.members:
+            self.reporter.log_members()
+        for effect in effects:
             self.carry_out(effect)
         self.acting = False
         if self.held and raft.takes_commands:
@@ -570,7 +575,7 @@ class MemberState:
                 _health.report_forgotten(self.cluster, self.addresses.node_of(name), index)
             case RoleChanged(role, term, name):
                 leader = None if name is None else self.addresses.node_of(name)
-                _events.role_changed(self.node, self.cluster, role, term, leader)
+                self.reporter.role_changed(role, term, leader)
                 self.role_changed(role == "leader", leader)
                 if leader is not None:
                     _health.check(self.raft, self.addresses)
@@ -746,16 +751,18 @@ class MemberState:
                 self.send_to_applier(FailCommand(index, from_))
             case ReadIndex():
                 self.do("read", [from_])
-            case ForcedChange(name, None, again):
-                self.do("remove", (from_, again), name)
-            case Change(name, None, again):
-                self.do("retire", (from_, again), name)
-            case Change(node, vote, again):
-                self.do("add", (from_, again), node, vote)
+            case Change():
+                self.lead((request, None), from_)
+            case (Change(name, vote, again) as change, None | (int(), int(), frozenset())):
+                basis = cast("Basis | None", request[1])
+                forced = isinstance(change, ForcedChange)
+                self.do("change", Wanted((from_, again), name, vote, forced, basis))
             case Transfer(node, again):
                 self.do("transfer", (from_, again), self.addresses.name_of(node))
-            case _:
+            case ListMembers():
                 self.answer_members(from_)
+            case _:
+                gen_server.reply(from_, ("unknown_request",))
 
     def admit(self, body: bytes, named: bool = True) -> bytes:
         """Return a command as it enters the log. Raises ``Unfit``."""

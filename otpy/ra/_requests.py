@@ -18,6 +18,7 @@ from otpy.ra._answers import read_reply
 from otpy.ra._batcher import Batchers
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError
 from otpy.ra._formats import REFUSED
+from otpy.ra._machines.membership import Basis
 from otpy.ra._machines.messages import pack
 from otpy.ra._member import Ask, Change, ListMembers, Propose, ReadIndex, Transfer
 from otpy.ra._peers import connect, is_connected, refusals, why_refused, why_unavailable
@@ -134,18 +135,18 @@ def is_deposed(leader: At, others: list[At]) -> bool:
     return False
 
 
-def ask(targets: list[At], request: Any, timeout: float) -> Any:
+def ask(targets: list[At], request: Any, timeout: float, basis: Basis | None = None) -> Any:
     """Send a request to the members in turn, and to the leader that they name.
 
     Returns the answer. Raises ``CommandFailed``, ``NotDone`` and ``MaybeDone``.
     """
-    return _Attempts(current(), targets, request, timeout, None).run()
+    return _Attempts(current(), targets, request, timeout, None, basis).run()
 
 
 class _Attempts:
     """The attempts to get one request answered, and what they have found out about the members.
 
-    ``batchers`` may take a command along with those of other processes.
+    ``batchers`` may take a command along with those of other processes. A change has a ``basis``.
     """
 
     def __init__(
@@ -155,10 +156,11 @@ class _Attempts:
         request: Any,
         timeout: float,
         batchers: Batchers | None,
+        basis: Basis | None = None,
     ) -> None:
         check_seconds("timeout", timeout)
         self.me, self.targets, self.request, self.batchers = me, targets, request, batchers
-        self.cluster, self.clock = targets[0].name, me.node.clock
+        self.cluster, self.clock, self.basis = targets[0].name, me.node.clock, basis
         self.deadline = self.clock.now() + timeout
         self.member_timeout = first_member_timeout(request, timeout)
         self.queue = connected_first(targets)  # the members to ask next
@@ -212,6 +214,10 @@ class _Attempts:
         sent: Any = self.request
         if self.batchers is not None and self.batchers.takes(me, target, sent):
             return self.batchers.call(me, target, sent, timeout)
+        if self.basis is not None:
+            answer = gen_server.call(target, (sent, self.basis), timeout)
+            if answer != ("unknown_request",):  # a member on otpy 0.3 takes only the bare change
+                return answer
         if type(sent) is not Propose:
             return gen_server.call(target, sent, timeout)
         if len(sent.body) >= MIN_SEPARATE_BYTES:

@@ -66,6 +66,12 @@ def replace(node):
     await_voters(3)
 
 
+def leave_by_force_and_return(node):
+    ra.leave_and_delete_server(CLUSTER, node, force=True, timeout=30.0)
+    ra.add_member(CLUSTER, node, timeout=30.0)
+    await_voters(3)
+
+
 def remove_without(node, stopped):
     """Return why a removal is refused while another member is stopped."""
     ra.stop_server(At(CLUSTER, stopped))

@@ -27,6 +27,7 @@ def test_members_are_changed_safely_whichever_version_leads_or_asks(start_member
         assert replaced.ask("mixed_members:add", 100_000) == total
     for leader, caller in ((a, b), (b, a)):
         caller.ask("mixed_members:make_leader", leader.name)
+        caller.ask("mixed_members:leave_by_force_and_return", c.name)
         assert "no_majority" in caller.ask("mixed_members:remove_without", caller.name, c.name)
 
 

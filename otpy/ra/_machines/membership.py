@@ -5,6 +5,8 @@
 - A leader begins a change only when the one before is committed, and when an entry of its own term
   is committed. Without the second rule two majorities could exist that share nobody.
 - A change that may not begin yet waits.
+- A change with a ``Basis`` is refused if a member was added or removed since, even if the names are
+  the same again. A later leader refuses it too, because a snapshot may hide such changes from it.
 - A member can join without a vote, and gets one when it has caught up.
 - A leader that is removed leads until the change is committed, and does not count itself.
 - A removal that is not forced begins only when a majority of the remaining voters has answered
@@ -23,6 +25,7 @@ from otpy.ra._machines.replication import Replication
 from otpy.ra._machines.state import Done, Progress
 
 Vote = Literal["now", "later", "never"]
+Basis = tuple[int, int, frozenset[str]]  # a leader's term, last index and members at a decision
 
 
 @dataclass(slots=True)
@@ -35,6 +38,8 @@ class Wanted:
     key: Any
     name: str
     vote: Vote | None
+    forced: bool = False
+    basis: Basis | None = None
     round: int = 0
     until: float = 0.0
 
@@ -49,28 +54,16 @@ class Members(Replication):
         self.changes: list[Wanted] = []  # that may not begin yet
         self.removal: tuple[Any, int] | None = None  # its key and index, until it is committed
         self.leaving: tuple[str, ...] = ()  # removed members, to be notified of it
+        self.last_change = (0, 0)  # the term and index of its latest addition or removal as leader
         # Most events change no members, so each part notes for which membership it has done all.
         self.matched: Membership | None = None
         self.settled: Membership | None = None
 
-    def add_member(self, key: Any, name: str, vote: Vote = "now") -> None:
-        """Add a member; ``later`` gives it a vote when it has caught up."""
-        self._change(Wanted(key, name, vote))
-
-    def remove_member(self, key: Any, name: str) -> None:
-        """Remove a member, which may be the leader itself."""
-        self._change(Wanted(key, name, None))
-
-    def retire_member(self, key: Any, name: str) -> None:
-        """Remove a member unless that would cost the majority; report when it is committed."""
-        number = self.begin_round() if self.role == "leader" else 0
-        self._change(Wanted(key, name, None, number, self.now + self.timings.election))
-
-    def _change(self, wanted: Wanted) -> None:
-        if self.role != "leader":
-            self.effects.append(Done(wanted.key, "not_leader"))
-        else:
-            self.changes.append(wanted)
+    def change_members(self, wanted: Wanted) -> None:
+        """Add or remove a member, which may be the leader itself, as soon as that may begin."""
+        if wanted.vote is None and not wanted.forced and self.role == "leader":
+            wanted.round, wanted.until = self.begin_round(), self.now + self.timings.election
+        self.changes.append(wanted)
 
     def has_left(self) -> bool:
         """Return whether the log says that the member was removed; that of a new one does not."""
@@ -114,7 +107,7 @@ class Members(Replication):
             if silent and self.now < wanted.until:
                 break
             del self.changes[0]
-            result = ("no_majority", silent) if silent else self._begin(wanted.name, wanted.vote)
+            result = ("no_majority", silent) if silent else self._begin(wanted)
             if wanted.round and result[0] == "ok":
                 self.removal = (wanted.key, self.log.last)
             else:
@@ -132,16 +125,23 @@ class Members(Replication):
         )
         return silent if len(members.voters) - len(silent) < members.majority else ()
 
-    def _begin(self, name: str, vote: Vote | None) -> Any:
-        names = self.members.names
+    def _begin(self, wanted: Wanted) -> Any:
+        name, vote, names = wanted.name, wanted.vote, self.members.names
         if vote is None and name not in names:
             return "not_member"
         if vote is not None and name in names:
             return "already_member"
+        if wanted.basis is not None:
+            term, index, known = wanted.basis
+            if term > self.term:
+                return "lost"  # a later leader may have taken an earlier attempt
+            if term < self.term or (term, index) < self.last_change or known != frozenset(names):
+                return "members_changed"
         members = self._with(name, vote)
         if not members.voters:
             return "last_member"
-        return ("ok", self.put_members(members), self.term)
+        self.last_change = (self.term, self.put_members(members))
+        return ("ok", self.log.last, self.term)
 
     def _with(self, name: str, vote: Vote | None) -> Membership:
         """Return the membership with another vote of one member, or without it."""

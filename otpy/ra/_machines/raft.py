@@ -23,7 +23,7 @@ from typing import Any, assert_never
 from otpy.ra._machines.elections import Elections
 from otpy.ra._machines.hand_over import HandOver
 from otpy.ra._machines.log import Snapshot
-from otpy.ra._machines.membership import Members, Vote
+from otpy.ra._machines.membership import Members, Wanted
 from otpy.ra._machines.messages import (
     COMMAND,
     Append,
@@ -135,22 +135,10 @@ class Raft(Elections, Reads, Members, Snapshots, HandOver):
             self.beat()
         return self.settle()
 
-    def add(self, key: Any, name: str, vote: Vote, now: float, draw: float) -> list[Effect]:
-        """Add a member."""
+    def change(self, wanted: Wanted, now: float, draw: float) -> list[Effect]:
+        """Add or remove a member."""
         self.event(now, draw)
-        self.add_member(key, name, vote)
-        return self.settle()
-
-    def remove(self, key: Any, name: str, now: float, draw: float) -> list[Effect]:
-        """Remove a member, even if the others are no majority then."""
-        self.event(now, draw)
-        self.remove_member(key, name)
-        return self.settle()
-
-    def retire(self, key: Any, name: str, now: float, draw: float) -> list[Effect]:
-        """Remove a member if a majority remains. ``Done`` comes when that is committed."""
-        self.event(now, draw)
-        self.retire_member(key, name)
+        self.change_members(wanted)
         return self.settle()
 
     def transfer(self, key: Any, to: str, now: float, draw: float) -> list[Effect]:
@@ -232,6 +220,8 @@ class Raft(Elections, Reads, Members, Snapshots, HandOver):
             self.settle_reads()
         if self.role == "leader":
             self.replicate()
+        if self.commit_written < self.log.memberships[-1][0] <= self.commit:
+            self.changed = True  # so that a restart does not take the change for a new one
         if self.changed or self.promises:
             self.flush()
         self.report()

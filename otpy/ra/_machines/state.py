@@ -258,6 +258,7 @@ class State:
         "handed",
         "handing",
         "heard",
+        "last_change",
         "leader",
         "leaving",
         "log",

@@ -15,6 +15,7 @@ import msgspec
 
 from otpy.ra._addresses import Addresses
 from otpy.ra._machines.log import Snapshot
+from otpy.ra._machines.membership import Wanted
 from otpy.ra._machines.messages import (
     MEMBERS,
     Appended,
@@ -572,11 +573,13 @@ class World:
                     emptied.stop()
                     self.results["emptied"] += 1
         elif not plan.made:
-            leader.do("retire", plan, plan.name)
+            leader.do("change", Wanted(plan, plan.name, None))
         elif whole:
             self.replacement = None
         elif not leader.raft.changes:
-            leader.do("add", None, plan.name, self.fate.choice(("now", "later", "later")))
+            leader.do(
+                "change", Wanted(None, plan.name, self.fate.choice(("now", "later", "later")))
+            )
 
     def changed(self, leader, key, result):
         """Delete the data of a member that is being replaced as soon as its removal is reported."""
@@ -638,10 +641,10 @@ class World:
             if what < 0.3 and len(names) < 5:
                 name = f"m{self.names + 1}@h"
                 self.add(name, Membership(()))
-                leader.do("add", name, name, self.dice.choice(("now", "later")))
+                leader.do("change", Wanted(name, name, self.dice.choice(("now", "later"))))
             elif what < 0.7 and len(names) > 2:
                 name = self.dice.choice(names)
-                leader.do(self.fate.choice(("remove", "retire")), name, name)
+                leader.do("change", Wanted(name, name, None, self.fate.choice((True, False))))
             else:
                 leader.do("transfer", "transfer", self.dice.choice(names))
         if elected is None:

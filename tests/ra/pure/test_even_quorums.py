@@ -2,6 +2,7 @@
 
 import pytest
 
+from otpy.ra._machines.membership import Wanted
 from otpy.ra._machines.messages import Appended, Membership, PreVote, Vote
 from otpy.ra._machines.state import Read
 from tests.ra.pure.raft_bench import Bench
@@ -72,11 +73,11 @@ def test_a_leader_that_hears_only_half_steps_down_and_has_no_successor(names):
 def test_a_removal_is_refused_if_only_half_of_the_rest_answers(names):
     group = led_by_a(names + "z")
     group.cut = second_half(names)
-    group.do("a", "retire", "refused", "z")
+    group.do("a", "change", Wanted("refused", "z", None))
     group.play(1.0)
     assert group.results == {"refused": ("no_majority", tuple(sorted(group.cut)))}
     group.cut.remove(names[-1])
-    group.do("a", "retire", "done", "z")
+    group.do("a", "change", Wanted("done", "z", None))
     group.play(1.0)
     assert group.results["done"] == ("ok", 2, 1)
 
@@ -84,6 +85,6 @@ def test_a_removal_is_refused_if_only_half_of_the_rest_answers(names):
 def test_the_old_majority_cannot_commit_a_new_voter_that_makes_it_a_half(names):
     group = led_by_a(names[:-1])
     group.cut = second_half(names)
-    group.do("a", "add", "key", names[-1], "now")
+    group.do("a", "change", Wanted("key", names[-1], "now"))
     group.play(0.3)
     assert (group.rafts["a"].log.last, group.rafts["a"].commit) == (2, 1)

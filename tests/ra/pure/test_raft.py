@@ -4,6 +4,7 @@ clusters."""
 import pytest
 
 from otpy.ra._machines.log import Snapshot
+from otpy.ra._machines.membership import Wanted
 from otpy.ra._machines.messages import (
     MEMBERS,
     Append,
@@ -523,8 +524,8 @@ def results(bench):
 
 def test_raft_46_47_a_change_waits_for_the_one_before_and_for_an_own_entry():
     bench = Bench((command(1),)).elect()
-    bench.do("add", 1, "d", "now")
-    bench.do("add", 2, "e", "now")
+    bench.do("change", Wanted(1, "d", "now"))
+    bench.do("change", Wanted(2, "e", "now"))
     assert not bench.of(Done)
     bench.written()
     bench.receive(Appended(2, "b", 2, 0))
@@ -536,21 +537,56 @@ def test_raft_46_47_a_change_waits_for_the_one_before_and_for_an_own_entry():
 
 
 @pytest.mark.parametrize(
-    ("change", "args", "refused"),
-    [("add", ("d", "now"), "already_member"), ("remove", ("c",), "not_member")],
+    ("args", "refused"),
+    [(("d", "now"), "already_member"), (("c", None, True), "not_member")],
 )
-def test_ra_57_of_two_equal_changes_the_leader_makes_one(change, args, refused):
+def test_ra_57_of_two_equal_changes_the_leader_makes_one(args, refused):
     """Callers look at the members before they ask, and two may do so at the same time."""
     bench = Bench().elect()
     bench.commit_all()
-    bench.do(change, 1, *args)
+    bench.do("change", Wanted(1, *args))
     assert results(bench) == {1: ("ok", 2, 2)}
-    bench.do(change, 2, *args)
+    bench.do("change", Wanted(2, *args))
     bench.written()
     for name in "cb":
         bench.receive(Appended(2, name, 2, 0))
     assert results(bench) == {2: refused}
     assert bench.raft.log.last == 2
+
+
+@pytest.mark.parametrize(
+    ("term", "names", "result"),
+    [
+        (2, "abc", ("ok", 2, 2)),
+        (2, "ac", "members_changed"),
+        (1, "abc", "members_changed"),
+        (3, "abc", "lost"),
+    ],
+)
+def test_a_change_is_made_only_for_the_leader_and_the_members_that_it_names(term, names, result):
+    bench = Bench().elect()
+    bench.commit_all()
+    bench.do("change", Wanted(1, "d", "now", basis=(term, 1, frozenset(names))))
+    assert results(bench) == {1: result}
+
+
+def test_a_change_that_has_waited_is_checked_when_it_begins():
+    bench = Bench().elect()
+    for name in "de":
+        bench.do("change", Wanted(name, name, "never", basis=(2, 1, frozenset("abc"))))
+    for index in (1, 2):
+        bench.written()
+        bench.receive(Appended(2, "b", index, 0))
+    assert results(bench) == {"e": "members_changed"}
+
+
+def test_the_disk_learns_at_once_that_a_change_is_committed():
+    bench = Bench().elect()
+    bench.commit_all()
+    bench.do("change", Wanted(1, "d", "never"))
+    bench.written()
+    bench.receive(Appended(2, "b", 2, 0))
+    assert [write.commit for write in bench.of(Write)] == [2]
 
 
 def test_ra_57_the_last_member_cannot_be_removed():
@@ -559,7 +595,7 @@ def test_ra_57_the_last_member_cannot_be_removed():
     bench.written()
     bench.written()
     assert bench.raft.commit == 1
-    bench.do("remove", 1, "a")
+    bench.do("change", Wanted(1, "a", None, forced=True))
     assert results(bench) == {1: "last_member"}
 
 
@@ -568,7 +604,7 @@ def test_ra_59_a_hand_over_that_cannot_be_says_why():
     bench.do("transfer", 0, "b")
     assert results(bench) == {0: "not_leader"}
     bench.elect().commit_all()
-    bench.do("add", 1, "d", "later")
+    bench.do("change", Wanted(1, "d", "later"))
     reasons = {"a": "already_leader", "x": "unknown_member", "d": "non_voter"}
     for to, why in reasons.items():
         bench.do("transfer", to, to)
@@ -577,7 +613,7 @@ def test_ra_59_a_hand_over_that_cannot_be_says_why():
 
 def test_raft_47_a_change_that_waits_is_answered_when_another_member_leads():
     bench = Bench((command(1),)).elect()
-    bench.do("add", 1, "d", "now")
+    bench.do("change", Wanted(1, "d", "now"))
     assert results(bench) == {}
     bench.receive(append(3))
     assert results(bench) == {1: "not_leader"}
@@ -595,7 +631,7 @@ def test_raft_48_a_membership_goes_back_with_its_entry():
 def test_raft_49_a_member_that_is_to_have_no_vote_gets_none():
     bench = Bench((command(1),) * 5).elect()
     bench.commit_all()
-    bench.do("add", 1, "d", "never")
+    bench.do("change", Wanted(1, "d", "never"))
     bench.commit_all()
     bench.receive(Appended(2, "d", bench.raft.log.last, 0))
     assert bench.raft.members.voters == ("a", "b", "c")
@@ -604,7 +640,7 @@ def test_raft_49_a_member_that_is_to_have_no_vote_gets_none():
 def test_raft_49_a_member_gets_its_vote_when_it_has_caught_up():
     bench = Bench((command(1),) * 5).elect()
     bench.commit_all()
-    bench.do("add", 1, "d", "later")
+    bench.do("change", Wanted(1, "d", "later"))
     assert bench.raft.members == Membership(("a", "b", "c"), {"d": 6})
     bench.commit_all()
     bench.receive(Appended(2, "d", 5, 0))
@@ -620,7 +656,7 @@ def test_raft_50_a_promotion_survives_restarts_and_elections(what):
     group.do("a", "propose", [b"x"] * 10)
     group.cut = {"d"}
     group.add("d", Stored(Snapshot(0, 0, Membership(()))))
-    group.do("a", "add", 1, "d", "later")
+    group.do("a", "change", Wanted(1, "d", "later"))
     group.play(0.2)
     assert group.rafts["b"].members.joining == {"d": 11}
     if what == "leader is replaced":
@@ -636,7 +672,7 @@ def test_raft_50_a_promotion_survives_restarts_and_elections(what):
 def test_raft_53_a_membership_survives_restarts_in_the_log_and_in_a_snapshot():
     group = Group()
     group.elect("a")
-    group.do("a", "remove", 1, "c")
+    group.do("a", "change", Wanted(1, "c", None, forced=True))
     group.restart("b")
     assert group.rafts["b"].members.voters == ("a", "b")
     group.do("a", "snapshot_taken", 2, b"state")
@@ -648,7 +684,7 @@ def test_raft_53_a_membership_survives_restarts_in_the_log_and_in_a_snapshot():
 def test_raft_51_a_removed_leader_leads_until_the_entry_is_committed():
     bench = Bench().elect()
     bench.commit_all()
-    bench.do("remove", 1, "a")
+    bench.do("change", Wanted(1, "a", None, forced=True))
     bench.written()
     bench.receive(Appended(2, "b", 2, 0))
     assert bench.raft.role == "leader"  # it does not count itself
@@ -668,7 +704,7 @@ def test_raft_52_a_removed_member_asks_for_no_votes():
 def test_raft_52_a_member_learns_of_its_removal_when_it_is_committed():
     bench = Bench().elect()
     bench.commit_all()
-    bench.do("remove", 1, "c")
+    bench.do("change", Wanted(1, "c", None, forced=True))
     assert bench.receive(AskPreVote(2, "c", 1, 1, 1)) == []
     bench.written()
     removed = Removed(2, "a", 2)
@@ -680,14 +716,14 @@ def test_a_removal_waits_for_a_majority_of_the_rest_and_is_reported_when_committ
     group = Group()
     group.elect("a")
     group.cut = {"b"}  # which was heard a moment ago
-    group.do("a", "retire", 1, "c")
+    group.do("a", "change", Wanted(1, "c", None))
     group.play(1.0)
     assert group.results == {1: ("no_majority", ("b",))}
     assert group.rafts["a"].members == ABC
     group.cut = set()
     group.play(0.3)
     group.lost = [("b", Append)]
-    group.do("a", "retire", 2, "c")
+    group.do("a", "change", Wanted(2, "c", None))
     assert 2 not in group.results
     group.play(0.3)
     assert group.results[2] == ("ok", 2, 1)
