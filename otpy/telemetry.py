@@ -437,6 +437,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
         "the cluster",
         "The state holds one object in several places, and has the format of otpy 0.2",
     ),
+    "raft_superseded": ("`ra`", "The folder has the data of a member that a recovery left out"),
     "raft_disk_full": ("`ra`", "The node's members cannot write"),
     "raft_state_too_large": ("the cluster", "The state does not fit into a snapshot"),
     "cron_ledger": (

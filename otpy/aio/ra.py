@@ -11,6 +11,9 @@ add_member = _wrap.awaited(_sync.add_member)
 aux_command = _wrap.awaited(_sync.aux_command)
 """Give a command to ``handle_aux`` of one member, and return its reply."""
 
+backup = _wrap.awaited(_sync.backup)
+"""Copy a running member into a new, private file on the caller's machine; return its node."""
+
 consistent_query = _wrap.awaited(_sync.consistent_query)
 """Call a function with a state that has every command answered before this call."""
 
@@ -56,6 +59,9 @@ replace_member = _wrap.awaited(_sync.replace_member)
 restart_server = _wrap.awaited(_sync.restart_server)
 """Start a stopped member with its data. Raises ``NotDone``: "already_started", or no data."""
 
+restore = _wrap.awaited(_sync.restore)
+"""Put a backup into the folder with which ``node`` will start; return the cluster's name."""
+
 start = _wrap.awaited(_sync.start)
 """Start the Raft members of this node as ``start_link`` does, but without a link."""
 
@@ -77,6 +83,7 @@ trigger_election = _wrap.awaited(_sync.trigger_election)
 __all__ = [
     "add_member",
     "aux_command",
+    "backup",
     "consistent_query",
     "delete_cluster",
     "fail_command",
@@ -92,6 +99,7 @@ __all__ = [
     "remove_member",
     "replace_member",
     "restart_server",
+    "restore",
     "start",
     "start_cluster",
     "start_link",

@@ -4,12 +4,10 @@ Only the latest lease server of a node can write; later writes of an earlier one
 """
 
 import hashlib
-import os
-import sys
 import threading
 import zlib
 from collections.abc import Generator, Iterable
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
@@ -19,6 +17,7 @@ from otpy.distribution.codec import decode, encode_key, encode_released
 from otpy.distribution.codec.format import BIG
 from otpy.distribution.file_lock import FileLock
 from otpy.global_._machines.lease_granter import Record
+from otpy.runtime._files import sync_file, sync_folder
 from otpy.runtime.arguments import checked_path
 from otpy.terms.errors import NodeError
 from otpy.terms.texts import shown
@@ -113,9 +112,9 @@ class Directory:
         with draft.open("wb") as file:
             file.write(data)
             file.flush()
-            _sync_file(file.fileno())
+            sync_file(file.fileno())
         draft.replace(path)
-        _sync(self.path)
+        sync_folder(self.path)
 
     def remove(self, name: str) -> None:
         """Remove a file if it is there. Raises ``OSError``."""
@@ -129,26 +128,7 @@ def _make(directory: Path) -> None:
         directory = directory.parent
     for one in reversed(missing):
         one.mkdir(mode=0o700, exist_ok=True)
-        _sync(one.parent)
-
-
-def _sync_file(descriptor: int) -> None:
-    if sys.platform == "darwin":  # where ``fsync`` leaves the data in the cache of the drive
-        import fcntl
-
-        with suppress(OSError):  # not every file system has it
-            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
-            return
-    os.fsync(descriptor)
-
-
-def _sync(directory: Path) -> None:
-    """Sync the entries of a directory to the disk."""
-    entry = os.open(directory, os.O_RDONLY)
-    try:
-        _sync_file(entry)
-    finally:
-        os.close(entry)
+        sync_folder(one.parent)
 
 
 class UnusableStateDir(NodeError, OSError):

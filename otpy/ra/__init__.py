@@ -23,22 +23,33 @@ A network that fails only between some nodes stops no cluster in which one membe
 majority, because the prevention of overlapping partitions spares the sessions that Raft needs.
 """
 
+import time
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Any, NamedTuple, get_args
 
-from otpy import gen_server
+from otpy import gen_server, process
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.distribution.codec import encode_stored
 from otpy.ra._addresses import SERVER
 from otpy.ra._answers import Applied, Rejected
 from otpy.ra._applier_messages import AuxCommand, FailCommand
+from otpy.ra._backup import Backup
 from otpy.ra._changes import Changes
 from otpy.ra._effects import MachineEvent
 from otpy.ra._election import Elections, Raft
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError, RaftStoreError
 from otpy.ra._formats import write_origin
-from otpy.ra._founding import ClusterSpec, Joining, check_cluster, check_nodes, found_cluster
+from otpy.ra._founding import (
+    ClusterSpec,
+    Joining,
+    check_cluster,
+    check_name,
+    check_nodes,
+    found_cluster,
+)
+from otpy.ra._machines.epochs import index_of
 from otpy.ra._machines.membership import Vote
 from otpy.ra._machines.messages import NEVER, pack
 from otpy.ra._machines.state import Timings
@@ -61,15 +72,7 @@ from otpy.ra._machines.user_machine import (
     TimedOut,
     Timer,
 )
-from otpy.ra._member import (
-    Ask,
-    GoOnAlone,
-    ListMembers,
-    Piping,
-    ReadIndex,
-    Stand,
-    Transfer,
-)
+from otpy.ra._member import Ask, GoOnAlone, ListMembers, Piping, ReadIndex, Stand, Transfer
 from otpy.ra._peers import check_version, is_connected, why_unavailable
 from otpy.ra._requests import (
     MAX_COMMAND_BYTES,
@@ -83,16 +86,17 @@ from otpy.ra._requests import (
 )
 from otpy.ra._sqlite import SqliteStore
 from otpy.ra._store import MemoryStore, Store
-from otpy.ra._system import Members, Options, System, manage
+from otpy.ra._system import LOG, UNKNOWN, Members, Options, System, call_system, manage
 from otpy.ra._trial import Step, try_out
 from otpy.ra._worker import Folders
-from otpy.runtime._current import check_may_wait, current, current_for_blocking
+from otpy.runtime._current import check_may_wait, current, current_for_blocking, current_or_none
+from otpy.runtime._files import write_new
 from otpy.runtime.arguments import check_flag, check_seconds, checked_path
 from otpy.terms.errors import BadArgument, CallExit, CallTimeout
 from otpy.terms.names import At, is_node_name
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, is_list, is_tuple, is_whole
+from otpy.terms.values import Seconds, in_seconds, is_list, is_mapping, is_tuple, is_whole
 
 
 class Replied(NamedTuple):
@@ -159,13 +163,19 @@ def _check_options(timings: object, clusters: Any) -> None:
         raise BadArgument(f"clusters has the names {shown(names)}; expected each name once")
 
 
+def _store_of(data_dir: str | Path | Store) -> Store:
+    if isinstance(data_dir, Store):
+        return data_dir
+    me = current_or_none()
+    simulated = None if me is None else me.node.own(Folders).open
+    return (simulated or SqliteStore)(checked_path("data_dir", data_dir))
+
+
 def _options(
     data_dir: str | Path | Store, timings: Timings | None, clusters: Sequence[ClusterSpec]
 ) -> Options:
     _check_options(timings, clusters)
-    if not isinstance(data_dir, Store):
-        folder, simulated = checked_path("data_dir", data_dir), current().node.own(Folders).open
-        data_dir = SqliteStore(folder) if simulated is None else simulated(folder)
+    data_dir = _store_of(data_dir)
     data_dir.any_node = any(isinstance(one.nodes, int) for one in clusters)
     joining = {one.name: Joining(one, write_origin(one.machine, one.config)) for one in clusters}
     return Options(data_dir, timings or Timings(), {name: one.run for name, one in joining.items()})
@@ -563,6 +573,9 @@ def force_shrink_to(server: Server) -> int:
     Returns the index of the last entry that the member has. Commands after it are lost, also those
     that were answered. Add new members afterwards. Raises ``NotDone`` if a majority answers, or if
     another member that answers has more.
+
+    The member restarts in a new epoch, so indexes and tokens jump. The other members stop when
+    they meet it, and keep their data in a backup file. Nodes on otpy 0.3 cannot join any more.
     """
     check_may_wait("ra.force_shrink_to")
     member = _member_of(server)
@@ -571,7 +584,7 @@ def force_shrink_to(server: Server) -> int:
     for node in own["members"]:
         there, metrics = manage(node, "metrics", str(member.name))
         if there and metrics is not None:
-            found[node] = metrics
+            found[node] = _with_indexes(metrics)
     voters = call_member(member, ListMembers(own=True))[1]
     answering = [node for node in voters if node in found]
     if len(answering) * 2 > len(voters):
@@ -580,7 +593,12 @@ def force_shrink_to(server: Server) -> int:
     best = max(found, key=lambda node: _end_of_log(found[node]))
     if _end_of_log(found[best]) > _end_of_log(own):
         raise NotDone(f"{best} has more; go on with that member")
-    call_member(member, GoOnAlone())
+    there, answer = call_system(member.node, ("shrink", str(member.name)), None)
+    if answer == UNKNOWN:
+        LOG.warning("%s runs otpy 0.3, so the lost members must never return", member.node)
+    elif answer != "ok":
+        raise (NotDone if there else MaybeDone)(answer)
+    call_member(member, GoOnAlone() if answer == UNKNOWN else Stand())
     last: int = own["last_index"]
     return last
 
@@ -621,7 +639,7 @@ def members_info(
     for node, info in found.items():
         there, metrics = manage(node, "metrics", str(targets[0].name))
         if there and metrics is not None:
-            info.update(metrics)
+            info.update(_with_indexes(metrics))
     return found
 
 
@@ -645,8 +663,80 @@ def key_metrics(server: Server) -> dict[str, Any]:
     found = _managed(server, "metrics")
     if found is None:
         raise NotDone("noproc")
-    metrics: dict[str, Any] = found
-    return metrics
+    return _with_indexes(found)
+
+
+def _with_indexes(metrics: dict[str, Any]) -> dict[str, Any]:
+    """Return metrics with the indexes that programs see, in place of positions in the log."""
+    epochs = metrics.pop("epochs", ())
+    keys = ("last_index", "last_written_index", "commit_index", "last_applied", "snapshot_index")
+    return metrics | {key: index_of(epochs, metrics[key]) for key in keys}
+
+
+def backup(
+    server: Server, path: str | Path, *, local: bool = False, timeout: Seconds = 60.0
+) -> str:
+    """Copy a running member into a new, private file on the caller's machine; return its node.
+
+    The copy has every command that was answered before this call, which needs a majority. With
+    ``local`` it has whatever the member has. ``timeout`` is for each answer of a member.
+
+    Raises ``NotDone``, and ``OSError`` if the file exists or cannot be written.
+    """
+    check_may_wait("ra.backup")
+    check_flag("local", local)
+    timeout, path = check_seconds("timeout", timeout), checked_path("path", path)
+    if path.exists():
+        raise FileExistsError(f"{path} exists, and a backup replaces no file")
+    errors: dict[str, Any] = {}
+    for member in members_of(server):
+        try:
+            if not local:
+                query(member, callable, timeout)  # waits for the commands; any function would do
+            write_new(path, _fetch_backup(member, timeout))
+            return member.node
+        except (NotDone, CallExit) as error:
+            errors |= error.reason if is_mapping(error.reason) else {member.node: error.reason}
+    raise NotDone(errors)
+
+
+def _fetch_backup(member: At, timeout: float) -> bytes:
+    reader = call_system(member.node, ("backup", str(member.name)), timeout)[1]
+    if not isinstance(reader, Pid):
+        raise NotDone("otpy 0.3 makes no backups" if reader == UNKNOWN else reader)
+    data = bytearray()
+    try:
+        while piece := gen_server.call(reader, len(data), timeout):
+            data += piece
+    finally:
+        process.send(reader, "done")
+    return bytes(data)
+
+
+def restore(
+    path: str | Path, data_dir: str | Path | Store, node: str, *, cluster: str | None = None
+) -> str:
+    """Put a backup into the folder with which ``node`` will start; return the cluster's name.
+
+    Do this for one node only. It becomes the only member of a new epoch, as after
+    ``force_shrink_to``, and **stops the members of the original cluster that it meets**, unless
+    ``cluster`` gives the copy another name. The call needs neither a node nor the machine's code.
+
+    Raises ``RaftStoreError`` if the file is damaged, or if the folder is in use or has data of
+    the cluster; and ``OSError``.
+    """
+    check_may_wait("ra.restore")
+    check_nodes([node])
+    copy = Backup.decode(checked_path("path", path).read_bytes(), path)
+    check_name(cluster := copy.config.cluster if cluster is None else cluster)
+    me = current_or_none()
+    with closing(_store_of(data_dir)) as store:
+        if any(one.config.cluster == cluster for one in store.open(node)):
+            raise RaftStoreError(f"{data_dir} has data of {cluster!r}, which no restore replaces")
+        if copy.checkpoint is not None:
+            store.checkpoints.keep(cluster, copy.config.uid, copy.checkpoint)
+        copy.begin_epoch(store, cluster, node, time.time() if me is None else me.node.clock.wall())
+    return cluster
 
 
 __all__ = [
@@ -686,6 +776,7 @@ __all__ = [
     "Timings",
     "add_member",
     "aux_command",
+    "backup",
     "cast_aux_command",
     "child_spec",
     "consistent_query",
@@ -705,6 +796,7 @@ __all__ = [
     "remove_member",
     "replace_member",
     "restart_server",
+    "restore",
     "start",
     "start_cluster",
     "start_link",

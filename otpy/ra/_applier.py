@@ -29,7 +29,7 @@ from typing import Any
 import msgspec
 
 from otpy import gen_server
-from otpy.behaviours.results import Ok
+from otpy.behaviours.results import Ok, Reply
 from otpy.distribution.codec import (
     DecodeError,
     decode,
@@ -61,6 +61,7 @@ from otpy.ra._effects import MachineEvent as MachineEvent  # where old pickles l
 from otpy.ra._formats import Origin
 from otpy.ra._immutable import is_immutable
 from otpy.ra._machines.commands import BOOKKEEPING, Command, read_verdict
+from otpy.ra._machines.epochs import Epochs, index_of
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.messages import MEMBERS, pack, read_membership
 from otpy.ra._machines.results import Held
@@ -117,6 +118,7 @@ class Setup:
     activity: Activity
     timings: Timings
     addresses: Addresses
+    epochs: Epochs
 
 
 class Applier(GenServer["Applying"]):
@@ -126,6 +128,10 @@ class Applier(GenServer["Applying"]):
 
     def init(self, arg: Setup) -> Ok["Applying"]:
         return Ok(Applying(arg))
+
+    def handle_call(self, request: Any, from_: From, state: "Applying") -> Any:
+        state.copies.take_checkpoint()  # the only call is that of a backup
+        return Reply(state.replicated.machine.keeps_log)
 
     def handle_cast(self, request: Any, state: "Applying") -> None:
         match request:
@@ -210,6 +216,7 @@ class Applying:
         self.agreement = Agreement(self, setup.code)
         self.results = self.agreement.results
         self.checks = StateChecks(self, is_new=not setup.snapshot.members.voters)
+        self.replicated.epochs = setup.epochs
         self.watches = Watches(self.replicated, self.propose_value)
         self.queue: deque[Batch] = deque()  # with entries that are committed, and not yet applied
         self.unread: Snapshot | None = None  # the snapshot that they follow, if it cannot be read
@@ -621,9 +628,8 @@ class Applying:
             value = query.function(self.replicated.state)
             if self.node.is_here(query.caller.pid):
                 value = own_copy(value)
-            self.answering.reply(
-                query.caller, ("ok", value, self.replicated.index, self.term, self.leader)
-            )
+            index = index_of(self.replicated.epochs, self.replicated.index)
+            self.answering.reply(query.caller, ("ok", value, index, self.term, self.leader))
         except BaseException as error:  # it belongs to the caller
             if ends_caller(error):
                 raise

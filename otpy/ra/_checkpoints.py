@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 
+from otpy.ra._machines.epochs import lineage
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.messages import pack, read_membership
 from otpy.runtime.logger import logger
@@ -99,7 +100,8 @@ def _read(data: bytes, uid: str) -> Snapshot | None:
     if data[len(HEADER) : len(HEADER) + 4] != zlib.crc32(body).to_bytes(4, "little"):
         raise ValueError("it is damaged")
     of, index, term, members, state = _content.decode(body)
-    return Snapshot(index, term, read_membership(members), state) if of == uid else None
+    is_own = lineage(of) == lineage(uid)
+    return Snapshot(index, term, read_membership(members), state) if is_own else None
 
 
 class CheckpointFiles(Checkpoints):

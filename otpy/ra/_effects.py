@@ -12,6 +12,7 @@ from otpy.distribution.codec import decode_exact
 from otpy.ra._answers import Piped, cast_if_connected, send_if_connected
 from otpy.ra._applier_messages import AuxCommand, ReadEntries
 from otpy.ra._machines.commands import read_command
+from otpy.ra._machines.epochs import index_of, position_of
 from otpy.ra._machines.user_machine import (
     AppendCommand,
     Aux,
@@ -108,6 +109,7 @@ class Effects:
                 case ReadLog():
                     self.read_log(effect)
                 case ReleaseCursor(int(index)):
+                    index = position_of(self.replicated.epochs, index)
                     self.applying.copies.cursor = max(self.applying.copies.cursor, index)
                 case Checkpoint() | ReleaseCursor():
                     self.applying.copies.wanted.add(type(effect))
@@ -133,7 +135,8 @@ class Effects:
         """Give commands of the log to the machine's function, and carry out what it returns."""
         if not all(is_whole(index, 1) for index in effect.indexes):
             raise BadArgument("expected the indexes of commands")
-        request: Any = ReadEntries(tuple(effect.indexes))
+        epochs = self.replicated.epochs
+        request: Any = ReadEntries(tuple(position_of(epochs, one) for one in effect.indexes))
         found = gen_server.call(self.applying.member, request, timeout=READ_TIMEOUT)
         if found is None:
             LOG.warning("%s: not all of %s are in the log", self.cluster, shown(effect.indexes))
@@ -190,7 +193,7 @@ class Effects:
         """Give a command to the machine's ``handle_aux``, and carry out what it returns."""
         applying, machine = self.applying, self.replicated.machine
         name = f"{type(machine).__qualname__}.handle_aux"
-        names, index = applying.nodes, self.replicated.index
+        names, index = applying.nodes, index_of(self.replicated.epochs, self.replicated.index)
         meta = AuxMeta(self.cluster, applying.role, applying.leader, names, index, applying.term)
         if applying.agreement.stopped:
             if request.caller is not None:

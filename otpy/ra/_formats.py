@@ -18,6 +18,7 @@ from otpy.distribution.codec import (
     encode_stored,
 )
 from otpy.ra._machines.commands import marked, unmarked
+from otpy.ra._machines.epochs import Epochs
 from otpy.ra._machines.messages import pack
 from otpy.ra._machines.user_machine import Machine
 from otpy.terms.errors import NotSendable
@@ -29,6 +30,9 @@ _named_parts = msgspec.msgpack.Decoder(tuple[bytes, bytes, int]).decode
 # Only a class, a function or a module can be missing on a node. Their names have a colon, and the
 # other two are the tags of arrays and modules after the head of a MessagePack array.
 _NEEDS_CODE = re.compile(rb":|[\x92-\x9f][\x14\x15]")
+# otpy 0.3 would give the machine other indexes. It takes this for a class that it lacks.
+_RECOVERED = pack((0, (8, "newer_otpy:raft_recovery"), 0, 0))[:-2]
+_with_epochs = msgspec.msgpack.Decoder(tuple[int, Any, tuple[bytes, Epochs], int]).decode
 _ARRAYS = frozenset((*range(0x90, 0xA0), 0xDC, 0xDD))
 
 
@@ -52,9 +56,20 @@ def write_origin(machine: type[Machine[Any]], config: Any) -> bytes:
     return marked(pack((*parts, machine.version)))
 
 
+def with_epochs(origin: bytes, epochs: Epochs) -> bytes:
+    """Return the origin of a cluster that has been recovered."""
+    return _RECOVERED + pack((origin, epochs)) + pack(0)
+
+
+def split_epochs(data: bytes) -> tuple[bytes, Epochs]:
+    """Return what ``with_epochs`` was given; any other origin has no epochs."""
+    return _with_epochs(data)[2] if data.startswith(_RECOVERED) else (data, ())
+
+
 def read_origin(data: bytes) -> Origin:
     """Return what ``write_origin`` was given. Raises ``DecodeError`` for its machine."""
     try:
+        data, _ = split_epochs(data)
         content = unmarked(data)
         machine, config, version = _parts(data)[1:] if content is None else _named_parts(content)
     except ValueError as error:

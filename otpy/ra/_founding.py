@@ -7,6 +7,7 @@ round asks all nodes what they have, and takes one step:
 |-------------------------------------------|----------------------------------------------------|
 | the own member, and the cluster lists it  | none; the work is done                             |
 | the own member, which was removed         | delete it                                          |
+| the own member, and a later epoch         | set it aside                                       |
 | no own member, and a cluster that has run | remove the member that this one replaces, and join |
 | all nodes, and none has ever voted        | make the own member; the first node has one elected|
 | anything else                             | wait                                               |
@@ -24,6 +25,7 @@ from otpy import gen_server, process
 from otpy.ra._addresses import SERVER
 from otpy.ra._changes import Changes, View, why_not_created
 from otpy.ra._errors import NotDone, RaftError
+from otpy.ra._machines.epochs import epoch_of, supersedes
 from otpy.ra._machines.messages import Membership
 from otpy.ra._machines.user_machine import Machine
 from otpy.ra._member import ReadIndex, Stand
@@ -86,11 +88,16 @@ class ClusterSpec:
             check_nodes(self.nodes)
 
 
-def check_cluster(cluster: object, machine: Any) -> None:
-    """Check the name and the machine of a cluster. Raises ``BadArgument`` or ``NotAName``."""
+def check_name(cluster: object) -> None:
+    """Check the name of a cluster. Raises ``BadArgument`` or ``NotAName``."""
     if not (isinstance(cluster, str) and cluster and cluster != SERVER):
         raise BadArgument(f"cluster={shown(cluster)}; expected a str other than {SERVER!r}")
     At(cluster, "any@host")  # raises ``NotAName`` for a str that is none
+
+
+def check_cluster(cluster: object, machine: Any) -> None:
+    """Check the name and the machine of a cluster. Raises ``BadArgument`` or ``NotAName``."""
+    check_name(cluster)
     if not (isinstance(machine, type) and issubclass(machine, Machine)):
         raise BadArgument(f"machine={shown(machine)}; expected a subclass of ra.Machine")
     if not is_whole(machine.version, 0):
@@ -273,10 +280,13 @@ class Joining:
         if not uids:
             return self.found(nodes)
         uids = uids - {""} or uids  # of a member whose record is damaged
+        uids = {one for one in uids if not any(supersedes(other, one) for other in uids)}
         if own.birth is not None and own.birth.uid not in uids:
+            for uid in uids:
+                call_system(me, ("supersede", self.cluster, uid))
             call_system(me, ("delete_unused", self.cluster))
             return "the cluster that runs already"
-        if own.birth is None and len(uids) > 1:
+        if len(uids) > 1 and (own.birth is None or any(map(epoch_of, uids))):
             return "the deletion of one of two clusters that have this name"
         uid = uids.pop() if own.birth is None else own.birth.uid
         members = [node for node, one in nodes.items() if one.birth and one.birth.uid == uid]
@@ -357,6 +367,9 @@ class Joining:
         self.forming.pop(self.cluster, None)  # the member reports its problems itself
         view = changes.committed()
         if own.name not in view.names.values():
+            leader = self.survey([view.leader]).get(view.leader)
+            if not (leader and leader.birth and own.birth and leader.birth.uid == own.birth.uid):
+                return "a leader of its own epoch"
             LOG.warning("this node's member of %r has been removed; it is deleted", self.cluster)
             changes.delete(view.index, self.node.name)
             return "an empty member"

@@ -48,9 +48,10 @@ from otpy.ra._applier_messages import (
 )
 from otpy.ra._code_digest import code_digest
 from otpy.ra._disk import Disk, StoreFailed, WriteRequest
-from otpy.ra._formats import Origin, Unfit, admitted
+from otpy.ra._formats import Origin, Unfit, admitted, split_epochs
 from otpy.ra._machines import user_machine as replicated
 from otpy.ra._machines.commands import Command, write_command
+from otpy.ra._machines.epochs import index_of, position_of, supersedes
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.membership import Basis, Vote, Wanted
 from otpy.ra._machines.messages import Append, Entry, Message, pack, read, weight_of
@@ -200,7 +201,7 @@ class Stand:
 
 @dataclass(frozen=True, slots=True)
 class GoOnAlone:
-    """Make the member the only one of its cluster."""
+    """Make the member the only one of its cluster, as otpy 0.3 asks for it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -245,6 +246,7 @@ class Member(GenServer["MemberState"]):
         process.monitor(arg.system)
         state = MemberState(arg)
         state.addresses.announce(state.node.connections.counted(), asks=True)
+        state.meet(*state.node.connections.counted())
         state.do("start")
         return Ok(state)
 
@@ -301,6 +303,8 @@ class Member(GenServer["MemberState"]):
             case (str("ra_here"), state.uid, str(name), str(node), (int(at), float(time)), asks):
                 if not state.locate(name, node, (at, time), asks):
                     return Stop((SHUTDOWN, ("duplicate", node)))
+            case (str("ra_here"), str(uid), _, str(node), *_) if supersedes(state.uid, uid):
+                state.meet(node)
             case Written(number):
                 state.do("written", number)
                 state.flush()
@@ -313,6 +317,7 @@ class Member(GenServer["MemberState"]):
                 state.check_health()
             case NodeUp(node):
                 state.addresses.announce([node])
+                state.meet(node)
                 state.do("peer_up", state.addresses.name_of(node))
             case NodeDown(node):
                 state.do("peer_down", state.addresses.name_of(node))
@@ -352,6 +357,7 @@ class MemberState:
         "checked_at",
         "cluster",
         "disk",
+        "epochs",
         "gathered",
         "held",
         "knocked",
@@ -378,6 +384,7 @@ class MemberState:
         self.me, self.node = me, me.node
         self.cluster, self.uid = start.config.cluster, start.config.uid
         self.disk, self.table = start.disk, start.table
+        _, self.epochs = split_epochs(start.config.machine)
         self.alarm = Alarm("tick")
         self.batch: list[tuple[Caller | None, bytes]] = []
         # By the index of their entry, which stays in the log as long as the member leads.
@@ -426,6 +433,7 @@ class MemberState:
             self.activity,
             start.timings,
             self.addresses,
+            self.epochs,
         )
         self.applier = gen_server.start_link(Applier, setup)
         self.table[self.cluster] = self
@@ -459,6 +467,11 @@ class MemberState:
             self.role_changed(False, node)
         self.do("peer_up", name)
         return True
+
+    def meet(self, *nodes: str) -> None:
+        """Have the members of earlier epochs on these nodes stopped."""
+        for node in nodes if self.epochs else ():
+            process.send(self.system, ("met", node, self.cluster, self.uid))
 
     def check_health(self) -> None:
         """Report or clear the lasting problems, if it is time."""
@@ -672,8 +685,9 @@ class MemberState:
         if type(request) is Propose and raft.role == "leader":
             self.lead(request, from_)
         elif isinstance(request, Ask) and request.kind == "local":
-            self.awaited = max(self.awaited, request.index)
-            self.send_to_applier(Query(from_, request.function, request.index))
+            index = position_of(self.epochs, request.index)
+            self.awaited = max(self.awaited, index)
+            self.send_to_applier(Query(from_, request.function, index))
         elif isinstance(request, AuxCommand):
             self.send_to_applier(AuxCommand(request.command, from_))
         elif isinstance(request, ReadEntries):
@@ -684,8 +698,7 @@ class MemberState:
             self.do("stand_now")
             gen_server.reply(from_, None)
         elif isinstance(request, GoOnAlone):
-            self.alone_since = self.node.clock.now()  # so requests wait for the coming election
-            self.do("alone")
+            gen_server.send_request(self.system, ("shrink", self.cluster))
             gen_server.reply(from_, None)
         elif not isinstance(request, TO_LEADER):
             gen_server.reply(from_, ("unknown_request",))
@@ -800,6 +813,8 @@ class MemberState:
         if again and result in DONE_BEFORE:
             index = log.memberships[-1][0]
             result = ("ok", index, log.term(index))
+        if result[0] == "ok":
+            result = ("ok", index_of(self.epochs, result[1]), result[2])
         gen_server.reply(from_, ("done", result, leader))
 
     def source(self, pid: Pid) -> bytes:

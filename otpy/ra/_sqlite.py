@@ -48,6 +48,7 @@ from otpy.ra._progress import Progress, Reached
 from otpy.ra._reserve import Reserve
 from otpy.ra._store import TRIM_ENTRIES, Found, MemberConfig, Store
 from otpy.ra._wal import PAGE, read_wal
+from otpy.runtime._files import sync_folder, write_new
 from otpy.runtime.logger import logger
 from otpy.terms.texts import shown
 
@@ -350,11 +351,7 @@ class SqliteStore(Store):
             db.execute(f"PRAGMA application_id={APPLICATION_ID}")
             db.execute(f"PRAGMA user_version={FORMAT}")
         self._version, self._first_node = FORMAT, self._node
-        file = os.open(self.folder, os.O_RDONLY)
-        try:
-            os.fsync(file)  # a new file counts only once its folder is synced as well
-        finally:
-            os.close(file)
+        sync_folder(self.folder)  # a new file counts only once its folder is synced as well
 
     def _found(self, number: int, cluster: str, data: bytes) -> Found:
         """Read a member. Damage in its rows keeps only this member from starting."""
@@ -472,25 +469,36 @@ class SqliteStore(Store):
             f"{self.path}: {error}; the disk may have lost data, so restart the node"
         )
 
-    def create(self, birth: MemberConfig, identity: Identity | None = None) -> None:
+    def create(
+        self, birth: MemberConfig, identity: Identity | None = None, stored: Stored | None = None
+    ) -> None:
         self._begin()
         db = self._connected()
+        number = None if stored is None else self._numbers.get(birth.cluster)
+        one = stored or Stored(Snapshot(0, 0, birth.members))
+        state, base = (one.term, one.vote, one.commit), one.snapshot.index
         with self._transaction():
-            cursor = db.execute(
-                "INSERT INTO members(cluster, uid) VALUES(?,?)", (birth.cluster, birth.uid)
-            )
-            number = cursor.lastrowid
+            insert = "INSERT INTO members(cluster) VALUES(?)"
+            number = number or db.execute(insert, (birth.cluster,)).lastrowid
             assert number is not None
             members = pack(birth.members)
             record = sealed(pack((birth.uid, birth.machine, members)), number)
-            db.execute("UPDATE members SET data=? WHERE number=?", (record, number))
+            update = "UPDATE members SET uid=?, data=? WHERE number=?"
+            db.execute(update, (birth.uid, record, number))
             known_as = sealed(pack(identity or Identity(self._node)), number)
-            db.execute("INSERT INTO identities VALUES(?,?)", (number, known_as))
-            self._put_state(number, (0, None, 0))
-            self._put_snapshot(number, Snapshot(0, 0, birth.members))
+            db.execute("INSERT OR REPLACE INTO identities VALUES(?,?)", (number, known_as))
+            self._put_state(number, state)
+            self._write(number, Write(0, *state, base + 1, one.entries, one.snapshot, True), 0)
         self._numbers[birth.cluster] = number
-        self._states[number] = (0, None, 0)
-        self._trim[number] = self._last[number] = 0
+        self._states[number] = state
+        self._later.pop(number, None)
+        self._trim[number], self._last[number] = 0, base + len(one.entries)
+
+    def set_aside(self, name: str, backup: bytes) -> None:
+        write_new(self.folder / f"superseded-{name}.backup", backup)
+
+    def kept_aside(self) -> list[str]:
+        return sorted(map(str, self.folder.glob("superseded-*.backup")))
 
     def delete(self, cluster: str, whole: bool = False) -> None:
         number = self._numbers.get(cluster)

@@ -61,8 +61,21 @@ class Store(ABC):
         """Return a member as it is on the disk, or None if there is none."""
 
     @abstractmethod
-    def create(self, birth: MemberConfig, identity: Identity | None = None) -> None:
-        """Add a member without entries; by default a founder with the name of the node."""
+    def create(
+        self, birth: MemberConfig, identity: Identity | None = None, stored: Stored | None = None
+    ) -> None:
+        """Add a member; by default an empty founder with the name of the node.
+
+        With ``stored`` it atomically replaces the present member, but not its checkpoints.
+        """
+
+    @abstractmethod
+    def set_aside(self, name: str, backup: bytes) -> None:
+        """Keep the backup of a superseded member, on any thread. Raises ``OSError``."""
+
+    @abstractmethod
+    def kept_aside(self) -> list[str]:
+        """Return where these backups are. Any thread may call this."""
 
     @abstractmethod
     def delete(self, cluster: str, whole: bool = False) -> None:
@@ -125,6 +138,7 @@ class MemoryStore(Store):
         self.checkpoints = CheckpointsInMemory()
         self.members: dict[str, MemberData] = {}
         self.gone: set[str] = set()
+        self.aside: dict[str, bytes] = {}
         self._node: str | None = None
         self.full = False  # refuse writes, as a full disk does
         self.broken = False  # fail, as a disk does that loses data
@@ -147,12 +161,23 @@ class MemoryStore(Store):
         stored = Stored(one.snapshot, tuple(one.entries), one.term, one.vote, one.commit)
         return Found(one.config, stored, identity=one.identity)
 
-    def create(self, birth: MemberConfig, identity: Identity | None = None) -> None:
+    def create(
+        self, birth: MemberConfig, identity: Identity | None = None, stored: Stored | None = None
+    ) -> None:
         self._check()
         if identity is None and self._node is not None:
             identity = Identity(self._node)
-        empty = Snapshot(0, 0, birth.members)
-        self.members[birth.cluster] = MemberData(birth, empty, identity=identity)
+        one = stored or Stored(Snapshot(0, 0, birth.members))
+        self.members[birth.cluster] = MemberData(
+            birth, one.snapshot, list(one.entries), one.term, one.vote, one.commit, identity
+        )
+
+    def set_aside(self, name: str, backup: bytes) -> None:
+        self._check()
+        self.aside[name] = backup
+
+    def kept_aside(self) -> list[str]:
+        return sorted(self.aside)
 
     def delete(self, cluster: str, whole: bool = False) -> None:
         self.checkpoints.forget(cluster)

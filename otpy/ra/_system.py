@@ -11,6 +11,9 @@ It takes the requests ``Create`` and ``Manage``, and these tuples:
 | ``("create", config, *identity)``      | makes a member that joins a cluster                     |
 | ``("delete_removed", cluster, index)`` | deletes a member unless it has been added after `index` |
 | ``("delete_unused", cluster)``         | deletes a member that has never voted or followed       |
+| ``("shrink", cluster)``                | restarts a member as the only one of a new epoch        |
+| ``("supersede", cluster, uid)``        | sets a member aside if `uid` is of a later epoch        |
+| ``("backup", cluster)``                | answers with the pid of a ``_backup.Reader``            |
 """
 
 import contextlib
@@ -21,6 +24,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 from typing import Any
+from urllib.parse import quote
 
 from otpy import gen_server, process
 from otpy.behaviours.results import NoReply, Ok, Reply, Stop
@@ -31,10 +35,12 @@ from otpy.ra import _listing
 from otpy.ra._addresses import SERVER
 from otpy.ra._agreement import stopped_problem
 from otpy.ra._applier import EOL
+from otpy.ra._backup import Backup, Reader
 from otpy.ra._disk import Disk
 from otpy.ra._errors import RaftStoreError
 from otpy.ra._formats import read_origin
 from otpy.ra._health import silent_members
+from otpy.ra._machines.epochs import position_of, supersedes
 from otpy.ra._machines.state import Identity, Timings
 from otpy.ra._member import Member, MemberState, Start
 from otpy.ra._peers import refuse_call, why_unavailable
@@ -48,11 +54,12 @@ from otpy.terms.messages import Down, Exit
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL, SHUTDOWN
-from otpy.terms.values import is_tuple
+from otpy.terms.values import is_mapping, is_tuple
 
 LOG = logger("otpy.ra")
 UNKNOWN = ("error", "unknown request")
 LOAD_RETRY = 1.0  # seconds until the class of a machine is looked for again
+ASIDE_INTERVAL = 5.0  # seconds between two checks whether data is still kept aside
 CRASHES, WITHIN = 3, 5.0  # a member that crashes so often in so many seconds stays down
 
 
@@ -126,6 +133,7 @@ class Members:
             "commit_index": raft.commit,
             "last_applied": member.applied,
             "snapshot_index": raft.snapshot_index,
+            "epochs": member.epochs,
             **member.activity.metrics(member.node.clock.now()),
         }
 
@@ -168,6 +176,14 @@ class System(GenServer["SystemState"]):
                 return Reply(state.delete_removed(cluster, index))
             case ("delete_unused", str(cluster)):
                 return Reply(state.delete_unused(cluster))
+            case ("shrink", str(cluster)):
+                return Reply(state.shrink(cluster))
+            case ("supersede", str(cluster), str(uid)):
+                state.supersede(cluster, uid)
+                return Reply(None)
+            case ("backup", str(cluster)):
+                member = state.members.table.get(cluster)
+                return Reply(gen_server.start(Reader, (member, from_.pid)) if member else "noproc")
             case _:
                 return Reply(UNKNOWN)
 
@@ -179,6 +195,10 @@ class System(GenServer["SystemState"]):
                 state.ended(pid, reason)
             case ("load", str(cluster)):
                 state.start_if_loaded(cluster)
+            case ("met", str(node), str(cluster), str(uid)):
+                spawn(stop_earlier_epoch, node, cluster, uid, green=True)
+            case "check_aside":
+                state.check_aside()
             case Exit(pid, reason) if pid in state.joining and reason != NORMAL:
                 return Stop(("joining_failed", reason))
             case _:
@@ -197,12 +217,12 @@ def _reads_metrics(request: object) -> bool:
     return isinstance(request, Manage) and request.what == "metrics"
 
 
-def call_system(node: str, request: Any) -> tuple[bool, Any]:
+def call_system(node: str, request: Any, timeout: float | None = 5.0) -> tuple[bool, Any]:
     """Return whether the process on a node answered, and its answer or the reason."""
     if not _reads_metrics(request) and (why := why_unavailable(node)):
         return False, why
     try:
-        return True, gen_server.call(At(SERVER, node), request)
+        return True, gen_server.call(At(SERVER, node), request, timeout)
     except CallExit as gone:
         return False, gone.reason
 
@@ -225,6 +245,15 @@ def ask_if_deleted(system: Pid, cluster: str, uid: str, others: list[str]) -> No
                 return
         except CallExit:
             continue  # that node is down, or has no Raft members
+
+
+def stop_earlier_epoch(node: str, cluster: str, uid: str) -> None:
+    """Stop the member that runs on a node if its epoch is earlier than that of ``uid``."""
+    about = call_system(node, ("about", cluster), None)[1]
+    if is_mapping(about) and about["term"] is not None and supersedes(uid, about["birth"].uid):
+        LOG.warning("%r was recovered without its member on %s, which has to stop", cluster, node)
+        if call_system(node, ("supersede", cluster, uid), None)[1] == UNKNOWN:
+            manage(node, "stop", cluster)  # on otpy 0.3, where the data stays in the store
 
 
 class SystemState:
@@ -253,9 +282,20 @@ class SystemState:
             answer = self.start(one)
             if answer != "ok":
                 self.report_stopped(one.config.cluster, f"does not start: {answer}")
-        self.declared = frozenset(options.joining)
-        self.members.forming.update(dict.fromkeys(options.joining, "this node has just started"))
-        self.joining = [spawn(run, link=True, green=True) for run in options.joining.values()]
+        self.aside = Problem(node, LOG, "raft_superseded", SERVER)
+        self.check_aside()
+        self.declared = options.joining
+        self.joining: dict[Pid, str] = {}
+        for cluster in self.declared:
+            self.join(cluster)
+
+    def join(self, cluster: str) -> None:
+        """Begin the work for a ``ClusterSpec``, in place of any that is under way."""
+        for pid in [pid for pid, name in self.joining.items() if name == cluster]:
+            del self.joining[pid]
+            process.exit(pid, SHUTDOWN)
+        self.members.forming[cluster] = "this node has just started"
+        self.joining[spawn(self.declared[cluster], link=True, green=True)] = cluster
 
     def not_running(self, cluster: str) -> Problem:
         """Return the problem of a member that has data and cannot run."""
@@ -342,7 +382,7 @@ class SystemState:
         member = self.members.table.get(cluster)
         if member is not None:
             began, members = member.raft.log.memberships[-1]
-            if began > index and member.raft.me in members.names:
+            if began > position_of(member.epochs, index) and member.raft.me in members.names:
                 return "already_member"
         if cluster in self.known:
             self.members.removed.add(cluster)
@@ -356,8 +396,56 @@ class SystemState:
         self.manage("stop", cluster)
         return self.manage("restart" if member.raft.term else "delete", cluster)
 
+    def shrink(self, cluster: str) -> Any:
+        """Restart a member as the only one of a new epoch; after a failure, as it was."""
+        if self.running(cluster) is None:
+            return "noproc"
+        self.manage("stop", cluster)
+        name, now = self.known[cluster][1].name, self.node.clock.wall()
+        try:
+            copy = Backup.of(self.disk, cluster)
+            self.disk.ask(lambda: copy.begin_epoch(self.disk.store, cluster, name, now))
+        except RaftStoreError as error:
+            LOG.error("the Raft cluster %r is not shrunk: %s", cluster, error)
+            self.manage("restart", cluster)
+            return str(error)
+        LOG.warning("the Raft cluster %r begins a new epoch with this member alone", cluster)
+        return self.manage("restart", cluster)
+
+    def supersede(self, cluster: str, uid: str) -> None:
+        """Move a member out of the store into a backup, if ``uid`` is that of a later epoch."""
+        if cluster not in self.known or not supersedes(uid, self.known[cluster][0].uid):
+            return
+        self.manage("stop", cluster)
+        why = "has stopped, because the cluster was shrunk or restored without it"
+        self.report_stopped(cluster, why)
+        name = f"{quote(cluster, safe='')[:100]}-{self.rng.getrandbits(32):08x}"
+        try:
+            self.disk.store.set_aside(name, Backup.of(self.disk, cluster).encode())
+        except (RaftStoreError, OSError) as error:
+            self.report_stopped(cluster, f"{why}. Its data stays in the store: {error}")
+            return
+        self.manage("delete", cluster)
+        self.members.removed.add(cluster)
+        if not self.aside.is_open:
+            self.check_aside()
+        if cluster in self.declared:
+            self.join(cluster)
+
+    def check_aside(self) -> None:
+        """Report the backups of superseded members until somebody has moved them away."""
+        if kept := self.disk.store.kept_aside():
+            self.aside.report(
+                "a Raft cluster was shrunk or restored without this node, whose data may have "
+                f"answered commands that the cluster lacks. Check and move away {', '.join(kept)}"
+            )
+            process.send_after(current().pid, "check_aside", ASIDE_INTERVAL)
+        else:
+            self.aside.clear()
+
     def create(self, config: MemberConfig, identity: Identity | None = None) -> Any:
-        """Make a member, unless there is data of one."""
+        """Make a member, unless there is data of one that no recovery has superseded."""
+        self.supersede(config.cluster, config.uid)
         store = self.disk.store
         try:
             if self.disk.ask(lambda: store.read(config.cluster)) is not None:

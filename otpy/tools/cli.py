@@ -28,6 +28,8 @@ def main(argv: list[str] | None = None) -> int:
         return look(words[0], words[1:])
     from importlib.metadata import version
 
+    from otpy.tools import _backup
+
     parser = BaseParser(prog="otpy", description="Erlang/OTP's way of building systems, in Python.")
     parser.add_argument("--version", action="version", version=f"otpy {version('otpy-actors')}")
     commands = parser.add_subparsers(dest="command", required=True)
@@ -49,7 +51,10 @@ def main(argv: list[str] | None = None) -> int:
     commands.add_parser("cron", help="list, explain, run or pause cron jobs")
     for name, about in LOOKS.items():
         commands.add_parser(name, help=about)
+    _backup.add_commands(commands)
     options = parser.parse_args(words)
+    if options.command in ("backup", "restore"):
+        return _backup.run_command(options)
     from otpy.tools.demo import run
 
     return run(keep=options.keep, plain=options.plain)

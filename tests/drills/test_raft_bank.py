@@ -5,6 +5,7 @@ also outlasts the time-outs of the mesh and is repeated.
 """
 
 import re
+import shutil
 import time
 from collections import Counter
 from contextlib import suppress
@@ -43,6 +44,18 @@ class Form:
 )
 def form(request):
     return request.param
+
+
+def answers_of(journal, accounts):
+    """Check that the accounts fit the journal; return the right answer to each request in it."""
+    expected, answers = [(0, 0)] * ACCOUNTS, {}
+    for number, cents in journal:
+        assert abs(cents) == 100 + number % 97
+        balance, bookings = expected[number % ACCOUNTS]
+        expected[number % ACCOUNTS] = balance + cents, bookings + 1
+        answers[number] = cents, balance + cents
+    assert accounts == expected
+    return answers
 
 
 class Bank:
@@ -108,13 +121,7 @@ class Bank:
         tally.check(failed=None, exits=exits, pause=pause, named="bank|no node")
         if self.form.is_strict:
             assert [one for one in tally.failed if not re.search(errors, one.answer)] == []
-        expected, answers = [(0, 0)] * ACCOUNTS, {}
-        for number, cents in journal:
-            assert abs(cents) == 100 + number % 97
-            balance, bookings = expected[number % ACCOUNTS]
-            expected[number % ACCOUNTS] = balance + cents, bookings + 1
-            answers[number] = cents, balance + cents
-        assert accounts == expected
+        answers = answers_of(journal, accounts)
         answered = {one.number: one for one in self.clients.requests if one.outcome == "answered"}
         assert [one for one in answered.values() if one.answer != answers[one.number]] == []
         last_sent = 0.0
@@ -269,6 +276,39 @@ def test_a_damaged_disk_is_refused_at_every_restart_until_it_is_replaced(drill, 
         d.replace(host)
         bank.await_vote(host)
     bank.audit(NONE, FAILOVER, exits=None)
+
+
+@NAMES
+def test_a_restore_after_all_disks_are_lost(drill, form, new_names, tmp_path):
+    bank = Bank(drill, form, new_names=new_names)
+    d, file = bank.d, str(tmp_path / "bank.backup")
+
+    def otpy(*words):
+        done = d.otpy(*words)
+        assert done.returncode == 0, done.stderr
+
+    def lose_disks_and_restore():
+        for host in d.hosts:
+            shutil.rmtree(d.disk(host))
+        otpy("restore", file, str(d.disk("b")), "--name", d.node("b"))
+        gap.append(time.monotonic())
+
+    bank.clients.wait(3 * form.answers)
+    gap = [time.monotonic()]  # only the commands from the backup to the restore may be lost
+    otpy("backup", "bank", file)
+    bank.a_while()
+    d.kill(during=lose_disks_and_restore)
+    bank.await_vote("b")
+    d.kill("b", bank.a_while)
+    d.settle()
+    bank.clients.stop()
+    bank.leader()
+    journal, accounts = eventually(bank.equal_books, PATIENT)
+    answers = answers_of(journal, accounts)
+    assert len(answers) == len(journal)
+    for one in bank.clients.requests:
+        if one.outcome == "answered" and (one.number in answers or not gap[0] < one.ended < gap[1]):
+            assert one.answer == answers.get(one.number)
 
 
 @pytest.mark.first_tier

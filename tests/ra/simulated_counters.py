@@ -17,10 +17,10 @@ class Counters:
         self.stores = {name: ra.MemoryStore() for name in node_names(size)}
         self.specs = [] if spec is None else [ra.ClusterSpec("counter", Counter, spec)]
         self.timings = ra.Timings(**TIMINGS, **timings)
-        self.sim = simulated(size, self._start)
+        self.sim = simulated(size, self.start)
         self.sim.let_pass(0.1)
 
-    def _start(self):
+    def start(self):
         ra.start(self.stores[self_pid().node], timings=self.timings, clusters=self.specs)
 
     def do(self, function, *args, on=A, **options):

@@ -198,3 +198,15 @@ def read_values(file: str) -> None:
     for found in (stored, decode_exact(encode_stored(stored))):
         assert found == values()
         assert found[0] is found[1]
+
+
+def write_backup(first: str, target: str) -> None:
+    ra.start(ra.MemoryStore())
+    ra.start_cluster("elections", ra.Elections, [node.self_()])
+    ra.process_command("elections", ("take", "before", "ann", None), once=("ann", 1))
+    ra.backup("elections", first)
+    gen_server.stop("ra")
+    ra.restore(first, store := ra.MemoryStore(), node.self_())
+    ra.start(store)
+    ra.process_command("elections", ("take", "after", "bob", None))
+    ra.backup("elections", target)

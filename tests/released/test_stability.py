@@ -20,6 +20,7 @@ SAMPLES = {
     "Raft's progress file | 1 | 0.3": "otpy-raft-progress-1 */raft.zip",
     "the identities of Raft members | none | 0.3": "otpy-raft-progress-1 */raft-cluster.zip",
     "the mark of a Raft member whose state differs | none | 0.3": "*/raft-cluster.zip",
+    "Raft's backups, and the epochs of a recovered cluster | 1 | 0.4": "otpy-raft-backup-1",
     "elections and cron's ledger in Raft | machine version 0 | 0.2": "otpy-raft-2-* */raft.zip",
     "cron's ledger in SQLite | 1 | 0.2": "otpy-cron-1.db */cron",
     "cron's ledger in PostgreSQL | 1 | 0.2": "otpy-postgres-1.sql */postgres.sql",

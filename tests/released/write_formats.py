@@ -95,6 +95,13 @@ def raft_cluster(target: Path, temporary: Path) -> None:
     pack(data, target)
 
 
+def raft_backup(target: Path, temporary: Path) -> None:
+    """A backup of elections, with a holder from before a restore and one from after it."""
+    member, first = start(temporary), str(temporary / "first")
+    member.ask("stored_shop:write_backup", first, str(target))
+    member.stop()
+
+
 def default_ledger(target: Path, temporary: Path) -> None:
     """The folder ``~/.otpy/cron``, with the ledger of the jobs in ``/srv/shop``."""
     member = start(temporary)
@@ -216,6 +223,7 @@ WRITERS = {
     "mysql.sql": mysql_tables,
     "nodes": directory_of_nodes,
     "postgres.sql": postgres_tables,
+    "raft.backup": raft_backup,
     "raft-cluster.zip": raft_cluster,
     "raft.zip": raft_member,
     "redis.json": redis_keys,

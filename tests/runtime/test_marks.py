@@ -458,7 +458,8 @@ OWN_WORK = {
     *("horde._runner.Runner.terminate", "inspection.cluster.Cluster.trace"),
     *(f"peer._controller.Controller.{name}" for name in ("handle_call", "handle_cast")),
     *("observer.tracing.Trace.__init__", "ra._health.check", "ra._peers.connect"),
-    *("ra._system.SystemState.__init__", "ra._system.SystemState.start"),
+    *("ra._system.SystemState.join", "ra._system.SystemState.start"),
+    "ra._system.System.handle_info",
     *("ra._transfers.Transfers.send", "ra._worker.SimulatedWorker.start"),
     *("testing._cluster_node._serve", "testing._drill_node.start"),
 }

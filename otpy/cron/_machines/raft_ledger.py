@@ -10,6 +10,7 @@
 from dataclasses import dataclass, field
 from typing import Any
 
+from otpy.ra._machines.epochs import LEAP
 from otpy.ra._machines.user_machine import Machine, Meta
 
 LOCK_TIME = 5.0  # seconds after which a transaction that has not ended loses the lock
@@ -50,6 +51,10 @@ class RaftLedger(Machine[Tables]):
             case ("begin", who, version):
                 if state.holder not in ("", who) and meta.time < state.until:
                     return state, "locked"
+                # After a recovery the version jumps with the term, because a copy may have rows
+                # that the cluster has lost.
+                if meta.term > max(LEAP, state.version):
+                    state.version, state.recent = meta.term, []
                 missed = state.version - version
                 if not 0 <= missed <= len(state.recent):
                     return state, "behind"

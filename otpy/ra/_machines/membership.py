@@ -160,14 +160,6 @@ class Members(Replication):
         self.match_peers()
         return index
 
-    def continue_alone(self) -> None:
-        """Make the member the only one, because a majority of the others is lost permanently.
-
-        The entry has a term of its own, so no other log can have another entry in its place.
-        """
-        self.follow(self.term + 1)
-        self.append([(self.term, MEMBERS, pack(Membership((self.me,))))])
-
     def match_peers(self) -> None:
         """Keep a record of each other member, and of no one else."""
         if self.matched is self.log.members:

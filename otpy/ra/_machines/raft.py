@@ -160,13 +160,6 @@ class Raft(Elections, Reads, Members, Snapshots, HandOver):
             self.ask_before()
         return self.settle()
 
-    def alone(self, now: float, draw: float) -> list[Effect]:
-        """Go on as a cluster of one member. Only an operator can know that this is right."""
-        self.event(now, draw)
-        self.continue_alone()
-        self.ask_before()
-        return self.settle()
-
     def peer_down(self, name: str, now: float, draw: float) -> list[Effect]:
         """Note that a member is gone. A dead leader is replaced without a timeout."""
         self.event(now, draw)

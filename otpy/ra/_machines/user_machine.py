@@ -38,6 +38,7 @@ from otpy.ra._machines.commands import BOOKKEEPING, Command, marked, unmarked
 from otpy.ra._machines.commands import read_command as read_command
 from otpy.ra._machines.commands import write_command as write_command
 from otpy.ra._machines.comparison import Unconfirmed
+from otpy.ra._machines.epochs import Epochs, index_of
 from otpy.ra._machines.messages import pack
 from otpy.ra._machines.verdicts import Kept, Verdicts
 from otpy.terms.errors import BadArgument, NotSendable
@@ -61,7 +62,8 @@ KEPT_SOURCES = 1000  # senders of commands whose pids are kept in both forms
 class Meta(msgspec.Struct, frozen=True):
     """The facts that ``apply`` gets with a command, the same on every member and in every replay.
 
-    ``time`` is that of the leader that took the command, in seconds since 1970.
+    ``time`` is that of the leader that took the command, in seconds since 1970. ``index`` and
+    ``term`` jump ahead at a forced shrink or a restore.
     """
 
     index: int
@@ -494,6 +496,7 @@ class Replicated:
         self.since: list[tuple[int, int, Command]] = []  # commands after ``saved``
         self.failed: dict[int, str] = {}  # the errors among them, by index
         self.sources: dict[bytes, Any] = {}
+        self.epochs: Epochs = ()
         if config is not LATER:
             self.begin(config)
 
@@ -677,11 +680,12 @@ class Replicated:
         source = self.sources.get(command.source)
         if source is None and command.source:
             source = self._source(command.source)
+        seen = index_of(self.epochs, index) if self.epochs else index
         effects: Sequence[MachineEffect] = ()
         returned = False
         try:
             result: Any = machine.apply(
-                Meta(index, term, command.time, version, source), value, self.state
+                Meta(seen, term, command.time, version, source), value, self.state
             )
             returned = True
             if result.__class__ is tuple and len(result) == 2:  # as for most commands

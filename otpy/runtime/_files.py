@@ -1,0 +1,37 @@
+"""Files that survive a power cut."""
+
+import os
+import sys
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+
+
+def write_new(path: Path, data: bytes) -> None:
+    """Create a private file that is whole or absent. Raises ``OSError``, also if it exists."""
+    with tempfile.NamedTemporaryFile(dir=path.parent, prefix=".otpy-") as draft:
+        draft.write(data)
+        draft.flush()
+        sync_file(draft.fileno())
+        os.link(draft.name, path)  # unlike a rename, it fails if the file exists
+    sync_folder(path.parent)
+
+
+def sync_file(descriptor: int) -> None:
+    """Sync an open file to the disk."""
+    if sys.platform == "darwin":  # where ``fsync`` leaves the data in the cache of the drive
+        import fcntl
+
+        with suppress(OSError):  # not every file system has it
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+            return
+    os.fsync(descriptor)
+
+
+def sync_folder(directory: Path) -> None:
+    """Sync the entries of a directory to the disk."""
+    entry = os.open(directory, os.O_RDONLY)
+    try:
+        sync_file(entry)
+    finally:
+        os.close(entry)
