@@ -9,11 +9,19 @@ from pathlib import Path
 
 def write_new(path: Path, data: bytes) -> None:
     """Create a private file that is whole or absent. Raises ``OSError``, also if it exists."""
-    with tempfile.NamedTemporaryFile(dir=path.parent, prefix=".otpy-") as draft:
-        draft.write(data)
-        draft.flush()
-        sync_file(draft.fileno())
-        os.link(draft.name, path)  # unlike a rename, it fails if the file exists
+    descriptor, draft = tempfile.mkstemp(dir=path.parent, prefix=".otpy-")
+    try:
+        with open(descriptor, "wb") as file:
+            file.write(data)
+            file.flush()
+            sync_file(descriptor)
+        try:
+            os.link(draft, path)  # unlike a rename, it fails if the file exists
+        except OSError:  # many network drives have no hard links; a crash may leave it empty there
+            path.touch(0o600, exist_ok=False)
+            os.replace(draft, path)
+    finally:
+        Path(draft).unlink(missing_ok=True)
     sync_folder(path.parent)
 
 

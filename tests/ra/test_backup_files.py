@@ -139,3 +139,14 @@ def test_members_on_0_3_are_stopped_with_their_data_and_join_after_an_upgrade(pr
     assert Backup.decode(Path(problem.split()[-1]).read_bytes(), "").stored.entries
     programs.ask("a", f"ra.add_member('shop', {B!r}, timeout=60.0)")
     programs.awaits("b", ["kept"])
+
+
+def test_a_drive_without_hard_links_gets_the_file_and_keeps_it(tmp_path, monkeypatch):
+    def refuse(*paths):
+        raise PermissionError
+
+    monkeypatch.setattr(os, "link", refuse)
+    write_new(tmp_path / "copy", b"first")
+    with pytest.raises(FileExistsError):
+        write_new(tmp_path / "copy", b"second")
+    assert [one.read_bytes() for one in tmp_path.iterdir()] == [b"first"]
