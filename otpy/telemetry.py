@@ -432,6 +432,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
         "The member applies no commands: it lacks code, or its state differs",
     ),
     "raft_version": ("the cluster", "The conversion to a new version of the machine has raised"),
+    "raft_differs": ("the cluster", "The member's state has lately differed from another's"),
     "raft_unstorable": ("the cluster", "The state cannot be encoded, so the log grows"),
     "raft_shared_objects": (
         "the cluster",

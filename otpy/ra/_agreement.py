@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from otpy import gen_server, process
-from otpy.distribution._outdated import is_outdated
 from otpy.ra._alarm import Alarm
 from otpy.ra._applier_messages import HandOver
 from otpy.ra._machines.commands import marked
@@ -39,6 +38,7 @@ ASK_INTERVAL = 0.05  # seconds between two questions for the settled index, unle
 STATUS_TIMEOUT = 0.5  # seconds for which a status of another member is waited for
 RETRY_INTERVAL = 1.0  # seconds after which a stopped member tries again, at least
 COPY_AFTER = 10.0  # seconds after which a stopped member asks for the leader's state, at least
+HAND_OVER_TIMEOUT = 2.0  # seconds for which a leader whose state differs looks for a better one
 PAUSE_FACTOR = 50  # a comparison or a retry is followed by a pause this many times as long
 QUIET_AFTER = 0.2  # seconds without a command after which a cluster is quiet
 BUSY_BATCH = 64  # entries that a follower gets together only in a busy cluster
@@ -56,7 +56,8 @@ class Status(msgspec.Struct, frozen=True):
     stopped: bool = False
     wants: int | None = None  # an answer, as soon as this entry is settled
     wants_copy: bool = False
-    digest: Digest | None = None
+    # otpy 0.3 computes its digests differently, so neither release may read those of the other.
+    digest: Digest | None = msgspec.field(default=None, name="value_digest")
 
 
 read_status = msgspec.msgpack.Decoder(Status).decode
@@ -126,15 +127,14 @@ class Agreement:
                 self.retry_at = ended + max(RETRY_INTERVAL, PAUSE_FACTOR * (ended - now))
                 if not self.term and self.applying.leader is not None:
                     self.send(self.applying.leader, wants=self.applying.replicated.index + 1)
-        if now >= checks.judge_at:
-            checks.end_round()
+        checks.check(now)
         if self.stopped:
             self.seek_help(now)
         if self.term:
             self.upgrade()
             checks.compare_if_due(now)
         self.applying.advance()
-        self.alarm.set(min(self.retry_at, checks.judge_at))
+        self.alarm.set(min(self.retry_at, checks.judge_at, checks.clear_at))
 
     # Messages.
 
@@ -151,10 +151,6 @@ class Agreement:
     def hear(self, message: Sequence[Any]) -> None:
         """Handle a message of another member."""
         match message:
-            case ("ra_digest", _, str(member), int(index), int(checksum)):
-                if self.applying.replicated.format == 1 and not is_outdated(self.node, member):
-                    self.applying.checks.comparison.add(member, Digest(index, checksum))
-                    self.applying.checks.judge_state(complete=False)
             case ("ra_status", _, _, bytes(data)):
                 try:
                     status = read_status(data)
@@ -178,6 +174,8 @@ class Agreement:
         if self.term:
             if status.wants == 0:  # it has just started, or found this leader
                 applying.checks.start_over()
+            if before and before.stopped and not status.stopped:
+                applying.checks.compared = 0
             if status.stopped and not self.stopped and not (before and before.stopped):
                 self.record_settled()
             if status.wants_copy and not self.stopped and not applying.checks.in_doubt:
@@ -268,7 +266,8 @@ class Agreement:
             for member in [one for one, index in self.wanted.items() if index <= known]:
                 del self.wanted[member]
                 self.send(member)
-        if self.term and (self.alarm.ref is None or self.stopped):
+        no_check_soon = self.alarm.at >= self.applying.checks.clear_at
+        if self.term and (no_check_soon or self.stopped):
             self.alarm.set(self.next_check())
 
     def next_check(self) -> float:
@@ -336,28 +335,23 @@ class Agreement:
 
     # Stopping.
 
-    def stop(self, index: int, why: str, retries: bool = True) -> None:
-        """Apply nothing from an entry on, and say why."""
+    def stop(self, index: int, why: str, copy_after: float | None = None) -> None:
+        """Apply nothing from an entry on, and say why. With ``copy_after``, only a copy helps."""
         applying, now = self.applying, self.node.clock.now()
         first, self.stopped = not self.stopped, f"stopped at the entry {index}: {why}"
         applying.activity.stopped = self.stopped
         text = f"The member of the Raft cluster {applying.cluster!r} has {self.stopped}"
         stopped_problem(self.node, applying.cluster).report(text, logging.ERROR)
-        if not retries:
-            self.retry_at = self.copy_at = float("inf")
+        if copy_after is not None:
+            self.retry_at, self.copy_at = float("inf"), now + copy_after
         elif self.retry_at == float("inf"):
             self.retry_at = now + RETRY_INTERVAL
         if first:
-            self.copy_at = now + self.copy_after if retries else float("inf")
+            self.copy_at = now + (copy_after or self.copy_after)
             applying.answer_waiting()
             self.send(None)
             self.alarm.set(now)
         self.alarm.set(self.retry_at)
-
-    def want_copy(self) -> None:
-        """Ask for the leader's state soon, when the leader has judged its own."""
-        self.copy_at = self.node.clock.now() + STATUS_TIMEOUT
-        self.alarm.set(self.copy_at)
 
     def go_on(self) -> None:
         """Note that the member applies commands again."""
@@ -376,9 +370,15 @@ class Agreement:
         voters = applying.addresses.nodes_of(applying.members.voters)
         able = [name for name, one in self.statuses.items() if name in voters and not one.stopped]
         if self.term:
+            waited = now - max(self.led_since, self.hand_over_at)
             if able and now >= self.hand_over_at and not self.results.is_failing:
                 self.tries, self.hand_over_at = self.tries + 1, now + RETRY_INTERVAL
                 gen_server.cast(applying.member, HandOver(sorted(able)[self.tries % len(able)]))
+                if applying.diverged:  # a member that has ended since must not count as able
+                    self.statuses.clear()
+                    self.send(None, wants=0)
+            elif applying.diverged and waited >= HAND_OVER_TIMEOUT:
+                applying.checks.keep_own_state()
         elif applying.leader is not None and now >= self.copy_at:
             self.tries += 1
             pause = STATUS_TIMEOUT if applying.diverged else self.copy_after

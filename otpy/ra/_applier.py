@@ -324,7 +324,7 @@ class Applying:
 
     def send_copy(self, member: str) -> None:
         """Send the state to a member that has stopped."""
-        if self.replicated.format == 2 and (data := self.copies.saved()) is not None:
+        if (data := self.copies.saved()) is not None:
             copy = pack((self.replicated.index, self.term, pack(self.members), data))
             to = At(self.cluster, member)
             self.backlog.send(member, send_if_connected, to, ("ra_copy", self.uid, copy))
@@ -347,7 +347,8 @@ class Applying:
         """Load the leader's state, now that the own log has its last entry."""
         self.offered = None
         needed = self.agreement.stopped and not self.agreement.term
-        if needed and copy.index > max(self.replicated.index, self.unread_index):
+        least = self.replicated.index if self.diverged else self.replicated.index + 1
+        if needed and copy.index >= least and copy.index > self.unread_index:
             try:
                 self.load(copy)
             except (DecodeError, MachineTooOld):
@@ -482,7 +483,8 @@ class Applying:
                 if self.diverged:
                     break
             if index >= self.copies.due:
-                self.copies.copy_state(compare=True)
+                self.copies.copy_state()
+                self.checks.compare_if_due(clock(), anyway=True)
             now = clock()
             if now - activity.began > SLOW_COMMAND:
                 activity.note((index, data), now - activity.began)
@@ -544,19 +546,6 @@ class Applying:
                 type(self.replicated.machine).__qualname__,
             )
 
-    def diverge(self, index: int, why: str, heals: bool = False) -> None:
-        """Stop, because the state is wrong. ``heals``: until the leader has sent its own."""
-        self.diverged = True
-        self.copies.forget(self.replicated.index)
-        if heals:
-            why += ". The member goes on from the leader's state as soon as it can read that"
-        else:
-            replace = f"ra.replace_member({self.cluster!r}, {self.node.name!r})"
-            why += f". Correct the code and restart this node, or call on another node: {replace}"
-        self.agreement.stop(index, why, retries=False)
-        if heals:
-            self.agreement.want_copy()
-
     def follow_up(self, command: Command, outcome: Outcome, leads: bool, new: bool) -> None:
         """Carry out the effects of a command, and what follows from its kind."""
         kind = command.kind
@@ -579,7 +568,7 @@ class Applying:
     def check_verdict(self, index: int) -> None:
         """Stop if this member has applied a command that a later leader has declared failed."""
         if not self.results.accept_verdict(index):
-            self.diverge(index, "it has applied the command, which has failed on a later leader")
+            self.checks.stop(index, "It has applied a command that has failed on a later leader")
 
     def note_conversion(self, reply: Any) -> None:
         """Report it if ``apply`` has raised on ``NewVersion``."""

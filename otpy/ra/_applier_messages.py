@@ -78,13 +78,6 @@ class HandOver:
     to: str
 
 
-@dataclass(frozen=True, slots=True)
-class Outvoted:
-    """Ask the own member to end, because a majority has another state after this entry."""
-
-    index: int
-
-
 @dataclass(slots=True)
 class Taken:
     """The state after ``index`` as bytes, for the member."""

@@ -1,7 +1,6 @@
 """The snapshots and checkpoints that an applier takes of its state."""
 
 import logging
-import zlib
 from typing import TYPE_CHECKING
 
 from otpy import gen_server
@@ -38,17 +37,12 @@ class Copies:
         entries = self.applying.snapshot_entries
         self.due, self.weight = (index // entries + 1) * entries, weight
 
-    def copy_state(self, compare: bool = False) -> None:
-        """Take a snapshot, or a checkpoint if the machine keeps its log.
-
-        ``compare``: all members do so at the same index, and compare what they have.
-        """
-        keeps_log = self.replicated.machine.keeps_log
-        data = self.take_checkpoint() if keeps_log else self.take_snapshot()
-        if compare and self.replicated.format == 2:
-            self.applying.checks.compare_if_due(self.node.clock.now(), anyway=True)
-        elif compare and data is not None:
-            self.applying.checks.share_checksum(self.replicated.index, zlib.crc32(data))
+    def copy_state(self) -> None:
+        """Take a snapshot, or a checkpoint if the machine keeps its log."""
+        if self.replicated.machine.keeps_log:
+            self.take_checkpoint()
+        else:
+            self.take_snapshot()
 
     def copy_as_wanted(self) -> None:
         """Take the copies that the machine has asked for, one for many requests."""
@@ -81,8 +75,7 @@ class Copies:
             problem.report(
                 f"The state of the Raft cluster {self.cluster!r} holds one object in several "
                 "places. In the format of otpy 0.2, a restart makes separate objects of "
-                "it, so the members' states may come to differ. Upgrade and start all members, "
-                "and then call ra.replace_member for each that stops"
+                "it, so the members' states may come to differ. Upgrade and start all members"
             )
         else:
             problem.clear()
@@ -99,7 +92,7 @@ class Copies:
                 logging.ERROR,
             )
 
-    def take_snapshot(self) -> bytes | None:
+    def take_snapshot(self) -> None:
         """Give the member a copy of the state, which replaces the log up to here."""
         self.count_from(self.replicated.index)
         data = self.saved()
@@ -107,15 +100,14 @@ class Copies:
             self.covered = self.replicated.index
             gen_server.cast(self.applying.member, Taken(self.covered, data))
             self.forget(self.covered)
-        return data
 
-    def take_checkpoint(self, again: bool = False) -> bytes | None:
+    def take_checkpoint(self, again: bool = False) -> None:
         """Write a copy of the state beside the log; ``again``: even if there is one already."""
         index = self.replicated.index
         if self.replicated.machine.keeps_log:  # for other machines only a snapshot counts
             self.count_from(index)
         if index <= self.covered and not again:
-            return None
+            return
         data = self.saved()
         if data is not None:
             one = Snapshot(index, self.applying.term, self.applying.members, data)
@@ -125,7 +117,6 @@ class Copies:
                 self.covered = index
             except OSError as error:  # a full disk: the log has it all
                 LOG.warning("%s: no checkpoint at %d: %s", self.cluster, index, error)
-        return data
 
     def release(self, cursor: int) -> None:
         """Make the latest checkpoint up to an index the snapshot."""

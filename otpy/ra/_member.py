@@ -41,7 +41,6 @@ from otpy.ra._applier_messages import (
     FailCommand,
     HandOver,
     Lead,
-    Outvoted,
     Query,
     ReadEntries,
     Taken,
@@ -273,8 +272,6 @@ class Member(GenServer["MemberState"]):
                 state.event(request)
             case HandOver(node) if state.raft.takes_commands:
                 state.do("transfer", None, state.addresses.name_of(node))
-            case Outvoted(index):
-                return Stop(("differs", index))
             case Pipeline(body, sender, correlation):
                 state.pipeline(Piping(body, sender, correlation))
             case AuxCommand():
@@ -298,7 +295,7 @@ class Member(GenServer["MemberState"]):
                 if awaited > state.applied:
                     state.awaited = max(state.awaited, awaited)
                     state.catch_up()
-            case (str("ra_copy" | "ra_digest"), state.uid, *_):
+            case (str("ra_copy"), state.uid, *_):
                 state.send_to_applier(message)
             case (str("ra_here"), state.uid, str(name), str(node), (int(at), float(time)), asks):
                 if not state.locate(name, node, (at, time), asks):

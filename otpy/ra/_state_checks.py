@@ -4,16 +4,16 @@ The leader begins a comparison by sending its digest. ``ra/_machines/comparison.
 by which each member judges its own state.
 """
 
+import logging
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from otpy import gen_server, process
 from otpy.distribution.codec import DecodeError, common_fingerprint
 from otpy.ra._agreement import PAUSE_FACTOR, QUIET_AFTER, STATUS_TIMEOUT
-from otpy.ra._applier_messages import Outvoted
-from otpy.ra._machines.comparison import Comparison, Digest, Finding
+from otpy.ra._machines.comparison import Comparison, Digest
 from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
 from otpy.terms.errors import NotSendable
-from otpy.terms.names import At
 
 if TYPE_CHECKING:
     from otpy.ra._applier import Applying
@@ -23,12 +23,15 @@ COMPARE_INTERVAL = 0.5  # seconds between two comparisons of states, at least
 BUSY_INTERVAL = 2.0  # seconds that are added to this while commands arrive
 SLOW_DIGEST = 0.1  # seconds; such a state is compared in a quiet cluster and at snapshots only
 LARGE_STATE = 8 << 20  # bytes of a snapshot from which on that is expected
+MAX_COPY_PAUSE = 30.0  # seconds that a member whose state differs again waits for a copy, at most
+CLEAR_AFTER = 60.0  # seconds of equal states after which a difference is no problem, at least
 
 # The causes of states that differ.
 NOT_DETERMINISTIC = (
-    "Either its machine is not deterministic (random numbers, a clock, the order of a set?), or it "
-    "was changed without a new version"
+    "Either a query has changed a state, or the machine is not deterministic (random numbers, a "
+    "clock, the order of a set?), or it was changed without a new version"
 )
+CHANGED_OUTSIDE = "A query or a callback has changed it, so this leader has built it again"
 OTHER_CODE = (
     "It has applied commands with other code than the leader that answered them. Does apply "
     "ignore a command that it does not know? It should raise"
@@ -46,15 +49,19 @@ class StateChecks:
         "agreement",
         "applying",
         "asked",
+        "clear_at",
         "compare_at",
         "compare_index",
         "compared",
         "comparison",
+        "copy_pause",
         "digest_cost",
         "fields",
         "judge_at",
+        "judged",
         "leave_out",
         "node",
+        "problem",
         "round",
         "suspect",
     )
@@ -71,6 +78,9 @@ class StateChecks:
         self.fields: frozenset[str] | None = None  # of the own state, if a round has shown them
         self.digest_cost = 0.0
         self.compare_at, self.judge_at = float("-inf"), float("inf")
+        self.judged = False  # a round has ended since a member or the leader has changed
+        self.problem = Problem(self.node, LOG, "raft_differs", applying.cluster)
+        self.copy_pause, self.clear_at = STATUS_TIMEOUT, float("inf")
 
     @property
     def is_quick(self) -> bool:
@@ -81,11 +91,19 @@ class StateChecks:
     @property
     def in_doubt(self) -> bool:
         """True if the state of this leader may be wrong, and a comparison is about to tell."""
-        return self.suspect and (not self.compared or self.judge_at != float("inf"))
+        return self.suspect and not self.judged
+
+    def check(self, now: float) -> None:
+        """End the round or the problem if that is due."""
+        if now >= self.judge_at:
+            self.end_round()
+        if now >= self.clear_at:
+            self.copy_pause, self.clear_at = STATUS_TIMEOUT, float("inf")
+            self.problem.clear()
 
     def start_over(self) -> None:
         """Compare again, and with all fields, because a member or the leader has changed."""
-        self.compared, self.leave_out = 0, ()
+        self.compared, self.leave_out, self.judged = 0, (), False
 
     def begin_term(self) -> None:
         """Compare before the first command if the new leader has unconfirmed ones."""
@@ -100,7 +118,8 @@ class StateChecks:
         replicated = applying.replicated
         if not applying.leads or self.agreement.stopped or self.compared == replicated.index:
             return
-        if replicated.format == 1 or len(applying.nodes) == 1:
+        if len(applying.nodes) == 1:
+            self.note_agreement()
             self.compared, self.compare_at = replicated.index, now + COMPARE_INTERVAL
             return
         due, quiet_at = self.compare_at, applying.progress_at + QUIET_AFTER
@@ -115,14 +134,15 @@ class StateChecks:
             return
         self.begin_round()
 
-    def begin_round(self) -> None:
+    def begin_round(self, checked: bool = False) -> None:
         """Send the leader's digest, which asks for those of the others."""
+        before = self.round
         self.end_round()
-        if self.agreement.stopped:
+        if self.agreement.stopped or self.round != before:  # the end of a round may begin the next
             return
         self.compared, self.round = self.applying.replicated.index, self.round + 1
         self.comparison, self.asked = Comparison(), (self.round, self.leave_out)
-        self.share_digest()
+        self.share_digest(checked)
         self.compare_at = self.node.clock.now() + max(
             COMPARE_INTERVAL, PAUSE_FACTOR * self.digest_cost
         )
@@ -131,9 +151,9 @@ class StateChecks:
         """Judge by the digests that have arrived, if the member still waits for others."""
         if self.judge_at != float("inf"):
             self.judge_at = float("inf")
-            self.judge_state(complete=True)
+            self.judge_state()
 
-    def share_digest(self) -> None:
+    def share_digest(self, checked: bool = False) -> None:
         """Send all members the digest of the present state."""
         applying, began = self.applying, self.node.clock.now()
         replicated, self.compare_index = applying.replicated, 0
@@ -160,18 +180,12 @@ class StateChecks:
             number,
             leave_out,
             self.fields is not None and self.fields.isdisjoint(leave_out),
+            checked,
         )
         self.agreement.send(None, digest=digest)
         self.comparison.add(self.node.name, digest)
         self.judge_at = self.node.clock.now() + STATUS_TIMEOUT + 2 * self.digest_cost
-        self.judge_state(complete=False)
-
-    def share_checksum(self, index: int, checksum: int) -> None:
-        """Send all members the checksum of a snapshot in format 1, this one included."""
-        applying = self.applying
-        about = ("ra_digest", applying.uid, self.node.name, index, checksum)
-        for name in applying.nodes:
-            process.send(At(applying.cluster, name), about, nosuspend=True)
+        self.judge_state()
 
     def note_digest(self, member: str, digest: Digest) -> None:
         """Take the digest of another member. The leader's asks for the own one."""
@@ -187,7 +201,7 @@ class StateChecks:
                 self.share_digest()
             elif digest.index > applying.replicated.index:
                 self.compare_index = digest.index
-        self.judge_state(complete=False)
+        self.judge_state()
         if applying.leads and self.comparison.round == self.round:
             self.choose_fields()
 
@@ -200,19 +214,22 @@ class StateChecks:
         elif len(digests) == len(self.applying.nodes) and all(d.whole for d in digests.values()):
             self.leave_out = ()
 
-    def judge_state(self, complete: bool) -> None:
-        """Stop or end the member if the digests show that its state is wrong."""
+    def judge_state(self) -> None:
+        """Act on the digests that have arrived."""
         applying, comparison = self.applying, self.comparison
-        members, me = applying.members, self.node.name
+        majority, me, leader = applying.members.majority, self.node.name, applying.leader
         if comparison.digests.keys() >= set(applying.nodes):
-            complete, self.judge_at = True, float("inf")
+            self.judge_at = float("inf")
+        complete = self.judge_at == float("inf")
         self.agreement.alarm.set(self.judge_at)
         if applying.diverged or me not in comparison.digests:
             return
-        leader = applying.leader if applying.replicated.format == 2 else None
-        finding = comparison.finding(me, leader, members.majority, complete)
-        if finding is not None:
-            self.stop(finding)
+        if finding := comparison.finding(me, leader, majority, complete):
+            other_code = finding == "other_code" or comparison.digests[me].unconfirmed
+            cause = OTHER_CODE if other_code else NOT_DETERMINISTIC
+            if applying.origin.format == 1:
+                cause += SPLIT_OBJECTS
+            self.stop(comparison.index, cause)
         elif comparison.can_judge(complete):
             vouched = comparison.witness(leader) is not None or comparison.agree(applying.nodes)
             if comparison.digests[me].suspect and vouched:
@@ -221,36 +238,62 @@ class StateChecks:
             for code, index in comparison.confirmed(me, applying.nodes).items():
                 if unconfirmed.get(code) == index:  # or further commands have followed
                     del unconfirmed[code]
+            if complete and applying.leads and comparison.doubts(me, majority):
+                self.check_by_replay()
+            elif complete:
+                self.note_agreement()
 
-    def stop(self, finding: Finding) -> None:
-        """Stop the member, whose state differs.
+    def note_agreement(self) -> None:
+        """Note that a round has ended without a finding. If that lasts, the problem ends."""
+        self.judged |= bool(self.compared)
+        if self.problem.is_open:
+            wait = max(CLEAR_AFTER, 3 * PAUSE_FACTOR * self.digest_cost)
+            self.clear_at = min(self.clear_at, self.node.clock.now() + wait)
+            self.agreement.alarm.set(self.clear_at)
 
-        It takes the leader's state if other code or a replay explains the difference. Otherwise it
-        waits for an operator, because the machine has a fault that would show again.
+    def check_by_replay(self) -> None:
+        """Build the leader's state again if that gives the state of another member; compare anew.
+
+        Otherwise the state stays, because a machine that is not deterministic has answered from it.
         """
-        applying, comparison = self.applying, self.comparison
-        own = comparison.digests[self.node.name]
+        replicated, digests = self.applying.replicated, self.comparison.digests
+        own, began = digests[self.node.name], self.node.clock.now()
+        with suppress(RuntimeError, NotSendable):  # such a replay gives no member's state
+            state = replicated.replayed_state(own.index)
+            _, content = common_fingerprint((replicated.version, state), own.leave_out)
+            if content != own.content and any(content == one.content for one in digests.values()):
+                replicated.state = replicated.replayed_state(replicated.index)
+                self.report(own.index, CHANGED_OUTSIDE)
+        self.begin_round(checked=True)
+        self.compare_at += PAUSE_FACTOR * (self.node.clock.now() - began)
+
+    def report(self, index: int, cause: str) -> None:
+        """Report a difference. The problem outlasts the repair, because the cause may remain."""
+        self.clear_at = float("inf")
+        member = f"The state of this member of the Raft cluster {self.applying.cluster!r}"
+        self.problem.report(f"{member} has differed at the entry {index}. {cause}", logging.ERROR)
+
+    def stop(self, index: int, cause: str) -> None:
+        """Stop the member, whose state differs, until it has taken that of the leader."""
+        applying, pause = self.applying, self.copy_pause
+        applying.diverged, self.copy_pause = True, min(2 * pause, MAX_COPY_PAUSE)
+        applying.copies.forget(applying.replicated.index)
         self.set_suspect(True)
-        whose = "a majority" if finding == "outvoted" else "the leader"
-        if own.suspect or finding == "other_code":
-            whose = "another member"
-        cause = OTHER_CODE if finding == "other_code" or own.unconfirmed else NOT_DETERMINISTIC
-        if applying.origin.format == 1:
-            cause += SPLIT_OBJECTS
-        heals = (own.suspect or finding == "other_code") and applying.replicated.format == 2
-        applying.diverge(
-            comparison.index,
-            f"its state differs from that of {whose}. {cause}. The latest command that failed "
-            f"here: {applying.activity.failed}",
-            heals,
-        )
-        if finding == "outvoted" and not heals:
-            gen_server.cast(applying.member, Outvoted(comparison.index))
+        self.report(index, f"{cause}. The latest command that failed: {applying.activity.failed}")
+        why = f"its state differs, and it asks for that of the leader after {pause:g} s. {cause}"
+        self.agreement.stop(index, why, copy_after=pause)
+
+    def keep_own_state(self) -> None:
+        """Go on as a leader that finds no better state. As a suspect, it yields to one later."""
+        LOG.error("%s: this leader finds no better state, and keeps its own", self.applying.cluster)
+        self.comparison, self.applying.diverged = Comparison(), False
+        self.agreement.go_on()
 
     def note_copy(self) -> None:
-        """Note that the member has taken the leader's state in place of its own."""
+        """Note that the member has taken the leader's state, which may be that of a suspect."""
+        leaders = self.comparison.digests.get(self.applying.leader or "")
+        self.set_suspect(leaders is not None and leaders.suspect)
         self.comparison, self.judge_at = Comparison(), float("inf")
-        self.set_suspect(False)
 
     def set_suspect(self, suspect: bool) -> None:
         """Note whether the own state has differed, so that the member knows it after a restart."""

@@ -54,7 +54,7 @@ from otpy.terms.messages import Down, Exit
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL, SHUTDOWN
-from otpy.terms.values import is_mapping, is_tuple
+from otpy.terms.values import is_mapping
 
 LOG = logger("otpy.ra")
 UNKNOWN = ("error", "unknown request")
@@ -493,8 +493,6 @@ class SystemState:
     def ended(self, pid: Pid, reason: Any) -> None:
         """Restart a member that has crashed, unless it does so too often."""
         cluster = self.pids.pop(pid)
-        if is_tuple(reason) and reason[:1] == ("differs",):
-            return  # it has reported what is to be done
         match reason:
             case ("shutdown", ("duplicate", other)):
                 self.report_stopped(

@@ -408,7 +408,7 @@ def test_a_snapshot_is_read_again_when_its_module_has_been_imported(nodes, monke
         patch.setitem(python.modules, late.__name__, late)
         nodes.add(late.Order(1))
         applier = nodes["a"].own(Members).table["counter"].applier
-        nodes.run("a", sys.replace_state, applier, lambda one: one.copies.take_snapshot() and one)
+        nodes.run("a", sys.replace_state, applier, lambda one: one.copies.take_snapshot() or one)
         eventually(lambda: nodes.raft("a").snapshot_index)
         nodes.run("a", ra.stop_server, "counter")
     for _ in range(2):  # a graceful stop must not replace what it could not read

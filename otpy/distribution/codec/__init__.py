@@ -12,7 +12,6 @@ are already loaded. ``format.py`` has the tags.
 | ``encode_key`` | by position | names and keys, which nodes compare by their bytes |
 """
 
-import hashlib
 from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any
@@ -154,18 +153,19 @@ def common_fingerprint(
 ) -> tuple[tuple[str, ...], bytes]:
     """The classes and fields in a value, and a digest of its content. Raises ``NotSendable``.
 
-    Equal values have the same digest in every OS process, after they were stored and read, and in
+    Equal values have the same digest in every OS process, whichever objects they share, and in
     releases that differ only in names, in the order of fields, or in what ``leave_out`` has. Two
     digests can be compared only if their classes and fields are the same.
     """
     projection = Projection(leave_out)
     try:
-        data = pack_shared(value, False, projection)
+        digest = projection.digest(value)
     except BaseException as error:
         if ends_caller(error):
             raise
+        encode_stored(value)  # its error has the path to the part that cannot be sent
         raise refusal("state", error) from None
-    return tuple(sorted(projection.used)), hashlib.sha256(data).digest()[:16]
+    return tuple(sorted(projection.used)), digest
 
 
 def decoding(work: Callable[[Any], Any], data: Any) -> Any:

@@ -38,7 +38,6 @@ from otpy.distribution.codec.format import (
 from otpy.distribution.codec.layouts import LAYOUTS, Layout, layout_of
 from otpy.distribution.codec.matching import positions_of
 from otpy.distribution.codec.naming import LateModule, is_named, module_name, names_of, oldest
-from otpy.distribution.codec.projection import Projection
 from otpy.distribution.codec.text_values import TEXTS, text_items
 from otpy.distribution.fragments import copied, join
 from otpy.runtime.scheduler import yield_if_user_green
@@ -90,7 +89,6 @@ class Packing:
     shapes: dict[bytes, int] | None = None  # the numbers of those that have been written out
     outward: Callable[[Any], Any] | None = None
     reason = False  # true for an exit reason, which may name a registry that cannot be sent
-    projection: Projection | None = None  # for a digest
     sliced = 0  # items of the slices since the last step
     shared: frozenset[int] | set[int] = frozenset()  # ids of objects that ``put`` must see
 
@@ -150,8 +148,6 @@ class Packing:
     def name(self, value: Any) -> str:
         """The name of a class or function, with its former names if the form has room for them."""
         names = names_of(value)
-        if self.projection is not None:
-            return self.projection.name(names)
         return names if self.by_name else oldest(names)
 
     def shape(self, layout: Layout) -> bytes | int:
@@ -171,7 +167,6 @@ class Packing:
         """The bytes of a value by position, whatever has been packed before it."""
         inner = Packing(Form.KEY if self.by_name else self.form, self.apart and not self.by_name)
         inner.outward, inner.parts, inner.reason = self.outward, self.parts, self.reason
-        inner.projection = self.projection
         inner.put(value, depth)
         self.parts = inner.parts
         return inner.get()
@@ -201,6 +196,12 @@ class Packing:
             return write(self.items)[1 if count < 16 else 3 if count < 1 << 16 else 5 :]
         self.flush()
         return join(self.chunks)
+
+    def take(self) -> bytes:
+        """Do as ``get``, and begin anew."""
+        data = self.get()
+        self.items, self.chunks = [], None
+        return data
 
 
 def _own(buffer: Buffer) -> bytes:
@@ -344,11 +345,7 @@ def _put_rows(out: Packing, items: list[Any], depth: int) -> bool:
             return False
     else:
         layout = None if kind is Pid or kind is Ref else layout_of(kind)
-        if layout is None or issubclass(kind, enum.Enum):
-            return False
-        if out.projection is not None:
-            layout = out.projection.layout(layout)
-        if not layout.names:
+        if layout is None or issubclass(kind, enum.Enum) or not layout.names:
             return False
         shape = out.shape(layout)
         try:
@@ -491,8 +488,6 @@ def _default_key(layout: Layout, name: str) -> bytes | None:
 
 def _put_record(out: Packing, value: Any, depth: int) -> None:
     layout = LAYOUTS[type_of(value)]
-    if out.projection is not None:
-        layout = out.projection.layout(layout)
     try:
         values = layout.checked_values(value) if layout.open else layout.values(value)
     except (AttributeError, KeyError):

@@ -1,41 +1,112 @@
-"""The part of data classes by which two releases can compare their values."""
+"""The digest of a value, by which two OS processes or releases can compare theirs.
 
-from collections.abc import Collection, Sequence
-from copy import copy
+Each object gets one *token*, however often it is held. The token of a container is the hash of its
+class and its members, with tokens in place of all members but short scalars.
+
+Containers that lead to a cycle all begin with one token, and are hashed again until that tells no
+more of them apart. The set of their tokens goes into the digest. So every scalar counts, but the
+number and order of long stretches of equal containers in a cycle may not.
+"""
+
+from collections import defaultdict, deque
+from collections.abc import Callable, Collection, Sequence
+from hashlib import sha256
 from typing import Any
 
-from otpy.distribution.codec.layouts import Changes, Layout
-from otpy.distribution.codec.naming import oldest
+from msgspec import Raw
+from msgspec.msgpack import Ext
+
+from otpy.distribution.codec.format import ITEMS_PER_STEP, PLAIN, Form, write
+from otpy.distribution.codec.layouts import Layout, layout_of
+from otpy.distribution.codec.naming import names_of, oldest
+from otpy.distribution.codec.packing import Packing
+from otpy.distribution.codec.sharing import MAPPINGS, SEQUENCES, kind_of, post_order
+from otpy.runtime.scheduler import yield_if_user_green
+from otpy.terms.errors import OtpyError, ProcessExit
+from otpy.terms.values import type_of
+
+MAX_ROUNDS = 8  # times that a container in a cycle is hashed
+SHORT_TEXT = 250  # characters of a text that needs no token
+MAX_TOKEN = 1024  # bytes of a scalar that is its own token; every short text fits
+Members = Callable[[Any], Sequence[Any]]
 
 
-class Projection:
-    """Gives classes and fields their oldest names, sorts the fields, and leaves some of them out.
-
-    ``used`` collects the classes and fields that were kept, as "module:Class" and
-    "module:Class.field".
-    """
+class Projection(Packing):
+    """Digests one value, with the oldest names of classes and fields, and without ``leave_out``."""
 
     def __init__(self, leave_out: Collection[str]) -> None:
+        super().__init__(Form.STORED)
         self.leave_out = frozenset(leave_out)
-        self.used: set[str] = set()
-        self._layouts: dict[Layout, Layout] = {}
+        self.used: set[str] = set()  # what was kept, as "module:Class" and "module:Class.field"
+        self.tokens: dict[int, Raw | Ext | None] = {}  # by the id of an object
+        self.nested: dict[int, tuple[str, Sequence[Any]]] = {}  # containers that need other tokens
 
-    def name(self, names: str) -> str:
+    def name(self, value: Any) -> str:
         """Return the name that counts for a class or function; "" if it is left out."""
-        name = oldest(names)
+        name = oldest(names_of(value))
         if name in self.leave_out:
             return ""
         self.used.add(name)
         return name
 
-    def layout(self, whole: Layout) -> Layout:
-        """Return a layout with the fields that count. It can only be written."""
-        found = self._layouts.get(whole)
-        if found is None:
-            found = self._layouts[whole] = self._projected(whole)
-        return found
+    def digest(self, value: Any) -> bytes:
+        """Return the digest. Raises what ``put`` raises."""
+        tokens, nested = self.tokens, self.nested
+        self._search(value)
+        cyclic, distinct = set(nested), set[bytes]()
 
-    def _projected(self, whole: Layout) -> Layout:
+        def holds(key: int) -> list[int]:
+            return [held for held in map(id, nested[key][1]) if held in nested]
+
+        for key in post_order(id(value), holds, set()) if nested else ():
+            if cyclic.isdisjoint(map(id, nested[key][1])):
+                tokens[key] = self._hash(*nested[key])
+                cyclic.remove(key)
+        for _ in range(MAX_ROUNDS):
+            tokens |= {key: self._hash(*nested[key]) for key in cyclic}
+            before, distinct = distinct, {write(tokens[key]) for key in cyclic}
+            if len(distinct) == len(before):
+                break
+        return sha256(write((tokens[id(value)], self._hash("set", [*distinct])))).digest()[:16]
+
+    def _search(self, value: Any) -> None:
+        """Give tokens to the objects that need no others for it, and put the rest in ``nested``."""
+        tokens, found, kinds = self.tokens, [value], dict[type, tuple[str, Members | None]]()
+        for one in found:  # the list grows meanwhile
+            if (key := id(one)) in tokens:
+                continue
+            kind = type_of(one)
+            name, members_of = kinds.get(kind) or kinds.setdefault(kind, self._describe(kind))
+            if members_of is None:
+                self.put(one)
+                data = self.take()
+                tokens[key] = Raw(data) if len(data) <= MAX_TOKEN else Ext(0, sha256(data).digest())
+            elif held := [*filter(_needs_token, members := members_of(one))]:
+                found += held
+                tokens[key], self.nested[key] = None, (name, members)
+            else:
+                tokens[key] = self._hash(name, members, plain=True)
+            if not len(tokens) % ITEMS_PER_STEP:
+                yield_if_user_green()
+
+    def _describe(self, kind: type) -> tuple[str, Members | None]:
+        """Return the name of a container's class, and a function that gives its members."""
+        if kind is deque:
+            return "deque", lambda one: (*one, one.maxlen)
+        if kind is defaultdict:
+            return "defaultdict", lambda one: (*one, *one.values(), one.default_factory)
+        if kind in MAPPINGS:
+            return kind.__name__, lambda one: (*one, *one.values())
+        if kind in SEQUENCES:
+            return kind.__name__, tuple
+        if kind_of(kind) is not None and (layout := layout_of(kind)) is not None:
+            return self.name(kind), self._fields(layout)
+        if issubclass(kind, (OtpyError, ProcessExit)):
+            return self.name(kind), lambda one: (one.args, vars(one))
+        return "", None
+
+    def _fields(self, whole: Layout) -> Members:
+        """Return a function that gives the values of the fields that count, sorted by name."""
         owner, changes = oldest(whole.text), whole.changes
         kept = sorted(
             (field, at)
@@ -45,16 +116,29 @@ class Projection:
             if (field := f"{owner}.{changes.renamed.get(name, (name,))[0]}") not in self.leave_out
         )
         self.used.update(field for field, _ in kept)
-        positions = [at for _, at in kept]
+        read = whole.checked_values if whole.open else whole.values
 
         def values(instance: Any) -> Sequence[Any]:
-            all_values = whole.checked_values(instance)
-            return [all_values[at] for at in positions]
+            all_values = read(instance)
+            return [all_values[at] for _, at in kept]
 
-        part = copy(whole)
-        part.names = tuple(whole.names[at] for at in positions)
-        part.changes, part.open, part.examined = Changes(), False, True
-        part.values = part.reader() if whole.has_attributes and not whole.open else values
-        part.text = self.name(whole.text)
-        part.shapes = dict.fromkeys((False, True), b"|" + part.text.encode())
-        return part
+        return values
+
+    def _hash(self, name: str, members: Sequence[Any], plain: bool = False) -> Ext:
+        """Return the token of a container. ``plain``: none of its members has a token."""
+        if name in ("set", "frozenset"):  # a sum does not depend on the order
+            each = (sha256(write(self.tokens.get(id(one), one))).digest() for one in members)
+            members = [hex(sum(map(int.from_bytes, each)))]
+        elif len(members) > ITEMS_PER_STEP:  # other threads run between the slices
+            starts = range(0, len(members), ITEMS_PER_STEP)
+            members = [self._hash("slice", members[n : n + ITEMS_PER_STEP], plain) for n in starts]
+        elif not plain:
+            members = [*map(self.tokens.get, map(id, members), members)]
+        return Ext(1, sha256(write((name, members))).digest())
+
+
+def _needs_token(value: Any) -> bool:
+    kind = type_of(value)
+    if kind is str or kind is bytes:
+        return len(value) > SHORT_TEXT
+    return not -(2**63) <= value < 2**63 if kind is int else kind not in PLAIN

@@ -36,7 +36,6 @@ from otpy.distribution.codec.format import (
 )
 from otpy.distribution.codec.layouts import Layout, layout_of
 from otpy.distribution.codec.packing import COLLECTIONS, Packing
-from otpy.distribution.codec.projection import Projection
 from otpy.distribution.fragments import join
 from otpy.runtime.logger import logger
 from otpy.runtime.scheduler import yield_if_user_green
@@ -46,8 +45,8 @@ from otpy.terms.values import type_of
 
 LOG = logger("otpy.mesh")
 MAX_INLINE_DEPTH = 32  # objects that are nested deeper get a number
-_SEQUENCES = (list, tuple, set, frozenset, deque)
-_MAPPINGS = (dict, *(kind for kind in COLLECTIONS.values() if kind is not deque))
+SEQUENCES = (list, tuple, set, frozenset, deque)
+MAPPINGS = (dict, *(kind for kind in COLLECTIONS.values() if kind is not deque))
 _LEAVES = PLAIN | {Pid, Ref}
 
 
@@ -93,11 +92,11 @@ def _warn_of_attributes(layout: Layout, instance: Any) -> None:
         LOG.warning(text, class_name(kind), ", ".join(others))
 
 
-def kind_of(kind: type[Any], projection: Projection | None) -> Kind | None:
+def kind_of(kind: type[Any]) -> Kind | None:
     """Describe a class; None if its instances are plain values, whose identity does not count."""
-    if kind in _SEQUENCES or kind in _MAPPINGS:
+    if kind in SEQUENCES or kind in MAPPINGS:
         mutable = vars(kind).get("__hash__") is None
-        members = chain.from_iterable if kind in _SEQUENCES else _keys_and_values
+        members = chain.from_iterable if kind in SEQUENCES else _keys_and_values
         return Kind(members, mutable, not mutable, mutable)
     if kind is bytearray or (is_array(kind) and kind.__name__ == "ndarray"):
         return Kind(lambda _: (), True, False, False)
@@ -107,8 +106,7 @@ def kind_of(kind: type[Any], projection: Projection | None) -> Kind | None:
     hashed = layout.hashed()
     mutable = not layout.frozen or hashed == "identity"
     rigid = hashed == "fields" or not layout.can_be_blank
-    children = _fields(layout if projection is None else projection.layout(layout))
-    return Kind(children, mutable, rigid, layout.can_be_blank)
+    return Kind(_fields(layout), mutable, rigid, layout.can_be_blank)
 
 
 class Search:
@@ -117,8 +115,7 @@ class Search:
     Without ``immutable``, equal values give equal results, whichever tuples they share.
     """
 
-    def __init__(self, value: Any, immutable: bool, projection: Projection | None = None) -> None:
-        self.projection = projection
+    def __init__(self, value: Any, immutable: bool) -> None:
         self.immutable = immutable
         self.kinds: dict[type, Kind | None] = {}
         self.seen: set[int] = set()
@@ -132,7 +129,7 @@ class Search:
     def kind(self, kind: type) -> Kind | None:
         """Do as ``kind_of``, once for each class."""
         if kind not in self.kinds:
-            self.kinds[kind] = kind_of(kind, self.projection)
+            self.kinds[kind] = kind_of(kind)
         return self.kinds[kind]
 
     def _groups(self, values: list[Any]) -> Iterator[tuple[Kind, list[Any]]]:
@@ -215,7 +212,7 @@ class _Sorting(Packing):
 
 def _sorting_key(outer: Packing, value: Any, depth: int) -> bytes:
     inner = _Sorting(Form.KEY)
-    inner.shared, inner.projection = outer.shared, outer.projection
+    inner.shared = outer.shared
     Packing.put(inner, value, depth)  # the member itself may have a number
     return inner.get()
 
@@ -226,7 +223,7 @@ class GraphPacking(Packing):
     def __init__(self, value: Any, search: Search) -> None:
         super().__init__(Form.STORED)
         self.search = search
-        self.shared, self.projection = search.numbered, search.projection
+        self.shared = search.numbered
         self.table: dict[bytes, int] = {}  # the numbers of the shapes
         self.objects = [value]  # by number
         self.numbers = {id(value): 0}
@@ -254,11 +251,6 @@ class GraphPacking(Packing):
         """The key by which a member of a set is sorted."""
         return _sorting_key(self, value, depth)
 
-    def _taken(self) -> bytes:
-        data = self.get()
-        self.items, self.chunks = [], None
-        return data
-
     def graph(self) -> bytes:
         """The bytes of the value."""
         packed: list[bytes] = []
@@ -269,7 +261,7 @@ class GraphPacking(Packing):
             except Unfit as error:
                 error.path += [f" in a shared {type_of(one).__name__}"] if number else []
                 raise
-            packed.append(self._taken())
+            packed.append(self.take())
             if not number % ITEMS_PER_STEP:
                 yield_if_user_green()
         order, blanks = self._order()
@@ -277,7 +269,7 @@ class GraphPacking(Packing):
             self.items.append(number)
             self._put_blank(self.objects[number])
         head = array_head(3 + 2 * len(order)) + bytes((GRAPH,)) + write([*self.table])
-        chunks = [head, array_head(2 * len(blanks)), self._taken()]
+        chunks = [head, array_head(2 * len(blanks)), self.take()]
         for first in range(0, len(order), ITEMS_PER_STEP):
             some = order[first : first + ITEMS_PER_STEP]
             chunks.append(b"".join([write(number) + packed[number] for number in some]))
@@ -290,7 +282,7 @@ class GraphPacking(Packing):
 
     def _order(self) -> tuple[list[int], list[int]]:
         """Return the order in which the reader makes the objects, and those that need a blank."""
-        order = [*_post_order(0, self.holds.__getitem__, set())]
+        order = [*post_order(0, self.holds.__getitem__, set())]
         order = self._first(order, lambda kind: kind.rigid)
         order = self._first(order, lambda kind: not kind.can_be_blank)
         made: set[int] = set()
@@ -313,7 +305,7 @@ class GraphPacking(Packing):
         found: list[int] = []
         for number in order:
             if number not in begun:
-                found += _post_order(number, holds, begun)
+                found += post_order(number, holds, begun)
         return found
 
     def _put_blank(self, value: Any) -> None:
@@ -323,15 +315,14 @@ class GraphPacking(Packing):
             raise Unfit(f"a circle through a {kind.__qualname__} without a list or dict in it")
         if layout is not None:
             self.open(BLANK, 1)
-            written = layout if self.projection is None else self.projection.layout(layout)
-            self.items.append(self.shape(written))
+            self.items.append(self.shape(layout))
         elif kind is deque:
             self.put(deque(maxlen=value.maxlen))
         else:
             self.put(defaultdict(value.default_factory) if kind is defaultdict else kind())
 
 
-def _post_order(first: int, holds: Callable[[int], list[int]], begun: set[int]) -> Iterator[int]:
+def post_order(first: int, holds: Callable[[int], list[int]], begun: set[int]) -> Iterator[int]:
     """Yield a number after all those that it leads to and that are not in ``begun``."""
     begun.add(first)
     path = [(first, iter(holds(first)))]
@@ -346,15 +337,11 @@ def _post_order(first: int, holds: Callable[[int], list[int]], begun: set[int]) 
             path.append((held, iter(holds(held))))
 
 
-def pack_shared(value: Any, immutable: bool = True, projection: Projection | None = None) -> bytes:
-    """The bytes of a value with its shared objects.
-
-    ``immutable`` is as in ``Search``. Raises what ``Packing.put`` raises.
-    """
-    search = Search(value, immutable, projection)
+def pack_shared(value: Any) -> bytes:
+    """The bytes of a value with its shared objects. Raises what ``Packing.put`` raises."""
+    search = Search(value, immutable=True)
     if search.numbered:
         return GraphPacking(value, search).graph()
     tree = Packing(Form.STORED)
-    tree.projection = projection
     tree.put(value)
     return tree.get()

@@ -5,10 +5,11 @@ The first row that applies counts:
 | the own state differs from                          | finding      | because                    |
 |-----------------------------------------------------|--------------|----------------------------|
 | one whose unconfirmed commands are older, or none   | "other_code" | the answers came from it   |
-| that of a leader with other code                    | "other_code" | the leader gave the        |
-|                                                     |              | answers                    |
-| that of a majority with the same code               | "outvoted"   | they go on without it      |
-| the leader's, and no majority has one state         | "differs"    | only one state may answer  |
+| the leader's, unless that is in doubt               | "differs"    | only one state may answer  |
+
+No majority overrules the leader, because it may have ignored a command that the leader has
+answered. But a query may have changed the leader's state. So a state that no majority has is *in
+doubt* until the leader has checked it by a replay, and has begun another round.
 
 A command is *unconfirmed* in a state if it was applied with other code than that of the leader that
 took it. It is confirmed when the state equals one in which it is not unconfirmed, or the states of
@@ -26,11 +27,11 @@ member, or of all members.
 
 from collections import Counter
 from collections.abc import Collection, Iterable
-from typing import Literal
+from typing import ClassVar, Literal
 
 import msgspec
 
-Finding = Literal["differs", "other_code", "outvoted"]
+Finding = Literal["differs", "other_code"]
 Unconfirmed = dict[bytes, int]  # by the digest of a leader's code: the last such command
 
 
@@ -38,7 +39,7 @@ class Digest(msgspec.Struct, frozen=True, array_like=True):
     """The digest of a member's state after an entry, and what is needed to judge it."""
 
     index: int
-    content: bytes | int
+    content: bytes
     fields: tuple[str, ...] = ()  # that went into ``content``
     code: bytes = b""
     suspect: bool = False
@@ -46,6 +47,8 @@ class Digest(msgspec.Struct, frozen=True, array_like=True):
     round: int = 0  # counted by the leader
     leave_out: tuple[str, ...] = ()  # the fields that the leader has excluded from this round
     whole: bool = True  # the state has none of them
+    checked: bool = False  # the leader has just checked its state by a replay
+    __released_fields__: ClassVar[int] = 9
 
 
 def unconfirmed_in_all(states: Iterable[Unconfirmed]) -> Unconfirmed:
@@ -93,14 +96,15 @@ class Comparison:
         best = self._best(suspects=own.suspect)
         if me not in best:
             return "other_code"
-        leaders = own if leader is None else best.get(leader, own)
-        if leaders.code != own.code:
-            return None if leaders.content == own.content else "other_code"
-        contents = Counter(one.content for one in best.values() if one.code == own.code)
-        common, count = contents.most_common(1)[0]
-        if count >= majority:
-            return None if common == own.content else "outvoted"
-        return "differs" if complete and leaders.content != own.content else None
+        if leader is None or leader not in best or self.doubts(leader, majority):
+            return None
+        return None if best[leader].content == own.content else "differs"
+
+    def doubts(self, leader: str, majority: int) -> bool:
+        """Return whether the leader has to check its state before others take it."""
+        leaders = self.digests[leader]
+        equal = sum(one.content == leaders.content for one in self.digests.values())
+        return not leaders.checked and equal < min(majority, len(self.digests))
 
     def agree(self, members: Collection[str]) -> bool:
         """Return whether all members have sent a digest, and have one state."""
@@ -109,9 +113,8 @@ class Comparison:
 
     def can_judge(self, complete: bool) -> bool:
         """Return whether the digests are comparable, and no missing one can overrule them."""
-        if self.uncommon_fields():
-            return False
-        return complete or not any(one.unconfirmed for one in self.digests.values())
+        final = complete or not any(one.unconfirmed for one in self.digests.values())
+        return final and not self.uncommon_fields()
 
     def witness(self, leader: str | None) -> Digest | None:
         """Return the digest that a suspect has to match: if possible that of the leader."""
@@ -121,7 +124,7 @@ class Comparison:
     def _best(self, suspects: bool) -> dict[str, Digest]:
         """Return the digests of the states whose last unconfirmed command is the oldest."""
         counted = {name: one for name, one in self.digests.items() if suspects or not one.suspect}
-        last: dict[bytes | int, int] = {}
+        last: dict[bytes, int] = {}
         for content in {one.content for one in counted.values()}:
             equal = (one.unconfirmed for one in counted.values() if one.content == content)
             last[content] = max(unconfirmed_in_all(equal).values(), default=0)

@@ -289,16 +289,14 @@ class Machine(Generic[S]):
 
     **Comparisons.** After a change, members compare digests of their states, at most twice a second
     and for at most 2% of the time. A state whose digest takes more than 0.1 s is compared only at
-    snapshots and after a second without commands. Replies and error messages are not compared. A
-    member ends if a majority with the same code has another state. Without such a majority, as with
-    ``random()``, the followers that differ from the leader stop. A restarted or new member replays
-    the log, answers from the result until the next comparison, and then takes the leader's state if
-    the two differ. If the former leader later replays the same commands, it ends, and a further
-    restart repairs it.
+    snapshots and after a second without commands. A digest covers values and the order of dicts,
+    but neither replies nor which objects are shared. In a cycle it can miss the number and order of
+    equal objects. A member that differs stops, keeps voting, and takes the leader's state. A leader
+    whose state no majority has first replays its commands, to undo a change by a query.
 
     **Unknown commands.** ``apply`` should raise on a command that it does not know. If older code
     ignores the command instead, the next comparison finds the difference, and those members
-    continue from the state that gave the answers. These risks remain:
+    continue from the state that gave the answers, even if they are a majority. These risks remain:
 
     - Until the comparison, an old member answers from a state without the command. That usually
       lasts less than three seconds. It lasts longer for a large state, and until the end of the
@@ -308,7 +306,8 @@ class Machine(Generic[S]):
     - It is also lost if an old leader logs it and dies, and a newer leader answers the caller's
       retry, because it counts as the old leader's command.
     - If leaders of both releases answer commands that the other release treats differently, with no
-      comparison in between, only one of their states survives.
+      comparison in between, only one of their states survives. If otpy takes the two releases for
+      the same code, it is that of the member that leads at the comparison.
     """
 
     version: ClassVar[int] = 0
@@ -726,6 +725,18 @@ class Replicated:
         if self.since:
             with suppress(NotSendable):  # such a state is built by all commands each time
                 self.save()
+
+    def replayed_state(self, index: int) -> Any:
+        """Return a second state, from the copy and the commands up to an entry.
+
+        Raises ``RuntimeError`` if a command fails this time.
+        """
+        other = Replicated(self.newest(), LATER, self.encoders[2], self.decode)
+        other.encoders, other.ends_caller = self.encoders, self.ends_caller
+        other.saved, other.failed = self.saved, dict(self.failed)
+        other.since = [one for one in self.since if one[0] <= index]
+        other._rebuild()
+        return other.state
 
     def _encoded(self, reply: Any) -> bytes:
         """Return the bytes of a reply. Raises ``NotSendable``, which names the machine."""
