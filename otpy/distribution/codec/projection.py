@@ -11,6 +11,8 @@ number and order of long stretches of equal containers in a cycle may not.
 from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Sequence
 from hashlib import sha256
+from itertools import chain, zip_longest
+from operator import length_hint
 from typing import Any
 
 from msgspec import Raw
@@ -19,15 +21,20 @@ from msgspec.msgpack import Ext
 from otpy.distribution.codec.format import ITEMS_PER_STEP, PLAIN, Form, write
 from otpy.distribution.codec.layouts import Layout, layout_of
 from otpy.distribution.codec.naming import names_of, oldest
-from otpy.distribution.codec.packing import Packing
+from otpy.distribution.codec.packing import SLICE, Packing
 from otpy.distribution.codec.sharing import MAPPINGS, SEQUENCES, kind_of, post_order
+from otpy.distribution.codec.text_values import TEXTS
 from otpy.runtime.scheduler import yield_if_user_green
+from otpy.terms.atom import Atom
 from otpy.terms.errors import OtpyError, ProcessExit
 from otpy.terms.values import type_of
 
 MAX_ROUNDS = 8  # times that a container in a cycle is hashed
 SHORT_TEXT = 250  # characters of a text that needs no token
+MANY = 32  # members from which a container is hashed by columns, which is faster
+MAX_COLUMNS = 100  # limits the work that is repeated for a shared object
 MAX_TOKEN = 1024  # bytes of a scalar that is its own token; every short text fits
+SETS, SCALARS = ("set", "frozenset"), PLAIN | {Atom, *TEXTS}
 Members = Callable[[Any], Sequence[Any]]
 
 
@@ -40,6 +47,7 @@ class Projection(Packing):
         self.used: set[str] = set()  # what was kept, as "module:Class" and "module:Class.field"
         self.tokens: dict[int, Raw | Ext | None] = {}  # by the id of an object
         self.nested: dict[int, tuple[str, Sequence[Any]]] = {}  # containers that need other tokens
+        self.kinds: dict[type, tuple[str, Members | None]] = {}
 
     def name(self, value: Any) -> str:
         """Return the name that counts for a class or function; "" if it is left out."""
@@ -71,23 +79,47 @@ class Projection(Packing):
 
     def _search(self, value: Any) -> None:
         """Give tokens to the objects that need no others for it, and put the rest in ``nested``."""
-        tokens, found, kinds = self.tokens, [value], dict[type, tuple[str, Members | None]]()
+        tokens, found, kinds = self.tokens, [value], self.kinds
         for one in found:  # the list grows meanwhile
             if (key := id(one)) in tokens:
                 continue
+            if not len(tokens) % ITEMS_PER_STEP:
+                yield_if_user_green()
             kind = type_of(one)
             name, members_of = kinds.get(kind) or kinds.setdefault(kind, self._describe(kind))
             if members_of is None:
-                self.put(one)
-                data = self.take()
-                tokens[key] = Raw(data) if len(data) <= MAX_TOKEN else Ext(0, sha256(data).digest())
-            elif held := [*filter(_needs_token, members := members_of(one))]:
+                tokens[key] = self._packed(one)
+                continue
+            members = members_of(one)
+            if len(members) >= MANY and name not in SETS:
+                step = min(SLICE, len(members) // 2)  # one half of a dict's members are keys
+                slices = (members[at : at + step] for at in range(0, len(members), step))
+                members = [*chain.from_iterable(map(self._columns, slices))]
+            if held := [*filter(_needs_token, members)]:
                 found += held
-                tokens[key], self.nested[key] = None, (name, members)
-            else:
-                tokens[key] = self._hash(name, members, plain=True)
-            if not len(tokens) % ITEMS_PER_STEP:
-                yield_if_user_green()
+                self.nested[key] = name, members
+            tokens[key] = None if held else self._hash(name, members)
+
+    def _columns(self, values: Sequence[Any], room: int = MAX_COLUMNS) -> Sequence[Any]:
+        """Return what stands for many values: one token for each field that has only scalars."""
+        kind, *others = kinds = set(map(type_of, values))
+        if kinds <= SCALARS and sum(map(length_hint, values)) <= SHORT_TEXT * len(values):
+            atoms_as_text = (str(one) if type_of(one) is Atom else one for one in values)
+            return [Ext(2, write(self._packed([*(atoms_as_text if Atom in kinds else values)])))]
+        name, members_of = self.kinds.get(kind) or self._describe(kind)
+        if others or members_of is None or name in SETS or not room:
+            return values
+        if kind in SEQUENCES + MAPPINGS and max(map(len, values)) > room:
+            return values
+        rows = [*map(members_of, values)]
+        widths = [*map(len, rows)]
+        columns = (self._columns(one, room // (max(widths) + 1)) for one in zip_longest(*rows))
+        return [Ext(3, write((name, widths))), *chain.from_iterable(columns)]
+
+    def _packed(self, value: Any) -> Raw | Ext:
+        self.put(value)
+        data = self.take()
+        return Raw(data) if len(data) <= MAX_TOKEN else Ext(0, sha256(data).digest())
 
     def _describe(self, kind: type) -> tuple[str, Members | None]:
         """Return the name of a container's class, and a function that gives its members."""
@@ -124,15 +156,15 @@ class Projection(Packing):
 
         return values
 
-    def _hash(self, name: str, members: Sequence[Any], plain: bool = False) -> Ext:
-        """Return the token of a container. ``plain``: none of its members has a token."""
-        if name in ("set", "frozenset"):  # a sum does not depend on the order
+    def _hash(self, name: str, members: Sequence[Any]) -> Ext:
+        """Return the token of a container."""
+        if name in SETS:  # a sum does not depend on the order
             each = (sha256(write(self.tokens.get(id(one), one))).digest() for one in members)
             members = [hex(sum(map(int.from_bytes, each)))]
         elif len(members) > ITEMS_PER_STEP:  # other threads run between the slices
             starts = range(0, len(members), ITEMS_PER_STEP)
-            members = [self._hash("slice", members[n : n + ITEMS_PER_STEP], plain) for n in starts]
-        elif not plain:
+            members = [self._hash("slice", members[n : n + ITEMS_PER_STEP]) for n in starts]
+        else:
             members = [*map(self.tokens.get, map(id, members), members)]
         return Ext(1, sha256(write((name, members))).digest())
 
@@ -141,4 +173,4 @@ def _needs_token(value: Any) -> bool:
     kind = type_of(value)
     if kind is str or kind is bytes:
         return len(value) > SHORT_TEXT
-    return not -(2**63) <= value < 2**63 if kind is int else kind not in PLAIN
+    return not -(2**63) <= value < 2**63 if kind is int else kind not in PLAIN and kind is not Ext
