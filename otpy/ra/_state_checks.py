@@ -72,7 +72,7 @@ class StateChecks:
         self.suspect = is_new or applying.checkpoints.is_suspect(applying.cluster)
         self.compared = 0  # the last entry after which the leader has begun a comparison
         self.compare_index = 0  # the entry after which a follower has to compare
-        self.round = 0  # the latest that this member has begun
+        self.round: int = 0  # the latest that this member has begun
         self.leave_out: tuple[str, ...] = ()  # of the next round that it begins
         self.asked: tuple[int, tuple[str, ...]] = (0, ())  # both, as the leader has sent them
         self.fields: frozenset[str] | None = None  # of the own state, if a round has shown them
@@ -143,9 +143,8 @@ class StateChecks:
         self.compared, self.round = self.applying.replicated.index, self.round + 1
         self.comparison, self.asked = Comparison(), (self.round, self.leave_out)
         self.share_digest(checked)
-        self.compare_at = self.node.clock.now() + max(
-            COMPARE_INTERVAL, PAUSE_FACTOR * self.digest_cost
-        )
+        pause = max(COMPARE_INTERVAL, PAUSE_FACTOR * self.digest_cost)
+        self.compare_at = self.node.clock.now() + pause
 
     def end_round(self) -> None:
         """Judge by the digests that have arrived, if the member still waits for others."""
@@ -227,9 +226,8 @@ class StateChecks:
         if finding := comparison.finding(me, leader, majority, complete):
             other_code = finding == "other_code" or comparison.digests[me].unconfirmed
             cause = OTHER_CODE if other_code else NOT_DETERMINISTIC
-            if applying.origin.format == 1:
-                cause += SPLIT_OBJECTS
-            self.stop(comparison.index, cause)
+            split = SPLIT_OBJECTS if applying.origin.format == 1 else ""
+            self.stop(comparison.index, cause + split)
         elif comparison.can_judge(complete):
             vouched = comparison.witness(leader) is not None or comparison.agree(applying.nodes)
             if comparison.digests[me].suspect and vouched:
@@ -287,6 +285,7 @@ class StateChecks:
         """Go on as a leader that finds no better state. As a suspect, it yields to one later."""
         LOG.error("%s: this leader finds no better state, and keeps its own", self.applying.cluster)
         self.comparison, self.applying.diverged = Comparison(), False
+        self.start_over()
         self.agreement.go_on()
 
     def note_copy(self) -> None:

@@ -160,8 +160,6 @@ def test_only_mutable_objects_count_as_shared():
     job, pair = Job(), (1, Frozen())
     assert shares_objects([job, (job,)])
     assert not shares_objects([pair, pair, Job(), Job()])
-    assert common_fingerprint([pair, pair]) == common_fingerprint([pair, (1, Frozen())])
-    assert common_fingerprint([job, job])[1] != common_fingerprint([job, Job()])[1]
 
 
 @pytest.mark.second_tier

@@ -52,9 +52,13 @@ def bank(nodes, shorts="abc"):
     nodes.run(shorts[0], ra.start_cluster, "counter", Bank, nodes.names(shorts))
 
 
-def stopped(nodes, short):
+def stopped(nodes, short, kind="raft_stopped"):
     found = nodes[short].problems.current()
-    return " ".join(one["text"] for one in found if one["kind"] == "raft_stopped")
+    return " ".join(one["text"] for one in found if one["kind"] == kind)
+
+
+def differed(nodes, short):
+    return stopped(nodes, short, "raft_differs")
 
 
 def has(nodes, short, state):
@@ -222,21 +226,11 @@ def test_failures_among_pipelined_commands_leave_the_others_applied_once(nodes):
         assert nodes.value(short) == [command for command in commands if command != "refuse"]
 
 
-def test_rbet_23_a_machine_that_differs_on_every_member_is_found_in_a_quiet_cluster(nodes):
-    bank(nodes)
-    nodes.add("random")
-    for short in "bc":
-        assert "not deterministic" in eventually(lambda short=short: stopped(nodes, short))
-        with pytest.raises(ra.NotDone, match="differs"):
-            nodes.value(short)
-    assert nodes.add("one").reply == 3
-
-
 @pytest.mark.second_tier
 def test_rbet_23_states_are_compared_while_commands_arrive(nodes):
     bank(nodes)
     nodes.add("random")
-    eventually(lambda: nodes.add("one") and stopped(nodes, "b") and stopped(nodes, "c"))
+    eventually(lambda: nodes.add("one") and sum(bool(differed(nodes, one)) for one in "abc") >= 2)
 
 
 @pytest.mark.second_tier
@@ -274,42 +268,9 @@ def test_members_that_ignored_a_command_lose_after_they_have_got_the_new_code(
     assert nodes.value("b") == ["ignored", "one"]
 
 
-@pytest.mark.second_tier
-def test_a_restart_or_a_replacement_repairs_what_was_not_deterministic(nodes):
-    bank(nodes)
-    nodes.add("random")
-    answered = nodes.value()
-    eventually(lambda: stopped(nodes, "b") and stopped(nodes, "c"))
-    restart(nodes, "b")
-    nodes.run("a", ra.replace_member, "counter", nodes.name("c"))
-    for short in "bc":
-        has(nodes, short, answered)
-        eventually(lambda short=short: not applying(nodes, short).checks.suspect)
-        restart(nodes, short)
-        assert nodes.value(short) == answered
-
-
 def restart(nodes, short):
     nodes.run(short, ra.stop_server, "counter")
     nodes.run(short, ra.restart_server, "counter")
-
-
-@pytest.mark.second_tier
-def test_a_member_that_has_differed_stops_nobody_when_it_restarts_and_leads(nodes, monkeypatch):
-    bank(nodes)
-    nodes.add("random")
-    answered = nodes.value()
-    eventually(lambda: stopped(nodes, "b") and stopped(nodes, "c"))
-    assert "otpy 0.2" not in stopped(nodes, "c")
-    with monkeypatch.context() as patch:
-        patch.setattr(_state_checks.StateChecks, "compare_if_due", lambda *args, **kw: None)
-        restart(nodes, "c")
-        nodes.run("a", ra.transfer_leadership, "counter", nodes.name("c"))
-        eventually(lambda: applying(nodes, "c").leads)
-    has(nodes, "c", answered)
-    assert nodes.leader() == "a"
-    assert not stopped(nodes, "a")
-    assert nodes.value() == answered
 
 
 class Shared(ra.Machine):
@@ -330,6 +291,7 @@ def test_an_object_that_format_1_splits_is_reported_and_named_as_the_cause(nodes
     with monkeypatch.context() as patch:
         patch.setattr(ra, "write_origin", lambda *given: encode_released((*given, 0)))  # format 1
         patch.setattr(_agreement.Agreement, "upgrade", lambda self: None)
+        patch.setattr(_state_checks.StateChecks, "begin_round", lambda self: None)
         nodes.run("a", ra.start_cluster, "counter", Shared, nodes.names())
         eventually(lambda: all(map(warned, "abc")))
         for number, short in enumerate("bc"):
@@ -338,12 +300,10 @@ def test_an_object_that_format_1_splits_is_reported_and_named_as_the_cause(nodes
             restart(nodes, short)
         nodes.add(2)
     nodes.run("a", process.send, nodes["a"].own(Members).table["counter"].applier, "check")
-    eventually(lambda: all("one object in two places" in stopped(nodes, one) for one in "bc"))
+    eventually(lambda: all("one object in two places" in differed(nodes, one) for one in "bc"))
     assert not warned("a")
     for short in "bc":
-        nodes.run("a", ra.replace_member, "counter", nodes.name(short))
         has(nodes, short, ([0, 1, 2], [0, 1, 2]))
-        assert not nodes.store(nodes.name(short)).checkpoints.is_suspect("counter")
 
 
 def compared(nodes):

@@ -301,6 +301,34 @@ def test_a_cluster_of_the_last_release_is_upgraded_under_traffic(programs):
         assert "differs" not in programs.log(name)
 
 
+def test_a_constant_in_the_state_stops_no_member_in_an_upgrade_from_the_last_release(programs):
+    code = ORDERS.replace("cents: int\n", "cents: int\n    plan: object = None\n\nPLAN = {}\n")
+    code = code.replace("append(command)", "append(Order(command.quantity, 995, PLAN))")
+    # A leader of 0.3 that builds its state again would differ from its followers of 0.3.
+    code = code.replace("    def init", "    raises_before_changes = True\n\n    def init")
+    applier = "__import__('otpy').sys.get_state(node.own(ra.Members).table['shop'].applier)"
+
+    def compare_under(leader):
+        def rounds():
+            programs.lead(leader)
+            return programs.ask(leader, f"{applier}.checks.round")
+
+        before = rounds()
+        eventually(lambda: rounds() > before + 1, 120.0)  # the second round ends the first
+
+    programs.start("abcd", code, LATEST)
+    programs.found(config=FIRST)
+    programs.ask("d", "shop.start_client()")
+    eventually(lambda: programs.ask("d", "len(shop.ANSWERED)") > 5)
+    for name, leader in ("aa", "bc", "cb"):
+        programs.deploy(name, code)
+        compare_under(leader)
+    orders = [[number, 995] for number in (0, *programs.ask("d", "shop.stop_client()"))]
+    for name in "abc":
+        programs.awaits(name, orders, "shop.plain(state)")
+        assert "differ" not in programs.log(name)
+
+
 def test_a_member_of_the_last_release_stores_a_command_above_its_limit_but_admits_none(programs):
     sizes = COUNTER.replace("state + command", "state + len(command)")
     patient = OFTEN.replace("snapshot_entries", "election").replace("10", "3")

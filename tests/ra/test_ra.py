@@ -557,11 +557,7 @@ def test_rbet_23_a_member_whose_state_differs_is_found(nodes):
     spoil(nodes, "c")
     for _ in range(10):
         nodes.add(1)
-    with pytest.raises(ra.NotDone, match="noproc"):
-        eventually(lambda: nodes.run("c", ra.key_metrics, "counter") is None)
-    eventually(lambda: nodes.run("c", process.whereis, "counter") is None)
-    with pytest.raises(ra.NotDone, match=r"runs on this node: .* its state differs"):
-        nodes.add(1, "c")
+    eventually(lambda: [one["kind"] for one in nodes["c"].problems.current()] == ["raft_differs"])
     assert nodes.add(1).reply == 23
 
 

@@ -101,7 +101,6 @@ class Layout:
     """The fields of a class whose instances keep them as attributes, such as a dataclass."""
 
     released = True  # whether otpy 0.1 and 0.2 read such classes
-    has_attributes = True  # whether ``reader`` finds the fields by their names
     can_be_blank = True  # whether an instance can exist before the values of its fields
 
     def __init__(
@@ -184,7 +183,7 @@ class Layout:
 class TupleLayout(Layout):
     """The fields of a NamedTuple."""
 
-    has_attributes = can_be_blank = False
+    can_be_blank = False
 
     def reader(self) -> Callable[[Any], Sequence[Any]]:
         return lambda value: _tuple.__getitem__(value, slice(None))
@@ -281,7 +280,7 @@ def _attrs_default(field: Any) -> Default:
 class ModelLayout(Layout):
     """The fields of a pydantic model, followed by the rest of its state."""
 
-    released = has_attributes = False
+    released = False
 
     def __init__(self, kind: type[Any]) -> None:
         fields: dict[str, Any] = kind.model_fields

@@ -12,7 +12,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Sequence
 from hashlib import sha256
 from itertools import chain, zip_longest
-from operator import length_hint
+from operator import attrgetter, length_hint
 from typing import Any
 
 from msgspec import Raw
@@ -134,7 +134,7 @@ class Projection(Packing):
         if kind_of(kind) is not None and (layout := layout_of(kind)) is not None:
             return self.name(kind), self._fields(layout)
         if issubclass(kind, (OtpyError, ProcessExit)):
-            return self.name(kind), lambda one: (one.args, vars(one))
+            return self.name(kind), attrgetter("args", "__dict__")
         return "", None
 
     def _fields(self, whole: Layout) -> Members:

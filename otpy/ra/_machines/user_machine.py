@@ -727,10 +727,7 @@ class Replicated:
                 self.save()
 
     def replayed_state(self, index: int) -> Any:
-        """Return a second state, from the copy and the commands up to an entry.
-
-        Raises ``RuntimeError`` if a command fails this time.
-        """
+        """Return a second state, built from the copy up to an entry. Raises ``RuntimeError``."""
         other = Replicated(self.newest(), LATER, self.encoders[2], self.decode)
         other.encoders, other.ends_caller = self.encoders, self.ends_caller
         other.saved, other.failed = self.saved, dict(self.failed)

@@ -23,16 +23,17 @@ def findings(*digests, complete=True):
     return {me: finding for me, finding in found.items() if finding}
 
 
-def test_more_than_half_outvote_the_leader_but_exactly_half_yield_to_it():
-    assert findings(*map(state, [1, 2, 2, 2])) == {"a": "outvoted"}
-    assert findings(*map(state, [1, 3, 2, 2])) == dict.fromkeys("bcd", "differs")
-    assert findings(*map(state, [1, 1, 2, 2]), complete=False) == {}
+@pytest.mark.parametrize("code", [b"", b"old"])
+def test_a_majority_yields_to_a_leader_that_has_checked_its_state(code):
+    other = state(2, code=code)
+    assert findings(state(1), other, other) == {}
+    assert findings(state(1, checked=True), other, other) == dict.fromkeys("bc", "differs")
 
 
-def test_a_majority_with_other_code_yields_to_the_leader():
-    old = state(2, code=b"old")
-    assert findings(state(1), old, old) == dict.fromkeys("bc", "other_code")
-    assert findings(state(2), old, old) == {}
+def test_the_leader_checks_only_a_state_that_is_disputed_and_has_no_majority():
+    assert compared(*map(state, [1, 1, 2, 2])).doubts("a", 3)
+    assert not compared(*map(state, [1, 1])).doubts("a", 3)
+    assert findings(*map(state, [1, 1, 1, 2]), complete=False) == {"d": "differs"}
 
 
 def test_the_state_with_the_older_unconfirmed_commands_wins_when_all_have_answered():
@@ -45,7 +46,7 @@ def test_the_state_with_the_older_unconfirmed_commands_wins_when_all_have_answer
 def test_suspects_count_only_against_each_other():
     suspect = state(1, suspect=True)
     assert findings(suspect, suspect, state(2)) == dict.fromkeys("ab", "differs")
-    assert findings(suspect, suspect, state(2, suspect=True)) == {"c": "outvoted"}
+    assert findings(suspect, suspect, state(2, suspect=True)) == {"c": "differs"}
     assert compared(state(1), state(2)).witness("b") == state(2)
 
 

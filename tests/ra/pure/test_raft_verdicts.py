@@ -39,10 +39,10 @@ def test_every_leader_since_a_command_must_be_known_not_to_have_applied_it():
     ("contents", "codes", "classes", "findings"),
     [
         ("xxx", "111", "111", [None, None, None]),
-        ("xxy", "111", "111", [None, None, "outvoted"]),
-        ("xyy", "111", "111", ["outvoted", None, None]),
+        ("xxy", "111", "111", [None, None, "differs"]),
+        ("xyy", "111", "111", [None, "differs", "differs"]),
         ("xyz", "111", "111", [None, "differs", "differs"]),
-        ("xyy", "211", "111", [None, "other_code", "other_code"]),
+        ("xyy", "211", "111", [None, "differs", "differs"]),
         ("xyy", "211", "211", [None, None, None]),
         ("xy", "11", "11", [None, "differs"]),
     ],
@@ -50,7 +50,7 @@ def test_every_leader_since_a_command_must_be_known_not_to_have_applied_it():
 def test_rbet_23_the_leader_a_and_its_followers_compare_states(contents, codes, classes, findings):
     comparison = Comparison()
     for name, content, code, fields in zip("abc", contents, codes, classes, strict=False):
-        comparison.add(name, Digest(7, content.encode(), (fields,), code.encode()))
+        comparison.add(name, Digest(7, content.encode(), (fields,), code.encode(), checked=True))
     comparison.add("c", Digest(6, b"late"))
     assert [comparison.finding(name, "a", 2, True) for name in "abc"[: len(codes)]] == findings
 
@@ -69,7 +69,7 @@ def test_rbet_23_the_leader_a_and_its_followers_compare_states(contents, codes, 
 def test_members_that_have_differed_count_against_no_other(contents, suspects, findings):
     comparison = Comparison()
     for name, content in zip("abc", contents, strict=True):
-        comparison.add(name, Digest(7, content.encode(), suspect=name in suspects))
+        comparison.add(name, Digest(7, content.encode(), suspect=name in suspects, checked=True))
     assert [comparison.finding(name, "a", 2, True) for name in "abc"] == findings
 
 
