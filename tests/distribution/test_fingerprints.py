@@ -72,6 +72,7 @@ def unequal_values():
         *([], (), {}, set(), frozenset(), [None], [[]], [1, 2], [2, 1], {1, 2}, {1, 3}, {(1, 2)}),
         *({1: 2, 3: 4}, {3: 4, 1: 2}, Counter({1: 2, 3: 4}), defaultdict(int), defaultdict(list)),
         *(deque(), deque(maxlen=1), bytearray(b"x"), Decimal(1), Frozen([1]), Job([1]), Pair(1, 2)),
+        *([1, [], 1, []] * 9, [1, 1, [], []] * 9),
         *(ring(1), ring(1, 2, 3), ring(1, 3, 2), ring(*[1] * 20, 2), ring(*[1] * 20, 3)),
     ]
 

@@ -92,8 +92,7 @@ class Projection(Packing):
                 continue
             members = members_of(one)
             if len(members) >= MANY and name not in SETS:
-                step = min(SLICE, len(members) // 2)  # one half of a dict's members are keys
-                slices = (members[at : at + step] for at in range(0, len(members), step))
+                slices = (members[at : at + SLICE] for at in range(0, len(members), SLICE))
                 members = [*chain.from_iterable(map(self._columns, slices))]
             if held := [*filter(_needs_token, members)]:
                 found += held
@@ -106,8 +105,14 @@ class Projection(Packing):
         if kinds <= SCALARS and sum(map(length_hint, values)) <= SHORT_TEXT * len(values):
             atoms_as_text = (str(one) if type_of(one) is Atom else one for one in values)
             return [Ext(2, write(self._packed([*(atoms_as_text if Atom in kinds else values)])))]
+        if others and not kinds <= SCALARS:  # each class gets columns of its own
+            places: dict[type | None, list[int]] = defaultdict(list)
+            for at, kind in enumerate(map(type_of, values)):
+                places[None if kind in SCALARS else kind].append(at)
+            groups = (self._columns([values[at] for at in one], room) for one in places.values())
+            return [Ext(4, write([*places.values()])), *chain.from_iterable(groups)]
         name, members_of = self.kinds.get(kind) or self._describe(kind)
-        if others or members_of is None or name in SETS or not room:
+        if members_of is None or name in SETS or not room:
             return values
         if kind in SEQUENCES + MAPPINGS and max(map(len, values)) > room:
             return values
