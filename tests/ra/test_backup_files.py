@@ -104,7 +104,7 @@ def test_a_file_is_written_whole_and_never_over_another(tmp_path, monkeypatch):
     write_new(tmp_path / "first", b"1")
     with pytest.raises(FileExistsError):
         write_new(tmp_path / "first", b"2")
-    monkeypatch.setattr(os, "link", interrupt)
+    monkeypatch.setattr(os, "fsync", interrupt)
     with pytest.raises(InterruptedError):
         write_new(tmp_path / "second", b"3")
     assert [one.read_bytes() for one in tmp_path.iterdir()] == [b"1"]
