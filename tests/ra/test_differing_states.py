@@ -199,3 +199,16 @@ def test_a_member_that_restarts_before_its_copy_or_is_replaced_gets_the_answered
         group.do(ra.restart_server, on=node)
         assert states(group) == [answered] * 3
     assert not group.problems(A)
+
+
+def test_a_leader_replays_with_the_indexes_of_its_epoch(balances):
+    group = balances(2)
+    group.do(ra.stop_server, on=B)
+    group.do(ra.force_shrink_to, on=A)
+    group.do(ra.add_member, B, on=A)
+    send(group, "plan")
+    group.sim.let_pass(3.0)
+    spoil(group, A)
+    send(group, "ann")
+    group.sim.let_pass(3.0)
+    assert ["stranger" in state for state in states(group)] == [False, False]

@@ -730,7 +730,7 @@ class Replicated:
         """Return a second state, built from the copy up to an entry. Raises ``RuntimeError``."""
         other = Replicated(self.newest(), LATER, self.encoders[2], self.decode)
         other.encoders, other.ends_caller = self.encoders, self.ends_caller
-        other.saved, other.failed = self.saved, dict(self.failed)
+        other.saved, other.failed, other.epochs = self.saved, dict(self.failed), self.epochs
         other.since = [one for one in self.since if one[0] <= index]
         other._rebuild()
         return other.state
