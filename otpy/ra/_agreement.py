@@ -5,7 +5,7 @@ They exchange one kind of message, the ``Status``, and only when there is a reas
 | subject                         | rules                                                          |
 |---------------------------------|----------------------------------------------------------------|
 | the results of commands         | ``ra/_machines/results.py``                                    |
-| the comparison of states        | ``ra/_machines/comparison.py``, ``_state_checks.py``          |
+| the comparison of states        | ``ra/_machines/comparison.py``, ``_state_checks.py``           |
 | format 2, versions of a machine | the leader puts them in force when every member has them       |
 
 A member that cannot apply the next entry *stops*: it reports why, and refuses queries. It still
@@ -70,27 +70,6 @@ def stopped_problem(node: Node, cluster: str) -> Problem:
 
 class Agreement:
     """The part of an applier that deals with the other members."""
-
-    __slots__ = (
-        "alarm",
-        "applying",
-        "asked",
-        "asked_at",
-        "code",
-        "copy_after",
-        "copy_at",
-        "hand_over_at",
-        "led_since",
-        "node",
-        "results",
-        "retry_at",
-        "statuses",
-        "stopped",
-        "tries",
-        "verdicts",
-        "version",
-        "wanted",
-    )
 
     def __init__(self, applying: "Applying", code: bytes) -> None:
         self.applying, self.code, self.node = applying, code, applying.node

@@ -268,17 +268,13 @@ class Applying:
         try:
             yield
         except MachineTooOld as error:
-            self.report_old_code(index, error)
+            stopped_problem(self.node, self.cluster).report(
+                f"{self.cluster}: this member cannot go on at the entry {index}: {error}. It stays "
+                "down until its node is started with that code; if the node has it already, then "
+                f"call ra.restart_server({self.cluster!r})",
+                logging.CRITICAL,
+            )
             raise
-
-    def report_old_code(self, index: int, error: MachineTooOld) -> None:
-        """Report that the member needs a newer version of the machine."""
-        stopped_problem(self.node, self.cluster).report(
-            f"{self.cluster}: this member cannot go on at the entry {index}: {error}. It stays "
-            "down until its node is started with that code; if the node has it already, then call "
-            f"ra.restart_server({self.cluster!r})",
-            logging.CRITICAL,
-        )
 
     def stop_unreadable(self, index: int, what: str, error: DecodeError) -> None:
         """Stop at a value for which this node lacks the code."""
@@ -338,17 +334,16 @@ class Applying:
             return  # no member has sent that
         self.advance()
 
-    @property
-    def unread_index(self) -> int:
-        """The index of the snapshot that cannot be read, or 0."""
-        return 0 if self.unread is None else self.unread.index
-
     def take_offered(self, copy: Snapshot) -> None:
         """Load the leader's state, now that the own log has its last entry."""
         self.offered = None
         needed = self.agreement.stopped and not self.agreement.term
         least = self.replicated.index if self.diverged else self.replicated.index + 1
-        if needed and copy.index >= least and copy.index > self.unread_index:
+        if (
+            needed
+            and copy.index >= least
+            and copy.index > (self.unread.index if self.unread else 0)
+        ):
             try:
                 self.load(copy)
             except (DecodeError, MachineTooOld):
@@ -444,7 +439,7 @@ class Applying:
         until, goes_on, codes = activity.began + ANSWER_DELAY, True, self.verdicts.codes
         # Up to here commands need no more than ``attempt``, as most do.
         plain = first + end if self.results.deciding else self.verdicts.settled
-        if self.needs_care():
+        if self.verdicts.failed or self.results.held or agreement.stopped or replicated.format == 1:
             plain = 0
         share = zip(batch.entries[at:end], batch.commands[at:end], strict=True)
         for index, ((term, kind, data), command) in enumerate(share, first + at):
@@ -507,11 +502,6 @@ class Applying:
                 self.checks.begin_term()
         self.agreement.upgrade()
 
-    def needs_care(self) -> bool:
-        """Return whether the next commands may have failed, be tried again, or have format 1."""
-        retries = self.results.held or self.agreement.stopped
-        return bool(self.verdicts.failed or retries or self.activity.settled < 0)
-
     def outcome_of(self, index: int, term: int, command: Command) -> Outcome | None:
         """Apply a command, or return None if it has to wait. Raises as ``attempt`` does."""
         outcome = self.results.outcome_of(index, term, command)
@@ -522,8 +512,8 @@ class Applying:
     def hold_at(self, index: int, term: int, error: Raised | DecodeError | MachineTooOld) -> None:
         """Wait at a command that this member has not been able to apply."""
         if isinstance(error, MachineTooOld):
-            self.report_old_code(index, error)
-            raise error
+            with self.reporting_old_code(index):
+                raise error
         if isinstance(error, Raised):
             self.results.held = Held(index, term, error.with_traceback(None))
             self.report_rebuild(error)
@@ -550,7 +540,9 @@ class Applying:
         """Carry out the effects of a command, and what follows from its kind."""
         kind = command.kind
         if kind == "failed":
-            self.check_verdict(read_verdict(command.body)[0])
+            index, _ = read_verdict(command.body)
+            if not self.results.accept_verdict(index):
+                self.checks.stop(index, "It has applied a command that failed on a later leader")
         elif kind == "version":
             self.note_conversion(outcome.reply)
         elif kind in ("down", "timeout") and self.leads:
@@ -564,11 +556,6 @@ class Applying:
                 self.watches.update_monitor(effect.pid)
             elif self.effects.is_mine(effect, leads, new):
                 self.effects.do(effect)
-
-    def check_verdict(self, index: int) -> None:
-        """Stop if this member has applied a command that a later leader has declared failed."""
-        if not self.results.accept_verdict(index):
-            self.checks.stop(index, "It has applied a command that has failed on a later leader")
 
     def note_conversion(self, reply: Any) -> None:
         """Report it if ``apply`` has raised on ``NewVersion``."""

@@ -45,27 +45,6 @@ SPLIT_OBJECTS = (
 class StateChecks:
     """The part of an applier that compares its state."""
 
-    __slots__ = (
-        "agreement",
-        "applying",
-        "asked",
-        "clear_at",
-        "compare_at",
-        "compare_index",
-        "compared",
-        "comparison",
-        "copy_pause",
-        "digest_cost",
-        "fields",
-        "judge_at",
-        "judged",
-        "leave_out",
-        "node",
-        "problem",
-        "round",
-        "suspect",
-    )
-
     def __init__(self, applying: "Applying", is_new: bool) -> None:
         self.applying, self.agreement, self.node = applying, applying.agreement, applying.node
         self.comparison = Comparison()

@@ -38,18 +38,6 @@ class Results:
     The caller takes the entries in ``proposals``, and puts them into the log in ``term``.
     """
 
-    __slots__ = (
-        "code",
-        "held",
-        "loaded",
-        "proposals",
-        "proposed",
-        "replicated",
-        "skipped",
-        "term",
-        "verdicts",
-    )
-
     def __init__(self, replicated: Replicated, code: bytes) -> None:
         self.replicated, self.verdicts, self.code = replicated, replicated.verdicts, code
         self.term = 0  # the term in which this member leads, or 0

@@ -29,9 +29,6 @@ Role = Literal["follower", "pre_candidate", "candidate", "leader", "removed"]
 class Timings(msgspec.Struct, frozen=True):
     """The times in seconds, and the sizes, with which the Raft members of a node work.
 
-    Give all nodes the same ``snapshot_entries`` while a cluster has the format of otpy 0.2, because
-    its members compare their states at the multiples of it.
-
     Raises ``BadArgument`` for a size that is no whole number, or too small.
     """
 

@@ -19,7 +19,6 @@ A cluster has one of two formats, and changes from the first to the second by an
 | kept replies         | are limited in number                            | and in bytes          |
 
 The leader writes that entry when it hears all members, so format 1 lasts while one of them is away.
-Its snapshots are byte for byte those of otpy 0.3, because the members compare their checksums.
 """
 
 import math
@@ -269,11 +268,9 @@ class Machine(Generic[S]):
 
     **Releases.** A leader may die before it has told anybody the result of a command. If ``apply``
     raises on its successor, that declares the command failed only if both ran the same release;
-    otherwise it stops and asks. A release consists of the source files of the machine's top-level
-    package, those of the modules and packages beside it that it imports, the versions of Python
-    and otpy, and ``release_name``. Set that name if ``apply`` depends on anything else that a
-    deploy can change, such as a library, a data file or a setting. Code without source files and
-    without a name counts as a new release in every program.
+    otherwise it stops and asks. otpy recognizes a release by its source files and by
+    ``release_name``. Set that name if ``apply`` depends on anything else that a deploy can change,
+    such as a library, a data file or a setting, or if the code has no files.
 
     **Versions.** A class that changes what ``apply`` does with old commands gets a greater
     ``version``. It is in force as soon as all members have it, at the same command on each of them.

@@ -24,18 +24,6 @@ _read_founding = msgspec.msgpack.Decoder(Founding).decode
 class Verdicts:
     """The knowledge of one member about the results of committed commands."""
 
-    __slots__ = (
-        "codes",
-        "early",
-        "failed",
-        "last_unnamed",
-        "last_verdict",
-        "received",
-        "seals",
-        "settled",
-        "undecided",
-    )
-
     def __init__(self) -> None:
         self.received = 0  # the last committed entry that the member has seen
         self.settled = 0
