@@ -413,7 +413,7 @@ async def _stop(node: Node, top_supervisor: Pid, budget: _Budget, with_node: boo
         except CallTimeout:
             report_awaited(node, top_supervisor)
             late = f"the supervision tree did not stop within {budget.seconds} s"
-            node.deadline.report_loss(LOG, f"{late}; what is left is killed")
+            node.deadline.report_loss(LOG, f"{late}; what is left is killed", killed=top_supervisor)
             process.exit(top_supervisor, KILL)
 
 

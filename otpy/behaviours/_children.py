@@ -635,7 +635,8 @@ def stop_trees(node: Node, seconds: float) -> None:
         except CallTimeout:
             report_awaited(node, pid)
             late = f"the supervisor {pid!r} did not stop within {seconds:.1f} s"
-            node.deadline.report_loss(LOG, f"{node.name}: {late}; what is left of it is killed")
+            text = f"{node.name}: {late}; what is left of it is killed"
+            node.deadline.report_loss(LOG, text, killed=pid)
         except CallExit:
             pass  # it has already ended, for example with the process that started it
 

@@ -56,6 +56,7 @@ class Deadline:
         self.kept_by: set[Pid] = set()  # processes that are stopping, and limit all their waits
         self.losses: list[str] = []
         self.killed: set[Pid] = set()  # processes that a loss has named
+        self.killed_with_tree: set[Pid] = set()  # one loss stands for all processes of a tree
 
     def begin(self, seconds: float, tree: Pid | None = None) -> None:
         """Set the deadline, unless an earlier one is set.
@@ -110,7 +111,13 @@ class Deadline:
     def report_loss(
         self, log: Logger, text: str, level: int = logging.ERROR, killed: Pid | None = None
     ) -> None:
-        """Log that something was cut short or not saved. If the node stops, tell its host, too."""
+        """Log that something was cut short or not saved. If the node stops, tell its host, too.
+
+        A kill takes effect later, so the next step of the stop may find the process and kill it
+        again. That is no further loss.
+        """
+        if killed in self.killed or killed in self.killed_with_tree:
+            return
         if self._limit.until < inf:
             if len(self.losses) < KEPT_LOSSES:
                 self.losses.append(text)

@@ -183,6 +183,13 @@ def test_a_killed_child_is_named(program, shutdown, loss):
     assert loss in program.node.deadline.losses[0]
 
 
+def test_a_holder_that_two_steps_of_the_stop_kill_is_named_once(program):
+    program.start((Holder, HOUR))
+    program.call(process.spawn, program.node.stop, 8)
+    program.sim.let_pass(10)
+    assert sum("Holder" in loss for loss in program.node.deadline.losses) == 1
+
+
 def test_brutal_kill_is_no_loss(program):
     program.start(child_spec((Slow, HOUR), shutdown="brutal_kill"))
     assert program.stop(8) == ""

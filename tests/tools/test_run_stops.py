@@ -69,19 +69,39 @@ async def inner(scope, receive, send):
 children = [Printer, Isolated]
 app = asgi.Lifespan(inner, children, shutdown=60)
 """
+SLOW_KILLS = """
+import threading
+from shop import Busy, Worker, process
+
+def exit_later(*args, exit=process.exit):
+    if threading.current_thread() is not threading.main_thread():
+        exit(*args)
+
+process.exit = exit_later  # the node's stop finds the tree that the main thread has killed
+children = [(Worker, "before"), (Busy, "it")]
+"""
 IN_TERMINAL = "import os, sys; os.login_tty(0); os.execv(sys.executable, sys.argv[1:])"
 RUN = "otpy run printing:children --shutdown 60"
 
 
 def test_a_holder_that_hangs_leaves_time_to_record_and_each_loss_is_named(run, tmp_path):
     (tmp_path / "losing.py").write_text(LOSING)
-    program = run("losing:children", "--shutdown", "6")
+    program = run("losing:children", "--shutdown", "8")  # with the longest reserve
     program.until("reports", "exports", " runs losing:")
     assert program.end(signal.SIGTERM) == 4
     for loss in ("killed child losing.Report", "without saving 1 of its keys", "kills export"):
         assert loss in program.lines[-1], program.text
         assert loss in "".join(program.lines[:-1])
     assert [one.state for one in cron.runs(ledger=tmp_path / "cron.db")] == ["interrupted"]
+
+
+def test_the_last_line_is_the_same_if_the_kill_of_the_tree_takes_effect_late(run, tmp_path):
+    (tmp_path / "slow_kills.py").write_text(SLOW_KILLS)
+    program = run("slow_kills:children", "--shutdown", "2")
+    program.until("computes", " runs slow_kills:")
+    assert program.end(signal.SIGTERM) == 4
+    held_up = "Global(name='Busy it') (shop.Busy), for which 1 more waited"
+    assert program.lines[-1] == f"otpy run: killed after 2 s: {held_up}", program.text
 
 
 @pytest.mark.parametrize(

@@ -91,6 +91,7 @@ class Program:
         self.up = False  # whether the tree has started
         self.loading = True  # while the main thread imports the module
         self.stopping = False
+        self.exits_at_once = False  # after the last line, because the node has not stopped in time
         self.late: dict[Pid, str] = {}  # what still ran when the time for the stop was over
 
     def run(self) -> int:
@@ -165,7 +166,11 @@ class Program:
     def _say(self, code: int, text: str) -> int:
         """Write the last line of the program; return the exit code."""
         LOG_THREAD.settle(LOG_TIMEOUT)
-        print(f"otpy run: {escaped(text)}", file=sys.stderr, flush=True)
+        if self.exits_at_once:
+            self.handler.acquire()  # the stop goes on meanwhile, and must not log after this line
+        print(f"otpy run: {escaped(text)}\n", end="", file=sys.stderr, flush=True)
+        if self.exits_at_once:
+            os._exit(code)
         return code
 
     # Signals, on the main thread between two of its instructions. The guardian receives them, too,
@@ -290,22 +295,30 @@ class Program:
             self.pipe.report("stops", EXIT_TIME)
             self._kill_rest(node)
         left = node.stop(max(0.1, until - time.monotonic()))
+        left = [pid for pid in left if pid not in node.deadline.killed_with_tree]
         orphans = [proc for pid in left if (proc := node.orphans.get(pid)) is not None]
-        self.late.update({proc.pid: shown_process(proc) for proc in orphans})
+        self.late = self.late | {proc.pid: shown_process(proc) for proc in orphans}
         done.set()
         return self._say_late(over)
 
+    def _still_running(self, node: Node) -> dict[Pid, str]:
+        """Describe the process that holds up the stop, or else all that run user code."""
+        running = user_processes(node)
+        held_up = None if self.top_supervisor is None else awaited(node, self.top_supervisor)
+        if held_up is None:
+            return running
+        others = len(running.keys() - {held_up.pid})
+        waited = f", for which {others} more waited" if others else ""
+        return {held_up.pid: shown_process(held_up) + waited}
+
     def _kill_rest(self, node: Node) -> None:
         """Kill what still runs when the time is over."""
-        self.late = user_processes(node)
+        self.late = self._still_running(node)
+        if self.app is not None:  # the node kills what is left of an application
+            node.deadline.killed_with_tree.update(self.late)
         top_supervisor = self.top_supervisor
         if top_supervisor is None:
             return
-        held_up = awaited(node, top_supervisor)
-        if held_up is not None:
-            others = len(self.late.keys() - {held_up.pid})
-            waited = f", for which {others} more waited" if others else ""
-            self.late = {held_up.pid: shown_process(held_up) + waited}
         self.handler.addFilter(_is_no_report)  # each process would report that it was killed
         with node.attached():
             ended = process.monitor(top_supervisor)
@@ -313,6 +326,7 @@ class Program:
             known_as = {top_supervisor, None if top is None else top.name}
             for proc in list(node.procs.values()):
                 if not known_as.isdisjoint((proc.pid, *proc.ancestors)):
+                    node.deadline.killed_with_tree.add(proc.pid)
                     process.exit(proc.pid, KILL)
             try:
                 process.receive(Down, where=lambda down: down.ref == ended, timeout=EXIT_TIME / 2)
@@ -344,9 +358,9 @@ class Program:
         if done.wait(max(0.0, until - time.monotonic())):
             return
         if not self.late and self.node is not None:
-            self.late = user_processes(self.node)
+            self.late = self._still_running(self.node)
+        self.exits_at_once = True
         self._say_late(over=True)
-        os._exit(LATE)
 
     def _drain(self, node: Node) -> None:
         """Answer requests for a while, without taking leaderships."""
