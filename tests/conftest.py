@@ -1,6 +1,7 @@
 """What every test may use. The fixtures of ``otpy.testing.plugin`` come by its entry point."""
 
 import gc
+import logging
 import os
 import signal
 from functools import cache
@@ -57,7 +58,15 @@ def pytest_collection_modifyitems(items):
     items.sort(key=is_search)
 
 
+def is_no_warning_of_a_held_scheduler(record):
+    """On a busy machine a delay of 50 ms causes one, also in a test that expects an empty log."""
+    return getattr(record, "otpy_report", {}).get("label") != "scheduler_held"
+
+
 def pytest_runtest_setup(item):
+    log = logging.getLogger("otpy.scheduler")
+    change = log.removeFilter if item.get_closest_marker("holds_a_scheduler") else log.addFilter
+    change(is_no_warning_of_a_held_scheduler)
     if "OTPY_LONG" not in os.environ and item.get_closest_marker("long"):
         pytest.skip("it takes long: tox -e search")
 

@@ -197,13 +197,14 @@ def test_a_green_holder_of_a_name_ends_when_the_thread_of_its_task_does(node):
         def init(self, arg):
             return Ok(task.start_link(lambda: (began.set(), may_end.wait(LONG))))
 
+    node.orphan_grace = 2 * LONG
     top = supervisor.start_link([Holder])
     holder = node.procs[gen_server.whereis(Global("holder"))]
     assert began.wait(LONG)
     stopping = task.async_(supervisor.stop, top)
     until(lambda: holder.held_names)
     may_end.set()
-    task.await_(stopping, 4.0)  # less than ``orphan_grace``
+    task.await_(stopping, LONG)
 
 
 @pytest.mark.second_tier

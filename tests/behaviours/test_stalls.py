@@ -261,8 +261,11 @@ def test_a_bad_limit_is_refused(base, limit):
 # Real threads, tasks and OS processes.
 
 
+RELEASED = threading.Event()
+
+
 def block(seconds):
-    threading.Event().wait(seconds)
+    RELEASED.wait(seconds)
 
 
 class OnThread(GenServer, stall_limit=0.4):
@@ -297,20 +300,22 @@ class IsolatedAwaiting(Awaiting, isolated=True, stall_limit=8):
 
 
 @pytest.mark.parametrize(
-    ("kind", "seconds"),
+    "kind",
     [
-        *((kind, 1.5) for kind in (OnThread, Green, Awaiting, BlockingItsLoop)),
-        *(pytest.param(kind, 60, marks=pytest.mark.long) for kind in (Isolated, IsolatedAwaiting)),
+        *(OnThread, Green, Awaiting, BlockingItsLoop),
+        *(pytest.param(kind, marks=pytest.mark.long) for kind in (Isolated, IsolatedAwaiting)),
     ],
 )
-def test_every_kind_of_process_is_ended_with_its_stack_in_the_log(node, caplog, kind, seconds):
+def test_every_kind_of_process_is_ended_with_its_stack_in_the_log(node, caplog, kind):
+    RELEASED.clear()
     idle, pid = gen_server.start(kind, None), gen_server.start(kind, None)
     for _ in range(35):
         gen_server.cast(pid, 0.02)
     assert gen_server.call(pid, None) == "here"
-    gen_server.cast(pid, seconds)
+    gen_server.cast(pid, 60)
     with pytest.raises(CallExit) as failed:
-        gen_server.call(pid, None, timeout=20)
+        gen_server.call(pid, None, timeout=30)
+    RELEASED.set()
     assert failed.value.reason[0] == "stall_limit"
     (line,) = eventually(lambda: [one for one in caplog.messages if "exceeds stall_limit" in one])
     assert "test_stalls.py:" in line

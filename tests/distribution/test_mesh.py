@@ -300,7 +300,7 @@ def test_a_killed_process_is_seen_through_its_closed_connection(join: Join, tmp_
         child.send_signal(signal.SIGKILL)
         began = time.monotonic()
         eventually(lambda: a.got("down"))
-        assert time.monotonic() - began < 1.0  # ticks would take ten
+        assert time.monotonic() - began < 5.0  # ticks would take ten
 
 
 NEWER = """

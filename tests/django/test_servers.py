@@ -131,7 +131,7 @@ def test_a_tree_that_cannot_start_fails_the_start_of_the_server(probe):
     ("server", "number"), [("gunicorn", signal.SIGTERM), ("uvicorn", signal.SIGHUP)]
 )
 def test_a_job_that_a_stopping_worker_kills_is_recorded_and_named(probe, server, number):
-    port, setting = free_port(), json.dumps({"CHILDREN": "probe_tree.exporting", "SHUTDOWN": 3})
+    port, setting = free_port(), json.dumps({"CHILDREN": "probe_tree.exporting", "SHUTDOWN": 8})
     program = probe.start((USUAL | OTHERS)[server].format(port=port), SETTING=setting)
     soon(lambda: events(probe) and fetch(port, "/up"))
     program.send_signal(number)

@@ -215,6 +215,7 @@ def test_the_next_leader_waits_for_code_that_cannot_be_stopped(node, start, end)
         def elected(self, is_first, lease):
             process.send(me, ("elected", start(work) if is_first else release.is_set()))
 
+    node.orphan_grace = 60  # after that, the successor would begin anyway
     first = gen_server.start(Job, True)
     _, pid = process.receive(tuple, timeout=30)
     assert began.wait(30)

@@ -27,6 +27,8 @@ from tests.runtime.watched import (
     spin_until,
 )
 
+pytestmark = pytest.mark.holds_a_scheduler
+
 FAR = 60.0  # a limit that no test reaches
 LIMIT = 0.1
 ENDED = ("green_limit", LIMIT)
@@ -46,14 +48,14 @@ def watched(green_limit: float, **options: Any) -> Generator[Node]:
         yield fresh
 
 
-def of_this_node(reports: Reports) -> list[dict[str, Any]]:
+def of_this_node(reports: Reports, pid: Pid | None = None) -> list[dict[str, Any]]:
     """Leave out a report of the previous test's node, which a thread may log after the stop."""
-    creation = process.self_pid().creation
+    creation = (pid or self_pid()).creation
     return [report for report in reports.reports if report["pid"].creation == creation]
 
 
 def labelled(reports: Reports, label: str) -> list[dict[str, Any]]:
-    return [report for report in reports.reports if report["label"] == label]
+    return [report for report in of_this_node(reports) if report["label"] == label]
 
 
 def held(reports: Reports) -> dict[str, Any]:
@@ -200,11 +202,11 @@ def test_time_counts_only_as_far_as_the_watchdog_itself_gets_to_look(
     for _ in range(looks - 1):
         clock.time += step
         watchdog.check()
-    assert labelled(capture_reports, "scheduler_held") == []
+    assert of_this_node(capture_reports, proc.pid) == []
     clock.time += step
     watchdog.check()
-    report = held(capture_reports)
-    assert report["pid"] == proc.pid
+    (report,) = eventually(lambda: of_this_node(capture_reports, proc.pid))
+    assert (report["label"], report["pid"]) == ("scheduler_held", proc.pid)
     assert report["seconds"] == pytest.approx(step * looks)
 
 

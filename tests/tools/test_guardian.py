@@ -192,8 +192,7 @@ def test_run_19_several_nodes_are_one_program(run):
     leader = re.search(r"begins one on (app-\d)@", program.text)[1]
     assert program.text.count("begins one") == 1
     os.kill(pids[leader], signal.SIGKILL)
-    program.until("begins one")
-    program.until(f"{leader}@127.0.0.1 runs")
+    program.until("begins one", f"{leader}@127.0.0.1 runs")
     assert program.end(signal.SIGTERM) == 0, program.text
 
 

@@ -137,7 +137,7 @@ def test_run_04_each_option_has_a_variable_and_the_option_wins(run):
 
 def test_run_05_terminate_runs_in_a_server_that_traps_exits(run):
     program = run("shop:plain")
-    program.until("begins it")
+    program.until("begins it", UP)
     assert program.end(signal.SIGTERM) == 0
     assert "ends it" not in program.text
 
@@ -223,7 +223,7 @@ def test_run_07_a_shell_script_that_ignores_signals_does_not_pass_that_on(run, n
 
 def test_run_08_a_signal_stops_a_tree_that_computes(run):
     program = run("shop:busy", "--shutdown", "2")
-    program.until("computes")
+    program.until("computes", UP)
     assert program.end(signal.SIGTERM) == 4
     assert "killed after 2 s" in program.lines[-1]
 
