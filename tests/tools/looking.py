@@ -100,7 +100,6 @@ class Main(Supervisor):
 
 KINDS = """
 from otpy import Cron, GenServer, Leader, Ok, Pg, gen_server, pg, self_pid
-from otpy.cron import MemoryLedger
 from otpy.horde import dynamic_supervisor, registry
 
 def report():
@@ -114,7 +113,7 @@ class Starter(GenServer):
         pg.join("workers", self_pid())
         registry.start_link(name="names")
         dynamic_supervisor.start_link(name="jobs")
-        Cron.start_link({"crontab": [("0 9 * * *", report)], "ledger": MemoryLedger()})
+        Cron.start_link({"crontab": [("0 9 * * *", report)], "ledger": "sqlite:///cron.db"})
         return Ok(arg)
 
 class Boss(Leader, election=Pg("boss")):
