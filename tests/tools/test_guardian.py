@@ -113,6 +113,19 @@ def test_run_07_the_same_signal_again_ends_at_once_and_is_logged(run):
 
 
 @pytest.mark.second_tier
+def test_a_signal_to_a_guardian_that_exits_adds_nothing_to_the_last_line(run):
+    code = (
+        "import os, signal, sys; from otpy.tools.cli import main\n"
+        "guardian, code = os.getpid(), main(sys.argv[3:])\n"
+        "if os.getpid() == guardian: signal.raise_signal(signal.SIGTERM)\n"
+        "sys.exit(code)"
+    )
+    program = run("shop:number", python=("-c", code))
+    assert program.end() == 2
+    assert program.lines[-1].startswith("otpy run: "), program.text
+
+
+@pytest.mark.second_tier
 def test_run_05_a_signal_may_go_to_the_program_itself(run):
     program = run("shop:one")
     pid = int(program.until(UP).rpartition(" ")[2])

@@ -144,6 +144,7 @@ class Guardian:
                         return pipe
             running = [member for member in self.members if member.pid]
             if not running and all(member.due is None for member in self.members):
+                signal.set_wakeup_fd(-1)  # its socket is closed with this object
                 return max(member.code for member in self.members)
             self._wait(running)
             for member in running:
