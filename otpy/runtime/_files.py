@@ -2,13 +2,14 @@
 
 import os
 import sys
-import tempfile
 from contextlib import suppress
 from pathlib import Path
 
 
 def write_new(path: Path, data: bytes) -> None:
     """Create a private file that is whole or absent. Raises ``OSError``, also if it exists."""
+    import tempfile  # its import would delay the start of every node
+
     descriptor, draft = tempfile.mkstemp(dir=path.parent, prefix=".otpy-")
     try:
         with open(descriptor, "wb") as file:
