@@ -17,7 +17,8 @@ class Member:
             assert self.apply("commit", "writer", changes) == "committed"
 
     def apply(self, *command, time=0.0):
-        self.state, reply = RaftLedger().apply(SimpleNamespace(time=time), command, self.state)
+        meta = SimpleNamespace(time=time, term=1)
+        self.state, reply = RaftLedger().apply(meta, command, self.state)
         return reply
 
 
