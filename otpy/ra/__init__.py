@@ -693,15 +693,15 @@ def backup(
         try:
             if not local:
                 query(member, callable, timeout)  # waits for the commands; any function would do
-            write_new(path, _fetch_backup(member, timeout))
+            write_new(path, _fetch_backup(member, local, timeout))
             return member.node
         except (NotDone, CallExit) as error:
             errors |= error.reason if is_mapping(error.reason) else {member.node: error.reason}
     raise NotDone(errors)
 
 
-def _fetch_backup(member: At, timeout: float) -> bytes:
-    reader = call_system(member.node, ("backup", str(member.name)), timeout)[1]
+def _fetch_backup(member: At, local: bool, timeout: float) -> bytes:
+    reader = call_system(member.node, ("backup", str(member.name), local), timeout)[1]
     if not isinstance(reader, Pid):
         raise NotDone("otpy 0.3 makes no backups" if reader == UNKNOWN else reader)
     data = bytearray()

@@ -131,7 +131,7 @@ class Applier(GenServer["Applying"]):
 
     def handle_call(self, request: Any, from_: From, state: "Applying") -> Any:
         state.copies.take_checkpoint()  # the only call is that of a backup
-        return Reply(state.replicated.machine.keeps_log)
+        return Reply((state.replicated.index, state.replicated.machine.keeps_log))
 
     def handle_cast(self, request: Any, state: "Applying") -> None:
         match request:
@@ -472,7 +472,8 @@ class Applying:
             if isinstance(outcome.reply, Failure):
                 activity.failed = f"the entry {index}, with {outcome.reply.error}"
                 if not answered and batch.leads and index > self.replayed:
-                    self.report_failure(index, data, outcome.reply)
+                    what = activity_text((index, data))  # nobody else learns of this failure
+                    LOG.error("%s: %s has failed: %s", self.cluster, what, outcome.reply.error)
             if command.kind or outcome.effects:
                 self.follow_up(command, outcome, batch.leads, index > self.replayed)
                 if self.diverged:
@@ -526,15 +527,11 @@ class Applying:
         """Say how to make a failed command cheap, if building the state again took long."""
         seconds = self.node.clock.now() - self.activity.began
         if raised.rebuilt and seconds > SLOW_COMMAND:
-            LOG.warning(
+            text = (
                 "%s: a command failed with %s, and rebuilding the state took %.1f s. If apply "
-                "never raises after it has changed the state, set raises_before_changes = True "
-                "in %s to skip the rebuild",
-                self.cluster,
-                raised.error,
-                seconds,
-                type(self.replicated.machine).__qualname__,
+                "never raises after a change, set raises_before_changes = True in %s to skip that"
             )
+            LOG.warning(text, self.cluster, raised.error, seconds, self.origin.machine.__qualname__)
 
     def follow_up(self, command: Command, outcome: Outcome, leads: bool, new: bool) -> None:
         """Carry out the effects of a command, and what follows from its kind."""
@@ -570,11 +567,6 @@ class Applying:
         else:
             problem.clear()
         self.effects.keep_ticking()
-
-    def report_failure(self, index: int, data: bytes, failure: Failure) -> None:
-        """Report a command that failed, and whose failure nobody else learns."""
-        what = activity_text((index, data))
-        LOG.error("%s: %s has failed: %s", self.cluster, what, failure.error)
 
     def chosen(self, answer: bytes, caller: Caller | None, new: bool) -> Caller | None:
         """Return the caller if this member answers it, because that was chosen or no other can."""

@@ -15,9 +15,10 @@ from otpy.behaviours.results import Ok, Reply, Stop
 from otpy.ra._disk import Disk
 from otpy.ra._errors import RaftStoreError
 from otpy.ra._formats import split_epochs, with_epochs
+from otpy.ra._machines.commands import Command, read_command, read_verdict
 from otpy.ra._machines.epochs import extended, lineage
 from otpy.ra._machines.log import Log, Snapshot
-from otpy.ra._machines.messages import MEMBERS, Membership, pack
+from otpy.ra._machines.messages import COMMAND, MEMBERS, Membership, pack
 from otpy.ra._machines.state import Identity, Stored
 from otpy.ra._member import MemberState
 from otpy.ra._store import MemberConfig, Store
@@ -26,6 +27,7 @@ from otpy.terms.reasons import NORMAL, SHUTDOWN
 
 FORMAT = b"otpy raft backup "
 HEADER = FORMAT + b"1\n"
+BLANK = pack(Command(0.0, pack(None), kind="settled", settled=0))
 
 
 class Backup(msgspec.Struct):
@@ -73,6 +75,17 @@ class Backup(msgspec.Struct):
         entries = stored.entries[state.index - stored.snapshot.index :]
         return Backup(self.config, replace(stored, snapshot=state, entries=entries), None)
 
+    def up_to(self, applied: int) -> "Backup":
+        """Blank the later commands and their verdicts, so that a restore has none in doubt."""
+        applied = max(applied, self.checkpoint.index if self.checkpoint else 0)
+        first, entries = self.stored.snapshot.index + 1, list(self.stored.entries)
+        for at, (term, kind, data) in enumerate(entries):
+            if first + at > applied and kind == COMMAND:
+                command = read_command(data)
+                if command.kind != "failed" or read_verdict(command.body)[0] > applied:
+                    entries[at] = (term, kind, BLANK)
+        return Backup(self.config, replace(self.stored, entries=entries), self.checkpoint)
+
     def begin_epoch(self, store: Store, cluster: str, name: str, now: float) -> None:
         """Store the data, in one transaction, as the only member of a new epoch."""
         old, alone = self.stored, Membership((name,))
@@ -91,19 +104,20 @@ _read_backup = msgspec.msgpack.Decoder(Backup).decode
 class Reader(gen_server.GenServer[bytes]):
     """Copies a running member, and answers each offset with a piece. It ends with its caller."""
 
-    def init(self, arg: tuple[MemberState, Pid]) -> Ok[bytes]:
-        self.member, caller = arg
+    def init(self, arg: tuple[MemberState, Pid, bool]) -> Ok[bytes]:
+        self.member, caller, self.is_local = arg
         process.monitor(caller)
         return Ok(b"")
 
     def handle_call(self, request: Any, from_: Any, state: bytes) -> Any:
         member = self.member
         if not state:
-            keeps_log = gen_server.call(member.applier, "checkpoint", None)
+            applied, keeps_log = gen_server.call(member.applier, "checkpoint", None)
             try:
                 copy = Backup.of(member.disk, member.cluster)
             except RaftStoreError as error:
                 return Stop((SHUTDOWN, str(error)))
+            copy = copy if self.is_local else copy.up_to(applied)
             state = (copy if keeps_log else copy.compacted()).encode()
         return Reply(state[request : request + member.raft.timings.piece_bytes], state)
 

@@ -3,7 +3,7 @@
 Timers and monitors are part of the replicated state: see ``_watches.py``.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
@@ -86,11 +86,6 @@ class Effects:
         self.applying.spreads |= leads and node != self.node.name
         return new and node == self.node.name
 
-    def do_all(self, effects: Iterable[MachineEffect]) -> None:
-        """Carry out effects in their order."""
-        for effect in effects:
-            self.do(effect)
-
     def do(self, effect: MachineEffect) -> None:
         """Carry out an effect of the machine. An error is reported, and harms nobody."""
         try:
@@ -142,7 +137,8 @@ class Effects:
             LOG.warning("%s: not all of %s are in the log", self.cluster, shown(effect.indexes))
             return
         commands = [decode_exact(read_command(data).body) for data in found]
-        self.do_all(checked_effects("the function of ReadLog", effect.function(commands)))
+        for one in checked_effects("the function of ReadLog", effect.function(commands)):
+            self.do(one)
 
     def keep_ticking(self) -> None:
         """Call ``tick`` about once a second, if the machine has a use for it here."""

@@ -13,7 +13,7 @@ It takes the requests ``Create`` and ``Manage``, and these tuples:
 | ``("delete_unused", cluster)``         | deletes a member that has never voted or followed       |
 | ``("shrink", cluster)``                | restarts a member as the only one of a new epoch        |
 | ``("supersede", cluster, uid)``        | sets a member aside if `uid` is of a later epoch        |
-| ``("backup", cluster)``                | answers with the pid of a ``_backup.Reader``            |
+| ``("backup", cluster, local)``         | answers with the pid of a ``_backup.Reader``            |
 """
 
 import contextlib
@@ -181,9 +181,9 @@ class System(GenServer["SystemState"]):
             case ("supersede", str(cluster), str(uid)):
                 state.supersede(cluster, uid)
                 return Reply(None)
-            case ("backup", str(cluster)):
-                member = state.members.table.get(cluster)
-                return Reply(gen_server.start(Reader, (member, from_.pid)) if member else "noproc")
+            case ("backup", str(cluster), bool(local)):
+                arg = (member := state.members.table.get(cluster), from_.pid, local)
+                return Reply(gen_server.start(Reader, arg) if member else "noproc")
             case _:
                 return Reply(UNKNOWN)
 

@@ -40,7 +40,8 @@ def run_command(options: argparse.Namespace) -> int:
         complain(options.command, str(error))
         return error.code
     except (BadArgument, NotAName, ra.RaftError, ra.RaftStoreError, OSError) as error:
-        complain(options.command, str(error))
+        hint = "; --local NODE needs no majority" if "no_quorum" in str(error) else ""
+        complain(options.command, f"{error}{hint}")
         return MISUSED if isinstance(error, (BadArgument, NotAName)) else PROBLEM
     except KeyboardInterrupt:
         return INTERRUPTED

@@ -150,3 +150,23 @@ def test_a_drive_without_hard_links_gets_the_file_and_keeps_it(tmp_path, monkeyp
     with pytest.raises(FileExistsError):
         write_new(tmp_path / "copy", b"second")
     assert [one.read_bytes() for one in tmp_path.iterdir()] == [b"first"]
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("keeps_log", [False, True])
+def test_a_later_release_starts_from_a_backup_amid_failures(programs, tmp_path, keeps_log):  # noqa: F811
+    code = SHOP.replace("command], ", "1 // command], ") + f"    keeps_log = {keeps_log}\n"
+    copy = tmp_path / "copy"
+    programs.start("a", code)
+    programs.found("a")
+    programs.command("a", 1)
+    # The commands arrive between the backup's query and its copy, and each waits for a verdict.
+    flood = "[ra.pipeline_command('shop', 0) for _ in range(1000)]"
+    data = f"({flood}, ra._fetch_backup(At('shop', {A!r}), False, 60.0))[1]"
+    copy.write_bytes(bytes.fromhex(programs.ask("a", f"{data}.hex()")))
+    programs.stop("a", kill=True)
+    ra.restore(copy, tmp_path / "b", B)
+    programs.start("bc", code + "# the next release")
+    programs.awaits("b", [1])
+    programs.ask("b", f"ra.add_member('shop', {C!r}, timeout=30.0)")
+    programs.awaits("c", [1])
