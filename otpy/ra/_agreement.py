@@ -350,7 +350,8 @@ class Agreement:
         able = [name for name, one in self.statuses.items() if name in voters and not one.stopped]
         if self.term:
             waited = now - max(self.led_since, self.hand_over_at)
-            if able and now >= self.hand_over_at and not self.results.is_failing:
+            needs_help = applying.diverged or not self.results.is_failing
+            if able and now >= self.hand_over_at and needs_help:
                 self.tries, self.hand_over_at = self.tries + 1, now + RETRY_INTERVAL
                 gen_server.cast(applying.member, HandOver(sorted(able)[self.tries % len(able)]))
                 if applying.diverged:  # a member that has ended since must not count as able

@@ -34,7 +34,7 @@ NOT_DETERMINISTIC = (
 CHANGED_OUTSIDE = "A query or a callback has changed it, so this leader has built it again"
 OTHER_CODE = (
     "It has applied commands with other code than the leader that answered them. Does apply "
-    "ignore a command that it does not know? It should raise"
+    "ignore a command that it does not know? It should raise. A new meaning needs a new version"
 )
 SPLIT_OBJECTS = (
     ". Or the state held one object in two places while the cluster had the format of otpy 0.2, in "

@@ -212,3 +212,17 @@ def test_a_leader_replays_with_the_indexes_of_its_epoch(balances):
     send(group, "ann")
     group.sim.let_pass(3.0)
     assert ["stranger" in state for state in states(group)] == [False, False]
+
+
+def test_a_leader_that_differs_while_a_command_fails_hands_over(balances, monkeypatch):
+    def differ_too(agreement, held, decide=_agreement.Agreement.decide):
+        decide(agreement, held)
+        if self_pid().node == A and not agreement.applying.checks.suspect:
+            agreement.applying.checks.stop(held.at - 1, "As a comparison has just found")
+
+    group = balances()
+    monkeypatch.setattr(_agreement.Agreement, "decide", differ_too)
+    group.do(ra.pipeline_command, ["unhashable"], on=A)
+    group.sim.let_pass(3.0)
+    assert group.do(ra.process_command, "ann", on=B).leader != A
+    assert states(group) == [{"ann": 1}] * 3

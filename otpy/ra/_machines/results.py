@@ -80,7 +80,7 @@ class Results:
     def note_loaded(self, index: int) -> None:
         """Note that a snapshot has replaced the state."""
         self.verdicts.received = max(self.verdicts.received, index)
-        self.verdicts.forget_until(index)
+        self.verdicts.failed = {at: why for at, why in self.verdicts.failed.items() if at > index}
         self.loaded, self.held = index, None
 
     def outcome_of(self, index: int, term: int, command: Command) -> Outcome | None:
@@ -91,12 +91,13 @@ class Results:
         replicated, verdicts = self.replicated, self.verdicts
         if replicated.format == 1:
             return replicated.apply(index, term, command)
+        # A follower does not even skip a command before the leader, or it would miss comparisons.
+        if not (self.deciding or index <= verdicts.settled or command.kind in BOOKKEEPING):
+            return None
         if index in verdicts.failed:
             self.skipped.add(index)
             return replicated.fail(index, term, command, verdicts.failed[index])
-        if self.deciding or index <= verdicts.settled or command.kind in BOOKKEEPING:
-            return replicated.attempt(index, term, command)
-        return None
+        return replicated.attempt(index, term, command)
 
     def may_decide(self, index: int) -> bool:
         """Return whether the result of a command is open, and this member has to decide it."""
@@ -109,9 +110,9 @@ class Results:
         """
         assert self.held is not None
         index, term, raised = self.held
-        if index <= self.verdicts.settled:
+        if index <= self.verdicts.settled and index not in self.verdicts.failed:
             return "has_succeeded"
-        if not self.deciding or self.is_failing or (expects_news and term != self.term):
+        if not self.may_decide(index) or self.is_failing or (expects_news and term != self.term):
             return "wait"
         if self.verdicts.doubts(index, term, self.term, None if raised.passing else self.code):
             if not raised.passing:

@@ -96,10 +96,6 @@ class Verdicts:
         """Note that a snapshot stands in for the entries up to an index, and for their verdicts."""
         self.received, self.last_verdict = index, max(self.last_verdict, index)
 
-    def forget_until(self, index: int) -> None:
-        """Forget the verdicts about commands that a snapshot has replaced."""
-        self.failed = {one: error for one, error in self.failed.items() if one > index}
-
     def forget_before(self, term: int) -> None:
         """Forget the leaders before a term, because all their commands are applied."""
         self.codes = {one: code for one, code in self.codes.items() if one >= term}

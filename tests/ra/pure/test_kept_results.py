@@ -121,10 +121,3 @@ def test_what_is_known_about_a_leader_is_forgotten_only_after_its_term(proof):
     for term, doubts in ((2, []), (3, [2])):
         known.forget_before(term)
         assert known.doubts(7, 2, 3, b"own") == doubts
-
-
-def test_a_snapshot_leaves_the_verdicts_about_later_commands():
-    known = Verdicts()
-    known.receive(8, [verdict(1, "failed", 6), verdict(1, "failed", 7)])
-    known.forget_until(6)
-    assert known.failed == {7: "why"}

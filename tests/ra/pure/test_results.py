@@ -58,3 +58,20 @@ def test_only_the_command_that_nobody_has_decided_can_be_declared_failed(index, 
     leader.verdicts.hear(settled, 0, {})
     assert leader.fail(index) == answer
     assert leader.is_failing == (answer == "ok")
+
+
+def test_a_deposed_leader_skips_a_failed_command_when_it_is_settled():
+    member, command = successor(b"old"), Command(0.0, ENCODE(1))
+    member.lead(0)
+    member.verdicts.failed[2] = "refused"
+    assert member.outcome_of(2, 1, command) is None
+    member.verdicts.hear(2, 0, {})
+    assert member.decide(expects_news=False) == "wait"
+    assert member.outcome_of(2, 1, command).reply.error == "refused"
+
+
+def test_a_snapshot_leaves_the_verdicts_about_later_commands():
+    member = successor(b"old")
+    member.verdicts.failed |= {6: "earlier", 7: "later"}
+    member.note_loaded(6)
+    assert member.verdicts.failed == {7: "later"}
