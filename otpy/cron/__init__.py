@@ -62,7 +62,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any, Unpack
 
-from otpy import gen_server
 from otpy.cron import client
 from otpy.cron._machines.expressions import BadExpression
 from otpy.cron._machines.raft_ledger import RaftLedger
@@ -90,7 +89,7 @@ def _ask(cron: Any, ledger: Any, *request: Any) -> Any:
         ledger = None if is_here else JOINED.framework.cron_options(cron)
     try:
         if ledger is None:
-            answer = gen_server.call(cron, request, CALL_TIMEOUT)
+            answer = client.call(cron, request, CALL_TIMEOUT)
         else:
             answer = client.ask(ledger, request, CALL_TIMEOUT)
     except CallExit as error:

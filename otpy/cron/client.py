@@ -62,24 +62,12 @@ class LedgerClient(GenServer[Requests]):
         self.name = str(current().name)
         current().node.on_demand[self.name] = current().node.clock.now()
         self.asked = False
-        self.failure: tuple[float, StoreError] | None = None  # the latest one, with its time
         process.send_after(process.self_pid(), IDLE, IDLE_TIME)
         return Ok(Requests(Connection(arg), None))
 
     def handle_call(self, request: Any, from_: From, state: Requests) -> Reply[Requests]:
-        self.asked, clock = True, current().node.clock
-        sent, timeout, question = request
-        # Callers that have queued up behind a failure would each wait for a timeout of their own.
-        if self.failure is not None and sent < self.failure[0]:
-            return Reply(type(self.failure[1])(*self.failure[1].args))
-        if clock.now() > sent + timeout:  # its caller has given up, or is about to
-            return Reply(
-                StoreError("the ledger of cron was busy, so the request was not carried out")
-            )
-        answer = state.answer(question)
-        if isinstance(answer, StoreError):
-            self.failure = clock.now(), answer
-        return Reply(answer)
+        self.asked = True
+        return Reply(state.answer(request, from_))
 
     def handle_info(self, message: Any, state: Requests) -> Stop[Requests] | None:
         if not is_word(message, IDLE):
@@ -100,6 +88,17 @@ class LedgerClient(GenServer[Requests]):
         state.ledger.database.close()
 
 
+def call(server: Any, request: tuple[Any, ...], timeout: float) -> Any:
+    """Return the answer of a ``Cron`` or a ``LedgerClient``. Both leave it to ``Requests``."""
+    try:
+        return gen_server.call(server, request, timeout)
+    except CallTimeout:
+        raise StoreError(
+            f"the ledger of cron has not answered within {timeout:g} s; it may still carry out "
+            "the request"
+        ) from None
+
+
 def ask(ledger: Any, request: tuple[Any, ...], timeout: float) -> Any:
     """Return the answer to a request. ``ledger`` may be all the options of a ``Cron``."""
     # A thread does not stay a process, so that a web server can still fork it.
@@ -113,12 +112,7 @@ def ask(ledger: Any, request: tuple[Any, ...], timeout: float) -> Any:
                 with suppress(AlreadyStarted):
                     gen_server.start(LedgerClient, _database(options), name=name)
             try:
-                return gen_server.call(name, (node.clock.now(), timeout, request), timeout)
-            except CallTimeout:
-                raise StoreError(
-                    f"the ledger of cron has not answered within {timeout:g} s; it may still "
-                    "carry out the request"
-                ) from None
+                return call(name, request, timeout)
             except CallExit as error:
                 if not is_word(error.reason, NOPROC, NORMAL):  # else it was idle, and has ended
                     raise

@@ -111,12 +111,20 @@ class Database(ABC):
         """
 
     def turn(self) -> AbstractContextManager[Transaction]:
-        """Return an exclusive transaction that need not begin before its first query."""
+        """Return an exclusive transaction that need not begin before its first query.
+
+        If it has no query, a server gets it as one message, and is locked for no round trip.
+        """
         return self.transaction()
 
     def reading(self) -> AbstractContextManager[Transaction]:
         """Return a transaction that only reads, and keeps no other one waiting if it can."""
         return self.transaction()
+
+    def read(self, sql: str) -> list[Row]:
+        """Return the rows of a query as ``reading`` does, but in one round trip."""
+        with self.reading() as made:
+            return made.rows(sql)
 
     @property
     def may_conflict(self) -> bool:

@@ -16,17 +16,18 @@ transactions of all nodes run one after the other, so of two nodes only one gets
 Two rules hold for every database:
 
 - Silence counts only while the ledger works. A node takes no other one for dead until its own
-  transactions have succeeded for a while, without a failure or a gap.
+  transactions have succeeded for a while, without a failure or a gap. Reads are no such proof,
+  because the others need the lock to speak.
 - A transaction that failed may have been committed. The next one puts back the slots that it
   claimed, because their jobs never began, and looks up whether its other decisions were stored.
 """
 
 import threading
 from collections.abc import Collection, Generator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from typing import Any, NoReturn
 
 from otpy.cron._machines.backlog import Backlog
 from otpy.cron._machines.slots import DIED, Terms
@@ -104,6 +105,23 @@ class SlotRow:
         return full_id(self.name, self.slot, self.at is not None)
 
 
+class NeedsLock(Exception):
+    """A turn without the lock has found something to write."""
+
+
+class ReadOnly:
+    """A transaction that raises ``NeedsLock`` in place of each change."""
+
+    def __init__(self, made: Transaction) -> None:
+        self.rows, self.connection = made.rows, made.connection
+
+    def write(self, sql: str, *values: Any) -> NoReturn:
+        """Refuse a change."""
+        raise NeedsLock
+
+    change = write
+
+
 class Ledger:
     """The ledger, as one node uses it."""
 
@@ -127,16 +145,15 @@ class Ledger:
         """Begin a transaction."""
         turn = None
         try:
-            with ExitStack() as held, self.database.turn() as made:
+            with self._noting_failure(), ExitStack() as held, self.database.turn() as made:
                 turn = Turn(self, made, held)
                 turn.begin()
                 self._note_contact(turn.now)
                 recovered = self._recover(turn)
                 yield turn
                 turn.is_complete = True
-        except BaseException as error:
+        except BaseException:
             self.backlog = None
-            self._has_failed = self._has_failed or isinstance(error, StoreError)
             if turn is not None and turn.is_complete:
                 self._unsure_claims.update(turn.claimed)
                 if turn.closed:
@@ -146,6 +163,46 @@ class Ledger:
         self._unsure_claims.clear()
         self._unsure_closed.clear()
         self.closed += [*recovered, *turn.closed]
+
+    @contextmanager
+    def read_only_turn(self) -> Generator["Turn", None, None]:
+        """Begin a turn without the lock. Its first write leaves the block, and it stays incomplete.
+
+        Other nodes may commit between two of its queries.
+        """
+        with self._noting_failure(), self.database.reading() as made, suppress(NeedsLock):
+            turn = Turn(self, ReadOnly(made))
+            turn.begin()
+            yield turn
+            turn.is_complete = True
+
+    @contextmanager
+    def write_only_turn(self) -> Generator["Turn", None, None]:
+        """Begin a turn that reads nothing, so that it holds the lock as briefly as possible."""
+        with self._noting_failure(), ExitStack() as held, self.database.turn() as made:
+            yield Turn(self, made, held)
+        now = micros(self.database.now())
+        self._note_contact(now)
+        self._last_turn, self._has_failed = now, False
+
+    def idle_counters(self, seconds: float) -> dict[str, int] | None:
+        """Return the counters, or None if an open slot may need a decision within ``seconds``."""
+        with self._noting_failure():
+            soon = micros(self.database.now()) + span(seconds)
+            rows = self.database.read(
+                f"SELECT name, value FROM otpy_cron_number WHERE name IN {COUNTERS} UNION ALL "
+                "SELECT * FROM (SELECT state, attempt FROM otpy_cron_slot WHERE state IN "
+                f"('new', 'waiting', 'claimed') AND COALESCE(until, 0) <= {soon} LIMIT 1) AS part"
+            )
+        return dict(rows) if all(name in COUNTERS for name, _ in rows) else None
+
+    @contextmanager
+    def _noting_failure(self) -> Generator[None, None, None]:
+        try:
+            yield
+        except StoreError:
+            self._has_failed = True
+            raise
 
     def _note_contact(self, now: int) -> None:
         """Give the other nodes time to speak if the ledger may just have been out of reach."""
@@ -199,6 +256,11 @@ class Ledger:
         """True if a failed transaction may have claimed slots for this node."""
         return bool(self._unsure_claims)
 
+    @property
+    def must_recover(self) -> bool:
+        """True if the next turn has to find out what a failed one has stored."""
+        return bool(self._unsure_claims or self._unsure_closed)
+
     def rows(self, name: str | None = None, most: int = 100) -> list[SlotRow]:
         """Return the latest rows, of one entry or of all."""
         with self.database.reading() as made:
@@ -211,6 +273,7 @@ class Turn:
     def __init__(self, ledger: Ledger, made: Transaction, held: ExitStack | None = None) -> None:
         self.ledger = ledger
         self.made = made
+        self.may_write = not isinstance(made, ReadOnly)
         self.held = held or ExitStack()
         self.now = micros(ledger.database.now())
         self.claimed: list[Claim] = []

@@ -142,6 +142,7 @@ class MySQLDatabase(Database):
                     made.write(f"INSERT INTO {table} SELECT * FROM {table} WHERE FALSE")
                     made.write(f"UPDATE {table} SET {column} = {column} WHERE FALSE")
                     made.write(f"DELETE FROM {table} WHERE FALSE")
+            with self.reading() as made:
                 check_format(stored_format(made))
         except StoreRefused as error:
             if code_of(error) not in NO_RIGHT:
@@ -202,6 +203,9 @@ class MySQLDatabase(Database):
                 raise
             raise failure from error
 
+    def read(self, sql: str) -> list[Row]:
+        return self._ask_with_time(translated(sql))[0]
+
     @contextmanager
     def _of_job(self) -> Generator[JobTransaction, None, None]:
         """Return a transaction on a connection of its own, and raise PyMySQL's errors."""
@@ -237,10 +241,16 @@ class MySQLDatabase(Database):
         """Return a connection to a server that takes writes, and compare the clocks."""
         dialer = self._primary.dialer
         if dialer.connection is None or time.monotonic() > self._checked_at + CHECK_INTERVAL:
-            ((server,),) = self._ask(f"SELECT {NOW}")
-            self._checked_at = time.monotonic()
-            self._ahead = server / span(1.0) - self._checked_at
+            self._ask_with_time()
         return dialer.connected(time.monotonic() + self.request_timeout)
+
+    def _ask_with_time(self, *queries: str) -> list[list[Row]]:
+        """Return the rows of each query, and compare the clocks in the same round trip."""
+        message = "; ".join([*queries, f"SELECT {NOW}"])
+        *results, clock = self._primary.ask(message, {}, time.monotonic() + self.request_timeout)
+        self._checked_at = time.monotonic()
+        self._ahead = clock.rows[0][0] / span(1.0) - self._checked_at
+        return [result.rows for result in results]
 
     def now(self) -> datetime:
         if self._ahead is None:

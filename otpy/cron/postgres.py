@@ -162,9 +162,11 @@ class PostgresDatabase(Database):
     def open(self) -> None:
         if not self._is_checked:
             self._check_pooler()
-        with self.transaction() as made:
-            if not all(self._has(made, *TABLES)):
-                self._create(made)
+        if not self.exists():
+            with self.transaction() as made:
+                if not all(self._has(made, *TABLES)):
+                    self._create(made)
+        with self.reading() as made:
             wanted = [(self.qualified(table), right) for table in TABLES for right in RIGHTS]
             rights = ", ".join(["has_table_privilege(?, ?)"] * len(wanted))
             values = (self.qualified("otpy_cron_slot"), *chain.from_iterable(wanted))
@@ -299,6 +301,11 @@ class PostgresDatabase(Database):
             self._connections.close()
             raise
 
+    def read(self, sql: str) -> list[Row]:
+        # Behind a lock on a table, a query without a limit would outlast its connection.
+        limit = _set_limit("statement_timeout", STATEMENT_TIMEOUT)
+        return self._ask_with_time(limit, self.qualified(sql).replace("%", "%%"))[0]
+
     def _error(self, error: Exception) -> StoreError:
         """Give up the connection after an error, and return what to raise."""
         state, why = _state(error), str(error).strip()
@@ -355,10 +362,16 @@ class PostgresDatabase(Database):
         """Return a connection that works, and compare the clocks."""
         kept = self._connections.connection
         if kept is None or time.monotonic() > self._checked_at + CHECK_INTERVAL or _has_news(kept):
-            (((server,),),) = self._connections.ask(CLOCK, {}, self.request_timeout)
-            self._checked_at = time.monotonic()
-            self._ahead = server - self._checked_at
+            self._ask_with_time()
         return self._connections.connected(time.monotonic() + self.request_timeout)
+
+    def _ask_with_time(self, *statements: str) -> list[list[Row]]:
+        """Return the rows of each query, and compare the clocks in the same round trip."""
+        message: Any = "; ".join([*statements, CLOCK])
+        *results, ((server,),) = self._connections.ask(message, {}, self.request_timeout)
+        self._checked_at = time.monotonic()
+        self._ahead = server - self._checked_at
+        return results
 
     def now(self) -> datetime:
         if self._ahead is None:

@@ -2,7 +2,7 @@
 
 from otpy.cron.database import Database
 from otpy.cron.ledger import MAX_STEP, Ledger
-from otpy.cron.roster import Roster
+from otpy.cron.roster import FIRST_NODES, Roster
 from otpy.cron.stored import COUNTER, StoredTable
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
@@ -14,6 +14,7 @@ LOG = logger("otpy.cron")
 # Seconds.
 PRUNE_INTERVAL = 86_400.0  # between two removals of all old rows
 RETRY_INTERVAL = 5.0  # after a step that has failed
+SPACING = 2.0  # between the first steps of nodes that start together
 LEAST_PAUSE = 0.02  # between two steps, in which other nodes can use the ledger
 STEP_TIME = 0.25  # that a step should take at most
 FAILURE_TIME = 60.0  # for which steps may fail without a warning
@@ -39,6 +40,11 @@ class Pruning:
         self.problem = Problem(node, LOG, "cron_pruning", name)
         self.next_step = float("-inf")  # by the node's clock
         self.rows = MAX_STEP
+
+    def wait_for_earlier_nodes(self) -> None:
+        """Put off the next step, so that many workers that start together do not all prune then."""
+        if (earlier := len(self.roster.nodes) - FIRST_NODES) > 0:
+            self.next_step = max(self.next_step, self.node.clock.now() + earlier * SPACING)
 
     def step(self) -> None:
         """Remove some rows, and plan the next step."""

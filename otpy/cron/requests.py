@@ -1,13 +1,14 @@
 """The answers to the functions of ``otpy.cron``, which read and change the ledger."""
 
 from collections.abc import Callable, Generator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from difflib import get_close_matches
 from functools import partial
 from itertools import islice
 from typing import Any, Protocol, TypeVar
 
+from otpy import gen_server, process
 from otpy.cron import overview
 from otpy.cron._machines.expressions import BadExpression
 from otpy.cron._machines.intervals import Interval
@@ -21,8 +22,11 @@ from otpy.cron.roster import Roster
 from otpy.cron.stored import StoredRow, StoredTable
 from otpy.cron.stored_entries import no_such_job
 from otpy.cron.timetable import MAX_SLOTS, missed_slots, next_runs
+from otpy.runtime._current import current
+from otpy.runtime.delivery import may_await
 from otpy.runtime.logger import logger
-from otpy.terms.errors import BadArgument, StoreError
+from otpy.runtime.process_state import Call, From
+from otpy.terms.errors import BadArgument, OtpyError, ReceiveTimeout, StoreError
 from otpy.terms.texts import shown
 from otpy.terms.values import is_whole
 
@@ -56,10 +60,8 @@ class Requests:
         self.crontab = crontab
         self.roster = Roster("", {}, [])  # only reads
         self._warned: set[str] = set()  # the jobs that no node had when an entry was added
-
-    def answer(self, request: Any) -> Any:
-        """Return the answer, or the error that the caller is to raise."""
-        handlers: dict[str, Callable[..., Any]] = {
+        self._failure: StoreError | None = None  # that the present request has waited through
+        self._handlers: dict[str, Callable[..., Any]] = {
             "add": self.add,
             "backfill": self.backfill,
             "entries": self.entries,
@@ -74,29 +76,66 @@ class Requests:
             "reschedule": self.reschedule,
             "rows": self.rows,
         }
+
+    def answer(self, request: Any, from_: From) -> Any:
+        """Return the answer to a call, or the error that the caller is to raise."""
+        answer = self._answer(request, from_)
+        if isinstance(answer, StoreError):
+            self.fail_waiting(answer)
+        return answer
+
+    def fail_waiting(self, error: StoreError) -> None:
+        """Answer the calls in the mailbox after a failure, or each would wait for it again."""
+
+        def is_waiting(item: object) -> bool:
+            return isinstance(item, Call) and self._is_request(item.request)
+
+        calls: list[Call] = []
+        with suppress(ReceiveTimeout):
+            while True:
+                calls.append(process.receive(where=is_waiting, timeout=0))
+        self._failure = error
+        for call in calls:
+            gen_server.reply(call.from_, self._answer(call.request, call.from_))
+        self._failure = None
+
+    def _answer(self, request: Any, from_: From) -> Any:
+        if not may_await(current().node, from_):
+            return OtpyError("the request was not carried out, because its caller has given up")
+        if not self._is_request(request):
+            return BadArgument(f"cron has no request {shown(request)}")
         try:
-            match request:
-                case (str(word), *values) if word in handlers and _takes(handlers[word], values):
-                    return handlers[word](*values)
-                case _:
-                    return BadArgument(f"cron has no request {shown(request)}")
+            return self._handlers[request[0]](*request[1:])
         except BadExpression as error:
             return BadArgument(str(error))
         except (StoreError, BadArgument) as error:
             return error
 
+    def _is_request(self, request: Any) -> bool:
+        match request:
+            case (str(word), *values):
+                return word in self._handlers and _takes(self._handlers[word], values)
+            case _:
+                return False
+
     # Transactions.
+
+    @contextmanager
+    def _connected(self) -> Generator[None, None, None]:
+        if self._failure is not None:
+            raise type(self._failure)(*self._failure.args)
+        try:
+            self.connection.enter()
+            yield
+        except StoreError as error:
+            self.connection.failed(error)
+            raise
 
     @contextmanager
     def reading(self) -> Generator[Turn, None, None]:
         """Begin a transaction that changes nothing."""
-        try:
-            self.connection.enter()
-            with self.ledger.database.reading() as made:
-                yield Turn(self.ledger, made)
-        except StoreError as error:
-            self.connection.failed(error)
-            raise
+        with self._connected(), self.ledger.database.reading() as made:
+            yield Turn(self.ledger, made)
 
     def change(self, change: Callable[[Turn], T]) -> T:
         """Change the ledger. If the answer to the commit is lost, repeat it, which is safe."""
@@ -104,12 +143,10 @@ class Requests:
         while True:
             attempts = len(results)
             try:
-                self.connection.enter()
-                with self.ledger.turn() as turn:
+                with self._connected(), self.ledger.turn() as turn:
                     results.append(change(turn))
                 break
             except StoreError as error:
-                self.connection.failed(error)
                 if len(results) > attempts and len(results) == 1:
                     continue
                 if results:

@@ -17,6 +17,7 @@ import hashlib
 import json
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
+from zlib import crc32
 
 from otpy.cron._machines.deploy import MEMORY, Crontab, in_force, removed
 from otpy.cron._outdated import PROBE, OutdatedNodes
@@ -26,6 +27,7 @@ from otpy.terms.errors import StoreRefused
 
 NODE, CRONTAB, STORED = "node ", "crontab ", "@crontab "
 JOB = "@job "
+FIRST_NODES = 4  # idle nodes of one crontab that compete for a slot as soon as it is due
 SET_BACK = span(1.0)  # by which a time must be in the future to show that the clock has gone back
 
 
@@ -53,6 +55,7 @@ class Roster:
         self.version = -1  # the counter "nodes" when the rows were read
         self.start: int | None = None  # the number of the cluster's start, once it is known
         self.was_set_back = False  # whether the clock had gone back when this node joined
+        self.must_speak = False  # whether a sign of life is needed before the next regular one
         self.outdated = OutdatedNodes()
         self._first_seen: dict[str, int] | None = None  # until when others lived, at the beginning
         self._overrides: tuple[list[tuple[int, int]], dict[str, str]] = ([], {})
@@ -98,6 +101,13 @@ class Roster:
         alive = {self.links.get(one) for one, (until, _) in self.nodes.items() if until > turn.now}
         return {job for id_, one in self.crontabs.items() if id_ in alive for job in one.jobs}
 
+    def goes_first(self, occasion: int) -> bool:
+        """Return whether this node is among the few of its crontab that act on an occasion."""
+        alike = sorted(holder for holder, id_ in self.links.items() if id_ == self.id)
+        if len(alike) <= FIRST_NODES or self.holder not in alike:
+            return True
+        return (alike.index(self.holder) + crc32(b"%d" % occasion)) % len(alike) < FIRST_NODES
+
     def displaced_since(self, name: str, schedule: str) -> int | None:
         """Return when a crontab arrived that gave an entry this schedule and was taken back."""
         times = [
@@ -131,13 +141,16 @@ class Roster:
             turn.count("nodes")
 
     def live(self, turn: Turn) -> bool:
-        """Mark this node as alive, and remove dead ones. Return False if it must join again."""
+        """Mark this node as alive, and remove dead ones. Return False if it must join again.
+
+        A read-only turn leaves the sign of life to its caller; see ``must_speak``.
+        """
         self.read(turn)
         if self.id not in self.crontabs:
             return False
         self.own = self.crontabs[self.id]
         self.own.seen = turn.now
-        turn.set_number(f"{CRONTAB}{self.id}", turn.now)
+        stored = self.nodes.get(self.holder)
         if self.holder not in self.links:
             self.links[self.holder] = self.id
             turn.set_number(f"{NODE}{self.holder}", self.id)
@@ -153,12 +166,23 @@ class Roster:
         self._forget(turn)
         if self.start is None:
             self.start = self._find_start(turn)
-        self.stay(turn)
+        if turn.may_write:
+            self.stay(turn)
+        else:
+            self.must_speak = stored is None or stored[1] != self.start or self._is_awaited(turn)
         self.version = turn.number("nodes")
         return True
 
+    def _is_awaited(self, turn: Turn) -> bool:
+        """Return whether a new node waits for a sign of life, to learn the cluster's start."""
+        has_news = turn.number("nodes") != self.version and self.start is not None
+        waits = any(start is None for one, (_, start) in self.nodes.items() if one != PROBE)
+        return has_news and waits and self.goes_first(turn.number("nodes"))
+
     def stay(self, turn: Turn) -> None:
-        """Mark this node as alive."""
+        """Mark this node as alive, and its crontab as used."""
+        self.must_speak = False
+        turn.set_number(f"{CRONTAB}{self.id}", turn.now)
         _put_node(turn, self.holder, turn.until, self.start)
 
     def leave(self, turn: Turn) -> None:
@@ -189,6 +213,7 @@ class Roster:
         self.crontabs = {
             id_: replace(known[id_], arrived=arrived, seen=numbers.get(f"{CRONTAB}{id_}", arrived))
             for id_, arrived in arrivals.items()
+            if id_ in known  # without the lock, it may have been deleted between the two queries
         }
 
     def _remove(self, turn: Turn, holder: str) -> None:

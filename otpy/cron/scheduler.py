@@ -4,6 +4,15 @@
 
 Every node may run it. When a slot is due, each node tries to claim it in the ledger, and one
 succeeds. So no leader is needed, and a slot that all nodes were down for is found afterwards.
+
+The ledger has one lock, so a node uses the cheapest of these steps that can do the work:
+
+| step              | when                                              | holds the lock           |
+|-------------------|---------------------------------------------------|--------------------------|
+| one query         | at each poll of an idle node                      | no                       |
+| a read-only turn  | if that shows news, and before each sign of life  | no                       |
+| a write-only turn | for the sign of life, three times a claim_time    | for one message          |
+| a turn            | if there is something else to write               | for several round trips  |
 """
 
 import time
@@ -19,7 +28,7 @@ from otpy.behaviours.results import Ok, Reply
 from otpy.cron import _listing
 from otpy.cron._machines.slots import DIED
 from otpy.cron.claims import Claim, End, Verdicts
-from otpy.cron.database import EPOCH, Database, instant
+from otpy.cron.database import EPOCH, Database, instant, micros
 from otpy.cron.default_ledger import DefaultDatabase
 from otpy.cron.deploy import Deployment
 from otpy.cron.entry import log_doubts
@@ -60,6 +69,7 @@ LAST_SECOND = 1.0  # of these, kept for the ledger
 GATHERING_TIME = 0.1  # for which a transaction may wait for the ends of more jobs
 LAST_ATTEMPTS_TIME = 5.0  # for which a process that stops tries to record the ends of its jobs
 LEAST_REQUEST_TIME = 0.05  # for a request to the ledger, however near the deadline is
+HEAD_START = timedelta(seconds=0.5)  # for which most idle nodes leave a due slot to a few
 SET_BACK = timedelta(seconds=1)  # by which a clock goes back before that is taken for a change
 
 LEAST_STEP = 10  # entries or slots of one transaction
@@ -145,7 +155,7 @@ class Cron(GenServer["Scheduler"]):
                 state.jobs.handle(message)
 
     def handle_call(self, request: Any, from_: From, state: "Scheduler") -> Reply["Scheduler"]:
-        answer = state.requests.answer(request)
+        answer = state.requests.answer(request, from_)
         if isinstance(answer, StoreError):
             state.wake()
         return Reply(answer)
@@ -162,6 +172,8 @@ class Agenda:
     polls: bool  # whether it looks for waiting slots that others have written
     renews: bool  # whether it renews the claims of this node
     settles: bool  # whether open slots may need a decision even if no new one is due
+    only_polls: bool  # whether there is nothing to do unless the ledger has news
+    writes: bool  # whether it is known to need the lock
     ends: list[End]
     claims: list[Claim]
 
@@ -205,6 +217,8 @@ class Scheduler:
         self.may_wait = True  # whether a slot may wait for the end of a job
         self.now = EPOCH  # by the ledger's clock, at the last tick
         self.next_poll = self.next_renewal = float("-inf")
+        self.idle_counters: dict[str, int] | None = None  # of the last poll, if it found no work
+        self.expects_news = False  # whether the next poll needs more than the counters
         self.silent = False
         self.timer: Ref | None = None
         self.woken = False
@@ -218,6 +232,7 @@ class Scheduler:
             raise
         except StoreError as error:
             self.failed(error)
+            self.requests.fail_waiting(error)
         self.wake()
 
     # Time.
@@ -234,6 +249,7 @@ class Scheduler:
             self.turn()
         except StoreError as error:
             self.failed(error)
+            self.requests.fail_waiting(error)
             left = min(RETRY_INTERVAL, self.poll_time) - (self.node.clock.now() - began)
         else:
             if self.node.clock.now() >= self.pruning.next_step:
@@ -254,10 +270,15 @@ class Scheduler:
         self.silent, self.is_open = True, False
         self.next_poll = self.next_renewal = float("-inf")
         self.step = max(LEAST_STEP, self.step // 2)
-        self.deployment.forget()
-        self.stored.forget()
+        self.forget()
         text = f"{self.node.name}: cron cannot use its ledger, so no job starts: {error}"
         self.problem.report(text, ERROR if isinstance(error, StoreRefused) else WARNING)
+
+    def forget(self) -> None:
+        """Drop the conclusions of a turn that was not completed."""
+        self.idle_counters = None
+        self.deployment.forget()
+        self.stored.forget()
 
     def check_job_transactions(self) -> None:
         """Roll back the transactions of dead jobs. Raises ``StoreError`` if a job keeps the lock.
@@ -287,7 +308,7 @@ class Scheduler:
 
     def changed(self) -> None:
         """Take up at once what a request has written to the ledger."""
-        self.next_poll = float("-inf")
+        self.next_poll, self.expects_news = float("-inf"), True
         self.wake()
 
     def record(self, end: End) -> None:
@@ -302,7 +323,7 @@ class Scheduler:
         first = min(self.next_poll, self.next_renewal, self.pruning.next_step)
         left = first - self.node.clock.now()
         if (at := self.next_due()) is not None:
-            left = min(left, (at - self.database.now()).total_seconds())
+            left = min(left, (at + self.delay_at(at) - self.database.now()).total_seconds())
         return left
 
     def next_due(self) -> datetime | None:
@@ -311,6 +332,11 @@ class Scheduler:
             return None
         times = (self.timetable.next_due(), self.stored.next_due(), self.next_delayed)
         return min((at for at in times if at is not None), default=None)
+
+    def delay_at(self, due: datetime) -> timedelta:
+        """Return how long this node leaves a slot to others, so that not all queue for the lock."""
+        goes_first = self.jobs.running or self.ends or self.roster.goes_first(micros(due))
+        return timedelta() if goes_first else HEAD_START
 
     # Transactions.
 
@@ -328,6 +354,7 @@ class Scheduler:
         with self.ledger.turn() as turn:
             found = deployment.join(turn)
         deployment.joined(*found, instant(turn.now))
+        self.pruning.wait_for_earlier_nodes()
         self.next_poll = self.next_renewal = float("-inf")
         self.stored.forget()
         self.stored.was_set_back |= self.roster.was_set_back
@@ -344,11 +371,12 @@ class Scheduler:
         agenda = self.agenda()
         if agenda is None:
             return
-        with self.ledger.turn() as turn:
-            if not self.deployment.follow(turn, agenda.renews):
-                return
-            self.record_jobs(turn, agenda)
-            verdicts = self.claim_slots(turn, agenda)
+        if self.is_idle(agenda):
+            self.tick_off(agenda)
+            return
+        turn, verdicts = (not agenda.writes and self.try_reading(agenda)) or self.write(agenda)
+        if not self.deployment.has_joined:
+            return
         self.tick_off(agenda)
         self.committed()
         if self.ledger.put_back_if_lapsed(turn):
@@ -357,35 +385,76 @@ class Scheduler:
             self.carry_out(verdicts)
             self.plan_next_decision(turn, agenda, verdicts)
 
+    def is_idle(self, agenda: Agenda) -> bool:
+        """Return whether one query shows that nothing has happened since the last poll."""
+        if not agenda.only_polls:
+            return False
+        before, self.idle_counters = self.idle_counters, self.ledger.idle_counters(self.poll_time)
+        return before is not None and before == self.idle_counters
+
+    def try_reading(self, agenda: Agenda) -> tuple[Turn, Verdicts | None] | None:
+        """Do a turn without the lock; return None if it has found something to write."""
+        verdicts = None
+        with self.ledger.read_only_turn() as turn:
+            if self.deployment.follow(turn, agenda.renews):
+                verdicts = self.decide(turn, agenda)
+        if not turn.is_complete:
+            self.forget()
+            return None
+        if self.deployment.has_joined and (agenda.renews or self.roster.must_speak):
+            with self.ledger.write_only_turn() as renewal:
+                self.roster.stay(renewal)
+                renewal.renew(agenda.claims)
+        return turn, verdicts
+
+    def write(self, agenda: Agenda) -> tuple[Turn, Verdicts | None]:
+        """Do a turn with the lock."""
+        self.idle_counters = None
+        with self.ledger.turn() as turn:
+            if not self.deployment.follow(turn, agenda.renews):
+                return turn, None
+            if agenda.renews:
+                turn.renew(agenda.claims)
+            return turn, self.decide(turn, agenda)
+
     def follow_clock(self) -> None:
         """Read the ledger's clock, and plan all entries anew if it was set back."""
         before, self.now = self.now, self.database.now()
         if self.now < before - SET_BACK:
             LOG.warning("%s: the clock of cron was set back to %s", self.node.name, self.now)
             self.timetable.set_back(self.now)
-            self.stored.was_set_back = True
+            self.stored.was_set_back = self.expects_news = True
 
     def agenda(self) -> Agenda | None:
         """Return what a transaction has to do now, or None if none is needed."""
         began, first = self.node.clock.now(), self.next_due()
         renews = began >= self.next_renewal
         polls = renews or began >= self.next_poll
-        is_due = polls or bool(self.deployment.pending) or (first is not None and first <= self.now)
-        if not (is_due or self.ends):
+        delay = self.delay_at(first) if first is not None and first <= self.now else timedelta()
+        is_due = first is not None and first + delay <= self.now
+        is_pending, claims = bool(self.deployment.pending), self.jobs.claims()
+        if not (polls or is_due or is_pending or self.ends):
             return None
-        settles = is_due or self.may_wait or any(end.state == "waiting" for end in self.ends)
-        return Agenda(began, polls, renews, settles, list(self.ends), self.jobs.claims())
+        may_wait = self.may_wait or any(end.state == "waiting" for end in self.ends)
+        writes = (is_due and not delay) or is_pending or bool(self.ends) or self.ledger.must_recover
+        is_busy = renews or is_due or writes or claims or self.expects_news
+        return Agenda(
+            began,
+            polls,
+            renews,
+            settles=polls or is_due or is_pending or may_wait,
+            only_polls=not is_busy and self.deployment.has_booted,
+            writes=writes,
+            ends=list(self.ends),
+            claims=claims,
+        )
 
-    def record_jobs(self, turn: Turn, agenda: Agenda) -> None:
-        """Write the ends of jobs. From time to time, renew the others and update the problems."""
+    def decide(self, turn: Turn, agenda: Agenda) -> Verdicts | None:
+        """Record the ends of jobs and the slots that are due, and decide about the open ones."""
         turn.finish_all(agenda.ends)
         if agenda.renews:
-            turn.renew(agenda.claims)
             self.jobs.review(turn)
             self.stored.review(turn, self.roster)
-
-    def claim_slots(self, turn: Turn, agenda: Agenda) -> Verdicts | None:
-        """Record the slots that are due, and decide about the open ones if anything has changed."""
         if self.roster.outdated:
             self.deployment.write_pending(turn, self.step)
             return turn.settle(agenda.claims, {}, {})  # without entries it only finds lost claims
@@ -403,7 +472,7 @@ class Scheduler:
         """Note that the transaction has succeeded."""
         del self.ends[: len(agenda.ends)]
         if agenda.polls:
-            self.next_poll = agenda.began + self.poll_time
+            self.next_poll, self.expects_news = agenda.began + self.poll_time, False
             self.peers.check(self.roster.nodes)
         if agenda.renews:
             self.next_renewal = agenda.began + self.renewal
@@ -489,7 +558,7 @@ class Scheduler:
             if not isinstance(item, Call):
                 self.jobs.handle(item)
                 return
-            gen_server.reply(item.from_, self.requests.answer(item.request))
+            gen_server.reply(item.from_, self.requests.answer(item.request, item.from_))
 
     def write_down(self, leave: bool = False) -> bool:
         """Record ends, and keep the claims of the jobs that go on while this process stops."""
@@ -508,6 +577,7 @@ class Scheduler:
                     self.roster.stay(turn)
         except StoreError as error:
             self.failed(error)
+            self.requests.fail_waiting(error)
             return False
         finally:
             self.database.request_timeout = usual  # the ledger may outlive this node

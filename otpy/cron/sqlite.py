@@ -168,7 +168,20 @@ class SqliteDatabase(Database):
                 raise self._error(error) from error
             raise  # as the user's own statements raised it
 
-    def _begin(self, connection: sqlite3.Connection) -> None:
+    @contextmanager
+    def reading(self) -> Generator[SqliteTransaction, None, None]:
+        try:
+            connection = self._connected()
+            try:
+                connection.execute("BEGIN")
+                self._begin(connection, "PRAGMA schema_version")  # this takes the shared lock
+                yield SqliteTransaction(connection)
+            finally:
+                connection.rollback()
+        except sqlite3.Error as error:
+            raise self._error(error) from error
+
+    def _begin(self, connection: sqlite3.Connection, statement: str = "BEGIN IMMEDIATE") -> None:
         """Begin a transaction, after those of other connections.
 
         SQLite's own waiting tries too seldom to find the gaps that a busy node leaves.
@@ -178,7 +191,7 @@ class SqliteDatabase(Database):
         try:
             while True:
                 try:
-                    connection.execute("BEGIN IMMEDIATE")
+                    connection.execute(statement)
                     return
                 except sqlite3.OperationalError as error:
                     if _code(error) not in LOCKED or time.monotonic() > until:
@@ -247,6 +260,11 @@ class MemoryDatabase(SqliteDatabase):
 
     def _wait_for_locks(self, connection: sqlite3.Connection, seconds: float) -> None:
         pass  # SQLite waits only for files, and the statement itself could meet a lock here
+
+    @contextmanager
+    def reading(self) -> Generator[SqliteTransaction, None, None]:
+        with self.transaction() as made:  # in memory, a reader would make a writer fail at once
+            yield made
 
     def _identity(self) -> None:
         return None

@@ -22,7 +22,7 @@ from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
 from otpy.pool._machine import Dispatcher, Effects, Give, Retire
 from otpy.runtime._current import current
 from otpy.runtime._deadline import WORK
-from otpy.runtime.delivery import answer
+from otpy.runtime.delivery import answer, may_await
 from otpy.runtime.frames import frames_now
 from otpy.runtime.interrupt import shown_stack
 from otpy.runtime.logger import logger
@@ -214,22 +214,14 @@ class Pool(InternalServer[Dispatcher], green=False):
             cancelled = from_.ref in self.cancelled
             if not queue_length(self.me):
                 self.cancelled.clear()  # a call arrives before its cancellation
-        return cancelled or not self._may_wait(from_)
-
-    def _may_wait(self, from_: From) -> bool:
-        """Return whether a caller of this node waits, or the node of another one is connected."""
-        node = self.me.node
-        if not node.is_here(from_.pid):
-            return from_.pid.node in node.connections.peers
-        caller = node.procs.get(from_.pid)
-        return caller is not None and caller.awaits(from_.tag)
+        return cancelled or not may_await(self.me.node, from_)
 
     def _is_wanted(self, job: Job) -> bool:
         """Return whether a request's caller still waits. If not, forget that a reply is owed."""
         from_, node, owed = job.from_, self.me.node, self.me.deferred or {}
         if from_ is None:
             return True
-        waits = self._may_wait(from_) and (node.is_here(from_.pid) or from_.ref in owed)
+        waits = may_await(self.me.node, from_) and (node.is_here(from_.pid) or from_.ref in owed)
         if not waits:
             owed.pop(from_.ref, None)
         return waits

@@ -423,3 +423,11 @@ class Delivery:
         elif type(dest) is Ref:
             pid = Pid(dest.started, dest.node, dest.bits, dest.owner)
         return pid if pid in self.node.procs else None
+
+
+def may_await(node: "Node", from_: From) -> bool:
+    """Return whether a caller of this node still waits, or the node of another one is connected."""
+    if not node.is_here(from_.pid):
+        return from_.pid.node in node.connections.peers
+    caller = node.procs.get(from_.pid)
+    return caller is not None and caller.awaits(from_.tag)

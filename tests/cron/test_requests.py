@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from otpy import gen_server, sys
+from otpy import cron, gen_server, process, sys
 from otpy.cron.client import Clients
 from otpy.terms.errors import BadArgument, CallExit, StoreError
 from tests.cron.virtual import HOUR, Ran, World, at
@@ -129,13 +129,42 @@ def test_a_node_without_cron_is_told_to_name_the_ledger(world):
         world.ask("entries", node="b@sim")
 
 
-def test_a_ledger_that_does_not_answer_raises_a_store_error():
-    world = World()
-    world.ask("entries", ledger=world.ledger)
-    (client,) = world.sim.nodes["a@sim"].own(Clients).names.values()
-    world.sim.run(sys.suspend, client)
+def test_a_request_that_has_waited_too_long_raises_a_store_error_and_is_dropped(world, ask):
+    ask("entries")
+    clients = world.sim.nodes["b@sim"].own(Clients).names.values()
+    node, server = ("b@sim", *clients) if clients else ("a@sim", "otpy_cron")
+    world.sim.run(sys.suspend, server, node=node)
     with pytest.raises(StoreError, match="may still carry out the request"):
-        world.ask("entries", ledger=world.ledger)
+        ask("add", "late", "job", "@daily")
+    world.sim.run(sys.resume, server, node=node)
+    assert ask("get", "late") is None
+
+
+@pytest.mark.parametrize("way", ["cron", "ledger"])
+def test_a_silent_ledger_costs_each_caller_one_timeout(world, way, monkeypatch, quiet_log):
+    ledger = world.ledger if way == "ledger" else None
+    waited = []
+
+    def silent(*_):
+        process.sleep(5.0)
+        raise StoreError("no answer in time")
+
+    def view(number):
+        process.sleep(0.7 * number)
+        began = world.now
+        with pytest.raises(StoreError, match="no answer in time"):
+            cron.add(f"order {number}", "job", "@daily", ledger=ledger)
+        waited.append((world.now - began).total_seconds())
+
+    with monkeypatch.context() as patch:
+        patch.setattr(cron.MemoryLedger, "transaction", silent)
+        world.sim.run(lambda: [process.spawn(view, number) for number in range(30)])
+        world.let_pass(30.0)
+        assert world.ask("entries") == {"fixed": "* * * * *"}  # this needs no ledger
+    assert len(waited) == 30
+    assert max(waited) < 5.5
+    world.let_pass(6.0)
+    assert [one.name for one in world.ask("find")] == ["stored"]
 
 
 def test_a_mistyped_job_is_warned_of_once(world, ask, caplog):

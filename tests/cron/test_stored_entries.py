@@ -8,7 +8,7 @@ from datetime import timedelta
 
 import pytest
 
-from otpy import cron, gen_server, process
+from otpy import cron, process
 from otpy.cron import Entry, MemoryLedger
 from otpy.cron.client import IDLE_TIME, Clients
 from otpy.cron.ledger import MAX_STEP, STORED, Turn
@@ -423,18 +423,6 @@ def fill(world, count):
             )
 
     world.sim.run(copy)
-
-
-def test_a_request_that_has_waited_too_long_is_not_answered_as_if_it_had_succeeded(monkeypatch):
-    world, call = World(), gen_server.call
-
-    def late_call(*args):
-        process.sleep(cron.CALL_TIMEOUT + 1.0)
-        return call(*args)
-
-    monkeypatch.setattr(gen_server, "call", late_call)
-    with pytest.raises(StoreError, match="was not carried out"):
-        world.ask("add", "late", "job", "@daily", ledger=world.ledger)
 
 
 @pytest.mark.second_tier

@@ -26,6 +26,7 @@ USER = {"user": "postgres", "group": "postgres"} if os.geteuid() == 0 else {}  #
 SETTINGS = {
     "fsync": "off",
     "listen_addresses": "127.0.0.1",
+    "max_connections": "120",  # a benchmark has 100 workers
     "wal_writer_delay": "10s",  # a crash then loses what nobody has waited for
 }
 
