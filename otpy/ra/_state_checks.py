@@ -5,7 +5,6 @@ by which each member judges its own state.
 """
 
 import logging
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from otpy.distribution.codec import DecodeError, common_fingerprint
@@ -235,12 +234,14 @@ class StateChecks:
         """
         replicated, digests = self.applying.replicated, self.comparison.digests
         own, began = digests[self.node.name], self.node.clock.now()
-        with suppress(RuntimeError, NotSendable):  # such a replay gives no member's state
+        try:
             state = replicated.replayed_state(own.index)
             _, content = common_fingerprint((replicated.version, state), own.leave_out)
             if content != own.content and any(content == one.content for one in digests.values()):
                 replicated.state = replicated.replayed_state(replicated.index)
                 self.report(own.index, CHANGED_OUTSIDE)
+        except (RuntimeError, NotSendable) as error:  # such a replay gives no member's state
+            LOG.warning("%s: the check by replay has failed: %s", self.applying.cluster, error)
         self.begin_round(checked=True)
         self.compare_at += PAUSE_FACTOR * (self.node.clock.now() - began)
 
