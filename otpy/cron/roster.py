@@ -150,7 +150,6 @@ class Roster:
             return False
         self.own = self.crontabs[self.id]
         self.own.seen = turn.now
-        stored = self.nodes.get(self.holder)
         if self.holder not in self.links:
             self.links[self.holder] = self.id
             turn.set_number(f"{NODE}{self.holder}", self.id)
@@ -169,7 +168,7 @@ class Roster:
         if turn.may_write:
             self.stay(turn)
         else:
-            self.must_speak = stored is None or stored[1] != self.start or self._is_awaited(turn)
+            self.must_speak = self._is_awaited(turn)
         self.version = turn.number("nodes")
         return True
 

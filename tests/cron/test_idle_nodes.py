@@ -83,7 +83,8 @@ def test_a_slot_runs_half_a_second_late_if_the_first_nodes_are_dead():
     assert {round(began % 60, 1) for *_, began in job.runs} == {0.0, 0.5}
 
 
-def test_a_ledger_that_could_only_be_read_costs_no_job_its_claim(monkeypatch, faults, quiet_log):
+@pytest.mark.parametrize("outage", [8.0, 20.0])
+def test_a_ledger_that_could_only_be_read_costs_no_claim(outage, monkeypatch, faults, quiet_log):
     def locked(self):
         raise StoreError("it is locked")
 
@@ -93,9 +94,9 @@ def test_a_ledger_that_could_only_be_read_costs_no_job_its_claim(monkeypatch, fa
     world.let_pass(1.0)
     with monkeypatch.context() as patch:
         patch.setattr(type(world.ledger), "turn", locked)
-        world.let_pass(20.0)
+        world.let_pass(outage)
     faults.cut_off = {"a@sim"}  # it is the last to find the ledger again
-    world.let_pass(5.0)
+    world.let_pass(11.0)
     faults.cut_off = set()
     world.let_pass(60.0)
     assert ([node for node, *_ in job.runs], len(job.ended)) == (["a@sim"], 1)
