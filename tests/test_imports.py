@@ -57,7 +57,7 @@ def test_only_these_modules_read_the_path_of_a_file():
         "otpy.cron.default_ledger",
         "otpy.cron.entry",
         "otpy.distribution.zeromq",
-        "otpy.election._libpq",
+        "otpy._stores.libpq",
         "otpy.runtime.frames",
         "otpy.peer._loading",
         "otpy.ra._code_digest",

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
+from otpy._stores.mysql import NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
 from otpy.cron.database import (
     STATE_FORMAT,
     TABLES,
@@ -23,13 +24,12 @@ from otpy.cron.database import (
     stored_format,
 )
 from otpy.cron.mysql_dialect import tables, translated
-from otpy.election.mysql import NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.values import INFINITE
 
 if TYPE_CHECKING:
-    from otpy.election._mysql_connection import Connection, Result
+    from otpy._stores.mysql_connection import Connection, Result
 
 LOG = logger("otpy.cron")
 

@@ -19,6 +19,7 @@ from datetime import UTC, datetime
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
+from otpy._stores.postgres import NO_RIGHT, database_of
 from otpy.cron.database import (
     SCHEMA,
     STATE_FORMAT,
@@ -29,7 +30,6 @@ from otpy.cron.database import (
     check_format,
     stored_format,
 )
-from otpy.election.postgres import NO_RIGHT, database_of
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
@@ -37,7 +37,7 @@ from otpy.terms.texts import shown
 from otpy.terms.values import INFINITE
 
 if TYPE_CHECKING:
-    from otpy.election._postgres_connection import Connection
+    from otpy._stores.postgres_connection import Connection
 
 LOG = logger("otpy.cron")
 LOCK_NUMBER = 0x6F747079  # "otpy": the number of the advisory lock

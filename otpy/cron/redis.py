@@ -24,11 +24,11 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from typing import Any, Final
 
+from otpy._stores.redis import primary_of
 from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes
 from otpy.cron.database import STATE_FORMAT, Database, check_format, span, stored_format
 from otpy.cron.row_copy import changed_rows, new_copy, no_tables_of_jobs, remove_rows, write_rows
 from otpy.cron.sqlite import SqliteTransaction
-from otpy.election.redis import primary_of
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError
 

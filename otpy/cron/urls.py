@@ -7,12 +7,12 @@ from pathlib import PurePath
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
+from otpy._stores.mysql import is_mysql_url
+from otpy._stores.redis import is_redis_url
 from otpy.cron.default_ledger import DefaultDatabase
 from otpy.cron.entry import Planned, unquoted
 from otpy.cron.ledger import Database
 from otpy.cron.sqlite import SqliteDatabase
-from otpy.election._mysql_url import is_mysql_url
-from otpy.election._redis_url import is_redis_url
 from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown_address

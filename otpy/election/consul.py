@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from otpy.election._credentials import (
+from otpy._stores.credentials import (
     Credential,
     File,
     Secret,
@@ -37,7 +37,7 @@ from otpy.election._credentials import (
     checked_secret,
     variable,
 )
-from otpy.election._http import Answer, Endpoint, Http, endpoints_of, frozen_urls
+from otpy._stores.http import Answer, Endpoint, Http, endpoints_of, frozen_urls
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
     Acquired,

@@ -27,7 +27,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from http.client import HTTPMessage
 from typing import Any
 
-from otpy.election._credentials import (
+from otpy._stores.credentials import (
     Credential,
     File,
     Secret,
@@ -36,7 +36,7 @@ from otpy.election._credentials import (
     checked_secret,
     variable,
 )
-from otpy.election._http import Answer, Endpoint, Http, endpoints_of, frozen_urls
+from otpy._stores.http import Answer, Endpoint, Http, endpoints_of, frozen_urls
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
     TTL,

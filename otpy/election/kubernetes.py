@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import Any, ClassVar, TypeAlias
 
 from otpy import process
-from otpy.election._credentials import (
+from otpy._stores.credentials import (
     Credential,
     File,
     Secret,
@@ -35,7 +35,7 @@ from otpy.election._credentials import (
     checked_secret,
     variable,
 )
-from otpy.election._http import Answer, Endpoint, Http, endpoints_of, frozen_urls
+from otpy._stores.http import Answer, Endpoint, Http, endpoints_of, frozen_urls
 from otpy.election._machine import DEADLINES_PER_TTL, RENEWALS_PER_TTL
 from otpy.election.store import (
     Acquired,

@@ -19,7 +19,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from otpy.election._mysql_url import mysql_url
+from otpy._stores.mysql import NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
 from otpy.election.store import (
     TTL,
     Acquired,
@@ -30,14 +30,13 @@ from otpy.election.store import (
     Store,
     Taken,
     Watch,
-    missing_driver,
 )
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.values import Seconds
 
 if TYPE_CHECKING:
-    from otpy.election._mysql_connection import Primary, Result
+    from otpy._stores.mysql_connection import Result
 
 LOG = logger("otpy.election")
 MICROSECONDS = 1_000_000
@@ -54,7 +53,6 @@ SCHEMA: Final = """CREATE TABLE IF NOT EXISTS otpy_elections (
 RIGHTS: Final = "GRANT SELECT, INSERT, UPDATE ON otpy_elections TO ..."
 INSPECT: Final = """SELECT table_comment FROM information_schema.tables
 WHERE table_schema = DATABASE() AND table_name = 'otpy_elections'"""
-NOW: Final = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))"
 HOLDER: Final = f"""SELECT candidate, token, `until` - {NOW} FROM otpy_elections
 WHERE name = %(name)s AND `until` > {NOW}"""
 TAKE: Final = f"""
@@ -74,10 +72,6 @@ RELEASE: Final = "UPDATE otpy_elections SET `until` = 0 WHERE name = %(name)s AN
 LOCK: Final = "DO GET_LOCK(%(lock)s, 0)"
 UNLOCK: Final = "DO RELEASE_LOCK(%(lock)s)"
 AWAIT_LOCK: Final = f"SELECT GET_LOCK(%(lock)s, %(seconds)s); {UNLOCK}"
-
-# Numbers of errors.
-NO_TABLE = 1146
-NO_RIGHT = (1044, 1142, 1143)
 
 
 @dataclass(frozen=True, repr=False)
@@ -251,23 +245,3 @@ def _holder(results: "list[Result]") -> Holder | None:
         return None
     ((candidate, token, _),) = results[-1].rows
     return Holder(candidate.decode(errors="replace"), token) if candidate else None
-
-
-def code_of(error: StoreError) -> int:
-    """Return the number of the server's error that has caused this one, or 0."""
-    from otpy.election._mysql_connection import error_code
-
-    return error_code(error.__cause__)
-
-
-def primary_of(url: object, for_jobs: bool = False) -> "Primary":
-    """Return the connection to a database, not yet open. Raises ``BadArgument``.
-
-    Raises ``StoreRefused`` if PyMySQL is missing.
-    """
-    parts = mysql_url(url)
-    try:
-        from otpy.election._mysql_connection import Primary
-    except ImportError as error:
-        raise missing_driver("MySQL", "PyMySQL", "mysql", error) from error
-    return Primary(parts, for_jobs)

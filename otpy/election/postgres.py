@@ -22,6 +22,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, LiteralString
 
+from otpy._stores.postgres import NO_RIGHT, database_of, is_postgres_url, sqlstate
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
     LONGEST_NAME,
@@ -35,7 +36,6 @@ from otpy.election.store import (
     Taken,
     Watch,
     check_ttl,
-    missing_driver,
 )
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
@@ -44,12 +44,11 @@ from otpy.terms.texts import shown
 from otpy.terms.values import Seconds
 
 if TYPE_CHECKING:
-    from otpy.election._postgres_connection import Connection, Database
+    from otpy._stores.postgres_connection import Connection, Database
 
 Rows = list[list[Any]]
 
 LOG = logger("otpy.election")
-SCHEME = r"(?i)postgres(ql)?(\+\w+)?://"  # SQLAlchemy names the driver behind a "+"
 LONGEST_TIMEOUT = 2**31 - 1  # milliseconds that the server accepts
 
 LONGEST_SCHEMA = 63  # bytes; the server cuts a longer name
@@ -135,7 +134,6 @@ NOTIFY: Final = "RETURNING pg_notify('otpy_elections', json_build_array(name, ca
 NO_TABLE = "42P01"
 NO_SCHEMA = "3F000"  # or no right to use it
 CREATED_MEANWHILE = ("23505", "42710", "42P06", "42P07")  # "IF NOT EXISTS" does not prevent them
-NO_RIGHT = "42501"
 # Classes of errors that pass: of the connection, a transaction, resources, a lock, an operator.
 PASSING = ("08", "25", "40", "53", "55P03", "57", "58")
 
@@ -470,23 +468,6 @@ class PostgresWatch(Watch):
         return bool(name == self.name and candidate != self.candidate)
 
 
-def is_postgres_url(text: str) -> bool:
-    """Return whether a string is a URL of PostgreSQL, in any of the forms that otpy takes."""
-    return re.match(SCHEME, trimmed(text)) is not None
-
-
-def database_of(conninfo: str) -> "Database":
-    """Return the connections to a database, not yet open. Raises ``BadArgument``.
-
-    Raises ``StoreRefused`` if psycopg is missing.
-    """
-    try:
-        from otpy.election._postgres_connection import Database
-    except ImportError as error:
-        raise missing_driver("PostgreSQL", "psycopg", "postgres", error) from error
-    return Database(conninfo)
-
-
 def checked_schema(what: str, schema: object) -> str:
     """Return the trimmed name of a schema. Raises ``BadArgument``."""
     name = trimmed(schema) if isinstance(schema, str) else ""
@@ -511,8 +492,3 @@ def _is_lasting(error: StoreError) -> bool:
     """Return whether the server has refused a statement, and would do so again."""
     state = sqlstate(error)
     return state is not None and not state.startswith(PASSING)
-
-
-def sqlstate(error: StoreError) -> str | None:
-    """Return the SQLSTATE of an error that the server has given."""
-    return getattr(error.__cause__, "sqlstate", None)

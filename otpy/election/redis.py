@@ -16,7 +16,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from otpy.election._redis_url import redis_url
+from otpy._stores.redis import primary_of
 from otpy.election.store import (
     TTL,
     Acquired,
@@ -27,14 +27,13 @@ from otpy.election.store import (
     Store,
     Taken,
     Watch,
-    missing_driver,
 )
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreRefused
 from otpy.terms.values import Seconds
 
 if TYPE_CHECKING:
-    from otpy.election._redis_connection import Connection, Primary
+    from otpy._stores.redis_connection import Connection
 
 LOG = logger("otpy.election")
 PREFIX = "otpy:election:"  # of the key, and of the channel
@@ -193,16 +192,3 @@ class RedisWatch(Watch):
             text = "%s: a key that is given back is noticed only when its time is up: %s"
             LOG.warning(text, self.store.name, error)
             raise
-
-
-def primary_of(url: object) -> "Primary":
-    """Return the connections to a server, not yet open. Raises ``BadArgument``.
-
-    Raises ``StoreRefused`` if redis-py is missing.
-    """
-    parts = redis_url(url)
-    try:
-        from otpy.election._redis_connection import Primary
-    except ImportError as error:
-        raise missing_driver("Redis", "redis-py", "redis", error) from error
-    return Primary(parts)

@@ -25,7 +25,7 @@ from typing import Any, ClassVar, Generic, Literal, TypeVar
 
 from otpy import process
 from otpy.runtime.arguments import store_seconds
-from otpy.terms.errors import BadArgument, StoreRefused
+from otpy.terms.errors import BadArgument
 from otpy.terms.names import pid_from_stored
 from otpy.terms.pid import Pid
 from otpy.terms.secrets import redacted, redacted_address
@@ -209,13 +209,6 @@ class ServerElection(StoreElection):
             expected = f"expected a printable name of at most {LONGEST_NAME} bytes"
             raise BadArgument(f"{what}({shown(self.name):.80}): {expected}")
         check_ttl(what, ttl, self.least_ttl, "a shorter one ends by itself on a busy machine")
-
-
-def missing_driver(store: str, driver: str, extra: str, error: ImportError) -> StoreRefused:
-    """Return the error for a store whose package is not installed."""
-    return StoreRefused(
-        f"{store} needs {driver} ({error}); install it with: pip install 'otpy-actors[{extra}]'"
-    )
 
 
 def check_ttl(what: str, ttl: object, least: float, why: str) -> None:

@@ -9,6 +9,18 @@ importable. ``tests/released/test_wire_names.py`` compares the names with those 
 # Whole modules: the present name, and the released one.
 RENAMED = {
     "otpy._pykka": "otpy.bridges.pykka_",
+    "otpy._stores.conninfo": "otpy.election._conninfo",
+    "otpy._stores.credentials": "otpy.election._credentials",
+    "otpy._stores.dialer": "otpy.election._dialer",
+    "otpy._stores.http": "otpy.election._http",
+    "otpy._stores.libpq": "otpy.election._libpq",
+    "otpy._stores.mysql": "otpy.election._mysql_url",
+    "otpy._stores.mysql_connection": "otpy.election._mysql_connection",
+    "otpy._stores.postgres_connection": "otpy.election._postgres_connection",
+    "otpy._stores.redis": "otpy.election._redis_url",
+    "otpy._stores.redis_connection": "otpy.election._redis_connection",
+    "otpy._stores.route": "otpy.election._route",
+    "otpy._stores.server_url": "otpy.election._server_url",
     "otpy.agent": "otpy.behaviours.agent",
     "otpy.aio": "otpy.bridges.aio",
     "otpy.aio._functions": "otpy.bridges.aio._functions",

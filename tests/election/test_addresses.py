@@ -4,9 +4,9 @@ import ssl
 
 import pytest
 
-from otpy.election._http import endpoints_of
-from otpy.election._mysql_url import mysql_url
-from otpy.election._redis_url import redis_url
+from otpy._stores.http import endpoints_of
+from otpy._stores.mysql import mysql_url
+from otpy._stores.redis import redis_url
 from otpy.terms.errors import BadArgument
 from tests.election.servers.programs import certificate
 

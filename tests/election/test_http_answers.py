@@ -6,7 +6,7 @@ from itertools import count
 
 import pytest
 
-from otpy.election._http import Answer, Http
+from otpy._stores.http import Answer, Http
 from otpy.election.consul import Consul
 from otpy.election.etcd import Etcd, Place
 from otpy.election.kubernetes import KubernetesLease, OwnTerm

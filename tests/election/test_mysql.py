@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from otpy import BadArgument, MySQL, StoreError, StoreRefused
+from otpy._stores.mysql import mysql_url
 from otpy.cron.urls import open_database
-from otpy.election._mysql_url import mysql_url
 from otpy.election.store import Taken
 from otpy.testing.suites._elections import now, wait_until_held
 from otpy.tools.cli import main
@@ -87,7 +87,7 @@ def test_a_bad_url_is_refused_without_its_password(url, why):
 
 @pytest.mark.parametrize("use", [lambda url: MySQL("job", url), open_database])
 def test_a_missing_driver_is_named(monkeypatch, use):
-    monkeypatch.delitem(sys.modules, "otpy.election._mysql_connection", raising=False)
+    monkeypatch.delitem(sys.modules, "otpy._stores.mysql_connection", raising=False)
     monkeypatch.setitem(sys.modules, "pymysql", None)
     with pytest.raises(StoreRefused, match=r"pip install 'otpy-actors\[mysql\]'"):
         use("mysql://host/shop")

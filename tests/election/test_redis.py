@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from otpy import BadArgument, Redis, StartError, StoreError, StoreRefused, gen_server
-from otpy.election._redis_url import redis_url
+from otpy._stores.redis import redis_url
 from otpy.election.store import Acquired, Holder, Lost, Taken
 from otpy.testing import eventually
 from otpy.testing.suites._elections import now, wait_until_held
@@ -85,7 +85,7 @@ def test_the_ttl_may_be_a_timedelta_and_the_url_is_not_shown():
 
 
 def test_a_missing_driver_is_named(monkeypatch):
-    monkeypatch.delitem(sys.modules, "otpy.election._redis_connection", raising=False)
+    monkeypatch.delitem(sys.modules, "otpy._stores.redis_connection", raising=False)
     monkeypatch.setitem(sys.modules, "redis", None)
     with pytest.raises(StoreRefused, match=r"pip install 'otpy-actors\[redis\]'"):
         Redis("job", "redis://host")

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from otpy.election._http import Http
+from otpy._stores.http import Http
 from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.election.fixtures import Recording

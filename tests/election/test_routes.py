@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from otpy import Consul, Etcd, KubernetesLease, MySQL, Postgres, Redis, election
-from otpy.election._route import Name
+from otpy._stores.route import Name
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.testing import eventually

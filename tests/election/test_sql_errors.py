@@ -6,9 +6,9 @@ import psycopg.errors
 import pymysql
 import pytest
 
-from otpy.election._mysql_connection import Primary, Result, _login_error
-from otpy.election._mysql_url import mysql_url
-from otpy.election._postgres_connection import Database
+from otpy._stores.mysql import mysql_url
+from otpy._stores.mysql_connection import Primary, Result, _login_error
+from otpy._stores.postgres_connection import Database
 from otpy.election.mysql import MySQLWatch
 from otpy.election.postgres import CREATE_THE_ONLY_ONE, INSPECT, SCHEMA, Postgres, Table
 from otpy.terms.errors import StoreError, StoreRefused

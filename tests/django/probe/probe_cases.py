@@ -32,9 +32,9 @@ from otpy import (
     process,
     task,
 )
+from otpy._stores.mysql import mysql_url
 from otpy.django import DatabaseElection, DatabaseLedger
 from otpy.django._databases import _mysql_url
-from otpy.election._mysql_url import mysql_url
 from otpy.testing import assert_receive, eventually, suites
 
 commits = pytest.mark.django_db(transaction=True)

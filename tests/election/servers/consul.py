@@ -5,7 +5,7 @@ The program is looked for in the folder that the variable ``OTPY_CONSUL`` names,
 
 import json
 
-from otpy.election._http import Http, endpoint
+from otpy._stores.http import Http, endpoint
 from otpy.election.consul import Consul
 from otpy.terms.errors import StoreError
 from tests.election.servers.programs import Program, find

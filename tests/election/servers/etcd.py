@@ -7,7 +7,7 @@ import subprocess
 import time
 from base64 import b64encode
 
-from otpy.election._http import Http, endpoint
+from otpy._stores.http import Http, endpoint
 from otpy.election.etcd import Etcd
 from tests.ports import free_ports
 from tests.stopping import stop_group

@@ -9,7 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from otpy.election._http import Http, endpoint
+from otpy._stores.http import Http, endpoint
 from otpy.election.kubernetes import KubernetesLease
 from otpy.terms.errors import StoreError
 from tests.election.servers.programs import Program, find

@@ -2,10 +2,14 @@
 
 import re
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
-from otpy.election._server_url import Host, ServerUrl, Tls, Verification, parsed
+from otpy._stores.server_url import Host, ServerUrl, Tls, Verification, missing_driver, parsed
 from otpy.terms.errors import BadArgument
 from otpy.terms.secrets import trimmed
+
+if TYPE_CHECKING:
+    from otpy._stores.redis_connection import Primary
 
 PORT, SENTINEL_PORT = 6379, 26379
 SCHEME = r"(?i)((redis|valkey)(s|cache)?(\+(sentinel|socket|unix))?|sentinels?|unix|socket)://"
@@ -90,3 +94,16 @@ def _tls(url: ServerUrl) -> Tls | None:
     if url.flag("ssl_check_hostname") is False:
         verification = "authority"
     return Tls(url, TLS_FILES, "none" if required == "none" else verification)
+
+
+def primary_of(url: object) -> "Primary":
+    """Return the connections to a server, not yet open. Raises ``BadArgument``.
+
+    Raises ``StoreRefused`` if redis-py is missing.
+    """
+    parts = redis_url(url)
+    try:
+        from otpy._stores.redis_connection import Primary
+    except ImportError as error:
+        raise missing_driver("Redis", "redis-py", "redis", error) from error
+    return Primary(parts)

@@ -1,7 +1,7 @@
 """JSON over HTTP for the stores that speak it, with a deadline for each request.
 
 A request goes to one server: one address of one endpoint. If that gives no answer, ``StoreError``
-is raised and the next request goes to the next server (``_route.py``). Sockets belong to the
+is raised and the next request goes to the next server (``route.py``). Sockets belong to the
 current process, so killing it ends a wait.
 """
 
@@ -17,9 +17,9 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
-from otpy.election._credentials import TlsFiles
-from otpy.election._credentials import tls_context as tls_context
-from otpy.election._route import Route, is_socket_path, route_to, share_of
+from otpy._stores.credentials import TlsFiles
+from otpy._stores.credentials import tls_context as tls_context
+from otpy._stores.route import Route, is_socket_path, route_to, share_of
 from otpy.runtime import resources
 from otpy.terms.errors import BadArgument, StoreError
 from otpy.terms.secrets import trimmed

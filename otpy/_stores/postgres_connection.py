@@ -20,9 +20,9 @@ from psycopg import errors, pq
 from psycopg.abc import PQGen
 from psycopg.rows import tuple_row
 
-from otpy.election import _libpq
-from otpy.election._conninfo import Params, hosts_of
-from otpy.election._route import Route, is_socket_path, route_to
+from otpy._stores import libpq
+from otpy._stores.conninfo import Params, hosts_of
+from otpy._stores.route import Route, is_socket_path, route_to
 from otpy.runtime import resources
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.secrets import without
@@ -66,7 +66,7 @@ class Connection(psycopg.Connection[Row]):
     @classmethod
     def to(cls, params: Params, until: float) -> "Connection":
         """Connect to one host. Raises ``TimeoutError`` and ``psycopg.OperationalError``."""
-        connection = cls(_libpq.connect(params, until), tuple_row)
+        connection = cls(libpq.connect(params, until), tuple_row)
         connection.guard = socket.socket(fileno=os.dup(connection.fileno()))
         resources.own(connection.guard, connection.close)
         connection.autocommit = True
@@ -135,13 +135,13 @@ class Connection(psycopg.Connection[Row]):
             left = until - time.monotonic()
             if payloads or left <= 0:
                 return payloads
-            _libpq.wait(self.fileno(), selectors.EVENT_READ, left)
+            libpq.wait(self.fileno(), selectors.EVENT_READ, left)
 
 
 class Database:
     """A connection to a server that takes writes, kept open between requests.
 
-    Each address of each host is a server (``_route.py``). Raises ``BadArgument`` if libpq cannot
+    Each address of each host is a server (``route.py``). Raises ``BadArgument`` if libpq cannot
     understand ``conninfo``.
     """
 
@@ -205,7 +205,7 @@ class Database:
         try:
             return Connection.to(params, until)
         except psycopg.Error as error:
-            is_refused = isinstance(error, _libpq.ConnectionRefusal)
+            is_refused = isinstance(error, libpq.ConnectionRefusal)
             raise (StoreRefused if is_refused else StoreError)(str(error)) from None
 
     def _give_up(self, host: int, address: str | None, error: Exception) -> str:

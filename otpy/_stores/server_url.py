@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import Literal, TypeVar
 from urllib.parse import unquote
 
-from otpy.election._credentials import TlsFiles
-from otpy.terms.errors import BadArgument
+from otpy._stores.credentials import TlsFiles
+from otpy.terms.errors import BadArgument, StoreRefused
 from otpy.terms.secrets import trimmed, without
 from otpy.terms.texts import shown_address
 
@@ -110,3 +110,10 @@ class Tls:
         if self.verification == "none":
             context.verify_mode = ssl.CERT_NONE
         return context
+
+
+def missing_driver(store: str, driver: str, extra: str, error: ImportError) -> StoreRefused:
+    """Return the error for a store whose package is not installed."""
+    return StoreRefused(
+        f"{store} needs {driver} ({error}); install it with: pip install 'otpy-actors[{extra}]'"
+    )

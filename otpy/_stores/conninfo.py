@@ -11,7 +11,7 @@ from typing import Any
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-from otpy.election.postgres import SCHEME
+from otpy._stores.postgres import SCHEME
 from otpy.terms.errors import BadArgument
 from otpy.terms.secrets import HIDDEN, trimmed, without
 from otpy.terms.texts import shown_address

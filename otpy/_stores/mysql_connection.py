@@ -16,9 +16,9 @@ from typing import Any
 import pymysql
 from pymysql.constants import CLIENT
 
-from otpy.election._dialer import Dialer, seconds_until
-from otpy.election._mysql_url import MySQLUrl
-from otpy.election._route import is_socket_path
+from otpy._stores.dialer import Dialer, seconds_until
+from otpy._stores.mysql import MySQLUrl
+from otpy._stores.route import is_socket_path
 from otpy.terms.errors import StoreError, StoreRefused
 
 Row = tuple[Any, ...]

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeAlias
 
-from otpy.election.store import Now
 from otpy.terms.errors import BadArgument, StoreError
 from otpy.terms.secrets import HIDDEN, trimmed
 from otpy.terms.texts import shown, text_of, type_name
@@ -47,7 +46,7 @@ def checked_file(store: str, option: str, given: object) -> str | None:
 class Credential:
     """The present value of a token or password."""
 
-    def __init__(self, what: str, given: Secret | None, now: Now) -> None:
+    def __init__(self, what: str, given: Secret | None, now: Callable[[], float]) -> None:
         self._what, self._given, self._now = what, given, now
         self._value: str | None = given if isinstance(given, str) else None
         self._read = float("-inf")

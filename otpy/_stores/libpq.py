@@ -20,7 +20,7 @@ from psycopg import pq
 from psycopg.conninfo import make_conninfo
 from psycopg.pq.misc import find_libpq_full_path
 
-from otpy.election._conninfo import Params
+from otpy._stores.conninfo import Params
 from otpy.runtime import resources
 
 DEFAULT_VERBOSITY, VERBOSE = 1, 2

@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Generic, Protocol, TypeVar
 
-from otpy.election._route import Route, is_socket_path, route_to
-from otpy.election._server_url import Host
+from otpy._stores.route import Route, is_socket_path, route_to
+from otpy._stores.server_url import Host
 from otpy.runtime import resources
 
 LEAST_TIMEOUT = 0.001  # seconds; a socket with a timeout of 0 would not block at all

@@ -2,10 +2,14 @@
 
 import re
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
 
-from otpy.election._server_url import Host, ServerUrl, Tls, Verification, parsed
-from otpy.terms.errors import BadArgument
+from otpy._stores.server_url import Host, ServerUrl, Tls, Verification, missing_driver, parsed
+from otpy.terms.errors import BadArgument, StoreError
 from otpy.terms.secrets import trimmed
+
+if TYPE_CHECKING:
+    from otpy._stores.mysql_connection import Primary
 
 PORT = 3306
 SCHEME = r"(?i)((db|sqla|sqlalchemy)\+)?(mysql(2|gis|-connector)?|mariadb)(\+\w+)?://"
@@ -24,6 +28,11 @@ IGNORED = (
     *("autocommit", "binary_prefix", "charset", "collation", "connect_timeout", "init_command"),
     *("local_infile", "read_timeout", "reconnect", "sql_mode", "use_unicode", "write_timeout"),
 )
+
+NOW: Final = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))"
+# Numbers of errors.
+NO_TABLE = 1146
+NO_RIGHT = (1044, 1142, 1143)
 
 
 @dataclass(slots=True)
@@ -81,3 +90,23 @@ def _mode(url: ServerUrl) -> str:
     if checks_cert or (options.get("ssl_ca") and checks_cert is None):
         return "verify_ca" if False in checks_name else "verify_identity"
     return "required" if is_wanted or any(map(options.get, TLS_FILES)) else "preferred"
+
+
+def code_of(error: StoreError) -> int:
+    """Return the number of the server's error that has caused this one, or 0."""
+    from otpy._stores.mysql_connection import error_code
+
+    return error_code(error.__cause__)
+
+
+def primary_of(url: object, for_jobs: bool = False) -> "Primary":
+    """Return the connection to a database, not yet open. Raises ``BadArgument``.
+
+    Raises ``StoreRefused`` if PyMySQL is missing.
+    """
+    parts = mysql_url(url)
+    try:
+        from otpy._stores.mysql_connection import Primary
+    except ImportError as error:
+        raise missing_driver("MySQL", "PyMySQL", "mysql", error) from error
+    return Primary(parts, for_jobs)

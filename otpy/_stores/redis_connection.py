@@ -13,8 +13,8 @@ from typing import Any, cast
 import redis
 from redis import exceptions
 
-from otpy.election._dialer import Dialer, seconds_until
-from otpy.election._redis_url import RedisUrl
+from otpy._stores.dialer import Dialer, seconds_until
+from otpy._stores.redis import RedisUrl
 from otpy.terms.errors import StoreError, StoreRefused
 
 RIGHTS = "~otpy:* &otpy:* +@read +@write +@pubsub +eval +info +select +time"
