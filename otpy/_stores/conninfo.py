@@ -6,12 +6,15 @@ the host or the database, so every text passes through ``without``.
 
 import os
 import re
+from dataclasses import dataclass
 from typing import Any
 
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
 from otpy._stores.postgres import SCHEME
+from otpy._stores.route import Host
+from otpy._stores.server_url import ENCODE
 from otpy.terms.errors import BadArgument
 from otpy.terms.secrets import HIDDEN, trimmed, without
 from otpy.terms.texts import shown_address
@@ -29,23 +32,31 @@ DEFAULTS: Params = {
     "keepalives_interval": 5,
     "keepalives_count": 3,
 }
-EXPECTED = "expected a URL such as postgresql://user@host/db"
-ENCODE = "; in a URL, write a password as urllib.parse.quote(password, safe='') returns it"
+EXAMPLE = "postgresql://user@host/db"
 
 
-def hosts_of(conninfo: object) -> list[Params]:
-    """Return the parameters for each host. Raises ``BadArgument``."""
+@dataclass(frozen=True, repr=False)
+class Conninfo:
+    """A connection string, and the parameters for each of its hosts."""
+
+    text: str
+    params: list[Params]
+    hosts: list[Host]
+
+
+def conninfo_of(conninfo: object) -> Conninfo:
+    """Return what a URL or a connection string says. Raises ``BadArgument``."""
     if not isinstance(conninfo, str):
-        raise BadArgument(
-            f"{shown_address(conninfo)}: expected a str such as postgresql://user@host/db"
-        )
+        raise BadArgument(f"{shown_address(conninfo)}: expected a str such as {EXAMPLE}")
     text = _for_libpq(conninfo)
     try:
-        return _hosts(text)
+        params = _hosts(text)
+        hosts = [(p.get("hostaddr") or p.get("host", ""), int(p.get("port", 5432))) for p in params]
+        return Conninfo(conninfo, params, hosts)
     except BadArgument as error:
         why = str(error)
     except (psycopg.Error, UnicodeError) as error:
-        why = f"{EXPECTED}: {str(error).strip()}"
+        why = f"expected a URL such as {EXAMPLE}: {str(error).strip()}"
     why = without(why.replace(text, "..."), text)
     raise BadArgument(f"{shown_address(text)}: {why}{ENCODE if HIDDEN in why else ''}")
 

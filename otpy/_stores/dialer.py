@@ -1,16 +1,19 @@
-"""Sockets to Redis or MySQL that have a deadline, and end when their process is killed."""
+"""Connections to a store that fail over, have a deadline, and end when their process is killed."""
 
 import selectors
 import socket
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Generic, Protocol, TypeVar
+from ssl import SSLContext
+from typing import Any, Generic, Protocol, TypeVar
 
-from otpy._stores.route import Route, is_socket_path, route_to
-from otpy._stores.server_url import Host
+from otpy._stores.address import Changing
+from otpy._stores.route import Host, Route, is_socket_path, route_to
 from otpy.runtime import resources
+from otpy.terms.errors import StoreError, StoreRefused
 
+MIN_CONNECT_TIME = 2.0  # seconds that a server gets for a connection before the next one is tried
 LEAST_TIMEOUT = 0.001  # seconds; a socket with a timeout of 0 would not block at all
 # A connection that only listens must notice that the server's host has vanished.
 KEEPALIVE = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
@@ -23,46 +26,97 @@ class Closable(Protocol):
         """Close it, also if it is closed already."""
 
 
+A = TypeVar("A")
 C = TypeVar("C", bound=Closable)
 
 
-class Dialer(Generic[C]):
+class Dialer(Generic[A, C]):
     """A connection to one of several servers, which is kept between requests.
 
-    ``greet(socket, host, until)`` makes the connection of a socket. It raises ``OSError`` or
-    ``StoreError`` if this server cannot be used.
+    Each address of each host is a server (``route.py``). ``dial(address, until)`` connects to one,
+    and raises ``OSError`` or ``StoreError`` if it cannot be used. If the function that gives the
+    URL has an attribute ``otpy_advice``, that text follows the error of a failed connection.
     """
 
-    def __init__(
-        self, title: str, hosts: Sequence[Host], greet: Callable[[socket.socket, str, float], C]
-    ) -> None:
-        self.title, self.hosts, self._greet = title, list(hosts), greet
+    url: A  # as it was read last
+
+    def __init__(self, title: str, url: A | Changing[A], dial: Callable[[str, float], C]) -> None:
+        self.title, self._dial = title, dial
+        self.hosts: Sequence[Host] = ()
+        self.index = 0  # of the latest host
         self.connection: C | None = None
+        self._address: str | None = None  # of the latest host
         self._guard: socket.socket | None = None  # the socket once more, which the process owns
-        self._server: tuple[int, str | None] = (0, None)  # the latest host and its address
+        self._changing: Changing[A] | None = None
+        if isinstance(url, Changing):
+            self._changing = url
+        else:
+            self.url, self.hosts = url, self._hosts_of(url)
+
+    def _hosts_of(self, url: Any) -> Sequence[Host]:
+        return list(url.hosts)
 
     @property
     def route(self) -> Route:
         """The order in which the current node tries the servers."""
         return route_to(self.hosts)
 
+    @property
+    def is_open(self) -> bool:
+        """False if there is no connection, or if the server has closed it."""
+        return self._guard is not None and not has_ended(self._guard)
+
     def connected(self, until: float) -> C:
         """Return the connection, or a new one if the server has closed it.
 
         Raises ``StoreError`` if no server takes it, and ``StoreRefused`` if one has refused it.
         """
-        if self.connection is None or self._guard is None or _has_ended(self._guard):
+        if self.connection is None or not self.is_open:
             self.close()
-            self.connection = self.route.connect(until, self._dial, self._give_up)
+            try:
+                if self._changing is not None:
+                    self.url = self._changing.read(until)
+                    self.hosts, self.index = self._hosts_of(self.url), 0
+                self.connection = self._connect(until)
+            except StoreError as error:
+                advice = getattr(self._changing and self._changing.function, "otpy_advice", "")
+                raise type(error)(f"{error}{advice}") from None
         return self.connection
 
-    def _give_up(self, host: int, address: str | None, error: Exception) -> str:
-        self._server = (host, address)
-        return self.failed(error)
+    def _connect(self, until: float) -> C:
+        """Return the connection of the first server that takes it."""
+        route, kind, failures = self.route, StoreError, list[str]()
 
-    def _dial(self, host: int, address: str, until: float) -> C:
-        self._server = (host, address)
-        name, port = self.hosts[host]
+        def share() -> float:
+            now, servers = time.monotonic(), max(1, route.servers - len(failures))
+            return min(until, now + max(MIN_CONNECT_TIME, (until - now) / servers))
+
+        for index in route.hosts():
+            self.index, self._address = index, None
+            try:
+                addresses = route.addresses(index, share())
+            except OSError as error:
+                addresses = []
+                failures.append(self.failed(error))
+            for address in addresses:
+                self._address = address
+                try:
+                    connection = self._dial(address, share())
+                except (OSError, StoreError) as error:
+                    kind = StoreRefused if isinstance(error, StoreRefused) else kind
+                    failures.append(self.failed(error))
+                else:
+                    route.works(index, address)
+                    return connection
+                if time.monotonic() >= until:
+                    break
+            if time.monotonic() >= until:
+                break
+        raise kind("; ".join(failures))
+
+    def socket_to(self, address: str, until: float, tls: SSLContext | None = None) -> socket.socket:
+        """Return a connected socket, for ``dial``."""
+        name, port = self.hosts[self.index]
         is_local = is_socket_path(address)
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         plain = socket.socket(socket.AF_UNIX if is_local else family)
@@ -72,8 +126,9 @@ class Dialer(Generic[C]):
             plain.settimeout(seconds_until(until))
             if not is_local:
                 _tune(plain)
-            plain.connect(address if is_local else (address, port))
-            return self._greet(plain, name, until)
+            plain.connect(address if is_local else socket.getaddrinfo(address, port, family)[0][4])
+            plain.settimeout(seconds_until(until))
+            return plain if tls is None else tls.wrap_socket(plain, server_hostname=name)
         except BaseException:
             plain.close()
             raise
@@ -94,19 +149,22 @@ class Dialer(Generic[C]):
 
     def failed(self, why: object) -> str:
         """Close the connection and prefer the other servers; return what to say of this one."""
-        self.route.failed(*self._server)
+        self.route.failed(self.index, self._address)
         self.close()
-        return f"{self.where}: {why}"
+        if isinstance(why, TimeoutError) and self._address is not None:
+            why = "no answer in time"
+        return f"{self.where}: {str(why).strip() or repr(why)}"
 
     @property
     def where(self) -> str:
         """The latest server, for messages."""
-        host, address = self._server
-        name, port = self.hosts[host]
-        if is_socket_path(name):
-            return f"{self.title} at {name}"
-        resolved = f" ({address})" if address and address != name else ""
-        return f"{self.title} at {name}{resolved}, port {port}"
+        name, port = self.hosts[self.index]
+        resolved = f" ({self._address})" if self._address and self._address != name else ""
+        return self._described(name, resolved, port)
+
+    def _described(self, name: str, resolved: str, port: int) -> str:
+        where = f"{self.title} at {name or 'the local server'}{resolved}"
+        return f"{where}, port {port}" if port else where
 
 
 def seconds_until(until: float) -> float:
@@ -122,7 +180,7 @@ def _tune(plain: socket.socket) -> None:
             plain.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
-def _has_ended(guard: socket.socket) -> bool:
+def has_ended(guard: socket.socket) -> bool:
     """Return whether an idle connection is closed or has something to read, which is its end."""
     if guard.fileno() < 0:
         return True

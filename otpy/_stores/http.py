@@ -1,26 +1,25 @@
 """JSON over HTTP for the stores that speak it, with a deadline for each request.
 
-A request goes to one server: one address of one endpoint. If that gives no answer, ``StoreError``
-is raised and the next request goes to the next server (``route.py``). Sockets belong to the
-current process, so killing it ends a wait.
+A request goes to one server: the first that takes the connection. If that gives no answer,
+``StoreError`` is raised and the next request goes to the next server.
 """
 
 import http.client
 import json
 import re
-import socket
 import ssl
 import time
-from collections.abc import Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
-from typing import Any
+from functools import partial
+from typing import Any, TypeAlias
 from urllib.parse import urlsplit
 
+from otpy._stores.address import Changing, checked_address, is_function
 from otpy._stores.credentials import TlsFiles
-from otpy._stores.credentials import tls_context as tls_context
-from otpy._stores.route import Route, is_socket_path, route_to, share_of
-from otpy.runtime import resources
+from otpy._stores.dialer import Dialer
+from otpy._stores.route import Host, is_socket_path
 from otpy.terms.errors import BadArgument, StoreError
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown, shown_address
@@ -63,6 +62,10 @@ class Endpoint:
         return f"http{'s' if self.tls else ''}://{host}:{self.port}{self.path}"
 
 
+Urls: TypeAlias = str | Sequence[str] | Callable[[], str | Sequence[str]]
+Endpoints: TypeAlias = tuple[Endpoint, ...] | Changing[tuple[Endpoint, ...]]
+
+
 def endpoint(what: str, url: object, port: int | None, tls: bool = False) -> Endpoint:
     """Return the endpoint for a URL, or for ``host`` or ``host:port``. Raises ``BadArgument``.
 
@@ -99,26 +102,25 @@ def _bad_url(what: str, url: object, port: int | None, tls: bool) -> BadArgument
     return BadArgument(f"{what}={shown_address(url)}: expected a URL such as {example}{more}")
 
 
-def frozen_urls(
-    what: str, urls: str | Sequence[str] | None, option: str = "endpoints"
-) -> str | tuple[str, ...] | None:
+def frozen_urls(what: str, urls: object, option: str = "endpoints") -> Any:
     """Return the URLs as a value that never changes. Raises ``BadArgument``."""
-    if urls is None or isinstance(urls, str):
+    if urls is None or isinstance(urls, str) or is_function(urls):
         return urls
-    if isinstance(urls, bytes) or not is_iterable(urls):
+    # A URL that a library has taken apart is a tuple, too.
+    if isinstance(urls, bytes) or hasattr(urls, "password") or not is_iterable(urls):
         raise BadArgument(f"{what}({option}={shown_address(urls)}): expected URLs")
     return tuple(urls)
 
 
 def endpoints_of(
-    what: str,
-    urls: str | Sequence[str],
-    port: int | None,
-    tls: bool,
-    option: str = "endpoints",
-) -> tuple[Endpoint, ...]:
+    what: str, urls: Urls, port: int | None, tls: bool, option: str = "endpoints"
+) -> Endpoints:
     """Return the endpoints for URLs in a list or separated by commas. Raises ``BadArgument``."""
-    named = f"{what}: {option}"
+    return checked_address(urls, partial(_listed, what, option, port, tls))
+
+
+def _listed(what: str, option: str, port: int | None, tls: bool, urls: Any) -> tuple[Endpoint, ...]:
+    named, urls = f"{what}: {option}", frozen_urls(what, urls, option)
     if not isinstance(urls, str):
         if not urls:
             raise BadArgument(f"{what}({option}=[]): expected at least one URL")
@@ -129,27 +131,30 @@ def endpoints_of(
     return tuple(one for one in found if one is not None)
 
 
-class Http:
+def check_files(endpoints: Endpoints, tls: TlsFiles) -> None:
+    """Raise ``BadArgument`` if an endpoint may need a file of TLS that cannot be used."""
+    if isinstance(endpoints, Changing) or any(one.tls for one in endpoints):
+        tls.context()
+
+
+class Http(Dialer[tuple[Endpoint, ...], http.client.HTTPConnection]):
     """A connection to one of several endpoints, kept open between requests."""
 
-    def __init__(
-        self, endpoints: Sequence[Endpoint], tls: ssl.SSLContext | TlsFiles | None = None
-    ) -> None:
-        self.endpoints = tuple(endpoints)
+    def __init__(self, endpoints: Endpoints, tls: ssl.SSLContext | TlsFiles | None = None) -> None:
+        super().__init__("HTTP", endpoints, self._open)
         self.tls = tls or TlsFiles(None, None, None)
-        self._server: tuple[int, str | None] = (0, None)  # the latest endpoint and its address
-        self._connection: http.client.HTTPConnection | None = None
         self._context: ssl.SSLContext | None = None  # of the latest connection
 
     @property
     def endpoint(self) -> Endpoint:
         """The endpoint of the latest request."""
-        return self.endpoints[self._server[0]]
+        return self.url[self.index]
 
-    @property
-    def route(self) -> Route:
-        """The order in which the current node tries the servers."""
-        return route_to([(one.host, one.port) for one in self.endpoints])
+    def _hosts_of(self, url: tuple[Endpoint, ...]) -> list[Host]:
+        return [(one.host, one.port) for one in url]
+
+    def _described(self, name: str, resolved: str, port: int) -> str:
+        return f"{self.endpoint}{resolved}"
 
     def ask(
         self,
@@ -161,35 +166,21 @@ class Http:
     ) -> Answer:
         """Make a request, with ``body`` as JSON. Raises ``StoreError`` without an answer."""
         until = time.monotonic() + timeout
-        if self._connection is not None and self._context is not self._tls():
+        if self.connection is not None and self._context is not self._tls():
             self.close()  # a server judges a certificate at each request, and it has been replaced
-        index = None if self._connection is None else self._server[0]
         while True:
-            kept, self._connection = self._connection, None
+            kept, connection, response = self.connection, self.connected(until), None
             try:
-                connection = kept or self._connect(until, index)
                 response = self._send(connection, method, path, body, headers, until)
-            except (http.client.RemoteDisconnected, ConnectionError, ssl.SSLEOFError) as error:
-                if kept is not None:
-                    kept.close()
-                    continue  # the server had closed the idle connection
-                raise self._failed(error) from None
+                content = _read(connection, response, until)
             except (OSError, http.client.HTTPException) as error:
-                raise self._failed(error) from None
-            try:
-                answer = Answer(
-                    response.status, _read(connection, response, until), response.headers
-                )
-            except (OSError, http.client.HTTPException) as error:
-                connection.close()
-                raise self._failed(error) from None
-            if kept is None:
-                self.route.works(*self._server)
+                was_idle = connection is kept and response is None
+                if not (was_idle and isinstance(error, (ConnectionError, ssl.SSLEOFError))):
+                    raise StoreError(self.failed(error)) from None
+                continue  # the server had closed the connection
             if response.will_close:
-                connection.close()
-            else:
-                self._connection = connection
-            return answer
+                self.close()
+            return Answer(response.status, content, response.headers)
 
     def lines(
         self,
@@ -209,16 +200,11 @@ class Http:
         """
         until = time.monotonic() + seconds
         begun = time.monotonic() + first
-        try:
-            connection = self._connect(begun)
-        except (OSError, http.client.HTTPException) as error:
-            raise self._failed(error) from None
-        with closing(connection):
+        self.close()
+        connection, response = self.connected(begun), None
+        with closing(self):
             try:
                 response = self._send(connection, method, path, body, headers, begun)
-            except (OSError, http.client.HTTPException) as error:
-                raise self._failed(error) from None
-            try:
                 yield str(response.status).encode()
                 rest = b""
                 while True:
@@ -231,20 +217,12 @@ class Http:
                     *lines, rest = (rest + piece).split(b"\n")
                     yield from lines
             except (OSError, http.client.HTTPException) as error:
-                if isinstance(error, TimeoutError) and time.monotonic() >= until:
-                    return
-                raise self._failed(error) from None
+                if not (response and isinstance(error, TimeoutError) and time.monotonic() >= until):
+                    raise StoreError(self.failed(error)) from None
 
     def next_endpoint(self) -> None:
         """Prefer the other servers from now on."""
-        self.route.failed(*self._server)
-        self.close()
-
-    def close(self) -> None:
-        """Close the connection."""
-        kept, self._connection = self._connection, None
-        if kept is not None:
-            kept.close()
+        self.failed("")
 
     def _tls(self) -> ssl.SSLContext | None:
         """Return the TLS settings for the endpoint as they are now, or None if it has no TLS."""
@@ -255,46 +233,11 @@ class Http:
         except BadArgument as error:
             raise StoreError(str(error)) from None
 
-    def _connect(self, until: float, index: int | None = None) -> http.client.HTTPConnection:
-        """Connect to the first address that takes it, of this endpoint or else of the best one."""
-        route = self.route
-        if index is None:
-            index = route.hosts()[0]
-        self._server = (index, None)
-        at, self._context = self.endpoint, self._tls()
-        *others, last = addresses = route.addresses(index, until)
-        for tried, address in enumerate(others):
-            try:
-                return self._connect_to(at, address, share_of(until, len(addresses) - tried))
-            except OSError:
-                if time.monotonic() >= until:
-                    raise
-                route.failed(index, address)
-        return self._connect_to(at, last, until)
-
-    def _connect_to(self, at: Endpoint, address: str, until: float) -> http.client.HTTPConnection:
-        self._server = (self._server[0], address)
-        is_unix = is_socket_path(address)
-        family = (
-            socket.AF_UNIX if is_unix else socket.AF_INET6 if ":" in address else socket.AF_INET
-        )
-        sock = resources.own(socket.socket(family))
-        try:
-            sock.settimeout(_left(until))
-            if is_unix:
-                sock.connect(address)
-            else:
-                sock.connect(socket.getaddrinfo(address, at.port, family, socket.SOCK_STREAM)[0][4])
-                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if self._context is not None:
-                sock.settimeout(_left(until))
-                sock = resources.own(self._context.wrap_socket(sock, server_hostname=at.host))
-        except BaseException:
-            sock.close()
-            raise
+    def _open(self, address: str, until: float) -> http.client.HTTPConnection:
+        at, is_unix, self._context = self.endpoint, is_socket_path(address), self._tls()
         connection = http.client.HTTPConnection("localhost" if is_unix else at.host, at.port or 80)
         connection.default_port = 443 if at.tls else 80  # the header "Host" leaves it out
-        connection.sock = sock
+        connection.sock = self.socket_to(address, until, self._context)
         return connection
 
     def _send(
@@ -315,22 +258,12 @@ class Http:
             connection.request(method, self.endpoint.path + path, data, given)
             _limit(connection, until)
             return connection.getresponse()
-        except ValueError as error:
-            connection.close()
-            if isinstance(error, OSError):
+        except BaseException as error:
+            self.close()
+            if isinstance(error, OSError) or not isinstance(error, ValueError):
                 raise
-        except BaseException:
-            connection.close()
-            raise
         # The text of that error would show the header, which has the token.
         raise http.client.HTTPException("the token or the URL has characters that HTTP forbids")
-
-    def _failed(self, error: Exception) -> StoreError:
-        at, address = self.endpoint, self._server[1]
-        self.next_endpoint()
-        is_silent = isinstance(error, TimeoutError) and address is not None
-        why = "no answer in time" if is_silent else str(error) or repr(error)
-        return StoreError(f"{at}{'' if address in (None, at.host) else f' ({address})'}: {why}")
 
 
 def _read(
@@ -353,11 +286,6 @@ def _read(
 def _limit(connection: http.client.HTTPConnection, until: float) -> None:
     # After the last byte of an answer the connection may have closed its socket already.
     if connection.sock is not None:
-        connection.sock.settimeout(_left(until))
-
-
-def _left(until: float) -> float:
-    left = until - time.monotonic()
-    if left <= 0:
-        raise TimeoutError("no answer in time")
-    return left
+        if (left := until - time.monotonic()) <= 0:
+            raise TimeoutError
+        connection.sock.settimeout(left)

@@ -4,7 +4,9 @@ import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from otpy._stores.server_url import Host, ServerUrl, Tls, Verification, missing_driver, parsed
+from otpy._stores.address import checked_address
+from otpy._stores.route import Host
+from otpy._stores.server_url import ServerUrl, Tls, Verification, missing_driver, parsed
 from otpy.terms.errors import BadArgument, StoreError
 from otpy.terms.secrets import trimmed
 
@@ -104,7 +106,7 @@ def primary_of(url: object, for_jobs: bool = False) -> "Primary":
 
     Raises ``StoreRefused`` if PyMySQL is missing.
     """
-    parts = mysql_url(url)
+    parts = checked_address(url, mysql_url)
     try:
         from otpy._stores.mysql_connection import Primary
     except ImportError as error:

@@ -5,7 +5,6 @@ say how secure a given socket is. So this module uses private names, and ``pypro
 the package an upper bound.
 """
 
-import socket
 import ssl
 import threading
 from collections.abc import Sequence
@@ -16,6 +15,7 @@ from typing import Any
 import pymysql
 from pymysql.constants import CLIENT
 
+from otpy._stores.address import Changing
 from otpy._stores.dialer import Dialer, seconds_until
 from otpy._stores.mysql import MySQLUrl
 from otpy._stores.route import is_socket_path
@@ -139,9 +139,9 @@ class Primary:
     A connection ``for_jobs`` has the server's own settings, and takes one statement at a time.
     """
 
-    def __init__(self, url: MySQLUrl, for_jobs: bool = False) -> None:
-        self.url, self.for_jobs = url, for_jobs
-        self.dialer = Dialer("MySQL", url.hosts, self._greet)
+    def __init__(self, url: MySQLUrl | Changing[MySQLUrl], for_jobs: bool = False) -> None:
+        self.for_jobs = for_jobs
+        self.dialer: Dialer[MySQLUrl, Connection] = Dialer("MySQL", url, self._greet)
 
     def ask(self, statements: str, values: dict[str, Any], until: float) -> list[Result]:
         """Run statements, each as a transaction, on a server that takes writes."""
@@ -179,11 +179,11 @@ class Primary:
             risks.append("several servers take writes; let all nodes use the same one at a time")
         return risks
 
-    def _greet(self, plain: socket.socket, host: str, until: float) -> Connection:
-        url, is_local = self.url, is_socket_path(host)
+    def _greet(self, address: str, until: float) -> Connection:
+        url, is_local = self.dialer.url, is_socket_path(address)
         tls = None if is_local and not url.needs_tls else url.tls
         connection = Connection(
-            host=host,
+            host=url.hosts[self.dialer.index][0],
             user=url.user or None,
             password=url.password.encode(),
             database=url.database,
@@ -199,6 +199,7 @@ class Primary:
         vars(connection).update(_secure=is_local, _ssl_required=url.needs_tls)
         if not url.needs_tls:
             connection.client_flag &= ~CLIENT.SSL
+        plain = self.dialer.socket_to(address, until)
         connection.limit(until)
         try:
             connection.connect(plain)
@@ -230,10 +231,10 @@ def _login_error(error: Exception) -> StoreError:
     if isinstance(cause := error.__context__, ssl.SSLCertVerificationError):
         return StoreRefused(
             f"its certificate is not accepted ({cause.verify_message}); name the file of its "
-            "authority with ?ssl_ca="
+            "authority with the option ssl_ca="
         )
     if error_code(error) in LOGIN_REFUSED:
-        return StoreRefused(f"{_text(error)}; check the URL, and the rights of its user")
+        return StoreRefused(f"{_text(error)}; check the user, its password and its rights")
     return StoreError(_text(error))
 
 

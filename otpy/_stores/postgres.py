@@ -19,7 +19,7 @@ def is_postgres_url(text: str) -> bool:
     return re.match(SCHEME, trimmed(text)) is not None
 
 
-def database_of(conninfo: str) -> "Database":
+def database_of(url: object) -> "Database":
     """Return the connections to a database, not yet open. Raises ``BadArgument``.
 
     Raises ``StoreRefused`` if psycopg is missing.
@@ -28,7 +28,7 @@ def database_of(conninfo: str) -> "Database":
         from otpy._stores.postgres_connection import Database
     except ImportError as error:
         raise missing_driver("PostgreSQL", "psycopg", "postgres", error) from error
-    return Database(conninfo)
+    return Database(url)
 
 
 def sqlstate(error: StoreError) -> str | None:

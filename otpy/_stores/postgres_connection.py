@@ -21,8 +21,10 @@ from psycopg.abc import PQGen
 from psycopg.rows import tuple_row
 
 from otpy._stores import libpq
-from otpy._stores.conninfo import Params, hosts_of
-from otpy._stores.route import Route, is_socket_path, route_to
+from otpy._stores.address import checked_address
+from otpy._stores.conninfo import Conninfo, Params, conninfo_of
+from otpy._stores.dialer import Dialer
+from otpy._stores.route import is_socket_path
 from otpy.runtime import resources
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.secrets import without
@@ -138,23 +140,16 @@ class Connection(psycopg.Connection[Row]):
             libpq.wait(self.fileno(), selectors.EVENT_READ, left)
 
 
-class Database:
-    """A connection to a server that takes writes, kept open between requests.
+class Database(Dialer[Conninfo, Connection]):
+    """A connection to a server that takes writes. Raises ``BadArgument`` for a bad URL."""
 
-    Each address of each host is a server (``route.py``). Raises ``BadArgument`` if libpq cannot
-    understand ``conninfo``.
-    """
-
-    def __init__(self, conninfo: str) -> None:
-        self.hosts = hosts_of(conninfo)
-        self.connection: Connection | None = None
-        self._conninfo = conninfo
-        self._server: tuple[int, str | None] = (0, None)  # the latest host and its address
+    def __init__(self, url: object) -> None:
+        super().__init__("PostgreSQL", checked_address(url, conninfo_of), self._log_in)
 
     @property
-    def route(self) -> Route:
-        """The order in which the current node tries the servers."""
-        return route_to([(_name(host), host.get("port", "")) for host in self.hosts])
+    def is_open(self) -> bool:
+        """Something to read may be a notice, so only a request shows that the server has gone."""
+        return self.connection is not None and not self.connection.closed
 
     def ask(
         self, statements: LiteralString, values: Mapping[str, Any], timeout: float
@@ -179,7 +174,7 @@ class Database:
                 if not (connection.closed or is_read_only):
                     refused = isinstance(error, LASTING)
                     raise (StoreRefused if refused else StoreError)(str(error)) from error
-                why = self.failed(str(error).strip())
+                why = self.failed(error)
                 if connection is not kept:
                     raise StoreError(why) from error
                 continue
@@ -187,19 +182,8 @@ class Database:
                 return rows
             self.failed("read-only")  # the rows may be those of a former primary
 
-    def connected(self, until: float) -> Connection:
-        """Return the connection, or a new one to the first server that takes it.
-
-        Raises ``StoreError`` if none does, which is a ``StoreRefused`` if one has refused the user,
-        the database or an option.
-        """
-        if self.connection is None or self.connection.closed:
-            self.close()
-            self.connection = self.route.connect(until, self._dial, self._give_up)
-        return self.connection
-
-    def _dial(self, host: int, address: str, until: float) -> Connection:
-        self._server, params = (host, address), self.hosts[host]
+    def _log_in(self, address: str, until: float) -> Connection:
+        params = self.url.params[self.index]
         if address and not is_socket_path(address):
             params = {**params, "hostaddr": address}  # "host" stays, for TLS and passwords
         try:
@@ -208,10 +192,6 @@ class Database:
             is_refused = isinstance(error, libpq.ConnectionRefusal)
             raise (StoreRefused if is_refused else StoreError)(str(error)) from None
 
-    def _give_up(self, host: int, address: str | None, error: Exception) -> str:
-        self._server = (host, address)
-        return self.failed(str(error).strip())
-
     def notices(self, until: float) -> list[str]:
         """Do what ``Connection.notices`` does. Raises ``StoreError`` if the connection is lost."""
         if self.connection is None:
@@ -219,34 +199,11 @@ class Database:
         try:
             return self.connection.notices(until)
         except psycopg.Error as error:
-            raise StoreError(self.failed(str(error).strip())) from None
+            raise StoreError(self.failed(error)) from None
 
-    def close(self) -> None:
-        """Close the connection."""
-        kept, self.connection = self.connection, None
-        if kept is not None:
-            kept.close()
-
-    def failed(self, why: str) -> str:
-        """Close the connection and prefer the other servers; return what to say of this one."""
-        index, address = self._server
-        self.route.failed(index, address)
-        self.close()
-        host = self.hosts[index]
-        where = host.get("host") or host.get("hostaddr") or "the local server"
-        if address and address != where:
-            where += f" ({address})"
-        text = f"PostgreSQL at {where}, port {host.get('port', 5432)}: {why}"
-        return without(text, self._conninfo) if _is_misread(self._conninfo, host) else text
-
-
-def _name(host: Params) -> str:
-    return str(host.get("hostaddr") or host.get("host", ""))
-
-
-def _is_misread(conninfo: str, host: Params) -> bool:
-    """Return whether libpq may have taken pieces of the password for other parameters.
-
-    Otherwise a message has no password, and hiding one that equals the user's name would reveal it.
-    """
-    return "password" not in host or conninfo.count("@") > 1
+    def failed(self, why: object) -> str:
+        # libpq may have taken pieces of the password for other parameters. Otherwise a message has
+        # no password, and hiding one that equals the user's name would reveal it.
+        text, url = super().failed(why), self.url
+        is_misread = "password" not in url.params[self.index] or url.text.count("@") > 1
+        return without(text, url.text) if is_misread else text

@@ -4,7 +4,9 @@ import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from otpy._stores.server_url import Host, ServerUrl, Tls, Verification, missing_driver, parsed
+from otpy._stores.address import checked_address
+from otpy._stores.route import Host
+from otpy._stores.server_url import ServerUrl, Tls, Verification, missing_driver, parsed
 from otpy.terms.errors import BadArgument
 from otpy.terms.secrets import trimmed
 
@@ -101,7 +103,7 @@ def primary_of(url: object) -> "Primary":
 
     Raises ``StoreRefused`` if redis-py is missing.
     """
-    parts = redis_url(url)
+    parts = checked_address(url, redis_url)
     try:
         from otpy._stores.redis_connection import Primary
     except ImportError as error:

@@ -13,8 +13,10 @@ from typing import Any, cast
 import redis
 from redis import exceptions
 
+from otpy._stores.address import Changing
 from otpy._stores.dialer import Dialer, seconds_until
 from otpy._stores.redis import RedisUrl
+from otpy._stores.route import Host
 from otpy.terms.errors import StoreError, StoreRefused
 
 RIGHTS = "~otpy:* &otpy:* +@read +@write +@pubsub +eval +info +select +time"
@@ -56,8 +58,6 @@ class Connection:
         self.info = {name: value for name, _, value in lines}
         if "sentinel_masters" in self.info:
             raise StoreRefused("this is a sentinel; expected a URL that begins with sentinel://")
-        if self.info.get("cluster_enabled") == "1":
-            raise StoreRefused("Redis Cluster is not supported; use one primary, or Sentinel")
         if self.info.get("role", "master") != "master":
             raise StoreError("it is a replica, which takes no writes")
 
@@ -93,6 +93,11 @@ def _attach_parser(connection: Any) -> None:
 
 def _error(error: Exception) -> StoreError:
     text = str(error)
+    if isinstance(error, exceptions.MovedError) or text.startswith("MOVED"):
+        return StoreRefused(
+            f"another server of this Redis Cluster has otpy's keys ({text}); use a cluster of one "
+            "shard and name all its servers in the URL, or use Redis without cluster mode"
+        )
     if isinstance(error, exceptions.NoPermissionError) or re.search(NO_RIGHT, text):
         return StoreRefused(f"{text}. An administrator must run: ACL SETUSER ... {RIGHTS}")
     if isinstance(error, exceptions.AuthenticationError):
@@ -100,41 +105,38 @@ def _error(error: Exception) -> StoreError:
     return (StoreRefused if re.search(LASTING, text) else StoreError)(text)
 
 
-class Primary:
+class Primary(Dialer[RedisUrl, Connection]):
     """The server that takes writes. Its methods raise ``StoreError``.
 
     Sentinels are asked before each request, because a primary that they have replaced goes on
     taking writes for a while. If none answers, the primary is the one that they named last.
     """
 
-    def __init__(self, url: RedisUrl) -> None:
-        self.url = url
-        self._master = url.master
-        self._sentinel_login = url.sentinel_user, url.sentinel_password
-        self._sentinels: Dialer[Connection] | None = None
-        if url.has_sentinels:
-            self._sentinels = Dialer("Sentinel", url.hosts, self._greet_sentinel)
-        self.dialer = Dialer("Redis", [] if url.has_sentinels else url.hosts, self._greet)
+    def __init__(self, url: RedisUrl | Changing[RedisUrl]) -> None:
+        super().__init__("Redis", url, self._greet)
+        self._sentinels = Dialer[RedisUrl, Connection]("Sentinel", url, self._greet_sentinel)
+        self._has_one_login = False  # whether the sentinels get the password of the primary
+        self._master = ""
+        self._named: list[Host] = []  # the primary that a sentinel has named last
 
     @property
     def server_count(self) -> int:
         """The number of servers that a request may begin with."""
-        return (self._sentinels or self.dialer).route.servers
+        return (self._sentinels if self._named else self).route.servers
 
     def connected(self, until: float) -> Connection:
-        """Return a connection to the primary."""
-        sentinels = self._sentinels
-        if sentinels is not None:
-            try:
-                self._follow(sentinels, (time.monotonic() + until) / 2)
-            except StoreError:
-                if not self.dialer.hosts:
-                    raise
+        if self._named and self.connection is not None and self._follow(until) != self.hosts:
+            self.close()
+        return super().connected(until)
+
+    def _connect(self, until: float) -> Connection:
+        self._named = self._follow(until) if self.url.has_sentinels else []
+        self.hosts, has_answered = self._named or self.hosts, self._sentinels.is_open
         try:
-            return self.dialer.connected(until)
+            return super()._connect(until)
         except StoreError as error:
-            if sentinels is not None and sentinels.connection is not None:
-                sentinels.failed(error)  # it may be cut off from those that know of a failover
+            if has_answered:
+                self._sentinels.failed(error)  # it may be cut off from news of a failover
             raise
 
     def ask(self, connection: Connection, until: float, *command: object) -> Any:
@@ -142,16 +144,16 @@ class Primary:
         try:
             return connection.ask(until, *command)
         except StoreError as error:
-            raise type(error)(self.dialer.failed(error)) from error.__cause__
+            raise type(error)(self.failed(error)) from error.__cause__
 
     def inspected(self, until: float) -> Connection:
         """Return a connection whose ``info`` is fresh."""
-        kept, connection = self.dialer.connection, self.connected(until)
+        kept, connection = self.connection, self.connected(until)
         if connection is kept:
             try:
                 connection.inspect(until)
             except StoreError as error:
-                raise type(error)(self.dialer.failed(error)) from error.__cause__
+                raise type(error)(self.failed(error)) from error.__cause__
         return connection
 
     def setting(self, connection: Connection, name: str, until: float) -> str | None:
@@ -160,7 +162,7 @@ class Primary:
             found = connection.ask(until, "CONFIG", "GET", name)
         except StoreError as error:
             if not isinstance(error.__cause__, exceptions.ResponseError):
-                raise StoreError(self.dialer.failed(error)) from None
+                raise StoreError(self.failed(error)) from None
             return None
         return found[1] if found else None
 
@@ -182,64 +184,63 @@ class Primary:
         return risks
 
     def close(self) -> None:
-        """Close the connections."""
-        self.dialer.close()
-        if self._sentinels is not None:
-            self._sentinels.close()
+        super().close()
+        self._sentinels.close()
 
-    def _follow(self, sentinels: Dialer[Connection], until: float) -> None:
-        """Lead the dialer to the primary that a sentinel names."""
-        sentinel = sentinels.connected(until)
+    def _follow(self, until: float) -> list[Host]:
+        """Return the primary that the sentinels name within half of the time, or else the last."""
         try:
-            self._master = self._master or _only(_masters(sentinel, until))
+            self._named = [self._ask_sentinel((time.monotonic() + until) / 2)]
+        except StoreError:
+            if not self._named:
+                raise
+        return self._named
+
+    def _ask_sentinel(self, until: float) -> Host:
+        sentinel, url = self._sentinels.connected(until), self._sentinels.url
+        try:
+            self._master = url.master or self._master or _only(_masters(sentinel, until))
             found = sentinel.ask(until, "SENTINEL", "get-master-addr-by-name", self._master)
             if not found:
                 names = ", ".join(_masters(sentinel, until))
                 raise StoreRefused(f"it knows no master {self._master!r}; expected one of {names}")
         except StoreError as error:
-            why, login = sentinels.failed(error), (self.url.user, self.url.password)
+            why = self._sentinels.failed(error)
             wants_login = isinstance(error.__cause__, exceptions.AuthenticationError)
-            if not (wants_login and any(login)) or any(self._sentinel_login):
+            if self._has_one_login or not wants_login:
                 raise type(error)(why) from None
-            self._sentinel_login = login  # it may have the password of the primary
-            self._follow(sentinels, until)
-            return
-        hosts = [(found[0], int(found[1]))]
-        if hosts != self.dialer.hosts:
-            self.dialer.close()
-            self.dialer.hosts = hosts
+            self._has_one_login = True
+            return self._ask_sentinel(until)
+        return found[0], int(found[1])
 
-    def _secured(self, plain: socket.socket, host: str) -> Connection:
-        if self.url.tls is None:
-            return Connection(plain)
-        try:
-            return Connection(self.url.tls.context().wrap_socket(plain, server_hostname=host))
-        except ssl.SSLCertVerificationError as error:
-            raise StoreRefused(
-                f"its certificate is not accepted ({error.verify_message}); name the file of its "
-                "authority with ?ssl_ca_certs="
-            ) from None
-
-    def _greet(self, plain: socket.socket, host: str, until: float) -> Connection:
-        connection = self._secured(plain, host)
-        try:
-            connection.log_in(self.url.user, self.url.password, until)
-            connection.inspect(until)
-            if self.url.db:
-                connection.ask(until, "SELECT", self.url.db)
-        except BaseException:
-            connection.close()
-            raise
+    def _greet(self, address: str, until: float) -> Connection:
+        connection = _secured(self, address, until)
+        connection.log_in(self.url.user, self.url.password, until)
+        connection.inspect(until)
+        if self.url.db:
+            connection.ask(until, "SELECT", self.url.db)
         return connection
 
-    def _greet_sentinel(self, plain: socket.socket, host: str, until: float) -> Connection:
-        connection = self._secured(plain, host)
-        try:
-            connection.log_in(*self._sentinel_login, until)
-        except BaseException:
-            connection.close()
-            raise
+    def _greet_sentinel(self, address: str, until: float) -> Connection:
+        connection, url = _secured(self._sentinels, address, until), self._sentinels.url
+        if url.sentinel_user or url.sentinel_password:
+            connection.log_in(url.sentinel_user, url.sentinel_password, until)
+        elif self._has_one_login:
+            connection.log_in(url.user, url.password, until)
         return connection
+
+
+def _secured(dialer: Dialer[RedisUrl, Connection], address: str, until: float) -> Connection:
+    """Return a new connection, which the dialer closes if the greeting fails."""
+    tls = dialer.url.tls.context() if dialer.url.tls else None
+    try:
+        dialer.connection = Connection(dialer.socket_to(address, until, tls))
+    except ssl.SSLCertVerificationError as error:
+        raise StoreRefused(
+            f"its certificate is not accepted ({error.verify_message}); name the file of its "
+            "authority with ?ssl_ca_certs="
+        ) from None
+    return dialer.connection
 
 
 def _masters(sentinel: Connection, until: float) -> list[str]:

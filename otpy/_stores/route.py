@@ -13,18 +13,14 @@ import itertools
 import socket
 import threading
 import time
-from collections.abc import Callable, Hashable, Sequence
-from typing import TypeVar
+from collections.abc import Hashable, Sequence
 
 from otpy.runtime._current import current
-from otpy.terms.errors import StoreError, StoreRefused
 
-MIN_CONNECT_TIME = 2.0  # seconds that a server gets for a connection before the next one is tried
 REFRESH_WAIT = 0.1  # seconds for which a name with known addresses waits for the resolver
 ASSUMED_ADDRESSES = 2  # of a name that has not been resolved yet
 
-Host = tuple[str, int | str]  # a name, an address or the path of a socket, and a port
-C = TypeVar("C")
+Host = tuple[str, int]  # a name, an address or the path of a socket, and a port
 
 
 class Name:
@@ -77,7 +73,7 @@ class Route:
     @property
     def servers(self) -> int:
         """The number of addresses of all hosts, as far as it is known."""
-        return sum(len(name.known) or ASSUMED_ADDRESSES for name in self._names)
+        return sum(len(name.known) or ASSUMED_ADDRESSES for name in self._names) or 1
 
     def hosts(self) -> list[int]:
         """Return the indexes of the hosts, the best one first."""
@@ -100,41 +96,6 @@ class Route:
         if self._failed:
             self._failed[host] = self._failed[host, address] = -next(self._failures)
 
-    def connect(
-        self,
-        until: float,
-        dial: Callable[[int, str, float], C],
-        give_up: Callable[[int, str | None, Exception], str],
-    ) -> C:
-        """Return the connection of the first server for which ``dial`` raises no error.
-
-        ``give_up`` is called for each ``OSError`` or ``StoreError``, and describes it. Raises
-        ``StoreError`` if no server is left, which is a ``StoreRefused`` if one of the errors was.
-        """
-        tried, is_refused = 0, False
-        failures: list[str] = []
-        for host in self.hosts():
-            try:
-                addresses = self.addresses(host, share_of(until, self.servers - tried))
-            except OSError as error:
-                addresses = []
-                failures.append(give_up(host, None, error))
-            for address in addresses:
-                try:
-                    connection = dial(host, address, share_of(until, self.servers - tried))
-                except (OSError, StoreError) as error:
-                    is_refused = is_refused or isinstance(error, StoreRefused)
-                    failures.append(give_up(host, address, error))
-                else:
-                    self.works(host, address)
-                    return connection
-                tried += 1
-                if time.monotonic() >= until:
-                    break
-            if time.monotonic() >= until:
-                break
-        raise (StoreRefused if is_refused else StoreError)("; ".join(failures))
-
 
 class Routes(dict[tuple[Host, ...], Route]):
     """The routes of one node."""
@@ -144,12 +105,6 @@ def route_to(hosts: Sequence[Host]) -> Route:
     """Return the current node's route to these hosts."""
     routes, key = current().node.own(Routes), tuple(hosts)
     return routes.get(key) or routes.setdefault(key, Route(key))
-
-
-def share_of(until: float, servers: int) -> float:
-    """Return the deadline of a connection to the first of so many servers."""
-    now = time.monotonic()
-    return min(until, now + max(MIN_CONNECT_TIME, (until - now) / max(1, servers)))
 
 
 def is_socket_path(host: str) -> bool:

@@ -8,12 +8,12 @@ from typing import Literal, TypeVar
 from urllib.parse import unquote
 
 from otpy._stores.credentials import TlsFiles
+from otpy._stores.route import Host
 from otpy.terms.errors import BadArgument, StoreRefused
 from otpy.terms.secrets import trimmed, without
 from otpy.terms.texts import shown_address
 
 T = TypeVar("T")
-Host = tuple[str, int]  # a name, an address or the path of a socket, and a port
 Verification = Literal["identity", "authority", "none"]
 
 URL = r"(?s)(?P<scheme>[\w+.-]+)://(?P<authority>[^/?]*)(?P<path>[^?]*)(?:\?(?P<query>.*))?"

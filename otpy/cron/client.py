@@ -9,6 +9,7 @@ from pathlib import PurePath
 from typing import Any
 
 from otpy import gen_server, process
+from otpy._stores.address import function_key, is_function
 from otpy.behaviours.results import Ok, Reply, Stop
 from otpy.cron.database import Database
 from otpy.cron.ledger import Ledger
@@ -127,7 +128,9 @@ def _database(options: CronOptions) -> Database:
 def _key(options: CronOptions) -> object:
     """Return what identifies a ledger. Raises ``BadArgument``."""
     ledger = options.get("ledger")
-    if not isinstance(ledger, (str, PurePath, Database)):
+    if is_function(ledger):
+        ledger = function_key(ledger)
+    elif not isinstance(ledger, (str, PurePath, Database)):
         database = _database(options)
         ledger = getattr(database, "path", None)  # of the default ledger
     return ledger, str(options.get("schema"))

@@ -121,7 +121,7 @@ class MySQLDatabase(Database):
 
     has_snapshots = True
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: object) -> None:
         self.url = url
         self._primary = primary_of(url)
         self._ahead: float | None = None  # seconds from the monotonic clock to the server's

@@ -4,6 +4,7 @@ from datetime import UTC
 from difflib import get_close_matches
 from typing import Any, NamedTuple, TypedDict
 
+from otpy._stores.address import plain_url
 from otpy.cron._machines.slots import YEAR
 from otpy.cron.callables import check_hook
 from otpy.cron.entry import Entry, Planned, read_crontab, read_jobs
@@ -83,4 +84,6 @@ def check_options(arg: object) -> CronOptions:
     if not is_mapping(queues) or not all(is_whole(limit, 1) for limit in queues.values()):
         raise BadArgument(f'queues={shown(queues)}; expected a dict such as {{"reports": 2}}')
     options: CronOptions = {**arg}  # type: ignore[typeddict-item]  # checked above
+    if "ledger" in options:
+        options["ledger"] = plain_url(options["ledger"])
     return options

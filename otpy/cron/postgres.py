@@ -10,7 +10,6 @@ here, and several statements travel as one message.
 """
 
 import re
-import selectors
 import threading
 import time
 from collections.abc import Generator
@@ -19,6 +18,7 @@ from datetime import UTC, datetime
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
+from otpy._stores.dialer import has_ended
 from otpy._stores.postgres import NO_RIGHT, database_of
 from otpy.cron.database import (
     SCHEMA,
@@ -129,7 +129,7 @@ class PostgresDatabase(Database):
 
     has_snapshots = True
 
-    def __init__(self, url: str, schema: str | None = None) -> None:
+    def __init__(self, url: object, schema: str | None = None) -> None:
         self.url = url
         self.schema = schema
         self._connections = database_of(url)
@@ -361,7 +361,8 @@ class PostgresDatabase(Database):
     def _connected(self) -> "Connection":
         """Return a connection that works, and compare the clocks."""
         kept = self._connections.connection
-        if kept is None or time.monotonic() > self._checked_at + CHECK_INTERVAL or _has_news(kept):
+        is_due = time.monotonic() > self._checked_at + CHECK_INTERVAL
+        if kept is None or is_due or kept.closed or has_ended(kept.guard):
             self._ask_with_time()
         return self._connections.connected(time.monotonic() + self.request_timeout)
 
@@ -446,14 +447,6 @@ class _Heartbeat:
 
 def _set_limit(name: str, seconds: float) -> str:
     return f"SET LOCAL {name} = {min(round(seconds * 1000), LONGEST_TIMEOUT)}"
-
-
-def _has_news(connection: "Connection") -> bool:
-    """Return whether an idle connection has something to read, which is usually its end."""
-    with selectors.DefaultSelector() as selector:
-        if not connection.closed:
-            selector.register(connection.fileno(), selectors.EVENT_READ)
-        return connection.closed or bool(selector.select(0.0))
 
 
 def _state(error: BaseException | None) -> str | None:

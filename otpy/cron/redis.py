@@ -113,7 +113,7 @@ return number
 class RedisDatabase(Database):
     """The ledger as one process uses it. Raises ``BadArgument`` for a bad URL."""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: object) -> None:
         self.url = url
         self._primary = primary_of(url)
         self._name = secrets.token_hex(8)  # begins the name of each of its transactions
@@ -130,7 +130,7 @@ class RedisDatabase(Database):
             made.write(STATE_FORMAT)
         if not self._is_checked:
             for risk in self._risks():
-                where = self._primary.dialer.where
+                where = self._primary.where
                 LOG.warning("cron may repeat or lose slots, because of %s: %s", where, risk)
             self._is_checked = True
 
@@ -182,7 +182,7 @@ class RedisDatabase(Database):
             copy.execute("BEGIN")
             yield copy
         except sqlite3.Error as error:
-            raise StoreError(f"{self._primary.dialer.where}: {error}") from error
+            raise StoreError(f"{self._primary.where}: {error}") from error
         finally:
             copy.rollback()
 
@@ -209,7 +209,7 @@ class RedisDatabase(Database):
             if outcome == "locked":
                 locked_since = locked_since or time.monotonic()
                 if time.monotonic() > locked_since + LOCK_TIME + self.request_timeout:
-                    where = self._primary.dialer.where
+                    where = self._primary.where
                     raise StoreError(f"{where}: other nodes keep the ledger locked")
                 time.sleep(LOCK_PAUSE)
 
@@ -222,7 +222,7 @@ class RedisDatabase(Database):
         number = self._ask("EVAL", COMMIT, len(KEYS), *KEYS, who, KEPT_DELETIONS, *texts)
         if number < 0:
             raise StoreError(
-                f"{self._primary.dialer.where}: the transaction has lost its lock, because it took "
+                f"{self._primary.where}: the transaction has lost its lock, because it took "
                 f"more than {LOCK_TIME:g} s or the server has lost data"
             )
         self._number = number

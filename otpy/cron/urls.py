@@ -2,16 +2,20 @@
 
 import os
 import re
-from collections.abc import Mapping
+import time
+from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager
+from datetime import datetime
 from pathlib import PurePath
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
+from otpy._stores.address import Changing, is_function, plain_url
 from otpy._stores.mysql import is_mysql_url
 from otpy._stores.redis import is_redis_url
+from otpy.cron.database import Database, Transaction
 from otpy.cron.default_ledger import DefaultDatabase
 from otpy.cron.entry import Planned, unquoted
-from otpy.cron.ledger import Database
 from otpy.cron.sqlite import SqliteDatabase
 from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument
@@ -44,6 +48,11 @@ def open_database(ledger: object) -> Database:
     """
     if isinstance(ledger, Database):
         return ledger.again()  # the nodes of a simulation are given the same one
+    return UnknownDatabase(ledger) if is_function(ledger) else _database_at(plain_url(ledger))
+
+
+def _database_at(ledger: object, function: object = None) -> Database:
+    """Return the database at a URL. One on a server gets later URLs from ``function``, if any."""
     if isinstance(ledger, PurePath):
         return SqliteDatabase(os.path.expanduser(ledger))
     if not isinstance(ledger, str):
@@ -58,15 +67,15 @@ def open_database(ledger: object) -> Database:
     elif is_conninfo or (kind in ("postgresql", "postgres") and found):
         from otpy.cron.postgres import PostgresDatabase
 
-        return PostgresDatabase(url)
+        return PostgresDatabase(function or url)
     elif is_mysql_url(url):
         from otpy.cron.mysql import MySQLDatabase
 
-        return MySQLDatabase(url)
+        return MySQLDatabase(function or url)
     elif is_redis_url(url):
         from otpy.cron.redis import RedisDatabase
 
-        return RedisDatabase(url)
+        return RedisDatabase(function or url)
     elif scheme.lower() == "raft" and bool(found) == bool(rest) and not _has_password(rest):
         from otpy.cron.raft import CLUSTER, RaftDatabase
 
@@ -78,3 +87,41 @@ def open_database(ledger: object) -> Database:
 
 def _has_password(name: str) -> bool:
     return ":" in name.rpartition("@")[0]
+
+
+class UnknownDatabase(Database):
+    """A ledger whose function has not returned a URL yet. It then becomes that kind of database."""
+
+    def __init__(self, function: Callable[[], object], schema: object = None) -> None:
+        self._function, self._schema = function, schema
+
+    def _at(self, url: object) -> Database:
+        found = _database_at(url, self._function)
+        return found if self._schema is None else found.in_schema(self._schema)
+
+    def _known(self) -> Database:
+        found = Changing(self._function, self._at).read(time.monotonic() + self.request_timeout)
+        vars(self).update(vars(found))
+        object.__setattr__(self, "__class__", type(found))
+        return self
+
+    def open(self) -> None:
+        self._known().open()
+
+    def exists(self) -> bool:
+        return self._known().exists()
+
+    def transaction(self, exclusive: bool = True) -> AbstractContextManager[Transaction]:
+        return self._known().transaction(exclusive)
+
+    def now(self) -> datetime:
+        return self._known().now()
+
+    def in_schema(self, schema: object) -> Database:
+        return UnknownDatabase(self._function, schema)
+
+    def again(self) -> Database:
+        return self.in_schema(self._schema)
+
+    def close(self) -> None:
+        pass

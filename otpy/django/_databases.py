@@ -5,6 +5,7 @@ The ledger and elections do not use Django's connections, because those have no 
 
 import configparser
 import os
+from dataclasses import dataclass
 from pathlib import PurePath
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -16,13 +17,37 @@ from otpy.terms.errors import StoreRefused
 
 OF_PSYCOPG = ("prepare_threshold", "autocommit", "client_encoding")  # not parameters of libpq
 MYSQL_FILE_KEYS = {"socket": "unix_socket", "db": "database", "passwd": "password"}
+ADVICE = {
+    "postgresql": "put HOST, PORT, USER and PASSWORD there, and libpq's parameters into OPTIONS",
+    "mysql": "put USER, PASSWORD and HOST there, not into an option file. HOST 'localhost' means "
+    "TCP, so give a socket by its path. For a certificate that does not name the host, write "
+    "OPTIONS = {'ssl': {'ca': FILE, 'check_hostname': False}}",
+}
 
 
-def address_of(alias: str) -> tuple[str, str]:
-    """Return the vendor of a database and its present address. Raises ``StoreRefused``.
+@dataclass(frozen=True)
+class Address:
+    """The function that returns the present address of a database on a server."""
 
-    During tests this is the test database.
-    """
+    alias: str
+    vendor: str
+    name: str  # fixed, so that a process which outlives the tests never gets the real database
+
+    def __call__(self) -> str:
+        wrapper: Any = connections.create_connection(self.alias)
+        wrapper.settings_dict = {**wrapper.settings_dict, "NAME": self.name}
+        is_mysql = self.vendor == "mysql"
+        return _mysql_url(wrapper.get_connection_params()) if is_mysql else _conninfo(wrapper)
+
+    @property
+    def otpy_advice(self) -> str:
+        """What a ``Dialer`` adds to the error of a failed connection."""
+        cause = f"otpy connects by itself, with the settings in DATABASES[{self.alias!r}]"
+        return f". {cause}. If only Django can connect, {ADVICE[self.vendor]}"
+
+
+def address_of(alias: str) -> Address:
+    """Return the address of a database, or of its test database. Raises ``StoreRefused``."""
     if alias not in connections:
         known = ", ".join(map(repr, connections))
         raise StoreRefused(f"DATABASES has no {alias!r}; expected one of {known}")
@@ -30,13 +55,8 @@ def address_of(alias: str) -> tuple[str, str]:
     if is_testing():  # a test that may not use the database would get the real one here
         wrapper.ensure_connection()
         wrapper.close()
-    match wrapper.vendor:
-        case "postgresql":
-            return "postgresql", _conninfo(wrapper)
-        case "mysql":
-            return "mysql", _mysql_url(wrapper.get_connection_params())
-        case "sqlite":
-            return "sqlite", str(wrapper.settings_dict["NAME"])
+    if wrapper.vendor in ("postgresql", "mysql", "sqlite"):
+        return Address(alias, wrapper.vendor, wrapper.settings_dict["NAME"])
     raise StoreRefused(
         f"DATABASES[{alias!r}] has the engine {wrapper.settings_dict['ENGINE']}, but otpy needs "
         "PostgreSQL, MySQL, MariaDB or SQLite; name another database, or give the URL of a store"

@@ -24,7 +24,7 @@ from otpy.election.store import (
     Taken,
     Watch,
 )
-from otpy.terms.errors import BadArgument, StoreRefused
+from otpy.terms.errors import StoreRefused
 from otpy.terms.values import Seconds
 
 POLL_INTERVAL = 0.25  # seconds between two attempts of a follower in SQLite
@@ -37,8 +37,7 @@ class DatabaseElection(ServerElection):
     """An election in the database ``using``: ``DatabaseElection("mailer")``.
 
     It is an election of ``Postgres`` or ``MySQL`` with the address from the settings, which are
-    read when a candidate starts. In SQLite, as during development, the programs of one host take
-    part.
+    read for each connection. In SQLite, as during development, the programs of one host take part.
     """
 
     using: str = DEFAULT_DB_ALIAS
@@ -54,13 +53,10 @@ class DatabaseElection(ServerElection):
             return None  # the requests of the candidate report it
 
     def _resolved(self) -> StoreElection:
-        vendor, address = address_of(self.using)
-        kind: Any = {"postgresql": Postgres, "mysql": MySQL, "sqlite": SqliteElection}[vendor]
-        try:
-            election: StoreElection = kind(self.name, address, self.seconds)
-        except BadArgument as error:
-            raise StoreRefused(f"DATABASES[{self.using!r}]: {error}") from None
-        return election
+        address = address_of(self.using)
+        if address.vendor == "sqlite":
+            return SqliteElection(self.name, str(address.name), self.seconds)
+        return (MySQL if address.vendor == "mysql" else Postgres)(self.name, address, self.seconds)
 
 
 @dataclass(frozen=True, repr=False)

@@ -17,7 +17,7 @@ from otpy.cron.mysql_dialect import translated
 from otpy.cron.redis import RedisDatabase
 from otpy.cron.row_copy import no_tables_of_jobs
 from otpy.cron.sqlite import MemoryDatabase, SqliteDatabase
-from otpy.django._databases import address_of
+from otpy.django._databases import Address, address_of
 from otpy.django._settings import is_testing
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError
@@ -47,7 +47,6 @@ class DatabaseLedger(Database):
         self.using = using
         self._schema: object = None
         self._own: Database | None = None  # otpy's connection
-        self._address: tuple[str, str] | None = None  # of that
         self._origin: DatabaseLedger | None = None  # whose clock serves until this one connects
         self._in_memory: MemoryDatabase | None = None  # what stands in for the database in a test
         self._job_lock = JobLock()
@@ -56,19 +55,15 @@ class DatabaseLedger(Database):
         return f"DatabaseLedger({self.using!r})"
 
     def _resolved(self) -> Database:
-        """Return otpy's connection, a new one if the settings have another password or database."""
+        """Return otpy's connection, a new one in tests, which replace the database."""
         memory = self._of_test()
         if memory is not self._in_memory:
             self.close()
-            self._own, self._address, self._in_memory = memory and memory.again(), None, memory
-        if memory is not None and self._own is not None:
-            return self._own
-        address = address_of(self.using)
-        if self._own is None or address != self._address:
+            self._own, self._in_memory = memory and memory.again(), memory
+        if self._own is None or (memory is None and is_testing()):
             self.close()
-            own = _database(*address)
+            own = _database(address_of(self.using))
             self._own = own if self._schema is None else own.in_schema(self._schema)
-            self._address = address
         return self._own
 
     def _of_test(self) -> MemoryDatabase | None:
@@ -255,12 +250,12 @@ class JobTransaction:
             yield cursor
 
 
-def _database(vendor: str, address: str) -> Database:
-    if vendor == "postgresql":
+def _database(address: Address) -> Database:
+    if address.vendor == "postgresql":
         return postgres.PostgresDatabase(address)
-    if vendor == "mysql":
+    if address.vendor == "mysql":
         return mysql.MySQLDatabase(address)
-    return sqlite_database(address)
+    return sqlite_database(str(address.name))
 
 
 def sqlite_database(name: str) -> SqliteDatabase:

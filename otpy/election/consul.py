@@ -22,7 +22,6 @@ The key has the flags that Consul's own locks have, so ``Consul("warmer/.lock")`
 """
 
 from base64 import b64decode, b64encode
-from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from pathlib import Path
 from typing import Any
@@ -37,7 +36,15 @@ from otpy._stores.credentials import (
     checked_secret,
     variable,
 )
-from otpy._stores.http import Answer, Endpoint, Http, endpoints_of, frozen_urls
+from otpy._stores.http import (
+    Answer,
+    Endpoints,
+    Http,
+    Urls,
+    check_files,
+    endpoints_of,
+    frozen_urls,
+)
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
     Acquired,
@@ -95,7 +102,7 @@ class Consul(StoreElection):
     lock warmer`` exclude each other.
     """
 
-    endpoints: str | Sequence[str] | None = None
+    endpoints: Urls | None = None
     _: KW_ONLY
     token: Secret | None = field(default=None, repr=False)
     ca: File | None = None
@@ -124,16 +131,14 @@ class Consul(StoreElection):
         }
         for name, value in checked.items():
             object.__setattr__(self, name, value)
-        agents, tls = self.connection()
-        if any(agent.tls for agent in agents):
-            tls.context()  # raises if a file cannot be used
+        check_files(*self.connection())
 
     @property
     def seconds(self) -> float:
         """The ttl, but no more than the lock delay can cover."""
         return min(super().seconds, LONGEST_LOCK_DELAY)
 
-    def connection(self) -> tuple[tuple[Endpoint, ...], TlsFiles]:
+    def connection(self) -> tuple[Endpoints, TlsFiles]:
         """Return the agents and the TLS settings. Raises ``BadArgument``."""
         urls = f"127.0.0.1:{PORT}" if self.endpoints is None else self.endpoints
         tls = (variable("CONSUL_HTTP_SSL") or "").lower() in ("1", "t", "true")

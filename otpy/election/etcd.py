@@ -21,7 +21,7 @@ import math
 import os
 import time
 from base64 import b64decode, b64encode
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import KW_ONLY, dataclass, field
 from http.client import HTTPMessage
@@ -36,7 +36,15 @@ from otpy._stores.credentials import (
     checked_secret,
     variable,
 )
-from otpy._stores.http import Answer, Endpoint, Http, endpoints_of, frozen_urls
+from otpy._stores.http import (
+    Answer,
+    Endpoints,
+    Http,
+    Urls,
+    check_files,
+    endpoints_of,
+    frozen_urls,
+)
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
     TTL,
@@ -82,7 +90,7 @@ class Etcd(StoreElection):
     Candidates of ``etcdctl elect`` can take part in the same election.
     """
 
-    endpoints: str | Sequence[str] | None = None
+    endpoints: Urls | None = None
     _: KW_ONLY
     ttl: Seconds = TTL
     user: str | None = None
@@ -112,7 +120,7 @@ class Etcd(StoreElection):
 class Access:
     """The members of etcd, and the user, password and certificates to show them."""
 
-    endpoints: tuple[Endpoint, ...]
+    endpoints: Endpoints
     user: str | None
     password: Secret | None
     files: tuple[str | None, str | None, str | None]
@@ -155,8 +163,7 @@ def _access(election: Etcd) -> Access:
     else:
         raise BadArgument(f"Etcd(user={shown_address(user)}): expected a str")
     access = Access(endpoints, user, password, (ca, cert, key))
-    if any(one.tls for one in endpoints):
-        access.tls().context()  # raises if a file cannot be used
+    check_files(endpoints, access.tls())
     return access
 
 
@@ -193,7 +200,6 @@ class Gateway:
     def messages(self, path: str, body: Any, seconds: float, first: float) -> Iterator[Any]:
         """Yield the messages of an answer that goes on for at most ``seconds``."""
         headers = self._authorization(time.monotonic() + first)
-        self.http.close()  # it was needed only for that
         with closing(self.http.lines("POST", path, seconds, body, headers, first=first)) as lines:
             status = int(next(lines))
             for line in lines:

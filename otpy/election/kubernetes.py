@@ -18,7 +18,6 @@ and the annotation ``otpy/ttl`` lets otpy's own candidates, which see each renew
 
 import math
 import re
-from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import UTC, datetime
 from http.client import HTTPMessage
@@ -35,7 +34,15 @@ from otpy._stores.credentials import (
     checked_secret,
     variable,
 )
-from otpy._stores.http import Answer, Endpoint, Http, endpoints_of, frozen_urls
+from otpy._stores.http import (
+    Answer,
+    Endpoints,
+    Http,
+    Urls,
+    check_files,
+    endpoints_of,
+    frozen_urls,
+)
 from otpy.election._machine import DEADLINES_PER_TTL, RENEWALS_PER_TTL
 from otpy.election.store import (
     Acquired,
@@ -115,7 +122,7 @@ class KubernetesLease(StoreElection):
 
     _: KW_ONLY
     namespace: str | None = None
-    server: str | Sequence[str] | None = None
+    server: Urls | None = None
     token: Secret | None = field(default=None, repr=False)
     ca: File | None = None
     cert: File | None = None
@@ -148,11 +155,9 @@ class KubernetesLease(StoreElection):
         }
         for name, value in checked.items():
             object.__setattr__(self, name, value)
-        servers, tls = self.connection()
-        if any(server.tls for server in servers):
-            tls.context()  # raises if a file cannot be used
+        check_files(*self.connection())
 
-    def connection(self) -> tuple[tuple[Endpoint, ...], TlsFiles]:
+    def connection(self) -> tuple[Endpoints, TlsFiles]:
         """Return the API servers and the TLS settings. Raises ``BadArgument``."""
         servers = endpoints_of("KubernetesLease", self.server or (), None, True, "server")
         return servers, TlsFiles(self.ca, self.cert, self.key)
@@ -391,7 +396,6 @@ class KubernetesWatch(Watch):
         )
         limits = {"first": self._limit, "silence": self._ttl * MAX_SILENT_TTLS}
         lines = self.api.http.lines("GET", path, left, None, self.api.headers(), **limits)
-        self.api.http.close()  # a read is rare, and would keep a second connection open
         status = int(next(lines, b"0"))
         for line in lines:
             if status != 200:

@@ -19,6 +19,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
+from otpy._stores.address import Url, plain_url
 from otpy._stores.mysql import NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
 from otpy.election.store import (
     TTL,
@@ -81,17 +82,19 @@ class MySQL(ServerElection):
     ``url`` is written as for SQLAlchemy, Celery or dj-database-url. Of several hosts, separated by
     commas, the first one that takes writes is used. Its options are ``unix_socket``, ``ssl_ca``,
     ``ssl_cert``, ``ssl_key`` and ``ssl_mode``. Without any, TLS is used if the server has it, and
-    the certificate is not verified.
+    the certificate is not verified. ``url`` may also be SQLAlchemy's URL object, or a function that
+    returns the URL for each connection.
 
     The table is created if it does not exist. This needs PyMySQL:
     ``pip install 'otpy-actors[mysql]'``.
     """
 
-    url: str = field(repr=False)  # it may have a password
+    url: Url = field(repr=False)  # it may have a password
     ttl: Seconds = TTL
 
     def __post_init__(self) -> None:
         super().__post_init__()
+        vars(self).update(url=plain_url(self.url))
         primary_of(self.url)
 
     def store(self, candidate: str, now: Now) -> "MySQLStore":
@@ -155,8 +158,9 @@ class MySQLStore(Store[int]):
 
     def ask(self, statements: str, until: float, token: int = 0, **more: Any) -> "list[Result]":
         """Return the result of each statement."""
+        self.primary.dialer.connected(until)  # this reads the URL
         # Named locks belong to the whole server, and their names are short.
-        lock = hashlib.sha256(repr((self.primary.url.database, self.name, token)).encode())
+        lock = hashlib.sha256(repr((self.primary.dialer.url.database, self.name, token)).encode())
         values = {
             "name": self.name,
             "candidate": self.candidate,

@@ -22,6 +22,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, LiteralString
 
+from otpy._stores.address import Url, plain_url
 from otpy._stores.postgres import NO_RIGHT, database_of, is_postgres_url, sqlstate
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
@@ -144,7 +145,8 @@ class Postgres(StoreElection):
 
     ``url`` is a URL or a string like ``host=a,b dbname=jobs``, as libpq or SQLAlchemy take it. What
     it leaves out comes from the variables ``PGHOST``, ``PGUSER`` and so on. Of several hosts the
-    first one that takes writes is used.
+    first one that takes writes is used. ``url`` and ``direct`` may also be SQLAlchemy's URL object,
+    or a function that returns the URL for each connection.
 
     If ``url`` leads to a pooler that shares its connections, such as PgBouncer in transaction mode,
     ``direct`` should lead to the server itself. Notices do not pass such a pooler, and without them
@@ -156,12 +158,12 @@ class Postgres(StoreElection):
     All candidates must use the same table, so give roles that have schemas of their own the same
     ``schema``. Without it, otpy refuses to create a second table in a database unless the URL sets
     ``search_path``, and warns if there are two already. Without ``direct``, a follower behind such
-    a pooler waits for up to a ``ttl``. For a password that changes, use libpq's ``passfile``.
+    a pooler waits for up to a ``ttl``.
     """
 
-    url: str = field(default="", repr=False)  # it may have a password
+    url: Url = field(default="", repr=False)  # it may have a password
     ttl: float = TTL
-    direct: str | None = field(default=None, repr=False)
+    direct: Url | None = field(default=None, repr=False)
     if TYPE_CHECKING:
         schema: str | None = None
     else:
@@ -170,12 +172,13 @@ class Postgres(StoreElection):
     def __init__(
         self,
         name: str,
-        url: str | None = "",
+        url: Url | None = "",
         ttl: Seconds = TTL,
-        direct: str | None = None,
+        direct: Url | None = None,
         *,
         schema: str | None = None,
     ) -> None:
+        url, direct = plain_url(url), plain_url(direct)
         vars(self).update(name=name, url="" if url is None else url, ttl=ttl, direct=direct)
         if schema is not None:
             vars(self).update(schema=checked_schema("Postgres", schema))
@@ -223,7 +226,7 @@ class Inspection:
 class Table:
     """The requests about the row of one election."""
 
-    def __init__(self, election: Postgres, conninfo: str, candidate: str) -> None:
+    def __init__(self, election: Postgres, conninfo: Url, candidate: str) -> None:
         self.database = database_of(conninfo)
         self.schema = election.schema
         self._values = {

@@ -16,6 +16,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
+from otpy._stores.address import Url, plain_url
 from otpy._stores.redis import primary_of
 from otpy.election.store import (
     TTL,
@@ -87,14 +88,16 @@ class Redis(ServerElection):
     - ``sentinel://:password@a:26379;sentinel://b:26379`` or ``redis+sentinel://a,b/MASTER/0`` for
       Sentinel, with the options ``master_name`` and ``sentinel_password``.
 
-    Redis Cluster is not supported. This needs redis-py: ``pip install 'otpy-actors[redis]'``.
+    ``url`` may also be a function that returns the URL for each connection. A Redis Cluster must
+    have one shard. This needs redis-py: ``pip install 'otpy-actors[redis]'``.
     """
 
-    url: str = field(repr=False)  # it may have a password
+    url: Url = field(repr=False)  # it may have a password
     ttl: Seconds = TTL
 
     def __post_init__(self) -> None:
         super().__post_init__()
+        vars(self).update(url=plain_url(self.url))
         primary_of(self.url)
 
     def store(self, candidate: str, now: Now) -> "RedisStore":
@@ -119,7 +122,7 @@ class RedisStore(Store[int]):
         connection = self.primary.inspected(until)
         if not self._is_checked:
             for risk in self.primary.risks(connection, until):
-                where = self.primary.dialer.where
+                where = self.primary.where
                 LOG.warning("two may lead in %r, because of %s: %s", self.name, where, risk)
             self._is_checked = True
         sent = self.now()
@@ -168,14 +171,14 @@ class RedisWatch(Watch):
 
     def wait(self, seconds: float) -> bool:
         until, store = time.monotonic() + seconds, self.store
-        if self.primary.dialer.connection is None:
+        if self.primary.connection is None:
             self._subscribe(time.monotonic() + store.ttl)
             try:
                 if store.holder(store.ttl) is None:  # it may have been given back before
                     return True
             finally:
                 store.primary.close()
-        while (connection := self.primary.dialer.connection) and time.monotonic() < until:
+        while (connection := self.primary.connection) and time.monotonic() < until:
             message = self.primary.ask(connection, until)
             if message is not None and message[-1] != store.candidate:
                 return True

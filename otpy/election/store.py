@@ -29,7 +29,7 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.names import pid_from_stored
 from otpy.terms.pid import Pid
 from otpy.terms.secrets import redacted, redacted_address
-from otpy.terms.texts import shown
+from otpy.terms.texts import shown, shown_address
 from otpy.terms.values import is_seconds, is_tuple
 
 S = TypeVar("S")
@@ -172,7 +172,8 @@ class StoreElection(ABC):
 
     def __post_init__(self) -> None:
         if not (isinstance(self.name, str) and self.name):
-            raise BadArgument(f"{type(self).__name__}({shown(self.name)}): expected a str as name")
+            name = shown_address(self.name)  # the URL may have been given in its place
+            raise BadArgument(f"{type(self).__name__}({name}): expected a str as name")
         if "ttl" in {one.name for one in fields(self)}:
             store_seconds(self, "ttl")
 

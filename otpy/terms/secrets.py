@@ -27,12 +27,12 @@ SHORTEST_PIECE = 3  # characters of a piece of a secret that ``without`` looks f
 _HINTS = (
     *(":/", "postgres", "pass", "pwd", "secret", "token", "cookie", "api", "access", "bearer"),
     *("authorization", "private key", "user", "ledger", "url", "uri", "dsn", "conninfo", "direct"),
-    *("endpoint", "address", "server"),
+    *("endpoint", "address", "server", "netloc"),
 )
 # The patterns are compiled on first use, by ``re``, because many programs never need them.
 _PASSWORD = r"(?:password|passwd|passphrase|pwd)"
 _SECRET = rf"(?:{_PASSWORD}|secret|token|cookie|(?:api|secret|access)[_-]?key|authorization)"
-_ADDRESS = r"(?:ledger|url|uri|dsn|conninfo|direct|endpoints?|address|server)"
+_ADDRESS = r"(?:ledger|url|uri|dsn|conninfo|direct|endpoints?|address|server|netloc)"
 # No group has a possessive quantifier, because Python before 3.11.5 matches those wrongly.
 _QUOTED = r"""(?P<quote>['"])(?P<text>(?:\\.|(?!(?P=quote))[^\\\n])*)(?P=quote)"""
 _LITERAL = rf"""(?<![\w'"\\-])(?P<name>['"]?[\w-]++(?:['"]: ?|=))?(?P<bytes>b?){_QUOTED}"""

@@ -30,7 +30,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from otpy.terms.secrets import LONGEST_SECRET, redacted, redacted_address, redacted_value
-from otpy.terms.values import is_list, is_tuple, type_of
+from otpy.terms.values import type_of
 
 MAX_TEXT = 1_000  # characters of a value in an error or a log line
 MAX_TRACEBACK = 100_000  # characters of a traceback
@@ -100,11 +100,9 @@ def _written(value: Any, most: int, redacting: bool) -> str:
 
 
 def shown_address(value: object) -> str:
-    """Return what was given as a URL, or as several, without anything that may be a secret."""
+    """Return what was given as a URL without what may be a secret: of most values, the type."""
     if isinstance(value, str):
         return shown(redacted_address(_exact(value)[:LONGEST_SECRET]))
-    if is_list(value) or is_tuple(value):
-        return f"[{', '.join(shown_address(one) for one in value[:10] if one is not value)}]"
     if value is None or type(value) in (bool, int, float):
         return shown(value)
     return f"<{type_name(value)}>"

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from otpy import gen_server
-from otpy._stores.http import tls_context
+from otpy._stores.credentials import tls_context
 from otpy.election.etcd import Etcd
 from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock

@@ -95,7 +95,7 @@ def test_a_missing_driver_is_named(monkeypatch, use):
 
 def test_a_wrong_password_or_database_is_refused(server, user):
     for url in (user.replace("%C3%A4", "a"), server.url_of("root", "none")):
-        with pytest.raises(StoreRefused, match="check the URL"):
+        with pytest.raises(StoreRefused, match="check the user"):
             store(url).acquire(None, 5.0)
 
 

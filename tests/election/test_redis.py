@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from otpy import BadArgument, Redis, StartError, StoreError, StoreRefused, gen_server
+from otpy import BadArgument, Redis, StartError, StoreError, StoreRefused, cron, gen_server
 from otpy._stores.redis import redis_url
 from otpy.election.store import Acquired, Holder, Lost, Taken
 from otpy.testing import eventually
@@ -176,9 +176,22 @@ def test_settings_that_lose_keys_are_warned_of(new_server, caplog):
     assert caplog.text.count("with maxmemory-policy allkeys-lru it may evict") == 1
 
 
-def test_a_cluster_and_a_later_format_are_refused(new_server):
-    with pytest.raises(StoreRefused, match="Redis Cluster is not supported"):
-        store(new_server(["cluster-enabled yes", f"cluster-port {free_port()}"]).url).holder(5.0)
+def test_a_cluster_works_until_the_keys_are_in_another_shard(new_server):
+    ports = free_port(), free_port()
+    one, other = (new_server(["cluster-enabled yes", f"cluster-port {port}"]) for port in ports)
+    one.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+    one.ask("CLUSTER", "MEET", "127.0.0.1", other.port, ports[1])
+    eventually(lambda: all("state:ok" in s.ask("CLUSTER", "INFO") for s in (one, other)), 60.0)
+    candidate = store(one.url)
+    eventually(lambda: isinstance(candidate.acquire(None, 30.0), Acquired), 60.0)
+    cron.add("order", "remind", "0 0 29 2 *", ledger=one.url)
+    assert [entry.name for entry in cron.find(ledger=one.url)] == ["order"]
+    for request in (lambda: store(other.url).holder(30.0), lambda: cron.find(ledger=other.url)):
+        with pytest.raises(StoreRefused, match="use a cluster of one shard"):
+            request()
+
+
+def test_a_later_format_is_refused(new_server):
     server = new_server()
     server.ask("HSET", "otpy:election:job", "format", 2)
     with pytest.raises(StoreRefused, match="a later version of otpy"):
@@ -211,7 +224,7 @@ def test_the_leader_follows_a_failover_by_sentinel(new_server, running, tmp_path
             raise AssertionError(error) from None
 
     eventually(fails_over)
-    eventually(lambda: two.holder(5.0) and two.primary.dialer.hosts == [("127.0.0.1", new.port)])
+    eventually(lambda: two.holder(5.0) and two.primary.hosts == [("127.0.0.1", new.port)])
     assert isinstance(two.acquire(None, 5.0), Taken)
     before = new.ask("HGET", "otpy:election:job", "until")
     assert isinstance(one.renew(held.session, 5.0), float)
@@ -237,7 +250,7 @@ def test_a_sentinel_that_names_a_dead_primary_is_passed_over(new_server, running
 
     def reaches_the_new_one():
         with suppress(StoreError):
-            return one.holder(5.0) is None and one.primary.dialer.hosts == [("127.0.0.1", new.port)]
+            return one.holder(5.0) is None and one.primary.hosts == [("127.0.0.1", new.port)]
 
     eventually(reaches_the_new_one)
 

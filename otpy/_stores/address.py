@@ -1,0 +1,117 @@
+"""The forms of a store's address: a str, SQLAlchemy's URL object, or a function that returns one.
+
+A function is called for each connection, on a thread of its own because it takes no deadline. The
+connections of a node share a call that is under way, so one that hangs costs few threads.
+"""
+
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+from dataclasses import dataclass
+from types import FunctionType
+from typing import Any, Generic, Protocol, TypeAlias, TypeGuard, TypeVar
+from urllib.parse import quote, urlencode
+
+from otpy.runtime._current import current
+from otpy.terms.errors import BadArgument, StoreError, StoreRefused
+from otpy.terms.texts import text_of, type_name
+
+A = TypeVar("A")
+FIRST_WAIT, LONGEST_WAIT = 5.0, 60.0  # seconds until a function that hangs is called once more
+SOURCE = "the function that gives the store's address"
+
+
+class UrlObject(Protocol):
+    """SQLAlchemy's ``URL``."""
+
+    def render_as_string(self) -> str: ...
+
+
+Url: TypeAlias = str | UrlObject | Callable[[], str | UrlObject]
+
+
+def plain_url(url: Any) -> Any:
+    """Return SQLAlchemy's URL object as a str, and any other value as it is."""
+    if not hasattr(url, "render_as_string"):
+        return url
+    # That method would write a blank in an option as "+", and may leave the database unquoted.
+    parts = url.username, url.password, url.host, url.database
+    user, password, host, database = (quote(str(part or ""), safe=",") for part in parts)
+    options = {name: ",".join(values) for name, values in url.normalized_query.items()}
+    hosts = f"{host}:{url.port}" if url.port else host
+    if ":" in options.get("host", ""):  # SQLAlchemy's form for several hosts with their ports
+        hosts = quote(options.pop("host"), safe=":,[]")
+    login = f"{user}:{password}@" if user or password else ""
+    return f"{url.drivername}://{login}{hosts}/{database}?{urlencode(options, quote_via=quote)}"
+
+
+def is_function(url: object) -> TypeGuard[Callable[[], Any]]:
+    """Return whether a value stands for the address that it returns."""
+    return callable(url) and not isinstance(url, type)
+
+
+def function_key(function: Any) -> object:
+    """Return what identifies a function, also a plain ``lambda`` that is made anew each time."""
+    if type(function) is FunctionType:
+        has_values = function.__closure__ or function.__defaults__ or function.__kwdefaults__
+        return function if has_values else (function.__code__, id(function.__globals__))
+    try:
+        hash(function)
+    except TypeError:
+        return id(function)
+    return function
+
+
+class _Call(Future[Any]):
+    """One call of a function."""
+
+    def __init__(self, function: Callable[[], object], wait: float) -> None:
+        super().__init__()
+        self.function, self.wait, self.expires = function, wait, time.monotonic() + wait
+        threading.Thread(target=self._run, name="otpy-address", daemon=True).start()
+
+    def _run(self) -> None:
+        try:
+            self.set_result(plain_url(self.function()))
+        except BaseException as error:  # noqa: BLE001 - the function is user code
+            self.set_exception(error)
+
+
+class _Calls(dict[object, _Call]):
+    """The calls of one node whose results nobody has taken yet."""
+
+
+@dataclass(frozen=True, repr=False)
+class Changing(Generic[A]):
+    """An address that a function gives. ``parse`` raises ``BadArgument`` for a bad one."""
+
+    function: Callable[[], object]
+    parse: Callable[[Any], A]
+
+    def read(self, until: float) -> A:
+        """Return the present address. Raises ``StoreError``, or ``StoreRefused`` if it is bad."""
+        calls, key = current().node.own(_Calls), function_key(self.function)
+        call = calls.get(key)
+        if call is None or time.monotonic() > call.expires:
+            wait = FIRST_WAIT if call is None else min(2 * call.wait, LONGEST_WAIT)
+            call = calls[key] = _Call(self.function, wait)
+        try:
+            error = call.exception(min(until - time.monotonic(), LONGEST_WAIT))
+        except TimeoutError:
+            raise StoreError(f"{SOURCE} has not returned in time") from None
+        calls.pop(key, None)
+        if error is not None:
+            raise StoreError(f"{SOURCE} raised {type_name(error)}: {text_of(error)}")
+        found = call.result()
+        if isinstance(found, str) and not found.strip():  # libpq would take its default database
+            raise StoreError(f"{SOURCE} returned an empty str")
+        try:
+            return self.parse(found)
+        except BadArgument as bad:
+            raise StoreRefused(f"{SOURCE} returned a bad one: {bad}") from None
+
+
+def checked_address(url: object, parse: Callable[[Any], A]) -> A | Changing[A]:
+    """Return what a ``Dialer`` takes. This calls no function. Raises ``BadArgument``."""
+    return Changing(url, parse) if is_function(url) else parse(plain_url(url))
