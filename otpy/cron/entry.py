@@ -116,7 +116,7 @@ class Entry:
       restricted, either one is enough, as in crontab(5).
     - ``@daily`` and similar names work. ``@every 90m`` is an interval, which runs at each multiple
       of its length since 1970 and ignores daylight saving time.
-    - A prefix ``CRON_TZ=Europe/Berlin`` or ``TZ=...`` sets the zone.
+    - A zone may follow, as in ``0 9 * * * Europe/Berlin``, or precede as ``CRON_TZ=`` or ``TZ=``.
     - A time of day that daylight saving time skips runs at the end of the gap. An expression whose
       minute or hour begins with ``*`` follows elapsed time.
     - ``Cron`` warns of likely mistakes. ``*/90 * * * *`` runs hourly, because a step restarts each
@@ -367,7 +367,7 @@ def schedule_text(expression: Any, every: Any = None, at: Any = None) -> str:
     if (expression is None) == (every is None and at is None):
         raise BadArgument("expected either a cron expression, or every= or at=")
     if isinstance(expression, str):
-        return expression
+        return _with_zone_first(expression)
     if isinstance(expression, timedelta):
         return interval_expression(expression, None)
     if isinstance(expression, datetime):
@@ -507,7 +507,7 @@ def read_schedule(expression: str, zone: str | None) -> tuple[str, str | None]:
 
     Raises ``BadArgument`` if that contradicts ``zone``.
     """
-    text = unquoted(expression)
+    text = unquoted(_with_zone_first(expression))
     found = re.match(r"(?i)(?:CRON_)?TZ\s*=\s*(\S+)\s*", text)
     if found is None:
         # Blanks alone are kept, because the ledger compares the text with what it has stored.
@@ -516,6 +516,12 @@ def read_schedule(expression: str, zone: str | None) -> tuple[str, str | None]:
     if zone is not None and str(read_zone(zone)) not in ("UTC", named):
         raise BadArgument(f"the expression names the zone {named}, but zone={shown(zone)}")
     return text[found.end() :], named
+
+
+def _with_zone_first(expression: str) -> str:
+    """Turn a zone behind an expression into a prefix, which otpy 0.3 can read in the ledger."""
+    found = re.fullmatch(r"(?i)([^=]*[^\s=])\s+(UTC|[a-z]+/[a-z]\S*)", unquoted(expression))
+    return expression if found is None else f"CRON_TZ={found[2]} {found[1]}"
 
 
 def unquoted(text: str) -> str:

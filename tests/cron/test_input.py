@@ -9,6 +9,7 @@ import pytest
 
 from otpy import BadArgument, cron
 from otpy.cron import Cron, MemoryLedger
+from otpy.cron.definition import define
 from otpy.cron.entry import read_crontab
 from otpy.cron.urls import open_database
 from otpy.testing import eventually
@@ -31,6 +32,13 @@ def entry(expression, options):
         ("0 9 * * sat-sun", {}, "0 9 * * sat-7 | UTC"),
         ("CRON_TZ=Europe/Berlin 0 9 * * *", {}, "0 9 * * * | Europe/Berlin"),
         ("CRON_TZ=Europe/Berlin\n0 9 * * *", BERLIN, "0 9 * * * | Europe/Berlin"),
+        ("0 9 * * * Europe/Berlin", {}, "0 9 * * * | Europe/Berlin"),
+        (
+            "'5 0 9 * * MON/2 america/port-au-prince'",
+            {},
+            "5 0 9 * * MON/2 | America/Port-au-Prince",
+        ),
+        ("@daily UTC\n", {}, "@daily | UTC"),
         ('tz="europe/berlin" @daily', {}, "@daily | Europe/Berlin"),
         ("0 9 * * *", {"zone": "EUROPE/BERLIN\n"}, "0 9 * * * | Europe/Berlin"),
         ("0 9 * * *", {"zone": "America/New York"}, "0 9 * * * | America/New_York"),
@@ -60,6 +68,10 @@ def test_the_words_of_options_may_be_in_either_case():
         (RARELY, "CEST", "is an abbreviation"),
         (RARELY, "tokyo", "such as Asia/Tokyo$"),
         (f"CRON_TZ=Asia/Tokyo {RARELY}", "Europe/Berlin", "names the zone Asia/Tokyo, but zone="),
+        (f"{RARELY} Asia/Tokyo", "Europe/Berlin", "names the zone Asia/Tokyo, but zone="),
+        (f"{RARELY} Europe/Berln", "UTC", "such as .*Europe/Berlin"),
+        (f"{RARELY} CEST", "UTC", 'the option "zone"'),
+        (f"0 {RARELY} +02:00", "UTC", 'the option "zone"'),
         (f"CRON_TZ=GMT+2 {RARELY}", "UTC", "is an offset"),
     ],
 )
@@ -84,6 +96,10 @@ def test_a_doubtful_schedule_starts_with_one_warning(
     start_supervised((Cron, {"crontab": crontab, "ledger": MemoryLedger()}))
     (record,) = eventually(lambda: [one for one in caplog.records if why in one.message])
     assert (record.levelname, "entry a " in record.message) == ("WARNING", True)
+
+
+def test_a_stored_entry_has_its_zone_where_all_versions_read_it():
+    assert '"CRON_TZ=Asia/Tokyo 0 9 * * *"' in define("a", "job", "0 9 * * * Asia/Tokyo")[2]
 
 
 def test_reschedule_reads_the_same_forms(start_supervised, caplog):

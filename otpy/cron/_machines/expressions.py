@@ -43,6 +43,7 @@ ALL_CALENDARS = range(2000, 2028)  # has each year's length with each first week
 LAST_YEAR = 9998
 LONGEST_EXPRESSION = 1000  # characters of an expression
 MAX_GAPS = 100  # changes of the clock in a row that skip all matches, after which none is expected
+ZONE = 'a time zone goes into the option "zone"'
 SIX_FIELDS = "six fields begin with seconds"
 
 
@@ -379,7 +380,7 @@ def _parts(text: str) -> list[str]:
         raise BadExpression(
             f"{text!r} has {len(parts)} fields; expected 5 (minute, hour, day of month, month, day "
             "of week), or 6 that begin with seconds"
-            + (", without a year, a command or a comment" if len(parts) > 6 else "")
+            + (f", without a year, a command or a comment; {ZONE}" if len(parts) > 6 else "")
         )
     return _classic(parts if len(parts) == 6 else ["0", *parts])
 
@@ -392,7 +393,7 @@ def _cause_in_six_fields(parts: list[str], days: Days) -> str | None:
         _read("", _classic(["0", *parts[:5]]), days)
     except BadExpression:
         return None
-    return f"{SIX_FIELDS}, and do not end with seconds, a year or a command"
+    return f"{SIX_FIELDS}, and do not end with seconds, a year or a command; {ZONE}"
 
 
 def _other_dialects(parts: list[str]) -> Iterator[str]:
