@@ -14,10 +14,9 @@ from psycopg.conninfo import conninfo_to_dict
 
 from otpy._stores.postgres import SCHEME
 from otpy._stores.route import Host
-from otpy._stores.server_url import ENCODE
+from otpy._stores.server_url import parsed
 from otpy.terms.errors import BadArgument
-from otpy.terms.secrets import HIDDEN, trimmed, without
-from otpy.terms.texts import shown_address
+from otpy.terms.secrets import trimmed
 
 Params = dict[str, Any]  # libpq's parameters, for one host
 
@@ -46,19 +45,7 @@ class Conninfo:
 
 def conninfo_of(conninfo: object) -> Conninfo:
     """Return what a URL or a connection string says. Raises ``BadArgument``."""
-    if not isinstance(conninfo, str):
-        raise BadArgument(f"{shown_address(conninfo)}: expected a str such as {EXAMPLE}")
-    text = _for_libpq(conninfo)
-    try:
-        params = _hosts(text)
-        hosts = [(p.get("hostaddr") or p.get("host", ""), int(p.get("port", 5432))) for p in params]
-        return Conninfo(conninfo, params, hosts)
-    except BadArgument as error:
-        why = str(error)
-    except (psycopg.Error, UnicodeError) as error:
-        why = f"expected a URL such as {EXAMPLE}: {str(error).strip()}"
-    why = without(why.replace(text, "..."), text)
-    raise BadArgument(f"{shown_address(text)}: {why}{ENCODE if HIDDEN in why else ''}")
+    return parsed(conninfo, _parse, EXAMPLE, _for_libpq)
 
 
 def _for_libpq(conninfo: str) -> str:
@@ -73,8 +60,11 @@ def _for_libpq(conninfo: str) -> str:
     return f"postgresql://{user.replace('@', '%40')}{at}{hosts}{mark}{query}{slash}{rest}"
 
 
-def _hosts(conninfo: str) -> list[Params]:
-    given: Params = conninfo_to_dict(conninfo)
+def _parse(conninfo: str) -> Conninfo:
+    try:
+        given: Params = conninfo_to_dict(conninfo)
+    except (psycopg.Error, UnicodeError) as error:
+        raise BadArgument(str(error).strip().replace(conninfo, "...")) from None
     if "sslmode" in given:
         given["sslmode"] = given["sslmode"].lower()
         if given["sslmode"] not in SSL_MODES:
@@ -96,7 +86,7 @@ def _hosts(conninfo: str) -> list[Params]:
     for name, several in lists.items():
         if len(several) not in (1, count):
             raise BadArgument(f"{name}={','.join(several)}: expected one, or one for each host")
-    return [
+    params: list[Params] = [
         {
             **DEFAULTS,
             **given,
@@ -105,3 +95,5 @@ def _hosts(conninfo: str) -> list[Params]:
         }
         for at in range(count)
     ]
+    hosts = [(p.get("hostaddr") or p.get("host", ""), int(p.get("port", 5432))) for p in params]
+    return Conninfo(conninfo, params, hosts)

@@ -96,7 +96,7 @@ def _is_one_line(text: str) -> bool:
 
 
 class TlsFiles:
-    """The TLS settings for some files, as these are now. Raises as ``tls_context``."""
+    """The TLS settings for some files, as these are now. The user knows them by ``names``."""
 
     def __init__(
         self,
@@ -114,7 +114,7 @@ class TlsFiles:
         versions = [_version(file) for file in self._files if file is not None]
         if self._context is None or versions != self._versions:
             try:
-                self._context = tls_context(*self._files, self._names)
+                self._context = self._load()
             except BadArgument:
                 if self._context is None:
                     raise
@@ -123,6 +123,28 @@ class TlsFiles:
                 self._versions = versions
         return self._context
 
+    def _load(self) -> ssl.SSLContext:
+        (ca, cert, key), names = self._files, self._names
+        for name, path in zip(names, self._files, strict=True):
+            if path is not None and not os.path.isfile(path):
+                raise BadArgument(f"{name}={shown(path)}: there is no such file")
+        if key is not None and cert is None:
+            raise BadArgument(f"{names[2]}= without {names[1]}=: expected its certificate")
+        try:
+            context = ssl.create_default_context(cafile=ca)
+            if ca is not None:
+                # Python 3.13 refuses an authority without optional extensions, though etcdctl
+                # and kubectl accept it. Chain and host are verified anyway.
+                context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+            if cert is not None:
+                context.load_cert_chain(cert, key, password="")  # else OpenSSL would ask for one
+        except OSError as error:
+            files = ", ".join(f"{n}={f!r}" for n, f in zip(names, self._files, strict=True) if f)
+            raise BadArgument(
+                f"TLS files {files}: {error}; expected PEM files, and a key without a password"
+            ) from None
+        return context
+
 
 def _version(file: File) -> tuple[int, ...]:
     try:
@@ -130,37 +152,3 @@ def _version(file: File) -> tuple[int, ...]:
     except (OSError, ValueError):
         return ()
     return found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns
-
-
-def tls_context(
-    ca: File | None = None,
-    cert: File | None = None,
-    key: File | None = None,
-    names: tuple[str, str, str] = ("ca", "cert", "key"),
-) -> ssl.SSLContext:
-    """Return the TLS settings for these files. Raises ``BadArgument`` if one cannot be used.
-
-    ``names`` are the names that the user knows the files by.
-    """
-    for name, path in zip(names, (ca, cert, key), strict=True):
-        if path is not None and not os.path.isfile(path):
-            raise BadArgument(f"{name}={shown(path)}: there is no such file")
-    if key is not None and cert is None:
-        _, of_cert, of_key = names
-        raise BadArgument(
-            f"{of_key}= without {of_cert}=: expected the certificate that belongs to it"
-        )
-    try:
-        context = ssl.create_default_context(cafile=ca)
-        if ca is not None:
-            # Python 3.13 refuses an authority whose certificate lacks optional extensions, though
-            # earlier versions, etcdctl and kubectl accept it. Chain and host are verified anyway.
-            context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        if cert is not None:
-            context.load_cert_chain(cert, key, password="")  # else OpenSSL would ask for one
-    except OSError as error:
-        files = ", ".join(f"{n}={f!r}" for n, f in zip(names, (ca, cert, key), strict=True) if f)
-        raise BadArgument(
-            f"TLS files {files}: {error}; expected PEM files, and a key without a password"
-        ) from None
-    return context

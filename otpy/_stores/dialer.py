@@ -81,6 +81,9 @@ class Dialer(Generic[A, C]):
             except StoreError as error:
                 advice = getattr(self._changing and self._changing.function, "otpy_advice", "")
                 raise type(error)(f"{error}{advice}") from None
+            except BaseException:  # a greeting may be half done
+                self.close()
+                raise
         return self.connection
 
     def _connect(self, until: float) -> C:
@@ -182,8 +185,11 @@ def _tune(plain: socket.socket) -> None:
 
 def has_ended(guard: socket.socket) -> bool:
     """Return whether an idle connection is closed or has something to read, which is its end."""
-    if guard.fileno() < 0:
-        return True
+    return guard.fileno() < 0 or wait(guard.fileno(), selectors.EVENT_READ, 0.0)
+
+
+def wait(descriptor: int, event: int, seconds: float) -> bool:
+    """Return whether a socket becomes ready in time."""
     with selectors.DefaultSelector() as selector:
-        selector.register(guard, selectors.EVENT_READ)
-        return bool(selector.select(0.0))
+        selector.register(descriptor, event)
+        return bool(selector.select(max(0.0, seconds)))

@@ -4,15 +4,14 @@ A request goes to one server: the first that takes the connection. If that gives
 ``StoreError`` is raised and the next request goes to the next server.
 """
 
-import http.client
 import json
 import re
 import ssl
 import time
 from collections.abc import Callable, Generator, Mapping, Sequence
-from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
+from http.client import HTTPConnection, HTTPException, HTTPMessage, HTTPResponse
 from typing import Any, TypeAlias
 from urllib.parse import urlsplit
 
@@ -35,7 +34,7 @@ class Answer:
 
     status: int
     body: bytes
-    headers: http.client.HTTPMessage
+    headers: HTTPMessage
 
     @property
     def json(self) -> Any:
@@ -62,22 +61,13 @@ class Endpoint:
         return f"http{'s' if self.tls else ''}://{host}:{self.port}{self.path}"
 
 
+Headers: TypeAlias = Mapping[str, str] | None
 Urls: TypeAlias = str | Sequence[str] | Callable[[], str | Sequence[str]]
 Endpoints: TypeAlias = tuple[Endpoint, ...] | Changing[tuple[Endpoint, ...]]
 
 
-def endpoint(what: str, url: object, port: int | None, tls: bool = False) -> Endpoint:
-    """Return the endpoint for a URL, or for ``host`` or ``host:port``. Raises ``BadArgument``.
-
-    Without ``port`` a URL that has none leads to 80 or 443.
-    """
-    found = _parsed(url, port, tls)
-    if found is None:
-        raise _bad_url(what, url, port, tls)
-    return found
-
-
 def _parsed(url: object, port: int | None, tls: bool) -> Endpoint | None:
+    """Return the endpoint for a URL, ``host`` or ``host:port``, or None for anything else."""
     text = trimmed(url) if isinstance(url, str) else ""
     try:
         parts = urlsplit(text if "://" in text else f"http{'s' * tls}://{text}")
@@ -93,13 +83,6 @@ def _parsed(url: object, port: int | None, tls: bool) -> Endpoint | None:
     is_tls = parts.scheme == "https"
     port = given or port or (443 if is_tls else 80)
     return Endpoint(is_tls, parts.hostname, port, parts.path.rstrip("/"))
-
-
-def _bad_url(what: str, url: object, port: int | None, tls: bool) -> BadArgument:
-    example = f"http{'s' * tls}://10.0.0.1:{port or (443 if tls else 80)}"
-    has_secret = isinstance(url, str) and ("@" in url or "?" in url)
-    more = "; a user, a password or a token is an option of its own" if has_secret else ""
-    return BadArgument(f"{what}={shown_address(url)}: expected a URL such as {example}{more}")
 
 
 def frozen_urls(what: str, urls: object, option: str = "endpoints") -> Any:
@@ -120,24 +103,22 @@ def endpoints_of(
 
 
 def _listed(what: str, option: str, port: int | None, tls: bool, urls: Any) -> tuple[Endpoint, ...]:
-    named, urls = f"{what}: {option}", frozen_urls(what, urls, option)
-    if not isinstance(urls, str):
-        if not urls:
-            raise BadArgument(f"{what}({option}=[]): expected at least one URL")
-        return tuple(endpoint(named, url, port, tls) for url in urls)
-    found = [_parsed(url, port, tls) for url in re.split(r"[,\n]", urls) if trimmed(url)]
-    if not found or None in found:
-        raise _bad_url(named, urls, port, tls)  # as a whole, because a password may have a comma
-    return tuple(one for one in found if one is not None)
+    urls = frozen_urls(what, urls, option)
+    is_text = isinstance(urls, str)
+    if not (urls or is_text):
+        raise BadArgument(f"{what}({option}=[]): expected at least one URL")
+    items = filter(trimmed, re.split(r"[,\n]", urls)) if is_text else urls
+    found = [_parsed(url, port, tls) for url in items]
+    if found and None not in found:
+        return tuple(filter(None, found))
+    bad = urls if is_text else urls[found.index(None)]  # whole, since a password may have a comma
+    expected = f"a URL such as http{'s' * tls}://10.0.0.1:{port or (443 if tls else 80)}"
+    if isinstance(bad, str) and ("@" in bad or "?" in bad):
+        expected += "; a user, a password or a token is an option of its own"
+    raise BadArgument(f"{what}: {option}={shown_address(bad)}: expected {expected}")
 
 
-def check_files(endpoints: Endpoints, tls: TlsFiles) -> None:
-    """Raise ``BadArgument`` if an endpoint may need a file of TLS that cannot be used."""
-    if isinstance(endpoints, Changing) or any(one.tls for one in endpoints):
-        tls.context()
-
-
-class Http(Dialer[tuple[Endpoint, ...], http.client.HTTPConnection]):
+class Http(Dialer[tuple[Endpoint, ...], HTTPConnection]):
     """A connection to one of several endpoints, kept open between requests."""
 
     def __init__(self, endpoints: Endpoints, tls: ssl.SSLContext | TlsFiles | None = None) -> None:
@@ -150,6 +131,11 @@ class Http(Dialer[tuple[Endpoint, ...], http.client.HTTPConnection]):
         """The endpoint of the latest request."""
         return self.url[self.index]
 
+    def check_files(self) -> None:
+        """Raise ``BadArgument`` if an endpoint may need a file of TLS that cannot be used."""
+        if isinstance(self.tls, TlsFiles) and (self._changing or any(at.tls for at in self.url)):
+            self.tls.context()
+
     def _hosts_of(self, url: tuple[Endpoint, ...]) -> list[Host]:
         return [(one.host, one.port) for one in url]
 
@@ -157,12 +143,7 @@ class Http(Dialer[tuple[Endpoint, ...], http.client.HTTPConnection]):
         return f"{self.endpoint}{resolved}"
 
     def ask(
-        self,
-        method: str,
-        path: str,
-        timeout: float,
-        body: Any = None,
-        headers: Mapping[str, str] | None = None,
+        self, method: str, path: str, timeout: float, body: Any = None, headers: Headers = None
     ) -> Answer:
         """Make a request, with ``body`` as JSON. Raises ``StoreError`` without an answer."""
         until = time.monotonic() + timeout
@@ -173,7 +154,7 @@ class Http(Dialer[tuple[Endpoint, ...], http.client.HTTPConnection]):
             try:
                 response = self._send(connection, method, path, body, headers, until)
                 content = _read(connection, response, until)
-            except (OSError, http.client.HTTPException) as error:
+            except (OSError, HTTPException) as error:
                 was_idle = connection is kept and response is None
                 if not (was_idle and isinstance(error, (ConnectionError, ssl.SSLEOFError))):
                     raise StoreError(self.failed(error)) from None
@@ -188,7 +169,7 @@ class Http(Dialer[tuple[Endpoint, ...], http.client.HTTPConnection]):
         path: str,
         seconds: float,
         body: Any = None,
-        headers: Mapping[str, str] | None = None,
+        headers: Headers = None,
         *,
         first: float,
         silence: float = INFINITE,
@@ -202,23 +183,21 @@ class Http(Dialer[tuple[Endpoint, ...], http.client.HTTPConnection]):
         begun = time.monotonic() + first
         self.close()
         connection, response = self.connected(begun), None
-        with closing(self):
-            try:
-                response = self._send(connection, method, path, body, headers, begun)
-                yield str(response.status).encode()
-                rest = b""
-                while True:
-                    _limit(connection, min(until, time.monotonic() + silence))
-                    piece = response.read1(READ_BYTES)
-                    if not piece:
-                        if rest:
-                            yield rest
-                        return
-                    *lines, rest = (rest + piece).split(b"\n")
-                    yield from lines
-            except (OSError, http.client.HTTPException) as error:
-                if not (response and isinstance(error, TimeoutError) and time.monotonic() >= until):
-                    raise StoreError(self.failed(error)) from None
+        try:
+            response = self._send(connection, method, path, body, headers, begun)
+            yield str(response.status).encode()
+            rest = b""
+            while piece := _piece(connection, response, min(until, time.monotonic() + silence)):
+                *lines, rest = (rest + piece).split(b"\n")
+                yield from lines
+            if rest:
+                yield rest
+        except (OSError, HTTPException) as error:
+            if not (response and isinstance(error, TimeoutError) and time.monotonic() >= until):
+                raise StoreError(self.failed(error)) from None
+        finally:
+            if self.connection is connection:  # a generator may be closed late
+                self.close()
 
     def next_endpoint(self) -> None:
         """Prefer the other servers from now on."""
@@ -233,22 +212,22 @@ class Http(Dialer[tuple[Endpoint, ...], http.client.HTTPConnection]):
         except BadArgument as error:
             raise StoreError(str(error)) from None
 
-    def _open(self, address: str, until: float) -> http.client.HTTPConnection:
+    def _open(self, address: str, until: float) -> HTTPConnection:
         at, is_unix, self._context = self.endpoint, is_socket_path(address), self._tls()
-        connection = http.client.HTTPConnection("localhost" if is_unix else at.host, at.port or 80)
+        connection = HTTPConnection("localhost" if is_unix else at.host, at.port or 80)
         connection.default_port = 443 if at.tls else 80  # the header "Host" leaves it out
         connection.sock = self.socket_to(address, until, self._context)
         return connection
 
     def _send(
         self,
-        connection: http.client.HTTPConnection,
+        connection: HTTPConnection,
         method: str,
         path: str,
         body: Any,
-        headers: Mapping[str, str] | None,
+        headers: Headers,
         until: float,
-    ) -> http.client.HTTPResponse:
+    ) -> HTTPResponse:
         given = {"Accept": "application/json", **(headers or {})}
         if body is not None:
             given.setdefault("Content-Type", "application/json")
@@ -263,27 +242,25 @@ class Http(Dialer[tuple[Endpoint, ...], http.client.HTTPConnection]):
             if isinstance(error, OSError) or not isinstance(error, ValueError):
                 raise
         # The text of that error would show the header, which has the token.
-        raise http.client.HTTPException("the token or the URL has characters that HTTP forbids")
+        raise HTTPException("the token or the URL has characters that HTTP forbids")
 
 
-def _read(
-    connection: http.client.HTTPConnection, response: http.client.HTTPResponse, until: float
-) -> bytes:
-    pieces: list[bytes] = []
-    size = 0
-    while True:
-        _limit(connection, until)
-        piece = response.read1(READ_BYTES)
-        if not piece:
-            response.close()  # else the connection takes no further request
-            return b"".join(pieces)
-        pieces.append(piece)
-        size += len(piece)
-        if size > LARGEST_ANSWER:
-            raise http.client.HTTPException(f"an answer of more than {LARGEST_ANSWER} bytes")
+def _read(connection: HTTPConnection, response: HTTPResponse, until: float) -> bytes:
+    content = bytearray()
+    while piece := _piece(connection, response, until):
+        content += piece
+        if len(content) > LARGEST_ANSWER:
+            raise HTTPException(f"an answer of more than {LARGEST_ANSWER} bytes")
+    response.close()  # else the connection takes no further request
+    return bytes(content)
 
 
-def _limit(connection: http.client.HTTPConnection, until: float) -> None:
+def _piece(connection: HTTPConnection, response: HTTPResponse, until: float) -> bytes:
+    _limit(connection, until)
+    return response.read1(READ_BYTES)
+
+
+def _limit(connection: HTTPConnection, until: float) -> None:
     # After the last byte of an answer the connection may have closed its socket already.
     if connection.sock is not None:
         if (left := until - time.monotonic()) <= 0:

@@ -21,6 +21,7 @@ from psycopg.conninfo import make_conninfo
 from psycopg.pq.misc import find_libpq_full_path
 
 from otpy._stores.conninfo import Params
+from otpy._stores.dialer import wait
 from otpy.runtime import resources
 
 DEFAULT_VERBOSITY, VERBOSE = 1, 2
@@ -61,13 +62,6 @@ def connect(params: Params, until: float) -> pq.abc.PGconn:
     _set_verbosity(connection, DEFAULT_VERBOSITY)
     connection.nonblocking = 1  # as psycopg expects it
     return connection
-
-
-def wait(descriptor: int, event: int, seconds: float) -> bool:
-    """Return whether a socket becomes ready in time."""
-    with selectors.DefaultSelector() as selector:
-        selector.register(descriptor, event)
-        return bool(selector.select(max(0.0, seconds)))
 
 
 def _has_bad_option(params: Params) -> bool:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from otpy._stores.address import checked_address
 from otpy._stores.route import Host
-from otpy._stores.server_url import ServerUrl, Tls, Verification, missing_driver, parsed
+from otpy._stores.server_url import ServerUrl, Tls, Verification, needing, parsed
 from otpy.terms.errors import BadArgument, StoreError
 from otpy.terms.secrets import trimmed
 
@@ -56,7 +56,7 @@ def is_mysql_url(text: str) -> bool:
 
 def mysql_url(url: object) -> MySQLUrl:
     """Return what a URL says. Raises ``BadArgument``."""
-    return parsed(url, _parse, EXAMPLE)
+    return parsed(url, _parse, EXAMPLE, lambda text: trimmed(text).strip("'\""))
 
 
 def _parse(text: str) -> MySQLUrl:
@@ -102,13 +102,8 @@ def code_of(error: StoreError) -> int:
 
 
 def primary_of(url: object, for_jobs: bool = False) -> "Primary":
-    """Return the connection to a database, not yet open. Raises ``BadArgument``.
-
-    Raises ``StoreRefused`` if PyMySQL is missing.
-    """
+    """Return a connection that is not open yet. Raises ``BadArgument`` and ``StoreRefused``."""
     parts = checked_address(url, mysql_url)
-    try:
+    with needing("MySQL", "PyMySQL", "mysql"):
         from otpy._stores.mysql_connection import Primary
-    except ImportError as error:
-        raise missing_driver("MySQL", "PyMySQL", "mysql", error) from error
     return Primary(parts, for_jobs)

@@ -3,8 +3,7 @@
 import re
 from typing import TYPE_CHECKING
 
-from otpy._stores.server_url import missing_driver
-from otpy.terms.errors import StoreError
+from otpy._stores.server_url import needing
 from otpy.terms.secrets import trimmed
 
 if TYPE_CHECKING:
@@ -20,17 +19,7 @@ def is_postgres_url(text: str) -> bool:
 
 
 def database_of(url: object) -> "Database":
-    """Return the connections to a database, not yet open. Raises ``BadArgument``.
-
-    Raises ``StoreRefused`` if psycopg is missing.
-    """
-    try:
+    """Return a connection that is not open yet. Raises ``BadArgument`` and ``StoreRefused``."""
+    with needing("PostgreSQL", "psycopg", "postgres"):
         from otpy._stores.postgres_connection import Database
-    except ImportError as error:
-        raise missing_driver("PostgreSQL", "psycopg", "postgres", error) from error
     return Database(url)
-
-
-def sqlstate(error: StoreError) -> str | None:
-    """Return the SQLSTATE of an error that the server has given."""
-    return getattr(error.__cause__, "sqlstate", None)

@@ -23,7 +23,7 @@ from psycopg.rows import tuple_row
 from otpy._stores import libpq
 from otpy._stores.address import checked_address
 from otpy._stores.conninfo import Conninfo, Params, conninfo_of
-from otpy._stores.dialer import Dialer
+from otpy._stores.dialer import Dialer, wait
 from otpy._stores.route import is_socket_path
 from otpy.runtime import resources
 from otpy.terms.errors import StoreError, StoreRefused
@@ -137,7 +137,7 @@ class Connection(psycopg.Connection[Row]):
             left = until - time.monotonic()
             if payloads or left <= 0:
                 return payloads
-            libpq.wait(self.fileno(), selectors.EVENT_READ, left)
+            wait(self.fileno(), selectors.EVENT_READ, left)
 
 
 class Database(Dialer[Conninfo, Connection]):
@@ -167,8 +167,8 @@ class Database(Dialer[Conninfo, Connection]):
             connection = self.connected(until)
             try:
                 rows = connection.ask(statements, values, until)
-            except TimeoutError:
-                raise StoreError(self.failed("no answer in time")) from None
+            except TimeoutError as error:
+                raise StoreError(self.failed(error)) from None
             except psycopg.Error as error:
                 is_read_only = isinstance(error, errors.ReadOnlySqlTransaction)
                 if not (connection.closed or is_read_only):

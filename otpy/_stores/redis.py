@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from otpy._stores.address import checked_address
 from otpy._stores.route import Host
-from otpy._stores.server_url import ServerUrl, Tls, Verification, missing_driver, parsed
+from otpy._stores.server_url import ServerUrl, Tls, Verification, needing, parsed
 from otpy.terms.errors import BadArgument
 from otpy.terms.secrets import trimmed
 
@@ -50,7 +50,7 @@ def is_redis_url(text: str) -> bool:
 
 def redis_url(url: object) -> RedisUrl:
     """Return what a URL says. Raises ``BadArgument``."""
-    return parsed(url, _parse, EXAMPLE)
+    return parsed(url, _parse, EXAMPLE, lambda text: trimmed(text).strip("'\""))
 
 
 def _parse(text: str) -> RedisUrl:
@@ -99,13 +99,8 @@ def _tls(url: ServerUrl) -> Tls | None:
 
 
 def primary_of(url: object) -> "Primary":
-    """Return the connections to a server, not yet open. Raises ``BadArgument``.
-
-    Raises ``StoreRefused`` if redis-py is missing.
-    """
+    """Return a connection that is not open yet. Raises ``BadArgument`` and ``StoreRefused``."""
     parts = checked_address(url, redis_url)
-    try:
+    with needing("Redis", "redis-py", "redis"):
         from otpy._stores.redis_connection import Primary
-    except ImportError as error:
-        raise missing_driver("Redis", "redis-py", "redis", error) from error
     return Primary(parts)

@@ -2,7 +2,8 @@
 
 import re
 import ssl
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Generator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Literal, TypeVar
 from urllib.parse import unquote
@@ -10,7 +11,7 @@ from urllib.parse import unquote
 from otpy._stores.credentials import TlsFiles
 from otpy._stores.route import Host
 from otpy.terms.errors import BadArgument, StoreRefused
-from otpy.terms.secrets import trimmed, without
+from otpy.terms.secrets import HIDDEN, without
 from otpy.terms.texts import shown_address
 
 T = TypeVar("T")
@@ -74,16 +75,16 @@ class ServerUrl:
                 raise BadArgument(f"the option {name!r} is not one of {known}")
 
 
-def parsed(url: object, parse: Callable[[str], T], example: str) -> T:
-    """Return ``parse(url)``. Raises ``BadArgument`` with the URL, but without its password."""
+def parsed(url: object, parse: Callable[[str], T], example: str, tidy: Callable[[str], str]) -> T:
+    """Return ``parse(tidy(url))``. Raises ``BadArgument``, which does not show the password."""
     if not isinstance(url, str):
         raise BadArgument(f"{shown_address(url)}: expected a str such as {example}")
-    text = trimmed(url).strip("'\"")
+    text = tidy(url)
     try:
         return parse(text)
     except BadArgument as error:
         why = without(str(error), text)
-    hint = ENCODE if re.search(r"://.*[/?].*@", text) else ""
+    hint = ENCODE if HIDDEN in why or re.search(r"://.*[/?].*@", text) else ""
     raise BadArgument(f"{shown_address(text)}: {why}; expected a URL such as {example}{hint}")
 
 
@@ -112,8 +113,11 @@ class Tls:
         return context
 
 
-def missing_driver(store: str, driver: str, extra: str, error: ImportError) -> StoreRefused:
-    """Return the error for a store whose package is not installed."""
-    return StoreRefused(
-        f"{store} needs {driver} ({error}); install it with: pip install 'otpy-actors[{extra}]'"
-    )
+@contextmanager
+def needing(store: str, driver: str, extra: str) -> Generator[None, None, None]:
+    """Surround the import of a store's driver. Raises ``StoreRefused`` if it is not installed."""
+    try:
+        yield
+    except ImportError as error:
+        remedy = f"install it with: pip install 'otpy-actors[{extra}]'"
+        raise StoreRefused(f"{store} needs {driver} ({error}); {remedy}") from error

@@ -36,15 +36,7 @@ from otpy._stores.credentials import (
     checked_secret,
     variable,
 )
-from otpy._stores.http import (
-    Answer,
-    Endpoints,
-    Http,
-    Urls,
-    check_files,
-    endpoints_of,
-    frozen_urls,
-)
+from otpy._stores.http import Answer, Endpoints, Http, Urls, endpoints_of, frozen_urls
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
     Acquired,
@@ -129,9 +121,8 @@ class Consul(StoreElection):
             "namespace": _namespace(given["namespace"]),
             **{name: checked_file("Consul", name, given[name]) for name in ("ca", "cert", "key")},
         }
-        for name, value in checked.items():
-            object.__setattr__(self, name, value)
-        check_files(*self.connection())
+        vars(self).update(checked)
+        Http(*self.connection()).check_files()
 
     @property
     def seconds(self) -> float:

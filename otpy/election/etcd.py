@@ -36,15 +36,7 @@ from otpy._stores.credentials import (
     checked_secret,
     variable,
 )
-from otpy._stores.http import (
-    Answer,
-    Endpoints,
-    Http,
-    Urls,
-    check_files,
-    endpoints_of,
-    frozen_urls,
-)
+from otpy._stores.http import Answer, Endpoints, Http, Urls, endpoints_of, frozen_urls
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
     TTL,
@@ -163,7 +155,7 @@ def _access(election: Etcd) -> Access:
     else:
         raise BadArgument(f"Etcd(user={shown_address(user)}): expected a str")
     access = Access(endpoints, user, password, (ca, cert, key))
-    check_files(endpoints, access.tls())
+    Http(endpoints, access.tls()).check_files()
     return access
 
 

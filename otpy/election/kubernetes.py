@@ -34,15 +34,7 @@ from otpy._stores.credentials import (
     checked_secret,
     variable,
 )
-from otpy._stores.http import (
-    Answer,
-    Endpoints,
-    Http,
-    Urls,
-    check_files,
-    endpoints_of,
-    frozen_urls,
-)
+from otpy._stores.http import Answer, Endpoints, Http, Urls, endpoints_of, frozen_urls
 from otpy.election._machine import DEADLINES_PER_TTL, RENEWALS_PER_TTL
 from otpy.election.store import (
     Acquired,
@@ -153,9 +145,8 @@ class KubernetesLease(StoreElection):
             "token": checked_secret(store, "token", self.token),
             **{one: checked_file(store, one, getattr(self, one)) for one in ("ca", "cert", "key")},
         }
-        for name, value in checked.items():
-            object.__setattr__(self, name, value)
-        check_files(*self.connection())
+        vars(self).update(checked)
+        Http(*self.connection()).check_files()
 
     def connection(self) -> tuple[Endpoints, TlsFiles]:
         """Return the API servers and the TLS settings. Raises ``BadArgument``."""
@@ -189,8 +180,7 @@ class KubernetesLease(StoreElection):
         }
         if self.namespace is None and (account / "namespace").is_file():
             found["namespace"] = (account / "namespace").read_text(encoding="utf-8")
-        for name, value in found.items():
-            object.__setattr__(self, name, value)
+        vars(self).update(found)
 
 
 class Api:

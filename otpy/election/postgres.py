@@ -23,7 +23,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, LiteralString
 
 from otpy._stores.address import Url, plain_url
-from otpy._stores.postgres import NO_RIGHT, database_of, is_postgres_url, sqlstate
+from otpy._stores.postgres import NO_RIGHT, database_of, is_postgres_url
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
     LONGEST_NAME,
@@ -495,3 +495,8 @@ def _is_lasting(error: StoreError) -> bool:
     """Return whether the server has refused a statement, and would do so again."""
     state = sqlstate(error)
     return state is not None and not state.startswith(PASSING)
+
+
+def sqlstate(error: StoreError) -> str | None:
+    """Return the SQLSTATE of an error that the server has given."""
+    return getattr(error.__cause__, "sqlstate", None)

@@ -39,7 +39,7 @@ def job():
 
 
 def rotate_postgres(server, password):
-    if not server.sql("SELECT FROM pg_roles WHERE rolname = 'app'"):
+    if not server.sql("SELECT 1 FROM pg_roles WHERE rolname = 'app'"):
         server.sql("CREATE ROLE app SUPERUSER LOGIN")
         rules = "host all app all scram-sha-256\nhost all all all trust\n"
         (server.data / "pg_hba.conf").write_text(rules)
@@ -122,11 +122,11 @@ def sealed():
     ],
 )
 def test_a_function_that_fails_gives_an_error_of_the_store(node, store, function, kind, text):
+    request = partial(cron.find, ledger=function)
+    if store != "ledger":
+        request = partial(election.leader, ELECTIONS[store](function), timeout=PATIENT)
     with pytest.raises(kind, match=text) as raised:
-        if store == "ledger":
-            cron.find(ledger=function)
-        else:
-            election.leader(ELECTIONS[store](function), timeout=PATIENT)
+        request()
     assert raised.type is kind
     assert "sesame" not in str(raised.value)
 

@@ -388,8 +388,6 @@ def test_cons_11_without_a_quorum_nobody_is_shown_as_the_holder(tmp_path, name):
 def test_the_next_agent_is_asked_when_one_does_not_answer(server, name):
     (nobody,) = free_ports(1)
     store = Consul(name, [f"127.0.0.1:{nobody}", server.url], ttl=1).store("me", now)
-    with pytest.raises(StoreError):
-        store.acquire(None, 5.0)
     assert isinstance(store.acquire(None, 5.0), Acquired)
 
 

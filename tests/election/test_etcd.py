@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from otpy import gen_server
-from otpy._stores.credentials import tls_context
+from otpy._stores.credentials import TlsFiles
 from otpy.election.etcd import Etcd
 from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
@@ -482,7 +482,7 @@ def test_etcd_17_client_certificates(start, authority, name, monkeypatch):
     store.release(store.acquire(None, 5.0).session, 5.0)
     assert waiting.result() is True
 
-    server.tls = tls_context(authority.ca, *nameless)
+    server.tls = TlsFiles(authority.ca, *nameless).context()
     with_authentication(server, name)
     worker = {"user": "worker", "password": "pass:word"}
     assert isinstance(election(nameless, **worker).store("one", now).acquire(None, 5.0), Acquired)

@@ -8,7 +8,7 @@ import os
 import sys
 from contextlib import suppress
 
-SUBJECTS = ("global_", "election", "horde", "ra", "cron", "pool")
+SUBJECTS = ("global_", "election", "_stores", "horde", "ra", "cron", "pool")
 TOOL = 4  # an id of sys.monitoring that no kind of tool has reserved
 IS_FUNCTION = 1  # inspect.CO_OPTIMIZED
 

@@ -23,6 +23,7 @@ from otpy import (
     Ok,
     Reply,
     StartError,
+    StoreError,
     StoreRefused,
     agent,
     aio,
@@ -422,6 +423,19 @@ def test_the_system_check_warns_of_children_that_cannot_start(settings, children
     settings.OTPY = {"CHILDREN": children}
     found = [one.msg for one in checks.run_checks() if one.id == "otpy.W001"]
     assert [why in text for text in found] == ([True] if why else [])
+
+
+@commits
+@pytest.mark.skipif(connection.vendor == "sqlite", reason="a file has no changing address")
+def test_each_connection_reads_the_settings_and_its_error_names_them(node, monkeypatch):
+    store, ledger = DatabaseElection("job").store("me", process.monotonic_time), DatabaseLedger()
+    ledger.open()
+    with monkeypatch.context() as patch:
+        patch.setitem(connection.settings_dict, "PORT", 1)
+        for request in (lambda: store.holder(30.0), ledger.exists):
+            with pytest.raises(StoreError, match=r"connects by itself.*DATABASES\['default'\]"):
+                request()
+    assert (store.holder(30.0), ledger.exists()) == (None, True)
 
 
 def test_the_options_of_mysql_become_a_url(tmp_path):

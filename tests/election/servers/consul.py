@@ -5,7 +5,7 @@ The program is looked for in the folder that the variable ``OTPY_CONSUL`` names,
 
 import json
 
-from otpy._stores.http import Http, endpoint
+from otpy._stores.http import Http, endpoints_of
 from otpy.election.consul import Consul
 from otpy.terms.errors import StoreError
 from tests.election.servers.programs import Program, find
@@ -28,7 +28,7 @@ class Server:
         """Start one of ``servers``, or a client for 0. ``options`` are those of its file."""
         self.port, self.lan, wan, rpc = free_ports(4)
         self.url = f"http://127.0.0.1:{self.port}"
-        self.http = Http([endpoint("url", self.url, self.port)])
+        self.http = Http(endpoints_of("url", self.url, self.port, False))
         ports = {"http": self.port, "dns": -1, "serf_lan": self.lan, "serf_wan": wan, "server": rpc}
         ports |= options.pop("ports", {})
         config = directory / "config.json"

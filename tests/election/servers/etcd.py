@@ -7,7 +7,7 @@ import subprocess
 import time
 from base64 import b64encode
 
-from otpy._stores.http import Http, endpoint
+from otpy._stores.http import Http, endpoints_of
 from otpy.election.etcd import Etcd
 from tests.ports import free_ports
 from tests.stopping import stop_group
@@ -100,7 +100,7 @@ class Server:
 
     def post(self, path, body):
         """Ask the server without the code under test; return status and answer."""
-        http = Http([endpoint("url", self.url, 0)], self.tls)
+        http = Http(endpoints_of("url", self.url, 0, False), self.tls)
         try:
             answer = http.ask("POST", path, 10.0, body)
             return answer.status, answer.json

@@ -9,7 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from otpy._stores.http import Http, endpoint
+from otpy._stores.http import Http, endpoints_of
 from otpy.election.kubernetes import KubernetesLease
 from otpy.terms.errors import StoreError
 from tests.election.servers.programs import Program, find
@@ -74,7 +74,7 @@ class Server(Api):
             (directory / "tls.pem").write_bytes(tls.read_bytes())
             self.ca = str(tls)
             context = ssl.create_default_context(cafile=tls)
-        self.http = Http([endpoint("url", self.url, port)], context)
+        self.http = Http(endpoints_of("url", self.url, port, False), context)
         command = [sys.executable, "-P", FAKE, directory, port]
         self.program = Program(command, directory / "output", self.answers)
         self.kill, self.start = self.program.kill, self.program.start
@@ -115,7 +115,9 @@ class RealServer(Api):
             "--disable-admission-plugins=ServiceAccount",
         ]
         self.ca = str(directory / "apiserver.crt")
-        self.http = Http([endpoint("url", self.url, port)], ssl._create_unverified_context())
+        self.http = Http(
+            endpoints_of("url", self.url, port, False), ssl._create_unverified_context()
+        )
         try:
             self.api = Program(api, directory / f"api-{port}.log", lambda: self.answers("/readyz"))
         except BaseException:
@@ -151,7 +153,7 @@ def start_etcd(directory):
         *(f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"),
         f"--initial-cluster=a={peer}",
     ]
-    http = Http([endpoint("etcd", store, clients)])
+    http = Http(endpoints_of("etcd", store, clients, False))
     etcd = Program(command, directory / "etcd.log", lambda: answers(http, "/health"))
     etcd.url = store
     return etcd
