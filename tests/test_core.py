@@ -26,10 +26,11 @@ ABOVE_CORE = members(LAYERS[: LAYERS.index(TOP_OF_CORE)])
 SUBJECTS = members(LAYERS[LAYERS.index("aio") + 1 : LAYERS.index(TOP_OF_CORE)])
 USES = {
     "consumer_supervisor": {"gen_stage"},
-    "cron": {"election", "ra"},
-    "horde": {"crdt", "election"},
+    "cron": {"_stores", "election", "ra"},
+    "election": {"_stores"},
+    "horde": {"_stores", "crdt", "election"},
     "presence": {"crdt", "pubsub"},
-    "ra": {"election"},
+    "ra": {"_stores", "election"},
 }
 PROGRAM = """
 import sys

@@ -82,7 +82,8 @@ class Cron(GenServer["Scheduler"]):
       of an ``Entry``: ``[remind, (report, {"max_attempts": 5})]``. A dict gives each a name.
     - ``ledger``: ``sqlite:///FILE``, ``postgresql://...``, ``mysql://...``, ``redis://...`` or
       ``raft``. By default a file in ``~/.otpy/cron``, which all programs of the user share whose
-      jobs come from the same folder; with the app ``otpy.django``, the default database.
+      jobs come from the same folder; with the app ``otpy.django``, the default database. A URL may
+      be SQLAlchemy's object, or come from a function, which is called for each connection.
     - ``schema``: the schema of the tables in PostgreSQL. By default the role's search path decides.
     - ``queues``: how many jobs of a queue run at once on this node, such as ``{"reports": 2}``; 100
       for a queue that is not named.

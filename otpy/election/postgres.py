@@ -158,7 +158,7 @@ class Postgres(StoreElection):
     All candidates must use the same table, so give roles that have schemas of their own the same
     ``schema``. Without it, otpy refuses to create a second table in a database unless the URL sets
     ``search_path``, and warns if there are two already. Without ``direct``, a follower behind such
-    a pooler waits for up to a ``ttl``.
+    a pooler waits for up to a ``ttl``. libpq's ``passfile`` is read for each connection.
     """
 
     url: Url = field(default="", repr=False)  # it may have a password

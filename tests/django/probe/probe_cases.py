@@ -430,6 +430,7 @@ def test_the_system_check_warns_of_children_that_cannot_start(settings, children
 def test_each_connection_reads_the_settings_and_its_error_names_them(node, monkeypatch):
     store, ledger = DatabaseElection("job").store("me", process.monotonic_time), DatabaseLedger()
     ledger.open()
+    ledger.close()
     with monkeypatch.context() as patch:
         patch.setitem(connection.settings_dict, "PORT", 1)
         for request in (lambda: store.holder(30.0), ledger.exists):
