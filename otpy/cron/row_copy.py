@@ -7,6 +7,7 @@ import sqlite3
 from collections.abc import Generator
 
 from otpy.cron._machines.raft_ledger import Changes
+from otpy.cron._migrations import DEFINITIONS, MIGRATIONS
 from otpy.cron.database import SCHEMA
 from otpy.runtime.marks import may_use_files
 from otpy.terms.errors import StoreRefused
@@ -16,6 +17,7 @@ KEYS = {  # the columns that identify a row
     "otpy_cron_slot": ("name", "slot"),
     "otpy_cron_node": ("holder",),
     "otpy_cron_number": ("name",),
+    DEFINITIONS: ("name", "slot"),
 }
 LOGGED = "CREATE TEMP TABLE changed (owner TEXT, key1 TEXT, key2 TEXT)"
 
@@ -24,7 +26,7 @@ LOGGED = "CREATE TEMP TABLE changed (owner TEXT, key1 TEXT, key2 TEXT)"
 def new_copy() -> sqlite3.Connection:
     """Return a copy without rows."""
     copy = sqlite3.connect(":memory:", isolation_level=None, check_same_thread=False)
-    for statement in (*SCHEMA, LOGGED, *_triggers()):
+    for statement in (*SCHEMA, *MIGRATIONS, LOGGED, *_triggers()):
         copy.execute(statement)
     return copy
 
