@@ -1,8 +1,28 @@
-"""The numbered additions to the tables of format 1."""
+"""The numbered additions to the tables of format 1.
 
+A migration only adds a table, which earlier versions ignore, so the format stays 1. Its statements
+can be repeated. The database's catalog tells whether it was applied, so no counter can be wrong
+after an interruption. A role may lack the right to a table, so code first asks ``may_use``.
+"""
+
+from otpy.runtime.logger import logger
+
+LOG = logger("otpy.cron")
 DEFINITIONS = "otpy_cron_definition"
+ADDED_TABLES = (DEFINITIONS,)  # one for each migration
 MIGRATIONS = (
+    # 1: the definitions of open slots whose entries were replaced.
     f"""CREATE TABLE IF NOT EXISTS {DEFINITIONS} (
         name TEXT NOT NULL, slot TEXT NOT NULL, job TEXT NOT NULL, definition TEXT NOT NULL,
         PRIMARY KEY (name, slot))""",
 )
+
+
+def warn_of_missing_right() -> None:
+    """Log that the ledger is used without its migrations."""
+    LOG.warning(
+        "cron lacks the right to create or use the table %s, so a slot whose entry is replaced "
+        "fails instead of being retried. `otpy cron sql MODULE:NAME`, or `manage.py otpy cron sql`,"
+        " prints the statements that the owner of the tables must run",
+        DEFINITIONS,
+    )

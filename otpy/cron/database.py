@@ -1,8 +1,7 @@
 """The database under a ledger: what it must provide, and the tables, which are the same in each.
 
 Nodes of two versions share a ledger during a deploy, and a role may lack the right to change the
-tables. So format 1 gets no further tables or columns. ``otpy_cron_number`` holds whatever else
-the ledger has to remember.
+tables. So the tables of format 1 never change, and further ones come from ``_migrations.py``.
 """
 
 from abc import ABC, abstractmethod
@@ -138,6 +137,14 @@ class Database(ABC):
 
     def enforce_limit(self, is_abandoned: bool) -> None:  # noqa: B027 - a server does so itself
         """Roll back a job's transaction, from another thread, if its job is dead."""
+
+    def may_use(self, made: Transaction, table: str) -> bool:
+        """Return whether a migration's table exists, and this role may read and change it."""
+        return bool(made.rows("SELECT 1 FROM sqlite_master WHERE name = ?", table))
+
+    def migration_scripts(self) -> list[str]:
+        """Return the SQL of each migration, if this database has roles that may lack the right."""
+        return []
 
     def in_schema(self, schema: object) -> "Database":
         """Return this database with its tables in a schema. Raises ``BadArgument``."""

@@ -10,6 +10,7 @@ from otpy.cron import arguments
 from otpy.cron._machines.expressions import BadExpression
 from otpy.cron._machines.intervals import EPOCH, Interval, is_once
 from otpy.cron.callables import check_job
+from otpy.cron.database import instant, span
 from otpy.cron.entry import (
     Entry,
     Planned,
@@ -82,6 +83,17 @@ class Definition:
         if isinstance(times, Interval) and times.start == EPOCH:
             times = replace(times, start=added)
         return Planned(entry, times, planned.zone, (args, kwargs))
+
+    def has_made(self, planned: Planned, at: int | None, since: int, now: int) -> bool:
+        """Return False for a slot that shows that it is older than this definition.
+
+        otpy 0.3 marks no slots when it replaces an entry. ``since`` is when the slot began or was
+        requested, by a clock that may be a second behind, or may have been set back.
+        """
+        if at is not None and at > span(self.added):
+            return True
+        fits = at is None or planned.next_after(instant(at - span(1))) == instant(at)
+        return fits and not since + span(1) < span(self.added) <= now
 
 
 def define(

@@ -88,6 +88,7 @@ class Running:
     is_recorded: bool = False
     limit_timer: Ref | None = None
     check_timer: Ref | None = None
+    declared: str | None = None  # the name of a stored entry's job
 
     @property
     def is_in_the_way(self) -> bool:
@@ -186,12 +187,13 @@ class Jobs:
         """Return an entry of the crontab, or a stored one that has an open slot."""
         return self.planned.get(name) or self.stored.open.get(name)
 
-    def run(self, claim: Claim) -> None:
+    def run(self, claim: Claim, key: str) -> None:
         """Start a job in a process of its own, as soon as no code is in its way."""
         if claim in self.running:
             return
-        planned = self.planned.get(claim.name) or self.stored.open[claim.name]
+        planned = self.planned.get(key) or self.stored.open[key]
         job = Running(claim, planned, JobCode(self.me, claim), self.node.clock.now())
+        job.declared = self.stored.job_of.get(key)
         self.running[claim] = job
         if self.code_in_the_way(job) is None:
             self.start(job)
@@ -312,7 +314,7 @@ class Jobs:
 
     def count_single_run(self, job: Running, outcome: Outcome) -> None:
         """Note the outcome of a stored entry with one run, for the problem of its job."""
-        declared = self.stored.job_of.get(job.claim.name)
+        declared = job.declared
         if declared is None or not is_once(job.planned.expression):
             return
         if outcome.state == "done":
@@ -520,7 +522,7 @@ class Jobs:
     ) -> None:
         """Emit ``cron_ran`` or ``cron_skipped``. ``job`` has run on this node."""
         data = {"entry": entry, "slot": slot, "outcome": outcome, "reason": reason}
-        data["job"] = self.stored.job_of.get(entry)
+        data["job"] = self.stored.job_of.get(entry) if job is None else job.declared
         if outcome == "skipped":
             self.node.events.emit("cron_skipped", **data)
             return

@@ -279,7 +279,7 @@ class Turn:
         self.claimed: list[Claim] = []
         self.closed: list[Closed] = []
         self.is_complete = False  # whether only the commit is missing
-        self._ended: list[str] = []
+        self._ended: list[End] = []
         self._numbers: dict[str, int] = {}
 
     def begin(self) -> None:
@@ -460,7 +460,7 @@ class Turn:
             f"WHERE {STILL_MINE}",
             [(*self._ending(end), end.claim.name) for end in ends],
         )
-        self._ended += [end.claim.name for end in ends]
+        self._ended += ends
 
     def _ending(self, end: End) -> tuple[Any, ...]:
         finished = None if end.state == "waiting" else self.now
@@ -515,7 +515,9 @@ class Turn:
         settlement = Settlement(self, backlog, room, step, load)
         if polls:
             settlement.survey()
-        verdicts = settlement.settle(claims, self._ended)
+        elif self.number("stored"):  # the entry of a slot may have been replaced while it ran
+            settlement.survey([end.claim.name for end in self._ended if end.state == "waiting"])
+        verdicts = settlement.settle(claims, [end.claim.name for end in self._ended])
         self.claimed += verdicts.run
         return verdicts
 

@@ -9,16 +9,19 @@ import math
 import threading
 import time
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from otpy._stores.mysql import NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
+from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, warn_of_missing_right
 from otpy.cron.database import (
+    SCHEMA,
     STATE_FORMAT,
     TABLES,
     Database,
     Row,
+    Transaction,
     check_format,
     span,
     stored_format,
@@ -48,7 +51,8 @@ BEGIN = (
 COMMIT = ("COMMIT", LIMITS.format("DEFAULT"))
 COUNT_TABLES = f"""SELECT COUNT(*) FROM information_schema.tables
 WHERE table_schema = DATABASE() AND table_name IN {TABLES}"""
-GRANTS = "".join(f"GRANT SELECT, INSERT, UPDATE, DELETE ON {one} TO ...;\n" for one in TABLES)
+GRANT = "GRANT SELECT, INSERT, UPDATE, DELETE ON {} TO {}"
+GRANTS = "".join(GRANT.format(one, "...;\n") for one in TABLES + ADDED_TABLES)
 CONNECTION_ENDED = (1053, 1927, 4031)  # numbers of errors
 
 
@@ -128,32 +132,59 @@ class MySQLDatabase(Database):
         self._checked_at = -INFINITE  # when the server last told the time
         self._is_checked = False  # whether what only deserves a warning has been looked at
 
-    def open(self) -> None:
+    def _tables(self, schema: tuple[str, ...]) -> list[str]:
         server: str = self._connected().get_server_info()  # type: ignore[no-untyped-call,unused-ignore]
-        schema = tables("mariadb" in server.lower())
+        return tables("mariadb" in server.lower(), schema)
+
+    def open(self) -> None:
+        schema, added = self._tables(SCHEMA), self._tables(MIGRATIONS)
         try:
             if not self._sees_tables():
                 for statement in schema:
                     self._ask(statement)
                 LOG.info("cron has created its tables in MySQL")
             with self.turn() as made:
-                for table in TABLES:  # these change nothing, but need every right
-                    column = "holder" if table == "otpy_cron_node" else "name"
-                    made.write(f"INSERT INTO {table} SELECT * FROM {table} WHERE FALSE")
-                    made.write(f"UPDATE {table} SET {column} = {column} WHERE FALSE")
-                    made.write(f"DELETE FROM {table} WHERE FALSE")
+                for table in TABLES:
+                    _use_every_right(made, table)
             with self.reading() as made:
                 check_format(stored_format(made))
         except StoreRefused as error:
             if code_of(error) not in NO_RIGHT:
                 raise
-            script = "".join(f"{statement};\n" for statement in schema) + GRANTS
+            script = "".join(f"{statement};\n" for statement in schema + added) + GRANTS
             raise StoreRefused(f"{error}. Its owner must run:\n{script}") from None
+        if not all(map(self._migrate, ADDED_TABLES, added)) and not self._is_checked:
+            warn_of_missing_right()
         if not self._is_checked:
             for risk in self._primary.risks(time.monotonic() + self.request_timeout):
                 where = self._primary.dialer.where
                 LOG.warning("cron may repeat or lose slots, because of %s: %s", where, risk)
             self._is_checked = True
+
+    def _migrate(self, table: str, statement: str) -> bool:
+        if not self._ask(f"SHOW TABLES LIKE '{table}'"):
+            with suppress(StoreRefused):
+                self._ask(statement)
+        with self.reading() as made:
+            return self.may_use(made, table)
+
+    def may_use(self, made: Transaction, table: str) -> bool:
+        import pymysql
+
+        made.rows("SELECT 1")  # the error of an earlier statement must not be caught below
+        try:
+            _use_every_right(made, table)
+            return bool(made.rows("SELECT 1"))
+        except pymysql.Error as error:
+            if error.args[0] not in (NO_TABLE, *NO_RIGHT):
+                raise
+            return False
+
+    def migration_scripts(self) -> list[str]:
+        ((user,),) = self._ask("SELECT CURRENT_USER()")
+        account = "`{}`@`{}`".format(*user.replace("`", "``").rsplit("@", 1))
+        steps = zip(self._tables(MIGRATIONS), ADDED_TABLES, strict=True)
+        return [f"{create};\n{GRANT.format(table, account)}" for create, table in steps]
 
     def exists(self) -> bool:
         if self._sees_tables():
@@ -264,3 +295,10 @@ class MySQLDatabase(Database):
 
     def close(self) -> None:
         self._primary.dialer.close()
+
+
+def _use_every_right(made: Transaction, table: str) -> None:
+    column = "holder" if table == "otpy_cron_node" else "name"
+    made.write(f"INSERT INTO {table} SELECT * FROM {table} WHERE FALSE")
+    made.write(f"UPDATE {table} SET {column} = {column} WHERE FALSE")
+    made.write(f"DELETE FROM {table} WHERE FALSE")

@@ -54,10 +54,10 @@ def _token(found: re.Match[str]) -> str:
     return "%s" if found["place"] else found[0]
 
 
-def tables(is_mariadb: bool) -> list[str]:
+def tables(is_mariadb: bool, schema: tuple[str, ...] = SCHEMA) -> list[str]:
     """Return the statements that create the tables, each with its indexes."""
     definitions: dict[str, list[str]] = {}
-    for statement in SCHEMA:
+    for statement in schema:
         one = translated(" ".join(statement.partition(" WHERE ")[0].split()))
         if table := re.fullmatch(r"CREATE TABLE IF NOT EXISTS (\S+) \( ?(.*)\)", one):
             definitions[table[1]] = [re.sub(r"`(\w+)` TEXT", _text_column, table[2])]

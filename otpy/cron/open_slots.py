@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
+from otpy.cron._machines import slots as machine
 from otpy.cron._machines.backlog import Backlog
 from otpy.cron._machines.slots import MAX_ROWS, Decision, OpenSlot, Status, Verdict, decide
 from otpy.cron.claims import Claim, Closed, State, Verdicts, full_id
@@ -32,11 +33,12 @@ if TYPE_CHECKING:
 # Adds the terms of stored entries among the names, or with True renews them, in a transaction.
 Load = Callable[["Turn", Iterable[str], bool], None]
 
-ALONE, KEPT, REQUESTED = range(3)  # the values of the column ``kept``
+# The values of the column ``kept``. A replaced slot has outlived its entry, and has its own terms.
+ALONE, KEPT, REQUESTED, REPLACED = range(4)
 LONG = 16  # waiting slots of an entry beyond which only the first ones are read
 MAX_LAPSED = 20  # claims that one transaction takes over; each costs a round trip
 LONG_LINE = 100  # ready entries of a queue beyond which an entry that is due again goes first
-COLUMNS = "name, slot, at, state, attempt, kept, until, holder, reason"
+COLUMNS = "name, slot, at, state, attempt, kept, until, holder, reason, started"
 WAITING = f"SELECT {COLUMNS} FROM otpy_cron_slot WHERE state = 'waiting'"
 STATES: Mapping[Verdict, State] = {
     "wait": "waiting",
@@ -59,6 +61,11 @@ class _Row:
     until: int | None
     holder: str | None
     reason: str | None
+    started: int | None
+
+    @property
+    def key(self) -> str:
+        return machine.own_key(self.name, self.slot) if self.kept == REPLACED else self.name
 
     @property
     def claim(self) -> Claim:
@@ -92,13 +99,15 @@ class Settlement:
     def survey(self, names: Sequence[str] | None = None) -> None:
         """Bring the backlog up to date, for some entries or all."""
         sql = (
-            "SELECT name, MIN(COALESCE(until, 0)), COUNT(*), MIN(COALESCE(at, 0)) "
-            "FROM otpy_cron_slot WHERE state = 'waiting' {} GROUP BY name"
+            "SELECT name, MIN(COALESCE(until, 0)), COUNT(*), MIN(COALESCE(at, 0)), "
+            f"CASE WHEN kept = {REPLACED} THEN slot END AS own "
+            "FROM otpy_cron_slot WHERE state = 'waiting' {} GROUP BY name, own"
         )
         if names is None:
             rows = self.made.rows(sql.format(""))
         else:
             rows = select_all(self.made, sql.format("AND name IN ({})"), names)
+        rows = [(machine.own_key(name, own) if own else name, *rest) for name, *rest, own in rows]
         self.load(row[0] for row in rows)
         gone = set(self.backlog.names() if names is None else names)
         self.backlog.long -= gone
@@ -115,18 +124,18 @@ class Settlement:
         """Decide, and claim the slots that run here. ``claims`` are those that run here already."""
         rows = self._read(f"SELECT {COLUMNS} FROM otpy_cron_slot WHERE state IN ('new', 'claimed')")
         rows = self._check_claims(claims, rows)
-        self.load(row.name for row in rows)
-        rows = [row for row in rows if row.name in self.terms]
+        self.load(row.key for row in rows)
+        rows = self._relevant(rows)
         statuses = self._judge([row for row in rows if row.state == "claimed"], claims)
         running = {name for (name, _), status in statuses.items() if status != "lapsed"}
-        new = {row.name: row.at or 0 for row in rows if row.state == "new"}
-        lapsed = [name for (name, _), status in statuses.items() if status == "lapsed"]
+        new = {row.key: row.at or 0 for row in rows if row.state == "new"}
+        lapsed = [row.key for row in rows if statuses.get((row.name, row.slot)) == "lapsed"]
         self.backlog.next_ready(self.now)
         first = islice(self.backlog.first(self.room, running), self.step)
         names = [*dict.fromkeys([*new, *lapsed, *first, *filter(self.terms.__contains__, ended)])]
         self.load(names, again=True)
         names = [name for name in names if name in self.terms]
-        rows = [row for row in rows if row.name in self.terms] + self._waiting(names, new)
+        rows = self._relevant(rows) + self._waiting(names, new)
         rows.sort(key=lambda row: (self._rank(row, new), row.at or 0, row.slot))
         by_key = {(row.name, row.slot): row for row in rows}
         slots = [self._open_slot(row, statuses.get(key)) for key, row in by_key.items()]
@@ -143,6 +152,13 @@ class Settlement:
             for row in rows
         )
         return self.verdicts
+
+    def _relevant(self, rows: list[_Row]) -> list[_Row]:
+        """Return the slots that this node can run, and the claimed ones of the same entries."""
+        known = [row for row in rows if row.key in self.terms]
+        others = [row for row in rows if row.state == "claimed" and row.key not in self.terms]
+        names = {machine.split_key(key)[0] for key in (self.terms if others else ())}
+        return known + [row for row in others if row.name in names]
 
     def _read(self, sql: str, *values: Any) -> list[_Row]:
         return [_Row(*row) for row in self.made.rows(sql, *values)]
@@ -183,14 +199,14 @@ class Settlement:
         kept = KEPT if at is None else ALONE
         values = (claim.name, claim.slot, at, "claimed", claim.attempt, kept, until, self.holder)
         self.made.write(
-            f"INSERT INTO otpy_cron_slot ({COLUMNS}, started) VALUES (?, ?, ?, ?, ?, ?, ?, ?, "
+            f"INSERT INTO otpy_cron_slot ({COLUMNS}) VALUES (?, ?, ?, ?, ?, ?, ?, ?, "
             "NULL, ?) ON CONFLICT (name, slot) DO UPDATE SET state = 'claimed', finished = NULL, "
             "attempt = excluded.attempt, until = excluded.until, holder = excluded.holder, "
             "reason = NULL",
             *values,
             self.now,
         )
-        return _Row(*values, None)
+        return _Row(*values, None, self.now)
 
     # Reading.
 
@@ -209,7 +225,7 @@ class Settlement:
         ]
         trusts_at = self.turn.ledger.trusts_at
         for number, row in enumerate(expired):
-            is_dead = trusts_at <= self.now and number < MAX_LAPSED
+            is_dead = trusts_at <= self.now and (number < MAX_LAPSED or row.key not in self.terms)
             found[row.name, row.slot] = "lapsed" if is_dead else "silent"
             if not is_dead:
                 self.again.append(max(trusts_at, self.now))
@@ -217,8 +233,11 @@ class Settlement:
 
     def _waiting(self, names: list[str], new: Collection[str]) -> list[_Row]:
         """Return the waiting slots of entries; of those that have many only the first ones."""
-        short = [name for name in names if name not in self.backlog.long]
-        rows = [_Row(*row) for row in select_all(self.made, f"{WAITING} AND name IN ({{}})", short)]
+        keys = [machine.split_key(name) for name in names if name not in self.backlog.long]
+        short, own = [name for name, slot in keys if not slot], [key for key in keys if key[1]]
+        rows = select_all(self.made, f"{WAITING} AND kept <> {REPLACED} AND name IN ({{}})", short)
+        one = f"{WAITING} AND kept = {REPLACED} AND name = ? AND slot = ?"
+        rows += select_each(self.made, one, own)
         parts: list[tuple[str, int, int, int]] = []
         for name in filter(self.backlog.long.__contains__, names):
             terms = self.terms[name]
@@ -233,7 +252,7 @@ class Settlement:
             f"{WAITING} AND name = ? AND kept = ? AND COALESCE(until, 0) <= ? "
             "ORDER BY COALESCE(at, 0), slot LIMIT ?"
         )
-        return rows + [_Row(*row) for row in select_each(self.made, first, parts)]
+        return [_Row(*row) for row in rows + select_each(self.made, first, parts)]
 
     def _rank(self, row: _Row, new: Mapping[str, int]) -> tuple[int, int]:
         """Return the group in which a slot gets room; within a group the earliest goes first.
@@ -242,8 +261,9 @@ class Settlement:
         """
         if row.kept == REQUESTED and row.at is not None and row.name in self.backlog.long:
             return 2, 0
-        is_long = self.backlog.length(self.terms[row.name].queue) > LONG_LINE
-        return (0, -new[row.name]) if is_long and row.name in new else (1, 0)
+        terms = self.terms.get(row.key)
+        is_long = terms is not None and self.backlog.length(terms.queue) > LONG_LINE
+        return (0, -new[row.key]) if is_long and row.key in new else (1, 0)
 
     def _open_slot(self, row: _Row, status: Status | None) -> OpenSlot:
         if row.state == "new":
@@ -251,10 +271,15 @@ class Settlement:
         elif status is None:
             status = "delayed" if (row.until or 0) > self.now else "waiting"
         is_planned = row.kept != REQUESTED and row.holder is not None and not row.attempt
-        terms = self.terms[row.name]
+        terms = self.terms.get(row.key) or machine.Terms()
         limit = terms.max_lateness if is_planned else None
         is_late = limit is not None and row.at is not None and row.at + span(limit) < self.now
-        one = OpenSlot(row.name, row.slot, status, row.attempt, bool(row.kept), is_late)
+        # A replaced slot keeps the slots of the new entry out only while it runs.
+        kept = status != "running" if row.kept == REPLACED else bool(row.kept)
+        one = OpenSlot(row.name, row.slot, status, row.attempt, kept, is_late, key=row.key)
+        if terms.has_made is not None:
+            since = row.started or row.until or self.now
+            one.is_undefined = not terms.has_made(row.at, since, self.now)
         if terms.skips_overdue and row.kept == KEPT and row.holder and row.at is not None:
             one.is_overdue = True
             # A slot that was past its grace when it began to wait is one that ``catch_up`` wants.
@@ -289,8 +314,10 @@ class Settlement:
             row.state, row.until = state, None
             if state == "claimed":
                 row.attempt, row.holder = row.attempt + 1, self.holder
-                self.room[self.terms[row.name].queue] -= 1
+                self.room[self.terms[row.key].queue] -= 1
+                self.backlog.remove(row.key)
                 self.verdicts.run.append(row.claim)
+                self.verdicts.keys[row.claim] = row.key
                 if dead is not None:
                     self.verdicts.taken_over[row.claim] = dead
             elif reason is not None:
@@ -311,9 +338,7 @@ class Settlement:
         times: dict[str, list[int]] = {name: [] for name in names}
         for row in rows:
             if row.state == "waiting":
-                times[row.name].append(row.until or 0)
-        for claim in self.verdicts.run:
-            self.backlog.remove(claim.name)
+                times[row.key].append(row.until or 0)
         unknown: list[str] = []
         for name, waiting in times.items():
             if name in self.backlog.long and min(waiting, default=self.now + 1) > self.now:

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from otpy._stores.dialer import has_ended
 from otpy._stores.postgres import NO_RIGHT, database_of
+from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, warn_of_missing_right
 from otpy.cron.database import (
     SCHEMA,
     STATE_FORMAT,
@@ -27,6 +28,7 @@ from otpy.cron.database import (
     WAITING_INDEX,
     Database,
     Row,
+    Transaction,
     check_format,
     stored_format,
 )
@@ -42,7 +44,7 @@ if TYPE_CHECKING:
 LOG = logger("otpy.cron")
 LOCK_NUMBER = 0x6F747079  # "otpy": the number of the advisory lock
 LONGEST_NAME = 63  # bytes of an identifier
-TABLE = re.compile(rf"\b({'|'.join(TABLES)})\b(?!\.)")
+TABLE = re.compile(rf"(?<!\.)\b({'|'.join(TABLES + ADDED_TABLES)})\b(?!\.)")
 
 # Seconds. A node that waits for the lock outlasts a silent holder.
 IDLE_TIMEOUT = 3.0  # for which the server waits for the holder of the ledger's locks
@@ -61,6 +63,15 @@ PROTOCOL_VIOLATION = "08P01"  # of every error that PgBouncer raises itself
 
 RIGHTS = ("SELECT", "INSERT", "UPDATE", "DELETE")
 GRANT = f"GRANT {', '.join(RIGHTS)} ON {', '.join(TABLES)} TO ..."
+# Gives every role the rights to a new table that it has to the slots.
+COPY_GRANTS = """DO $do$ DECLARE one record; BEGIN
+    FOR one IN SELECT (aclexplode(COALESCE(relacl, acldefault('r', relowner)))).*
+    FROM pg_class WHERE oid = $name$ otpy_cron_slot $name$::regclass LOOP
+        EXECUTE format('GRANT %s ON %s TO %s', one.privilege_type, $name$ {} $name$,
+            CASE one.grantee WHEN 0 THEN 'PUBLIC' ELSE one.grantee::regrole::text END);
+    END LOOP;
+END $do$"""
+SCRIPTS = tuple(map(f"{{}};\n{COPY_GRANTS}".format, MIGRATIONS, ADDED_TABLES))
 IDLE_SETTING = "idle_in_transaction_session_timeout"
 CLOCK: Final = "SELECT extract(epoch FROM clock_timestamp())::float8"
 # otpy 0.2 set no limit, so a session whose host vanished before the upgrade has the lock for hours.
@@ -174,6 +185,7 @@ class PostgresDatabase(Database):
             if not all(granted):
                 raise StoreRefused(f"PostgreSQL: the role lacks a right. {self._grant}")
             check_format(stored_format(made))
+            missing = [table for table in ADDED_TABLES if not self.may_use(made, table)]
             others = [] if self._is_checked else self._others(made)
             prefix = "" if self.schema is None else f"{self._quoted_schema}."
             has_index = self._is_checked or all(self._has(made, f"{prefix}otpy_cron_waiting"))
@@ -181,7 +193,26 @@ class PostgresDatabase(Database):
             LOG.warning("%s", _beside(others))
         if not has_index:
             self._add_index()
+        if not all(map(self._migrate, missing)) and not self._is_checked:
+            warn_of_missing_right()
         self._is_checked = True
+
+    def _migrate(self, table: str) -> bool:
+        script = self.migration_scripts()[ADDED_TABLES.index(table)]
+        with suppress(StoreRefused), self.transaction() as made:
+            if not all(self._has(made, table)):
+                made.write(script)
+            return self.may_use(made, table)
+        return False
+
+    def may_use(self, made: Transaction, table: str) -> bool:
+        rights = ", ".join(f"has_table_privilege(to_regclass(?), '{one}')" for one in RIGHTS)
+        return all(made.rows(f"SELECT {rights}", *[self.qualified(table)] * len(RIGHTS))[0])
+
+    def migration_scripts(self) -> list[str]:
+        with self.reading() as made:  # the search path may begin with another schema
+            ((self._found_schema,),) = made.rows(f"SELECT {SCHEMA_OF}", TABLES[0])
+        return [*map(self.again().qualified, SCRIPTS)]
 
     def exists(self) -> bool:
         with self.reading() as made:
@@ -216,7 +247,7 @@ class PostgresDatabase(Database):
         except Exception as error:
             if getattr(error, "sqlstate", None) not in (NO_RIGHT, NO_SCHEMA):
                 raise
-            script = self.qualified(";\n".join([*statements, GRANT]))
+            script = self.qualified(";\n".join([*statements, GRANT, *SCRIPTS]))
             raise StoreRefused(f"{error}. Its owner must run:\n{script};") from None
         LOG.info("cron has created its tables in PostgreSQL")
 

@@ -14,6 +14,7 @@ from typing import Any
 
 from otpy import ra
 from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes, whole
+from otpy.cron._raft_envelopes import Envelopes
 from otpy.cron.database import Database, check_format, stored_format
 from otpy.cron.row_copy import changed_rows, new_copy, no_tables_of_jobs, remove_rows, write_rows
 from otpy.cron.sqlite import SqliteTransaction
@@ -43,6 +44,7 @@ class RaftDatabase(Database):
         self._may_hold_lock = False  # for a transaction of which a command went unanswered
         self._version = -1  # of the copy; -1 if it has to be made anew
         self._copy: sqlite3.Connection | None = None
+        self._envelopes = Envelopes()
         self._clock: Clock | None = None
         self._ahead = 0.0  # seconds from this node's monotonic clock to the leader's
 
@@ -63,12 +65,13 @@ class RaftDatabase(Database):
         try:
             copy.execute("BEGIN")
             yield SqliteTransaction(copy)
-            changes = changed_rows(copy)
+            changes = self._envelopes.wrap(changed_rows(copy))
             answer = self._command("commit", changes)
             self._may_hold_lock = False
             if answer != "committed":
                 raise StoreError(f"{self._name}: the transaction took more than {LOCK_TIME:g} s")
             copy.execute("COMMIT")
+            self._envelopes.unwrap(changes)
             self._version += bool(changes)
         except BaseException as error:
             copy.execute("ROLLBACK")
@@ -101,7 +104,7 @@ class RaftDatabase(Database):
         self._clock, self._ahead = node.clock, time - node.clock.now()
         copy = self._connected()
         for changes in missed:
-            write_rows(copy, changes)
+            write_rows(copy, self._envelopes.unwrap(changes))
         self._version += len(missed)
         return copy
 
@@ -118,10 +121,10 @@ class RaftDatabase(Database):
         copy, self._version = self._connected(), -1
         if copied is None:
             remove_rows(copy)
-            copied = {}
+            copied, self._envelopes = {}, Envelopes()
         changes: Changes = dict.fromkeys(copied.keys() - rows.keys())
         changes |= {key: row for key, row in rows.items() if copied.get(key) != row}
-        write_rows(copy, changes)
+        write_rows(copy, self._envelopes.unwrap(changes))
         self._version = version
         found: Changes = rows
         return found

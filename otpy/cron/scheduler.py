@@ -493,7 +493,7 @@ class Scheduler:
         if len(verdicts.run) >= LEAST_STEP:
             self.gathering_time = min(GATHERING_TIME, (self.node.clock.now() - agenda.began) / 2)
         if agenda.polls:
-            self.stored.drop_idle(claim.name for claim in self.jobs.running)
+            self.stored.drop_idle(self.jobs.running)
 
     def committed(self) -> None:
         """Report what the transactions have ended without running it."""
@@ -516,7 +516,7 @@ class Scheduler:
             reason = f"{DIED} ({claim.id})"
             self.jobs.problems.failed(claim.name, reason, self.database.now(), claim.attempt - 1)
         for claim in verdicts.run:
-            self.jobs.run(claim)
+            self.jobs.run(claim, verdicts.keys[claim])
 
     # Stopping.
 

@@ -18,6 +18,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from otpy.cron._migrations import MIGRATIONS
 from otpy.cron._sqlite_lock import LOCKED, JobLock
 from otpy.cron.database import SCHEMA, STATE_FORMAT, Database, Row, check_format, stored_format
 from otpy.runtime import resources
@@ -113,7 +114,7 @@ class SqliteDatabase(Database):
                 check_format(stored_format(made))
             except StoreRefused as error:
                 raise StoreRefused(f"{self.path}: {error}") from None
-            for statement in (*SCHEMA, STATE_FORMAT):
+            for statement in (*SCHEMA, *MIGRATIONS, STATE_FORMAT):
                 made.write(statement)
         return is_new
 

@@ -22,14 +22,16 @@ ledger loses changes. For that case a node also reads the time again when it ren
 
 import hashlib
 from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
 from itertools import pairwise
 from typing import Any
 
 from otpy.cron._machines.intervals import Interval, is_once, read_times
-from otpy.cron._machines.slots import REMOVED_REASON
-from otpy.cron.claims import slot_id
+from otpy.cron._machines.slots import REMOVED_REASON, own_key, split_key
+from otpy.cron._migrations import DEFINITIONS
+from otpy.cron.claims import Due, slot_id
 from otpy.cron.database import (
     insert_all,
     instant,
@@ -42,6 +44,7 @@ from otpy.cron.database import (
 from otpy.cron.definition import Definition
 from otpy.cron.entry import Planned
 from otpy.cron.ledger import STORED, Turn
+from otpy.cron.open_slots import REPLACED, REQUESTED
 
 COUNTER = "stored"
 ENDED, REMOVED, PAUSED, FIRST_JOB = range(4)  # ranges
@@ -51,6 +54,8 @@ MICROS = 1_000_000
 MAX_ORPHANS = 10  # jobs without a node that one transaction looks for
 COLUMNS = "name, schedule, given, last, paused, change"
 SELECT = f"SELECT {COLUMNS} FROM otpy_cron_entry"
+OPEN = "state IN ('new', 'waiting', 'claimed')"
+BY_KEY = "name = ? AND slot = ?"
 BETWEEN = "change BETWEEN ? AND ?"
 
 
@@ -122,6 +127,28 @@ class StoredTable:
         keys = [STORED + name for name in names]
         rows = map(_row, select_all(self.made, f"{SELECT} WHERE name IN ({{}})", keys))
         return {row.name: row for row in rows}
+
+    def definitions(self, keys: Sequence[str]) -> dict[str, StoredRow]:
+        """Return the entry for each key; for a replaced slot as it was, if that is known."""
+        parts = {key: split_key(key) for key in keys}
+        entries = self.get({name for name, _ in parts.values()})
+        found = {key: entries[name] for key, (name, _) in parts.items() if name in entries}
+        own = {key: parts[key] for key in found if parts[key][1] and not found[key].is_removed}
+        found = {key: row for key, row in found.items() if key not in own}
+        if own and self._has_definitions():
+            sql = f"SELECT name, slot, job, definition FROM {DEFINITIONS} WHERE {BY_KEY}"
+            for name, slot, job, text in select_each(self.made, sql, [*own.values()]):
+                found[own_key(name, slot)] = replace(entries[name], job=job, text=text)
+        return found
+
+    def waiting_keys(self, most: int) -> list[str]:
+        """Return the keys of up to ``most`` waiting slots."""
+        sql = "SELECT name, slot, kept FROM otpy_cron_slot WHERE state = 'waiting' LIMIT ?"
+        rows = self.made.rows(sql, most)
+        return [own_key(name, slot) if kept == REPLACED else name for name, slot, kept in rows]
+
+    def _has_definitions(self) -> bool:
+        return self.turn.ledger.database.may_use(self.made, DEFINITIONS)
 
     def first_due(self, jobs: Iterable[str]) -> dict[str, datetime]:
         """Return when the first entry of each job is due."""
@@ -202,7 +229,44 @@ class StoredTable:
             "name IN ({})",
             revived,
         )
+        pairs = [(before[row.name], row) for row in rows if row.name in before]
+        self._keep_slots({a.name: (a, b) for a, b in pairs if (a.job, a.text) != (b.job, b.text)})
         self._put(rows)
+
+    def _keep_slots(self, changed: dict[str, tuple[StoredRow, StoredRow]]) -> None:
+        """Let the open slots of entries keep their definitions, given each old and new row."""
+        columns = "name, slot, at, attempt, kept, COALESCE(started, until)"
+        sql = f"SELECT {columns} FROM otpy_cron_slot WHERE {OPEN} AND name IN ({{}})"
+        marked: list[tuple[str, str]] = []
+        saved: list[tuple[str, str, str, str]] = []
+        has_begun: dict[tuple[str, int], bool] = {}  # all open slots at the time of a single run
+        now = self.turn.now
+        for name, slot, at, attempt, kept, since in select_all(self.made, sql, [*changed]):
+            old, new = changed[name]
+            definition = Definition.read(new.text)
+            is_single = at is not None and is_once(definition.planned(name).expression)
+            follows = not attempt and (is_single or (kept != REQUESTED and old.job == new.job))
+            if not follows and kept != REPLACED:
+                marked.append((slot, name))
+            with suppress(ValueError):  # an unreadable definition is not worth keeping
+                was = Definition.read(old.text)
+                if old.is_removed or not was.has_made(was.planned(name), at, since or now, now):
+                    continue
+                if not follows and kept != REPLACED:
+                    saved.append((name, slot, old.job, old.text))
+                work = new.job, definition.args, definition.kwargs
+                is_other = (old.job, was.args, was.kwargs) != work
+                if is_single and is_other and not new.paused and _if_same_times(old, definition):
+                    has_begun[name, at] = has_begun.get((name, at), True) and not follows
+        which = "WHERE slot = ? AND name IN ({})"
+        update_all(self.made, f"UPDATE otpy_cron_slot SET kept = {REPLACED} {which}", marked)
+        if marked and self._has_definitions():
+            update_all(self.made, f"DELETE FROM {DEFINITIONS} {which}", marked)
+            insert_all(self.made, f"INSERT INTO {DEFINITIONS} VALUES {{}}", saved)
+        # A single run whose second is taken by the run that it replaces needs a slot of its own.
+        taken = [(name, instant(at)) for (name, at), begun in has_begun.items() if begun]
+        number = self.turn.number(COUNTER)
+        self.turn.add_slots([Due(name, f"{slot_id(at)}-{number}", at) for name, at in taken])
 
     def _beginning(self, planned: Planned) -> datetime:
         """Return the time after which slots count.
@@ -223,6 +287,8 @@ class StoredTable:
         if row is None or row.is_removed:
             return False
         self._skip(REMOVED_REASON, [(self.turn.now, name)])
+        if self._has_definitions():
+            self.made.write(f"DELETE FROM {DEFINITIONS} WHERE name = ?", name)
         position = _position(REMOVED, self.turn.now)
         self._put(
             [StoredRow(name, row.job, Definition("@reboot").text(), row.last, False, position)]
@@ -284,11 +350,20 @@ class StoredTable:
                 now,
             )
 
+    def prune_definitions(self) -> None:
+        """Delete the definitions of the slots that have ended."""
+        if self._has_definitions():
+            self.made.write(
+                f"DELETE FROM {DEFINITIONS} WHERE NOT EXISTS (SELECT 1 FROM otpy_cron_slot WHERE "
+                f"name = {DEFINITIONS}.name AND slot = {DEFINITIONS}.slot AND {OPEN})"
+            )
+
     def prune(self, keep: float, most: int) -> int:
         """Delete entries that are over, with their last runs, after ``keep`` seconds.
 
         Return how many it has dealt with, which is at most ``most``.
         """
+        self.prune_definitions()
         before = self.turn.now - span(keep) - MICROS
         rows = select_each(
             self.made,

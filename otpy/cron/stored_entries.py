@@ -1,18 +1,19 @@
 """The stored entries as one ``Cron`` sees them.
 
 A node keeps in memory only when the first entry of each job is due, and the entries that have open
-slots. It reads an entry again in each transaction that may start one of its slots, so a job gets
-the arguments that the ledger has then. Entries that are not due cost it nothing.
+slots. It reads an entry again in each transaction that may start one of its slots, and treats a
+replaced slot as an entry of its own, under ``own_key``. Entries that are not due cost it nothing.
 """
 
 from collections.abc import Collection, Container, Iterable, Mapping
 from dataclasses import replace
 from datetime import datetime, timedelta
 from difflib import get_close_matches
+from functools import partial
 from logging import ERROR
 
-from otpy.cron._machines.slots import Terms
-from otpy.cron.claims import Due
+from otpy.cron._machines.slots import Terms, own_key, split_key
+from otpy.cron.claims import Claim, Due
 from otpy.cron.database import chunks
 from otpy.cron.definition import Definition
 from otpy.cron.entry import Entry, Planned
@@ -55,6 +56,7 @@ class StoredEntries:
         self._has_set_back = False  # in the latest transaction
         self._read_in: tuple[Turn | None, set[str]] = (None, set())
         self._reviewed: object = None  # the state of the ledger when the problems were updated
+        self._has_dropped_definitions = False
         self._missing_jobs: set[str] = set()
         self._unreadable: set[str] = set()
 
@@ -105,7 +107,7 @@ class StoredEntries:
 
     def _advance(self, turn: Turn, row: StoredRow, now: datetime) -> tuple[list[Due], StoredRow]:
         """Return the due slots of an entry, and its row after them."""
-        planned = self._take(turn, row)
+        planned = self._take(turn, row, row.name)
         if planned is None:
             return [], row.due_at(now + RETRY_TIME, now)
         due: list[Due] = []
@@ -126,10 +128,15 @@ class StoredEntries:
         wanted = [name for name in names if name not in have and name not in self.crontab]
         count = 0
         for part in chunks([*dict.fromkeys(wanted)]):
-            rows = StoredTable(turn).get(part)
+            rows = StoredTable(turn).definitions(part)
             for name in part:
-                if name in rows and self._take(turn, rows[name]) is not None:
+                if name in rows and self._take(turn, rows[name], name) is not None:
                     count += 1
+                elif name not in rows and split_key(name)[1]:  # any node can record its failure
+                    self._drop(name)
+                    queue = next(iter(self.jobs.values())).queue
+                    self.terms[name] = Terms(queue=queue, has_made=lambda *_: False)
+                    self.open[name] = Definition("@reboot").planned(split_key(name)[0])
                 else:
                     self._drop(name)
             if count >= MAX_STEP and not again:
@@ -141,16 +148,15 @@ class StoredEntries:
             self._read_in = turn, set()
         return self._read_in[1]
 
-    def _take(self, turn: Turn, row: StoredRow) -> Planned | None:
-        """Take up an entry; return None if this node cannot run it."""
-        name = row.name
+    def _take(self, turn: Turn, row: StoredRow, name: str) -> Planned | None:
+        """Take up an entry under a key; return None if this node cannot run it."""
         if row.job not in self.jobs or (planned := self._read(row)) is None:
             return None
-        if self.job_of.get(name, row.job) != row.job:  # its queue may be another one
+        if self.job_of.get(name) != row.job:  # its queue may be another one
             self._drop(name)
         self.open[name], self.job_of[name] = planned, row.job
-        terms = planned.entry.terms
-        self.terms[name] = replace(terms, is_removed=True) if row.is_removed else terms
+        made = partial(Definition.read(row.text).has_made, planned)
+        self.terms[name] = replace(planned.entry.terms, is_removed=row.is_removed, has_made=made)
         self._fresh(turn).add(name)
         return planned
 
@@ -173,12 +179,15 @@ class StoredEntries:
         if name in self.open:
             if self.ledger.backlog is not None:
                 self.ledger.backlog.remove(name)
-            del self.open[name], self.job_of[name], self.terms[name]
+            del self.open[name], self.terms[name]
+            self.job_of.pop(name, None)
+            self._has_dropped_definitions |= bool(split_key(name)[1])
 
-    def drop_idle(self, running: Iterable[str]) -> None:
+    def drop_idle(self, running: Iterable[Claim]) -> None:
         """Forget the entries that have no slot which waits or runs here."""
         if self.open and self.ledger.backlog is not None:
-            for name in self.open.keys() - {*running, *self.ledger.backlog.names()}:
+            busy = {key for one in running for key in (one.name, own_key(one.name, one.slot))}
+            for name in self.open.keys() - busy - {*self.ledger.backlog.names()}:
                 self._drop(name)
 
     # Problems.
@@ -202,6 +211,9 @@ class StoredEntries:
 
     def review(self, turn: Turn, roster: Roster) -> None:
         """Have the due times read again. Update the problems, if entries or nodes have changed."""
+        if self._has_dropped_definitions:
+            StoredTable(turn).prune_definitions()
+            self._has_dropped_definitions = False
         state = turn.number(COUNTER), turn.number("nodes")
         if state[0]:
             self.version = -1  # after a failover, the same count may stand for other changes
@@ -215,8 +227,8 @@ class StoredEntries:
             if row is None or not row.is_active or row.job not in self.jobs or self._read(row):
                 self._unreadable.remove(name)
                 Problem(self.node, LOG, UNREADABLE, name).clear()
-        waiting = [name for name in turn.names_in("waiting", MAX_STEP) if name not in self.terms]
-        orphans = [*table.get(waiting).values(), *table.of_other_jobs(declared)]
+        waiting = [key for key in table.waiting_keys(MAX_STEP) if key not in self.terms]
+        orphans = [*table.definitions(waiting).values(), *table.of_other_jobs(declared)]
         missing = {row.job: row.name for row in orphans if row.job not in declared}
         for job, name in missing.items():
             text = f"{self.node.name}: {no_such_job(name, job, declared)}"

@@ -11,6 +11,7 @@ from django.apps import apps
 from django.db import transaction
 
 from otpy.cron import mysql, postgres
+from otpy.cron._migrations import ADDED_TABLES
 from otpy.cron._sqlite_lock import JobLock
 from otpy.cron.database import TABLES, Database, Row, Transaction
 from otpy.cron.mysql_dialect import translated
@@ -85,6 +86,12 @@ class DatabaseLedger(Database):
 
     def exists(self) -> bool:
         return self._inner.exists()
+
+    def may_use(self, made: Transaction, table: str) -> bool:
+        return self._inner.may_use(made, table)
+
+    def migration_scripts(self) -> list[str]:
+        return self._inner.migration_scripts()
 
     def transaction(self, exclusive: bool = True) -> AbstractContextManager[Transaction]:
         return self._briefly(self._inner.transaction()) if exclusive else self._of_job()
@@ -267,5 +274,6 @@ def empty_stores(using: str) -> None:
     """Remove otpy's rows from a test database, when Django has removed those of the models."""
     connection = db.connections[using]
     with connection.cursor() as cursor:
-        for table in {*TABLES, "otpy_elections"} & {*connection.introspection.table_names(cursor)}:
+        tables = {*TABLES, *ADDED_TABLES, "otpy_elections"}
+        for table in tables & {*connection.introspection.table_names(cursor)}:
             cursor.execute(f"DELETE FROM {table}")

@@ -62,6 +62,8 @@ def add_command(commands: Any) -> None:
     listing = actions.add_parser("list", help="list the entries with their health and runs")
     listing.add_argument("target", metavar="MODULE:NAME", help=TARGET)
     listing.add_argument("--match", default="", help="only entries whose name contains this")
+    sql = actions.add_parser("sql", help="print the migrations, for the owner of the tables")
+    sql.add_argument("target", metavar="MODULE:NAME", help=TARGET)
     explain = actions.add_parser("explain", help="explain when an expression runs")
     explain.add_argument("expression", help='such as "0 9 * * 1-5"')
     explain.add_argument("--zone", default="UTC", help="such as Europe/Berlin (UTC)")
@@ -89,6 +91,8 @@ def run_command(options: argparse.Namespace) -> int:
     try:
         if options.action == "explain":
             return _explain(options.expression, options.zone, options.days)
+        if options.action == "sql":
+            return _sql(options.target)
         if options.action == "list":
             return _list(options.target, options.match, options.node)
         with _ledger_with(options.target, options.entry, options.node) as requests:
@@ -217,6 +221,15 @@ def _explain(expression: str, zone: str, days: Any) -> int:
             break
         at = following
         _say(f"  {_time(at.astimezone(place))}")
+    return 0
+
+
+def _sql(target: str) -> int:
+    for options in crontabs(target):
+        with closing(ledger_of(options, read_entries(options).all)) as database:
+            scripts = enumerate(database.migration_scripts(), 1)
+            text = "\n".join(f"-- Migration {number}\n{one};" for number, one in scripts)
+        print(text or "-- This ledger has no roles, so cron migrates it by itself.")
     return 0
 
 

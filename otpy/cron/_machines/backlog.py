@@ -1,13 +1,13 @@
 """The entries that have waiting slots, so that a transaction reads only those that can start.
 
 Each queue has a line of entries that are ready. An entry that has started a slot goes to the end
-of its line, so a long backfill takes turns with the others.
+of its line, so a long backfill takes turns with the others. A replaced slot counts as an entry.
 """
 
 import heapq
 from collections.abc import Container, Iterator, Mapping
 
-from otpy.cron._machines.slots import Terms
+from otpy.cron._machines.slots import Terms, split_key
 
 
 class Backlog:
@@ -62,7 +62,7 @@ class Backlog:
             for name in line:
                 if left <= 0:
                     break
-                if name not in running or self.terms[name].overlap == "allow":
+                if split_key(name)[0] not in running or self.terms[name].overlap == "allow":
                     left -= 1
                     yield name
 

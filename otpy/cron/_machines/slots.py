@@ -32,7 +32,7 @@ slot that is kept only for being late is *overdue*, unless ``catch_up="all"`` as
 left out behind a punctual run, after waiting beyond ``grace``, or when two fresh slots have come.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta, tzinfo
 from typing import Literal
@@ -47,6 +47,7 @@ FIRST_WINDOW = timedelta(seconds=60)  # the first window in which the latest slo
 MAX_NODE_DEATHS = 20  # nodes that may die while they run one slot, before it is given up
 DIED = "its node died"  # the reason of a slot whose claim has lapsed
 REMOVED_REASON = "its entry was removed"
+REPLACED_REASON = "its entry was replaced"
 STILL_RUNNING = "was still running"  # after the slot that has kept another one out
 YEAR = 365 * 86_400.0  # seconds
 
@@ -149,6 +150,17 @@ Status = Literal["new", "waiting", "delayed", "running", "silent", "lapsed"]
 Verdict = Literal["run", "wait", "skip", "interrupt", "fail", "replace"]
 
 
+def own_key(name: str, slot: str) -> str:
+    """Return the key of a replaced slot's terms. For other slots it is the name of the entry."""
+    return f"{name}\0{slot}"
+
+
+def split_key(key: str) -> tuple[str, str]:
+    """Return the entry of a key, and its slot or ""."""
+    name, _, slot = key.partition("\0")
+    return name, slot
+
+
 @dataclass(slots=True)
 class OpenSlot:
     """A slot that has not ended.
@@ -165,6 +177,8 @@ class OpenSlot:
     is_late: bool = False  # it has not begun within ``max_lateness``
     is_overdue: bool = False
     is_missed: bool = False  # its ``grace`` has run out while it waited
+    key: str = ""  # of its terms, unless that is its name
+    is_undefined: bool = False  # the definition that made it is gone
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,6 +192,7 @@ class Terms:
     max_lateness: float | None = None  # seconds from the planned time to the latest start
     grace: float | None = None  # None if late slots must all run
     is_removed: bool = False  # then no further attempt begins
+    has_made: Callable[[int | None, int, int], bool] | None = None  # see ``Definition.has_made``
 
     @property
     def skips_overdue(self) -> bool:
@@ -202,19 +217,19 @@ def decide(
     ``terms`` has the entries of this node, which leaves the slots of others alone. ``room`` is how
     many more jobs of each queue this node can run.
     """
-    return _Decisions(slots, terms, room).made
+    return _Decisions([*slots], terms, room).made
 
 
 class _Decisions:
     def __init__(
-        self, slots: Iterable[OpenSlot], terms: Mapping[str, Terms], room: Mapping[str, int]
+        self, slots: Sequence[OpenSlot], terms: Mapping[str, Terms], room: Mapping[str, int]
     ) -> None:
         self.made: list[Decision] = []
         self.room = dict(room)
         self.running: dict[str, list[OpenSlot]] = {}
         self.waiting: dict[str, OpenSlot] = {}  # of each entry the one that is not kept
-        known = [one for one in slots if one.name in terms]
-        for one in known:
+        known = [one for one in slots if (one.key or one.name) in terms]
+        for one in slots:
             if one.status in ("running", "silent"):
                 self.running.setdefault(one.name, []).append(one)
         unbegun: dict[str, list[OpenSlot]] = {one.name: [] for one in known if one.is_overdue}
@@ -227,7 +242,7 @@ class _Decisions:
         skipped = {(made.slot.name, made.slot.slot) for made in self.made}
         for one in known:
             if one.status not in ("running", "silent") and (one.name, one.slot) not in skipped:
-                self.decide(one, terms[one.name])
+                self.decide(one, terms[one.key or one.name])
 
     def skip_overdue(self, name: str, unbegun: list[OpenSlot]) -> None:
         """Leave out those slots of an entry that are no longer worth running."""
@@ -248,6 +263,9 @@ class _Decisions:
         self.made.append(Decision(slot, verdict, reason))
 
     def decide(self, one: OpenSlot, terms: Terms) -> None:
+        if one.is_undefined and not terms.is_removed:
+            self.add(one, "fail", REPLACED_REASON)
+            return
         if one.status == "lapsed" and (terms.promise == "at_most_once" or terms.is_removed):
             self.add(one, "interrupt", DIED)
             return
