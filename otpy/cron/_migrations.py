@@ -5,9 +5,6 @@ can be repeated. The database's catalog tells whether it was applied, so no coun
 after an interruption. A role may lack the right to a table, so code first asks ``may_use``.
 """
 
-from otpy.runtime.logger import logger
-
-LOG = logger("otpy.cron")
 DEFINITIONS = "otpy_cron_definition"
 ADDED_TABLES = (DEFINITIONS,)  # one for each migration
 MIGRATIONS = (
@@ -16,13 +13,8 @@ MIGRATIONS = (
         name TEXT NOT NULL, slot TEXT NOT NULL, job TEXT NOT NULL, definition TEXT NOT NULL,
         PRIMARY KEY (name, slot))""",
 )
-
-
-def warn_of_missing_right() -> None:
-    """Log that the ledger is used without its migrations."""
-    LOG.warning(
-        "cron lacks the right to create or use the table %s, so a slot whose entry is replaced "
-        "fails instead of being retried. `otpy cron sql MODULE:NAME`, or `manage.py otpy cron sql`,"
-        " prints the statements that the owner of the tables must run",
-        DEFINITIONS,
-    )
+NOT_MIGRATED = (
+    f"cron lacks the right to create or use the table {DEFINITIONS}, so a slot whose entry is "
+    "replaced fails instead of being retried. `otpy cron sql MODULE:NAME`, or `manage.py otpy cron "
+    "sql`, prints the statements that the owner of the tables must run"
+)

@@ -84,7 +84,7 @@ class Definition:
             times = replace(times, start=added)
         return Planned(entry, times, planned.zone, (args, kwargs))
 
-    def has_made(self, planned: Planned, at: int | None, since: int, now: int) -> bool:
+    def has_made(self, planned: Planned, at: int | None, since: int | None, now: int) -> bool:
         """Return False for a slot that shows that it is older than this definition.
 
         otpy 0.3 marks no slots when it replaces an entry. ``since`` is when the slot began or was
@@ -93,7 +93,7 @@ class Definition:
         if at is not None and at > span(self.added):
             return True
         fits = at is None or planned.next_after(instant(at - span(1))) == instant(at)
-        return fits and not since + span(1) < span(self.added) <= now
+        return fits and not (since or now) + span(1) < span(self.added) <= now
 
 
 def define(

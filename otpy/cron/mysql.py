@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from otpy._stores.mysql import NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
-from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, warn_of_missing_right
+from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED
 from otpy.cron.database import (
     SCHEMA,
     STATE_FORMAT,
@@ -154,7 +154,7 @@ class MySQLDatabase(Database):
             script = "".join(f"{statement};\n" for statement in schema + added) + GRANTS
             raise StoreRefused(f"{error}. Its owner must run:\n{script}") from None
         if not all(map(self._migrate, ADDED_TABLES, added)) and not self._is_checked:
-            warn_of_missing_right()
+            LOG.warning(NOT_MIGRATED)
         if not self._is_checked:
             for risk in self._primary.risks(time.monotonic() + self.request_timeout):
                 where = self._primary.dialer.where

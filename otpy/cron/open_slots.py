@@ -278,8 +278,7 @@ class Settlement:
         kept = status != "running" if row.kept == REPLACED else bool(row.kept)
         one = OpenSlot(row.name, row.slot, status, row.attempt, kept, is_late, key=row.key)
         if terms.has_made is not None:
-            since = row.started or row.until or self.now
-            one.is_undefined = not terms.has_made(row.at, since, self.now)
+            one.is_undefined = not terms.has_made(row.at, row.started or row.until, self.now)
         if terms.skips_overdue and row.kept == KEPT and row.holder and row.at is not None:
             one.is_overdue = True
             # A slot that was past its grace when it began to wait is one that ``catch_up`` wants.

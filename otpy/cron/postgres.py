@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from otpy._stores.dialer import has_ended
 from otpy._stores.postgres import NO_RIGHT, database_of
-from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, warn_of_missing_right
+from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED
 from otpy.cron.database import (
     SCHEMA,
     STATE_FORMAT,
@@ -194,7 +194,7 @@ class PostgresDatabase(Database):
         if not has_index:
             self._add_index()
         if not all(map(self._migrate, missing)) and not self._is_checked:
-            warn_of_missing_right()
+            LOG.warning(NOT_MIGRATED)
         self._is_checked = True
 
     def _migrate(self, table: str) -> bool:

@@ -22,7 +22,6 @@ ledger loses changes. For that case a node also reads the time again when it ren
 
 import hashlib
 from collections.abc import Collection, Iterable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
 from itertools import pairwise
@@ -55,6 +54,8 @@ MAX_ORPHANS = 10  # jobs without a node that one transaction looks for
 COLUMNS = "name, schedule, given, last, paused, change"
 SELECT = f"SELECT {COLUMNS} FROM otpy_cron_entry"
 OPEN = "state IN ('new', 'waiting', 'claimed')"
+OPEN_SLOTS = f"""SELECT name, slot, at, attempt, kept, COALESCE(started, until) FROM otpy_cron_slot
+WHERE {OPEN} AND name IN ({{}})"""
 BY_KEY = "name = ? AND slot = ?"
 BETWEEN = "change BETWEEN ? AND ?"
 
@@ -119,6 +120,7 @@ class StoredTable:
         self.turn = turn
         self.made = turn.made
         self.now = instant(turn.now)
+        self._has_definitions = lambda: turn.ledger.database.may_use(turn.made, DEFINITIONS)
 
     # Reading.
 
@@ -146,9 +148,6 @@ class StoredTable:
         sql = "SELECT name, slot, kept FROM otpy_cron_slot WHERE state = 'waiting' LIMIT ?"
         rows = self.made.rows(sql, most)
         return [own_key(name, slot) if kept == REPLACED else name for name, slot, kept in rows]
-
-    def _has_definitions(self) -> bool:
-        return self.turn.ledger.database.may_use(self.made, DEFINITIONS)
 
     def first_due(self, jobs: Iterable[str]) -> dict[str, datetime]:
         """Return when the first entry of each job is due."""
@@ -212,7 +211,7 @@ class StoredTable:
         revived: list[tuple[Any, ...]] = []
         for name, job, definition in entries:
             old = before.get(name)
-            kept = None if old is None or old.is_removed else _if_same_times(old, definition)
+            kept = _if_same_times(old, definition)
             definition = kept or replace(definition, added=self.turn.now // MICROS)
             planned = definition.planned(name)
             last = old.last if old is not None and kept else self._beginning(planned)
@@ -235,38 +234,33 @@ class StoredTable:
 
     def _keep_slots(self, changed: dict[str, tuple[StoredRow, StoredRow]]) -> None:
         """Let the open slots of entries keep their definitions, given each old and new row."""
-        columns = "name, slot, at, attempt, kept, COALESCE(started, until)"
-        sql = f"SELECT {columns} FROM otpy_cron_slot WHERE {OPEN} AND name IN ({{}})"
         marked: list[tuple[str, str]] = []
         saved: list[tuple[str, str, str, str]] = []
-        has_begun: dict[tuple[str, int], bool] = {}  # all open slots at the time of a single run
-        now = self.turn.now
-        for name, slot, at, attempt, kept, since in select_all(self.made, sql, [*changed]):
+        taken: dict[str, int | None] = {}  # the time of a new single run, if an old slot has it
+        for name, slot, at, attempt, kept, since in select_all(self.made, OPEN_SLOTS, [*changed]):
             old, new = changed[name]
-            definition = Definition.read(new.text)
-            is_single = at is not None and is_once(definition.planned(name).expression)
-            follows = not attempt and (is_single or (kept != REQUESTED and old.job == new.job))
-            if not follows and kept != REPLACED:
-                marked.append((slot, name))
-            with suppress(ValueError):  # an unreadable definition is not worth keeping
-                was = Definition.read(old.text)
-                if old.is_removed or not was.has_made(was.planned(name), at, since or now, now):
-                    continue
-                if not follows and kept != REPLACED:
+            definition, was = Definition.read(new.text), _readable(old)
+            is_single = at and definition.planned(name).expression == Interval(instant(at), None)
+            is_planned = is_single or (kept != REQUESTED and old.job == new.job)
+            if is_planned and not attempt and kept != REPLACED:  # the new entry takes it over
+                taken[name] = None
+            elif was is None or not was.has_made(was.planned(name), at, since, self.turn.now):
+                marked += [(slot, name)] if kept != REPLACED or old.is_removed else []
+            else:
+                if kept != REPLACED:
+                    marked.append((slot, name))
                     saved.append((name, slot, old.job, old.text))
                 work = new.job, definition.args, definition.kwargs
-                is_other = (old.job, was.args, was.kwargs) != work
-                if is_single and is_other and not new.paused and _if_same_times(old, definition):
-                    has_begun[name, at] = has_begun.get((name, at), True) and not follows
+                if is_single and not new.paused and work != (old.job, was.args, was.kwargs):
+                    taken.setdefault(name, at)
         which = "WHERE slot = ? AND name IN ({})"
         update_all(self.made, f"UPDATE otpy_cron_slot SET kept = {REPLACED} {which}", marked)
         if marked and self._has_definitions():
             update_all(self.made, f"DELETE FROM {DEFINITIONS} {which}", marked)
             insert_all(self.made, f"INSERT INTO {DEFINITIONS} VALUES {{}}", saved)
-        # A single run whose second is taken by the run that it replaces needs a slot of its own.
-        taken = [(name, instant(at)) for (name, at), begun in has_begun.items() if begun]
-        number = self.turn.number(COUNTER)
-        self.turn.add_slots([Due(name, f"{slot_id(at)}-{number}", at) for name, at in taken])
+        times = [(name, instant(at)) for name, at in taken.items() if at is not None]
+        number = self.turn.number(COUNTER)  # tells the slots of one second apart
+        self.turn.add_slots([Due(name, f"{slot_id(at)}-{number}", at) for name, at in times])
 
     def _beginning(self, planned: Planned) -> datetime:
         """Return the time after which slots count.
@@ -287,8 +281,6 @@ class StoredTable:
         if row is None or row.is_removed:
             return False
         self._skip(REMOVED_REASON, [(self.turn.now, name)])
-        if self._has_definitions():
-            self.made.write(f"DELETE FROM {DEFINITIONS} WHERE name = ?", name)
         position = _position(REMOVED, self.turn.now)
         self._put(
             [StoredRow(name, row.job, Definition("@reboot").text(), row.last, False, position)]
@@ -388,11 +380,19 @@ class StoredTable:
         return len(rows)
 
 
-def _if_same_times(row: StoredRow, definition: Definition) -> Definition | None:
-    """Return a definition that goes on where a row is, or None if it has other times."""
+def _readable(row: StoredRow) -> Definition | None:
+    """Return the definition of an entry, unless it was removed or cannot be read."""
     try:
-        old = Definition.read(row.text)
-        new = replace(definition, added=old.added)
-        return new if old.planned(row.name).has_times_of(new.planned(row.name)) else None
+        definition = Definition.read(row.text)
+        definition.planned(row.name)
     except ValueError:
         return None
+    return None if row.is_removed else definition
+
+
+def _if_same_times(row: StoredRow | None, definition: Definition) -> Definition | None:
+    """Return a definition that goes on where a row is, or None if it has other times."""
+    if row is None or (old := _readable(row)) is None:
+        return None
+    new = replace(definition, added=old.added)
+    return new if old.planned(row.name).has_times_of(new.planned(row.name)) else None

@@ -6,6 +6,7 @@ from decimal import Decimal
 from otpy import aio, cron, gen_server, process
 from otpy.cron import Cron
 from otpy.testing import assert_receive, eventually
+from otpy.tools.cli import main
 from tests.cron.running import RARELY, ended
 
 LATER = datetime(2100, 1, 1, tzinfo=UTC)
@@ -23,6 +24,30 @@ def jobs():
 
 def next_run():
     return assert_receive(tuple, timeout=30.0)[1:]
+
+
+def check_a_role_without_the_right(request, url, run_as_owner):
+    """A replaced slot fails until the owner has run the SQL of the command, without a restart."""
+    names = ("start_supervised", "stop_supervised", "caplog", "capsys")
+    start, stop, caplog, capsys = map(request.getfixturevalue, names)
+
+    def replace(name):
+        cron.add(name, "remind", at=LATER, args=["old"])
+        cron.run_now(name)
+        cron.add(name, "remind", at=LATER, args=["new"])
+        start((Cron, {"jobs": jobs(), "ledger": url, "name": "worker"}))
+
+    start((Cron, {"crontab": [], "ledger": url}))
+    replace("before")
+    assert ended("before", "failed").reason == "its entry was replaced"
+    stop(("cron", "worker"))
+    assert main(["cron", "sql", url]) == 0
+    script = capsys.readouterr().out
+    for _ in range(2):
+        run_as_owner(script)
+    replace("after")
+    assert next_run() == ("after", ("old",), {})
+    assert caplog.text.count("`otpy cron sql") == 2  # of the two that started before
 
 
 def test_a_stored_entry_outlives_a_restart(start, stop_supervised):
@@ -72,6 +97,23 @@ def test_a_stored_entry_is_paused_replaced_and_removed(start):
     assert (cron.remove("one"), cron.remove("one")) == (True, False)
     assert (cron.get("one"), cron.find()) == (None, [])
     assert cron.last_run("one").state == "done"
+
+
+def test_a_slot_keeps_its_definition_through_a_restart(start, stop_supervised, database):
+    def saved():
+        with database.transaction() as made:
+            return sorted(made.rows("SELECT job FROM otpy_cron_definition"))
+
+    start()
+    for step in (1, 2):
+        cron.add("one", "remind", at=LATER, args=[step])
+        cron.run_now("one")
+    cron.add("one", "close", at=LATER)
+    stop_supervised(("cron", "otpy_cron"))
+    assert saved() == [("remind",), ("remind",)]
+    start(jobs=jobs(), claim_time=0.6, poll=0.05)
+    assert {next_run()[1], next_run()[1]} == {(1,), (2,)}
+    eventually(lambda: not saved(), 30.0)
 
 
 def test_stored_entries_are_found_by_name(start, node):

@@ -1,5 +1,6 @@
 """Ledgers that earlier versions wrote. ``tests/formats`` has a file of each format."""
 
+import json
 import shutil
 from datetime import date
 from decimal import Decimal
@@ -7,6 +8,7 @@ from pathlib import Path
 
 from otpy import cron
 from otpy.cron import Cron
+from otpy.cron._raft_envelopes import Envelopes
 from otpy.testing import eventually
 
 FORMATS = Path(__file__).parents[1] / "formats"
@@ -43,3 +45,20 @@ def test_stored_entries_of_format_1(tmp_path, start_supervised):
         ("paused", "0 9 * * *", True),
     ]
     assert cron.next_runs("paused")[0].tzname() == "JST"
+
+
+def test_a_replaced_slot_of_migration_1(tmp_path, start_supervised):
+    shutil.copy(FORMATS / "otpy-cron-migration-1.db", tmp_path / "cron.db")
+    got = []
+    jobs = {"remind": lambda *args: got.extend(args)}
+    start_supervised((Cron, {"jobs": jobs, "ledger": tmp_path / "cron.db"}))
+    assert eventually(lambda: got) == ["old"]
+
+
+def test_an_envelope_of_raft_is_read_emptied_and_used_again():
+    ((place, content),) = json.loads((FORMATS / "otpy-cron-row-1.json").read_text())
+    envelopes = Envelopes()
+    ((key, row),) = envelopes.unwrap({tuple(place): tuple(content)}).items()
+    assert (key[:2], row[2]) == (("otpy_cron_definition", "one"), "remind")
+    assert envelopes.unwrap(envelopes.wrap({key: None})) == {key: None}
+    assert [*envelopes.wrap({(key[0], "two", "slot"): row})] == [tuple(place)]

@@ -2,6 +2,7 @@
 
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -16,6 +17,7 @@ from otpy.cron.urls import open_database
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import Proxy, eventually
 from tests.cron.running import RARELY, ended, next_slot, notify, start  # noqa: F401 - a fixture
+from tests.cron.stored_suite import check_a_role_without_the_right
 
 psycopg = pytest.importorskip("psycopg")
 from otpy.cron.postgres import LOCK_NUMBER  # noqa: E402
@@ -321,6 +323,32 @@ def test_a_role_without_rights_is_refused_with_the_statements_that_help(place, o
     place.sql(f"REVOKE DELETE ON otpy_cron_slot FROM {role}")
     with pytest.raises(StoreRefused, match="GRANT SELECT, INSERT, UPDATE, DELETE ON"):
         opened(place.url(user=role))
+
+
+@pytest.mark.parametrize("change", ["DROP TABLE {1}", "REVOKE DELETE ON {1} FROM {0}"])
+def test_a_role_works_without_a_migration_until_the_owner_runs_it(place, opened, change, request):
+    opened(place.url(), schema="it's")
+    role = place.role(
+        """GRANT USAGE ON SCHEMA "it's" TO {0}; GRANT ALL ON ALL TABLES IN SCHEMA "it's" TO {0}""",
+        """CREATE SCHEMA AUTHORIZATION {0}; ALTER ROLE {0} SET search_path = {0}, "it's" """,
+    )
+    place.sql(change.format(role, """"it's".otpy_cron_definition"""))
+    check_a_role_without_the_right(request, place.url(user=role), place.sql)
+
+
+def test_nodes_migrate_at_once_and_other_roles_keep_their_rights(place, opened, caplog):
+    opened(place.url())
+    place.sql("DROP TABLE otpy_cron_definition")
+    role = place.role("GRANT ALL ON ALL TABLES IN SCHEMA public TO {0}")
+
+    def open_(user):
+        with closing(open_database(place.url(user=user))) as database:
+            patiently(lambda: database.open() or True)
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(open_, ["postgres"] * 4))
+    open_(role)
+    assert "otpy cron sql" not in caplog.text
 
 
 def test_a_ledger_of_0_2_gets_the_index_if_the_role_owns_it(place, opened):

@@ -31,6 +31,9 @@ SAMPLES = {
     "the crontabs of nodes in cron's ledger | none | 0.3": "otpy-cron-1-crontabs.db */cron",
     "elections and cron's ledger in Redis | 1 | 0.3": "otpy-*-redis-1.json */redis.json",
     "elections and cron's ledger in MySQL | 1 | 0.3": "otpy-*-mysql-1.sql */mysql.sql",
+    "the definitions of cron's replaced slots | migration 1; in Raft `otpy cron row 1` | 0.4": (
+        "otpy-cron-migration-1.db otpy-cron-row-1.json"
+    ),
     "elections in etcd, Consul and Kubernetes | none | 0.2": "otpy-elections.json */elections.json",
     "elections in PostgreSQL | none | 0.2": "otpy-postgres-1.sql",
     "elections in PostgreSQL | 1 | 0.3": "otpy-elections-1.sql */postgres.sql",

@@ -192,7 +192,7 @@ class Terms:
     max_lateness: float | None = None  # seconds from the planned time to the latest start
     grace: float | None = None  # None if late slots must all run
     is_removed: bool = False  # then no further attempt begins
-    has_made: Callable[[int | None, int, int], bool] | None = None  # see ``Definition.has_made``
+    has_made: Callable[[int | None, int | None, int], bool] | None = None  # of its ``Definition``
 
     @property
     def skips_overdue(self) -> bool:
