@@ -121,6 +121,7 @@ def add(
 
     - ``name``: its identity. An entry of the same name is replaced, and stays paused if it was. If
       the schedule is the same, its next run does not move, so a call can safely be repeated.
+      A slot that has begun keeps its job, its arguments and its options.
       It must not contain "@" or "!", so build it from an id rather than an email address.
     - ``job``: a function from the option "jobs" of ``Cron``, or its name, "module:function".
     - ``expression``: a cron expression. Or give ``every`` for an interval in whole seconds, which

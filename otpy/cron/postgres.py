@@ -58,6 +58,7 @@ LONGEST_TIMEOUT = 2**31 - 1  # milliseconds that the server accepts
 # SQLSTATEs.
 READ_ONLY = "25006"
 NO_SCHEMA = "3F000"
+RAISED_BY_TRIGGER = "P0001"
 LOCK_NOT_AVAILABLE = "55P03"
 PROTOCOL_VIOLATION = "08P01"  # of every error that PgBouncer raises itself
 
@@ -199,11 +200,15 @@ class PostgresDatabase(Database):
 
     def _migrate(self, table: str) -> bool:
         script = self.migration_scripts()[ADDED_TABLES.index(table)]
-        with suppress(StoreRefused), self.transaction() as made:
-            if not all(self._has(made, table)):
-                made.write(script)
-            return self.may_use(made, table)
-        return False
+        try:
+            with self.transaction() as made:
+                if not all(self._has(made, table)):
+                    made.write(script)
+                return self.may_use(made, table)
+        except StoreError as error:
+            if _state(error.__cause__) not in (NO_RIGHT, RAISED_BY_TRIGGER):
+                raise
+            return False
 
     def may_use(self, made: Transaction, table: str) -> bool:
         rights = ", ".join(f"has_table_privilege(to_regclass(?), '{one}')" for one in RIGHTS)

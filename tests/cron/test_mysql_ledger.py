@@ -7,13 +7,11 @@ from pathlib import Path
 import pytest
 
 from otpy import StoreError, cron, process
-from otpy.cron.database import TABLES
 from otpy.cron.ledger import Due, Ledger, instant
 from otpy.cron.urls import open_database
 from otpy.testing import Proxy, assert_receive, eventually
 from tests.cron.running import RARELY, database, ended, start  # noqa: F401 - fixtures
 from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger
-    check_a_role_without_the_right,
     test_a_program_without_cron_adds_entries_and_reads_their_runs,
     test_a_slot_keeps_its_definition_through_a_restart,
     test_a_stored_entry_is_paused_replaced_and_removed,
@@ -138,18 +136,6 @@ def test_tables_that_were_dropped_are_made_again(start, sql, caplog):  # noqa: F
     sql("DROP TABLE otpy_cron_entry, otpy_cron_slot, otpy_cron_node, otpy_cron_number")
     eventually(lambda: "the ledger of cron has lost rows" in caplog.text)
     assert cron.run_now("job") == ended("job").id
-
-
-@pytest.mark.usefixtures("database")
-@pytest.mark.parametrize("table", ["missing", "hidden"])
-def test_a_user_works_without_a_migration_until_the_owner_runs_it(ledger, sql, table, request):
-    sql(f"CREATE USER {table}@localhost, {table}@'127.0.0.1'")
-    for one in TABLES:
-        sql(f"GRANT ALL ON {one} TO {table}@localhost, {table}@'127.0.0.1'")
-    if table == "missing":
-        sql("DROP TABLE otpy_cron_definition")
-    url = f"mysql://{table}@{ledger.partition('@')[2]}"
-    check_a_role_without_the_right(request, url, lambda text: [*map(sql, text.split(";")[:-1])])
 
 
 def test_a_ledger_of_format_1(ledger, sql, server):

@@ -10,10 +10,12 @@ import pytest
 
 from otpy import BadArgument, MySQL, StoreError, StoreRefused
 from otpy._stores.mysql import mysql_url
+from otpy.cron.database import TABLES
 from otpy.cron.urls import open_database
 from otpy.election.store import Taken
 from otpy.testing.suites._elections import now, wait_until_held
 from otpy.tools.cli import main
+from tests.cron.stored_suite import check_a_role_without_the_right
 from tests.election.servers import ORACLE, module_of
 from tests.election.servers.programs import certificate
 
@@ -204,3 +206,18 @@ def test_a_follower_waits_without_polling(server, url):
     assert not watch.wait(1.0)
     assert len(asked) == 3
     assert one.holder(5.0).candidate == "one"
+
+
+@pytest.mark.usefixtures("node")
+@pytest.mark.parametrize("table", ["missing", "hidden"])
+def test_a_user_works_without_a_migration_of_cron(server, database, url, user, table, request):
+    def sql(script):
+        for statement in script.split(";")[:-1]:
+            server.sql(statement, database=database)
+
+    with closing(open_database(url)) as ledger:
+        ledger.open()
+    sql("".join(f"GRANT ALL ON {one} TO {database};" for one in TABLES))
+    if table == "missing":
+        sql("DROP TABLE otpy_cron_definition;")
+    check_a_role_without_the_right(request, user, sql)
