@@ -24,6 +24,7 @@ import hashlib
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import partial
 from itertools import pairwise
 from typing import Any
 
@@ -120,7 +121,7 @@ class StoredTable:
         self.turn = turn
         self.made = turn.made
         self.now = instant(turn.now)
-        self._has_definitions = lambda: turn.ledger.database.may_use(turn.made, DEFINITIONS)
+        self._has_definitions = partial(turn.ledger.database.may_use, turn.made, DEFINITIONS)
 
     # Reading.
 

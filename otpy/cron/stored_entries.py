@@ -135,7 +135,7 @@ class StoredEntries:
                 elif name not in rows and split_key(name)[1]:  # any node can record its failure
                     self._drop(name)
                     queue = next(iter(self.jobs.values())).queue
-                    self.terms[name] = Terms(queue=queue, has_made=lambda *_: False)
+                    self.terms[name] = Terms(queue=queue, has_made=lambda at, since, now: False)
                     self.open[name] = Definition("@reboot").planned(split_key(name)[0])
                 else:
                     self._drop(name)
