@@ -5,14 +5,17 @@ tables. So the tables of format 1 never change, and further ones come from ``_mi
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from datetime import UTC, datetime, timedelta
 from itertools import chain
-from typing import Any, ClassVar, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Protocol, TypeVar
 
 from otpy.terms.errors import BadArgument, StoreRefused
 from otpy.terms.texts import shown
+
+if TYPE_CHECKING:
+    from otpy.cron.redis import History
 
 T = TypeVar("T")
 Row = tuple[Any, ...]
@@ -20,6 +23,7 @@ Row = tuple[Any, ...]
 FORMAT = 1  # of the tables
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MICROSECOND = timedelta(microseconds=1)
+NO_LIMIT = 2**62  # for a time or a number of rows
 MAX_VALUES = 950  # in the list of one statement; SQLite before 3.32 takes 999 parameters
 MAX_PARTS = 150  # of one query that is put together; SQLite limits their number
 TABLES = ("otpy_cron_entry", "otpy_cron_slot", "otpy_cron_node", "otpy_cron_number")
@@ -88,6 +92,7 @@ class Database(ABC):
     needs_node: ClassVar[bool] = False  # whether only the nodes of a cluster can use it
     has_snapshots: ClassVar[bool] = False  # whether a job's transaction runs beside the ledger's
     is_lost = False  # whether the connection broke in the latest transaction of a job
+    is_full = False  # whether the latest transaction was refused for lack of room
     request_timeout = 5.0  # seconds for a request to a store that may be out of reach
     idle_limit = 15.0  # seconds for which a server keeps the transaction of a silent program
 
@@ -134,6 +139,9 @@ class Database(ABC):
     def locked_since(self) -> float | None:
         """The monotonic time since which a job's transaction keeps all others out, if it does."""
         return None
+
+    def need(self, fetch: Callable[["History"], T]) -> T | None:  # noqa: B027 - SQL sees all rows
+        """Let this transaction see finished slots, or stored entries that are over, in Redis."""
 
     def enforce_limit(self, is_abandoned: bool) -> None:  # noqa: B027 - a server does so itself
         """Roll back a job's transaction, from another thread, if its job is dead."""

@@ -34,6 +34,7 @@ from otpy.cron._machines.slots import DIED, Terms
 from otpy.cron.claims import Claim, Closed, Due, End, State, Verdicts, full_id, slot_id
 from otpy.cron.database import (
     EPOCH,
+    NO_LIMIT,
     Database,
     Row,
     Transaction,
@@ -216,6 +217,7 @@ class Ledger:
 
     def _recover(self, turn: "Turn") -> list[Closed]:
         """Undo the claims of failed transactions; return the slots that they did close."""
+        turn.need(lambda past: past.slots((one.name, one.slot) for one in self._unsure_claims))
         update_all(
             turn.made,
             "UPDATE otpy_cron_slot SET state = 'waiting', attempt = attempt - 1, until = ?, "
@@ -225,6 +227,7 @@ class Ledger:
                 for one in self._unsure_claims
             ],
         )
+        turn.need(lambda past: past.finished([(at, at) for at in self._unsure_closed], 1))
         stored = "SELECT 1 FROM otpy_cron_slot WHERE finished = ? LIMIT 1"
         return [
             one
@@ -276,6 +279,7 @@ class Turn:
         self.may_write = not isinstance(made, ReadOnly)
         self.held = held or ExitStack()
         self.now = micros(ledger.database.now())
+        self.need = ledger.database.need
         self.claimed: list[Claim] = []
         self.closed: list[Closed] = []
         self.is_complete = False  # whether only the commit is missing
@@ -384,6 +388,7 @@ class Turn:
 
     def add_slots(self, due: Sequence[Due]) -> None:
         """Record slots, unless the ledger has them."""
+        self.need(lambda past: past.slots((one.name, one.slot) for one in due))
         insert_all(
             self.made,
             "INSERT INTO otpy_cron_slot (name, slot, at, state, attempt, kept, holder, finished, "
@@ -414,6 +419,7 @@ class Turn:
 
         A slot that was skipped runs after all. One that has run, or may have, does not run again.
         """
+        self.need(lambda past: past.slots((one.name, one.slot) for one in due))
         new: list[Due] = []
         for name in dict.fromkeys(one.name for one in due):
             slots = {one.slot: one for one in due if one.name == name}
@@ -454,6 +460,7 @@ class Turn:
 
     def finish_all(self, ends: Sequence[End]) -> None:
         """Record the ends of attempts. They replace the verdict that this node has died."""
+        self.need(lambda past: past.slots((end.claim.name, end.claim.slot) for end in ends))
         update_all(
             self.made,
             "UPDATE otpy_cron_slot SET state = ?, finished = ?, until = ?, reason = ? "
@@ -523,11 +530,13 @@ class Turn:
 
     def slots(self, name: str | None = None, most: int = 100) -> list[SlotRow]:
         """Return the latest rows, of one entry or of all."""
+        self.need(lambda past: past.started(name, most))
         of, values = ("WHERE name = ?", [name]) if name is not None else ("", [])
         return self._slots(f"{of} ORDER BY {LATEST_FIRST} LIMIT ?", *values, most)
 
     def latest_slots(self, names: Sequence[str], most: int) -> dict[str, list[SlotRow]]:
         """Return a few open slots of each entry, and the last ones that have ended."""
+        self.need(lambda past: past.latest(names, most))
         open_ = f"{SLOTS} WHERE name = ? AND finished IS NULL ORDER BY state, attempt DESC LIMIT ?"
         ended = f"{SLOTS} WHERE name = ? AND finished IS NOT NULL ORDER BY finished DESC LIMIT ?"
         rows = select_each(self.made, open_, [(name, OPEN_SLOTS_SHOWN) for name in names])
@@ -538,7 +547,7 @@ class Turn:
         return found
 
     def names_in(self, state: State, most: int) -> list[str]:
-        """Return the entries of up to ``most`` slots that are in a state."""
+        """Return the entries of up to ``most`` open slots that are in a state."""
         rows = self.made.rows(
             "SELECT name FROM otpy_cron_slot WHERE state = ? LIMIT ?", state, most
         )
@@ -546,6 +555,7 @@ class Turn:
 
     def done_since(self, since: datetime) -> list[str]:
         """Return the entries of the last slots that have succeeded after ``since``."""
+        self.need(lambda past: past.finished([(micros(since), NO_LIMIT)], MAX_STEP))
         rows = self.made.rows(
             "SELECT name, state FROM otpy_cron_slot WHERE finished > ? ORDER BY finished DESC "
             "LIMIT ?",
@@ -556,6 +566,7 @@ class Turn:
 
     def failed_lately(self) -> list[str]:
         """Return the entries of the slots that have failed last."""
+        self.need(lambda past: past.failed(MAX_STEP))
         rows = self.made.rows(
             "SELECT name FROM otpy_cron_slot WHERE state = 'failed' ORDER BY finished DESC LIMIT ?",
             MAX_STEP,
@@ -564,6 +575,7 @@ class Turn:
 
     def successes(self, since: datetime) -> dict[str, datetime]:
         """Return when each entry has last succeeded, of those that have after ``since``."""
+        self.need(lambda past: past.finished([(micros(since), self.now)], NO_LIMIT))
         rows = self.made.rows(
             "SELECT name, MAX(CASE WHEN state = 'done' THEN finished END) FROM otpy_cron_slot "
             "WHERE finished > ? AND finished <= ? GROUP BY name",
@@ -580,6 +592,8 @@ class Turn:
         """
         if not names:
             return []
+        self.need(lambda past: past.latest(names, 2))
+        self.need(lambda past: past.entries(STORED + name for name in names))
         failed = f"(state = 'failed' OR (state = 'interrupted' AND reason = '{DIED}'))"
         latest = (
             "FROM otpy_cron_slot other WHERE other.name = entry.name AND finished IS NOT NULL AND "
@@ -618,6 +632,7 @@ class Turn:
 
         The last row of each entry stays.
         """
+        self.need(lambda past: past.prunable(self.now - span(keep), most))
         return self.made.change(
             "DELETE FROM otpy_cron_slot WHERE (name, slot) IN (SELECT name, slot FROM "
             "otpy_cron_slot old WHERE finished < ? AND finished < (SELECT MAX(other.finished) FROM "
@@ -638,6 +653,7 @@ class Turn:
         before = self.now - span(keep)
         names = self.made.rows(f"SELECT DISTINCT name FROM otpy_cron_slot WHERE {stale}", before)
         unknown = [STORED + name for (name,) in names if name not in known]
+        self.need(lambda past: past.entries(unknown))
         sql = "SELECT name, schedule FROM otpy_cron_entry WHERE name IN ({})"
         spared = {key for key, job in select_all(self.made, sql, unknown) if job in jobs}
         gone = [key.removeprefix(STORED) for key in unknown if key not in spared][:MAX_STEP]

@@ -179,6 +179,7 @@ class Settlement:
                 missing.append(claim)
             elif row.reason is not None:
                 self.verdicts.lost.append((claim, row.reason))
+        self.turn.need(lambda past: past.slots((claim.name, claim.slot) for claim in missing))
         for part in chunks(missing, MAX_PARTS):
             which = " OR ".join(["(name = ? AND slot = ?)"] * len(part))
             keys = [value for claim in part for value in (claim.name, claim.slot)]

@@ -46,14 +46,20 @@ class Pruning:
         if (earlier := len(self.roster.nodes) - FIRST_NODES) > 0:
             self.next_step = max(self.next_step, self.node.clock.now() + earlier * SPACING)
 
-    def step(self) -> None:
+    def make_room(self) -> float:
+        """Do a step in a full store; return the seconds until the next one is worth trying."""
+        self.step(abandons=False)  # a node that cannot join does not know the entries of others
+        pause, self.next_step = self.next_step - self.node.clock.now(), float("-inf")
+        return pause
+
+    def step(self, abandons: bool = True) -> None:
         """Remove some rows, and plan the next step."""
         clock = self.node.clock
         try:
             with self.ledger.turn() as turn:
                 began = clock.now()
                 count = turn.prune(self.keep, self.rows)
-                if count < self.rows:
+                if count < self.rows and abandons:
                     known, jobs = self.roster.known_entries(), self.roster.known_jobs()
                     count += turn.abandon(self.keep, known, self.rows - count, jobs)
                 if count < self.rows and turn.number(COUNTER):

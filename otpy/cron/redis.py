@@ -1,113 +1,39 @@
 """A ledger in Redis or Valkey.
 
-Each process that uses the ledger has a copy in memory (``row_copy.py``). A transaction locks the
-ledger, gets the rows that have changed since the last one, and in the end sends those that it has
-changed. The lock has a time limit. A commit is refused if another process has taken it since.
-
-| ``otpy:{cron}:`` and | contents; no key has an expiry                                   |
-|----------------------|------------------------------------------------------------------|
-| ``rows``             | a hash: each row under its table and key, both in JSON           |
-| ``order``            | a sorted set: for each row the number of its latest change       |
-| ``gone``             | the same for the latest rows that were deleted                   |
-| ``state``            | a hash: the format, the lock, the latest number, and the *epoch* |
-
-The numbers of changes mean something only within an epoch. A new one begins when the server has
-restarted or failed over, or when the keys do not match each other. All copies are then made anew.
+Each process has a copy in memory (``row_copy.py``) of all rows but the history. A transaction locks
+the ledger, gets the rows that have changed since the last one, fetches the history that it needs,
+and in the end sends the rows that it has changed. The lock has a time limit. A commit is refused if
+another process has taken it since. ``docs/internals.md`` describes the keys.
 """
 
 import json
 import secrets
 import sqlite3
 import time
-from collections.abc import Generator
+from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Any
 
 from otpy._stores.redis import primary_of
+from otpy.cron import row_copy, stored
 from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes
-from otpy.cron.database import STATE_FORMAT, Database, check_format, span, stored_format
-from otpy.cron.row_copy import changed_rows, new_copy, no_tables_of_jobs, remove_rows, write_rows
+from otpy.cron._redis_scripts import BEGIN, COMMIT, FETCH, KEYS, PAGE_ROWS
+from otpy.cron.database import STATE_FORMAT, Database, Row, T, check_format, span, stored_format
+from otpy.cron.ledger import STORED
 from otpy.cron.sqlite import SqliteTransaction
+from otpy.cron.stored import SECONDS
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError
 
 LOG = logger("otpy.cron")
-KEYS = tuple(f"otpy:{{cron}}:{name}" for name in ("rows", "order", "gone", "state"))
 LOCK_PAUSE = 0.005  # seconds between two attempts to get the lock
-PAGE_ROWS = 1000  # of one answer, during which the server serves nobody else
-KEPT_DELETIONS = 20_000  # a copy that has missed more of them is made anew
-
-# Returns the next page of changes. With the last one it takes the lock for ``who``, if it can.
-BEGIN: Final = """
-local rows, order, gone, state = unpack(KEYS)
-local who, server, fresh, known = unpack(ARGV, 1, 4)
-local after, since, lasts, most = tonumber(ARGV[5]), tonumber(ARGV[6]), ARGV[7], tonumber(ARGV[8])
-local clock = redis.call('TIME')
-local now = clock[1] * 1000000 + clock[2]
-local function get(name) return redis.call('HGET', state, name) end
-if (tonumber(get('format')) or 1) > 1 then
-    return redis.error_reply('ERR a later version of otpy has made this ledger')
-end
-local count = redis.call('HLEN', rows)
-local is_whole = tonumber(get('rows')) == count and redis.call('ZCARD', order) == count
-    and tonumber(get('gone')) == redis.call('ZCARD', gone)
-if not is_whole then
-    redis.call('HSET', state, 'format', 1, 'number', count, 'floor', 0, 'rows', count, 'gone', 0)
-    redis.call('DEL', order, gone)
-    for number, key in ipairs(redis.call('HKEYS', rows)) do
-        redis.call('ZADD', order, number, key)
-    end
-end
-if not is_whole or get('server') ~= server then
-    redis.call('HSET', state, 'server', server, 'epoch', fresh, 'holder', '', 'until', 0)
-end
-local epoch, latest = get('epoch'), tonumber(get('number'))
-local is_anew = epoch ~= known or after > latest or tonumber(get('floor')) > math.max(after, since)
-if is_anew then after, since = 0, latest end
-local keys = redis.call('ZRANGEBYSCORE', order, after + 1, '+inf', 'LIMIT', 0, most)
-local last = #keys < most and latest or tonumber(redis.call('ZSCORE', order, keys[#keys]))
-local deleted = redis.call('ZRANGEBYSCORE', gone, math.max(after, since) + 1, last)
-local values = #keys > 0 and redis.call('HMGET', rows, unpack(keys)) or {}
-local outcome = last < latest and 'behind' or 'ready'
-if outcome == 'ready' and who ~= '' then
-    local holder = get('holder')
-    if holder == '' or tonumber(get('until')) <= now or holder:match('^%w+') == who:match('^%w+')
-    then
-        redis.call('HSET', state, 'holder', who, 'until', string.format('%.0f', now + lasts))
-    else
-        outcome = 'locked'
-    end
-end
-local function list(items) return '[' .. table.concat(items, ',') .. ']' end
-return {outcome, now, epoch, is_anew and 1 or 0, last, since, list({list(deleted), list(keys),
-    list(values)})}
-"""
-# Stores rows and frees the lock. Returns the latest number, or -1 if the lock is lost.
-COMMIT: Final = """
-local rows, order, gone, state = unpack(KEYS)
-local found = redis.call('HMGET', state, 'holder', 'number', 'rows', 'gone')
-if found[1] ~= ARGV[1] or tonumber(found[3]) ~= redis.call('HLEN', rows)
-    or tonumber(found[4]) ~= redis.call('ZCARD', gone) then return -1 end
-redis.call('HSET', state, 'holder', '')
-local number = tonumber(found[2])
-for at = 3, #ARGV, 2 do
-    local key, row = ARGV[at], ARGV[at + 1]
-    number = number + 1
-    if row == '' then redis.call('HDEL', rows, key) else redis.call('HSET', rows, key, row) end
-    redis.call('ZREM', row == '' and order or gone, key)
-    redis.call('ZADD', row == '' and gone or order, number, key)
-end
-local surplus = redis.call('ZCARD', gone) - ARGV[2]
-if surplus > 0 then
-    local floor = redis.call('ZRANGE', gone, surplus - 1, surplus - 1, 'WITHSCORES')[2]
-    redis.call('HSET', state, 'floor', floor)
-    redis.call('ZREMRANGEBYRANK', gone, 0, surplus - 1)
-end
-redis.call('HSET', state, 'number', number, 'rows', redis.call('HLEN', rows),
-    'gone', redis.call('ZCARD', gone))
-return number
-"""
+SOLE, ENDED, FAILED, OVER, NAMED = KEYS[-5:]
+ENTRY, SLOT = "otpy_cron_entry", "otpy_cron_slot"
+STARTED, FINISHED, CHANGE = 8, 9, 5  # columns
+FULL = "it has reached maxmemory (OOM); raise that, or lower the option keep of Cron"
+LOST = f"the transaction has lost its lock: it took over {LOCK_TIME:g} s, or the server lost data"
+_json = json.JSONEncoder(separators=(",", ":")).encode
 
 
 class RedisDatabase(Database):
@@ -154,32 +80,37 @@ class RedisDatabase(Database):
     @contextmanager
     def transaction(self, exclusive: bool = True) -> Generator[SqliteTransaction, None, None]:
         if not exclusive:
-            raise no_tables_of_jobs("Redis")
+            raise row_copy.no_tables_of_jobs("Redis")
         # With a new name, a late commit of the transaction before cannot pass for one of this.
         who = f"{self._name} {secrets.token_hex(8)}"
         with self._in_copy(who) as copy:
             try:
                 yield SqliteTransaction(copy)
-                changes = changed_rows(copy)
+                changes = row_copy.changed_rows(copy)
             except Exception:
                 with suppress(StoreError):  # the lock ends by itself
-                    self._commit(who, {})
+                    self._commit(copy, who, {})
                 raise
-            self._commit(who, changes)
-            copy.execute("COMMIT")
+            copy.rollback()  # it may have fetched history
+            self._commit(copy, who, changes)
 
     @contextmanager
     def reading(self) -> Generator[SqliteTransaction, None, None]:
         with self._in_copy("") as copy:
             yield SqliteTransaction(copy)
 
+    def need(self, fetch: Callable[["History"], T]) -> T:
+        return fetch(self._history)
+
     @contextmanager
     def _in_copy(self, who: str) -> Generator[sqlite3.Connection, None, None]:
-        """Begin a transaction in the copy, which is up to date. Only a commit keeps its changes."""
-        copy = self._copy = self._copy or new_copy()
+        """Begin a transaction in the copy, which is up to date, and undo it in the end."""
+        self.is_full = False
+        copy = self._copy = self._copy or row_copy.new_copy()
         try:
             self._catch_up(copy, who)
             copy.execute("BEGIN")
+            self._history = History(copy, self._epoch, self._ask)
             yield copy
         except sqlite3.Error as error:
             raise StoreError(f"{self._primary.where}: {error}") from error
@@ -194,15 +125,16 @@ class RedisDatabase(Database):
             connection = self._primary.connected(until)
             server = connection.info.get("run_id", ""), secrets.token_hex(8)
             known = self._epoch, self._number, self._since
-            arguments = who, *server, *known, span(LOCK_TIME), PAGE_ROWS
-            outcome, now, epoch, is_anew, number, since, page = self._primary.ask(
-                connection, until, "EVAL", BEGIN, len(KEYS), *KEYS, *arguments
-            )
+            command = "EVAL", BEGIN, len(KEYS), *KEYS, who, *server, *known, span(LOCK_TIME)
+            answer = self._primary.ask(connection, until, *command)
+            if answer is None:  # the server is still building its indexes
+                continue
+            outcome, now, epoch, is_anew, number, since, page = answer
             self._ahead = now / span(1.0) - time.monotonic()
             if is_anew:
                 self._epoch = ""
-                remove_rows(copy)
-            write_rows(copy, _changes(page))
+                row_copy.remove_rows(copy)
+            row_copy.write_rows(copy, {tuple(key): row for key, row in json.loads(page)})
             self._epoch, self._number, self._since = epoch, number, since
             if outcome == "ready":
                 return
@@ -213,18 +145,14 @@ class RedisDatabase(Database):
                     raise StoreError(f"{where}: other nodes keep the ledger locked")
                 time.sleep(LOCK_PAUSE)
 
-    def _commit(self, who: str, changes: Changes) -> None:
-        texts = [
-            text
-            for key, row in changes.items()
-            for text in (_json(key), "" if row is None else _json(row))
-        ]
-        number = self._ask("EVAL", COMMIT, len(KEYS), *KEYS, who, KEPT_DELETIONS, *texts)
-        if number < 0:
-            raise StoreError(
-                f"{self._primary.where}: the transaction has lost its lock, because it took "
-                f"more than {LOCK_TIME:g} s or the server has lost data"
-            )
+    def _commit(self, copy: sqlite3.Connection, who: str, changes: Changes) -> None:
+        texts = [_json(one) if one else "" for change in changes.items() for one in change]
+        outcome = self._ask("EVAL", COMMIT, len(KEYS), *KEYS, who, *texts)
+        self.is_full = outcome == "full"
+        if isinstance(outcome, str):
+            raise StoreError(f"{self._primary.where}: {FULL if self.is_full else LOST}")
+        number, not_live = outcome
+        row_copy.write_rows(copy, changes | {tuple(json.loads(key)): None for key in not_live})
         self._number = number
 
     def _ask(self, *command: object) -> Any:
@@ -247,12 +175,105 @@ class RedisDatabase(Database):
             copy.close()
 
 
-def _json(values: tuple[Any, ...]) -> str:
-    return json.dumps(values, separators=(",", ":"))
+class History:
+    """Fetches finished slots, and stored entries that are over, for one transaction."""
+
+    def __init__(self, copy: sqlite3.Connection, epoch: str, ask: Callable[..., Any]) -> None:
+        self._copy, self._epoch, self._ask = copy, epoch, ask
+        self._fetched: dict[Row, Row] = {}
+
+    def slots(self, keys: Iterable[tuple[str, str]]) -> None:
+        """Fetch slots by the name of their entry and their id."""
+        absent = [key for key in keys if not row_copy.read_row(self._copy, (SLOT, *key))]
+        self._fetch(SLOT, [_json((SLOT, *key)) for key in absent])
+
+    def entries(self, names: Iterable[str]) -> None:
+        """Fetch rows of ``otpy_cron_entry``."""
+        absent = [name for name in names if not row_copy.read_row(self._copy, (ENTRY, name))]
+        self._fetch(ENTRY, [_json((ENTRY, name)) for name in absent])
+
+    def latest(self, names: Iterable[str], most: int) -> None:
+        """Fetch the last slots of each entry, and for its last successes and failures."""
+        self._scan(SLOT, _of_names(names), most)
+
+    def finished(self, periods: Sequence[tuple[int, int]], most: int) -> None:
+        """Fetch the last slots that finished in each period."""
+        for key in (SOLE, ENDED):
+            self._scan(SLOT, [("ZREVRANGEBYSCORE", key, high, low) for low, high in periods], most)
+
+    def failed(self, most: int) -> None:
+        """Fetch the slots that have failed last."""
+        self._scan(SLOT, [("ZREVRANGEBYSCORE", FAILED, "+inf", 0)], most)
+
+    def started(self, name: str | None, most: int) -> None:
+        """Fetch the slots that started last, of one entry or of all."""
+        of_all = [("ZREVRANGEBYSCORE", key, "+inf", 0) for key in (SOLE, ENDED)]
+        for range_ in of_all if name is None else _of_names([name]):
+            count = most + 1
+            while len(rows := self._scan(SLOT, [range_], count)) >= count:
+                # The remaining slots had started when the last of these rows finished.
+                if sum((r[STARTED] or r[FINISHED]) > rows[-1][FINISHED] for r in rows) >= most:
+                    break
+                count *= 2
+
+    def prunable(self, before: int, most: int) -> None:
+        """Fetch the oldest slots that are not the last of their entry, and for that last one."""
+        count = most
+        while True:
+            rows = self._scan(SLOT, [("ZRANGEBYSCORE", ENDED, 0, before - 1)], count)
+            latest = self._scan(SLOT, _of_names({row[0] for row in rows}), 1)
+            last = dict(sorted((row[0], row[FINISHED]) for row in latest))
+            if len(rows) < count or sum(r[FINISHED] < last.get(r[0], 0) for r in rows) >= most:
+                return
+            count *= 2
+
+    def entries_between(self, bounds: Iterable[tuple[int, int]], most: int) -> None:
+        """Fetch stored entries by their column ``change``."""
+        self._scan(ENTRY, [("ZRANGEBYSCORE", OVER, -high, -low) for low, high in bounds], most)
+
+    def names(self, match: str, after: str, most: int) -> None:
+        """Fetch the first stored entries after ``after`` whose name contains ``match``."""
+        last = f"\0{STORED}{after}\1"
+        while last and most > 0:
+            count = PAGE_ROWS if match else most
+            query = "ZRANGEBYLEX", NAMED, f"({last}", "(\1", "LIMIT", 0, count
+            ((rows, last),) = self._fetch(ENTRY, [query], match)
+            most -= len(rows)
+
+    def absent_entries(self) -> int:
+        """Return the number of ended entries that have not been fetched."""
+        here = [-row[CHANGE] // SECONDS for key, row in self._fetched.items() if key[0] == ENTRY]
+        return int(self._ask("ZCOUNT", OVER, 0, SECONDS - 1)) - here.count(stored.ENDED)
+
+    def _scan(self, table: str, ranges: Sequence[Row], most: int) -> list[Row]:
+        """Fetch and return the first ``most`` rows of each range that are still unchanged here."""
+        changed = {*row_copy.changed_keys(self._copy)}
+        most += len(changed & self._fetched.keys())
+        found: list[Row] = []
+        offset = 0
+        while ranges and (count := min(most - offset, PAGE_ROWS)) > 0:
+            answers = self._fetch(table, [(*one, "LIMIT", offset, count) for one in ranges])
+            found += [row for rows, _ in answers for row in rows]
+            ranges = [one for at, one in enumerate(ranges) if len(answers[at][0]) == count]
+            offset += count
+        return [row for row in found if row_copy.key_of(table, row) not in changed]
+
+    def _fetch(self, table: str, queries: Sequence[object], match: str = "") -> list[Any]:
+        """Put the rows of queries into the copy, and return the answers of ``FETCH``."""
+        answers: list[Any] = []
+        while part := queries[len(answers) : len(answers) + PAGE_ROWS]:
+            page = self._ask("EVAL", FETCH, len(KEYS), *KEYS, self._epoch, match, _json(part))
+            if page is None:
+                raise StoreError("Redis has restarted or lost data during the transaction")
+            answers += json.loads(page)
+        if found := {row_copy.key_of(table, row): row for rows, _ in answers for row in rows}:
+            unchanged = sorted(found.keys() - row_copy.changed_keys(self._copy))
+            row_copy.write_rows(self._copy, {key: found[key] for key in unchanged})
+            self._fetched |= found
+        return answers
 
 
-def _changes(page: str) -> Changes:
-    """Return the rows of a page, with None for those that were deleted."""
-    deleted, keys, rows = json.loads(page)
-    changes: Changes = {tuple(key): None for key in deleted}
-    return changes | {tuple(key): tuple(row) for key, row in zip(keys, rows, strict=True)}
+def _of_names(names: Iterable[str]) -> list[Row]:
+    """Return two ranges for each entry: its slots with a result, and the others."""
+    starts = [f"({name}\0{group}" for name in names for group in "rs"]
+    return [("ZREVRANGEBYLEX", NAMED, f"{start}~", start) for start in starts]

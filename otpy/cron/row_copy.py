@@ -4,11 +4,11 @@ The copy is an SQLite database, in which triggers note the rows that a transacti
 """
 
 import sqlite3
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 
 from otpy.cron._machines.raft_ledger import Changes
 from otpy.cron._migrations import DEFINITIONS, MIGRATIONS
-from otpy.cron.database import SCHEMA
+from otpy.cron.database import SCHEMA, Row
 from otpy.runtime.marks import may_use_files
 from otpy.terms.errors import StoreRefused
 
@@ -19,6 +19,7 @@ KEYS = {  # the columns that identify a row
     "otpy_cron_number": ("name",),
     DEFINITIONS: ("name", "slot"),
 }
+BY_KEY = {table: " AND ".join(f"{column} = ?" for column in key) for table, key in KEYS.items()}
 LOGGED = "CREATE TEMP TABLE changed (owner TEXT, key1 TEXT, key2 TEXT)"
 
 
@@ -57,29 +58,36 @@ def _triggers() -> Generator[str, None, None]:
             )
 
 
+def key_of(table: str, row: Sequence[object]) -> Row:
+    """Return the table and the columns that identify a row, which are its first ones."""
+    return table, *row[: len(KEYS[table])]
+
+
+def changed_keys(copy: sqlite3.Connection) -> list[Row]:
+    """Return the key of the row for each change that the transaction has made."""
+    return [key_of(table, key) for table, *key in copy.execute("SELECT * FROM changed")]
+
+
+def read_row(copy: sqlite3.Connection, key: Row) -> Row | None:
+    """Return a row, if the copy has it."""
+    return next(copy.execute(f"SELECT * FROM {key[0]} WHERE {BY_KEY[key[0]]}", key[1:]), None)
+
+
 def changed_rows(copy: sqlite3.Connection) -> Changes:
     """Return the rows that the transaction has changed."""
-    changes: Changes = {}
-    for table, *values in copy.execute("SELECT DISTINCT * FROM changed").fetchall():
-        columns = KEYS[table]
-        keys = values[: len(columns)]
-        where = " AND ".join(f"{column} = ?" for column in columns)
-        changes[table, *keys] = copy.execute(
-            f"SELECT * FROM {table} WHERE {where}", keys
-        ).fetchone()
+    changes = {key: read_row(copy, key) for key in dict.fromkeys(changed_keys(copy))}
     copy.execute("DELETE FROM changed")
     return changes
 
 
 def write_rows(copy: sqlite3.Connection, changes: Changes) -> None:
-    """Write changes of other nodes into the copy."""
-    copy.execute("BEGIN")
+    """Write rows of the store into the copy. Within a transaction they count as no change."""
+    (logged,) = copy.execute("SELECT COUNT(*) FROM changed").fetchone()
+    copy.execute("SAVEPOINT writing")
     for (table, *keys), row in changes.items():
         if row is None:
-            where = " AND ".join(f"{column} = ?" for column in KEYS[table])
-            copy.execute(f"DELETE FROM {table} WHERE {where}", keys)
+            copy.execute(f"DELETE FROM {table} WHERE {BY_KEY[table]}", keys)
         else:
-            places = ", ".join("?" * len(row))
-            copy.execute(f"INSERT OR REPLACE INTO {table} VALUES ({places})", row)
-    copy.execute("DELETE FROM changed")
-    copy.execute("COMMIT")
+            copy.execute(f"REPLACE INTO {table} VALUES ({', '.join('?' * len(row))})", row)
+    copy.execute("DELETE FROM changed WHERE rowid > ?", [logged])
+    copy.execute("RELEASE writing")

@@ -252,6 +252,8 @@ class Scheduler:
             self.failed(error)
             self.requests.fail_waiting(error)
             left = min(RETRY_INTERVAL, self.poll_time) - (self.node.clock.now() - began)
+            if self.database.is_full:
+                left = min(left, self.pruning.make_room())
         else:
             if self.node.clock.now() >= self.pruning.next_step:
                 self.pruning.step()

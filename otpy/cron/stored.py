@@ -33,6 +33,7 @@ from otpy.cron._machines.slots import REMOVED_REASON, own_key, split_key
 from otpy.cron._migrations import DEFINITIONS
 from otpy.cron.claims import Due, slot_id
 from otpy.cron.database import (
+    NO_LIMIT,
     insert_all,
     instant,
     micros,
@@ -128,6 +129,7 @@ class StoredTable:
     def get(self, names: Iterable[str]) -> dict[str, StoredRow]:
         """Return those of these entries that have a row, also if they were removed."""
         keys = [STORED + name for name in names]
+        self.turn.need(lambda past: past.entries(keys))
         rows = map(_row, select_all(self.made, f"{SELECT} WHERE name IN ({{}})", keys))
         return {row.name: row for row in rows}
 
@@ -186,6 +188,7 @@ class StoredTable:
 
     def names(self, match: str, after: str, most: int) -> list[str]:
         """Return the first names after ``after`` that contain ``match``, in the ledger's order."""
+        self.turn.need(lambda past: past.names(match, after, most))
         fits = f"AND REPLACE(REPLACE(name, '{STORED}', ''), ?, '') <> REPLACE(name, '{STORED}', '')"
         rows = self.made.rows(
             f"SELECT name FROM otpy_cron_entry WHERE name > ? AND change + 0 < 0 AND NOT {BETWEEN} "
@@ -200,7 +203,8 @@ class StoredTable:
     def count(self) -> int:
         """Return how many entries there are."""
         sql = f"SELECT COUNT(*) FROM otpy_cron_entry WHERE change < 0 AND NOT {BETWEEN}"
-        return int(self.made.rows(sql, *_bounds(REMOVED))[0][0])
+        absent = self.turn.need(lambda past: past.absent_entries()) or 0
+        return int(self.made.rows(sql, *_bounds(REMOVED))[0][0]) + absent
 
     # The changes that programs make. A repetition changes nothing.
 
@@ -223,6 +227,7 @@ class StoredTable:
                 replaced.append((self.turn.now, name))
                 revived += [(slot_id(first), name)] if first is not None else []
         self._skip("its entry got another schedule", replaced, "AND attempt = 0 AND at IS NOT NULL")
+        self.turn.need(lambda past: past.slots((name, slot) for slot, name in revived))
         update_all(
             self.made,
             "DELETE FROM otpy_cron_slot WHERE state = 'skipped' AND attempt = 0 AND slot = ? AND "
@@ -358,12 +363,12 @@ class StoredTable:
         """
         self.prune_definitions()
         before = self.turn.now - span(keep) - MICROS
-        rows = select_each(
-            self.made,
-            f"SELECT name, change FROM otpy_cron_entry WHERE {BETWEEN} LIMIT ?",
-            [(*_bounds(one, before), most) for one in (ENDED, REMOVED)],
-        )[:most]
+        bounds = [_bounds(one, before) for one in (ENDED, REMOVED)]
+        self.turn.need(lambda past: past.entries_between(bounds, most))
+        sql = f"SELECT name, change FROM otpy_cron_entry WHERE {BETWEEN} LIMIT ?"
+        rows = select_each(self.made, sql, [(*one, most) for one in bounds])[:most]
         ranges = {name.removeprefix(STORED): -change // SECONDS for name, change in rows}
+        self.turn.need(lambda past: past.latest(ranges, 1))
         recent = select_all(
             self.made,
             "SELECT DISTINCT name FROM otpy_cron_slot WHERE name IN ({}) AND "
@@ -375,6 +380,7 @@ class StoredTable:
             "UPDATE otpy_cron_entry SET change = ? WHERE name IN ({})",
             [(-_position(ranges.pop(name), self.turn.now), STORED + name) for (name,) in recent],
         )
+        self.turn.need(lambda past: past.latest(ranges, NO_LIMIT))
         delete = "DELETE FROM {} WHERE name IN ({{}})".format
         update_all(self.made, delete("otpy_cron_slot"), [(name,) for name in ranges])
         update_all(self.made, delete("otpy_cron_entry"), [(STORED + name,) for name in ranges])

@@ -2,8 +2,11 @@
 
 import logging
 import time
+from contextlib import closing
 
 import pytest
+
+from tests.election.servers import module_of
 
 
 @pytest.fixture
@@ -25,11 +28,20 @@ def postgres(tmp_path_factory):
     server.close()
 
 
+@pytest.fixture
+def redis(tmp_path):
+    """A Redis server."""
+    with closing(module_of("redis").Server(tmp_path)) as server:
+        yield server
+
+
 @pytest.fixture(params=["sqlite", "postgres"])
 def ledger(request, tmp_path):
     """The URL of an empty ledger."""
     if request.param == "sqlite":
         return f"sqlite:///{tmp_path}/cron.db"
+    if request.param == "redis":
+        return request.getfixturevalue("redis").url
     server = request.getfixturevalue("postgres")
     name = f"cron{time.monotonic_ns()}"
     server.sql(f"CREATE DATABASE {name}")

@@ -160,6 +160,8 @@ def test_entries_that_are_over_are_deleted_with_their_runs(
 ):
     def names(table):
         with database.transaction() as made:
+            database.need(lambda past: past.started(None, 10))
+            database.need(lambda past: past.entries(["@stored once", "@stored removed"]))
             rows = made.rows(f"SELECT name FROM otpy_cron_{table}")
         return sorted(name for (name,) in rows if not name.startswith("@crontab"))
 

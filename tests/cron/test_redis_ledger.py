@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from otpy import StoreError, StoreRefused, cron
+from otpy.cron._redis_scripts import KEPT_DELETIONS, KEYS, PAGE_ROWS
 from otpy.cron.ledger import Due, Ledger, instant
-from otpy.cron.redis import KEPT_DELETIONS, KEYS, PAGE_ROWS
 from otpy.cron.urls import open_database
 from otpy.testing import eventually
 from tests.cron.running import RARELY, database, ended, start  # noqa: F401 - fixtures

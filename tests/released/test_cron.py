@@ -12,7 +12,7 @@ import pytest
 from otpy import cron, process
 from otpy.cron import Cron
 from otpy.testing import eventually
-from tests.cron.ledgers import ledger, postgres  # noqa: F401 - fixtures
+from tests.cron.ledgers import ledger, postgres, redis  # noqa: F401 - fixtures
 from tests.released.members import home_of
 from tests.released.released import LATEST, SECOND
 
@@ -100,6 +100,7 @@ def refusals(node):
 
 
 @pytest.mark.usefixtures("node")
+@pytest.mark.parametrize("ledger", ["sqlite", "postgres", "redis"], indirect=True)
 def test_a_canary_shares_slots_and_stored_entries_and_leaves_no_schedule_behind(
     ledger,  # noqa: F811
     effects,
@@ -127,6 +128,7 @@ def test_a_canary_shares_slots_and_stored_entries_and_leaves_no_schedule_behind(
         assert cron.get("meanwhile", ledger=ledger).health == "no job"
         start_supervised(canary, id="again")
         eventually(lambda: effects.slots("meanwhile"), WAIT)
+        stop_supervised("again")
     assert "otpy 0.2" not in caplog.text
 
 

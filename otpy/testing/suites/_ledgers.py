@@ -222,6 +222,7 @@ class LedgerSuite:
         with ledger.turn() as turn:
             turn.add([Due("job", str(slot), instant(slot), reason="missed") for slot in range(5)])
         with ledger.turn() as turn:
+            assert len(turn.slots()) == 5
             turn.made.change("UPDATE otpy_cron_slot SET finished = at")
             assert turn.prune(1.0, 3) == 3
             assert turn.prune(1.0) == 1
