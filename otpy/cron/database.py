@@ -121,6 +121,10 @@ class Database(ABC):
         """
         return self.transaction()
 
+    def overwriting(self) -> AbstractContextManager[Transaction]:
+        """Return a ``turn`` that only stores whole rows, whatever these have held."""
+        return self.turn()
+
     def reading(self) -> AbstractContextManager[Transaction]:
         """Return a transaction that only reads, and keeps no other one waiting if it can."""
         return self.transaction()

@@ -520,7 +520,7 @@ def read_schedule(expression: str, zone: str | None) -> tuple[str, str | None]:
 
 def _with_zone_first(expression: str) -> str:
     """Turn a zone behind an expression into a prefix, which otpy 0.3 can read in the ledger."""
-    found = re.fullmatch(r"(?i)([^=]*[^\s=])\s+(UTC|[a-z]+/[a-z]\S*)", unquoted(expression))
+    found = re.fullmatch(r"(?i)([^=|]*[^\s=|])\s+(UTC|[a-z]+/[a-z]\S*)", unquoted(expression))
     return expression if found is None else f"CRON_TZ={found[2]} {found[1]}"
 
 

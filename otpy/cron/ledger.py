@@ -114,7 +114,7 @@ class ReadOnly:
     """A transaction that raises ``NeedsLock`` in place of each change."""
 
     def __init__(self, made: Transaction) -> None:
-        self.rows, self.connection = made.rows, made.connection
+        self.inner, self.rows, self.connection = made, made.rows, made.connection
 
     def write(self, sql: str, *values: Any) -> NoReturn:
         """Refuse a change."""
@@ -178,9 +178,10 @@ class Ledger:
             turn.is_complete = True
 
     @contextmanager
-    def write_only_turn(self) -> Generator["Turn", None, None]:
+    def write_only_turn(self, only_whole_rows: bool) -> Generator["Turn", None, None]:
         """Begin a turn that reads nothing, so that it holds the lock as briefly as possible."""
-        with self._noting_failure(), ExitStack() as held, self.database.turn() as made:
+        begin = self.database.overwriting if only_whole_rows else self.database.turn
+        with self._noting_failure(), ExitStack() as held, begin() as made:
             yield Turn(self, made, held)
         now = micros(self.database.now())
         self._note_contact(now)
@@ -297,6 +298,11 @@ class Turn:
     def until(self) -> int:
         """The time until which what this transaction claims or renews is held."""
         return self.now + span(self.ledger.claim_time)
+
+    def may_use(self, table: str) -> bool:
+        """Return whether a migration's table can be used. Checking the rights needs no lock."""
+        made = self.made.inner if isinstance(self.made, ReadOnly) else self.made
+        return self.ledger.database.may_use(made, table)
 
     def number(self, name: str) -> int:
         """Return one of the ``COUNTERS``, or 0 if the ledger does not have it."""

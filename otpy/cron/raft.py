@@ -10,10 +10,11 @@ import sqlite3
 from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
 from otpy import ra
-from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes, whole
+from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes, changes_since, whole
 from otpy.cron._raft_envelopes import Envelopes
 from otpy.cron.database import Database, check_format, stored_format
 from otpy.cron.row_copy import changed_rows, new_copy, no_tables_of_jobs, remove_rows, write_rows
@@ -81,6 +82,20 @@ class RaftDatabase(Database):
                 raise StoreError(f"{self._name}: {error}") from error
             raise
 
+    @contextmanager
+    def reading(self) -> Generator[SqliteTransaction, None, None]:
+        missed = None
+        if self._version >= 0 and not self.nodes:  # another node's release may lack this query
+            missed = self._query(partial(changes_since, self._version))
+        if missed is None:
+            with self.transaction() as made:
+                yield made
+            return
+        try:
+            yield SqliteTransaction(self._catch_up(missed))
+        except sqlite3.Error as error:
+            raise StoreError(f"{self._name}: {error}") from error
+
     def _begin(self) -> sqlite3.Connection:
         """Lock the ledger, and bring the copy up to date."""
         node = current().node
@@ -102,6 +117,9 @@ class RaftDatabase(Database):
                 pause_before_retry(LOCK_PAUSE)
         time, missed = answer
         self._clock, self._ahead = node.clock, time - node.clock.now()
+        return self._catch_up(missed)
+
+    def _catch_up(self, missed: list[Changes]) -> sqlite3.Connection:
         copy = self._connected()
         for changes in missed:
             write_rows(copy, self._envelopes.unwrap(changes))
@@ -114,10 +132,7 @@ class RaftDatabase(Database):
         If the copy has the rows ``copied``, only the difference is written. That is quick enough to
         catch up with busy nodes.
         """
-        with store_errors(self.cluster):
-            version, rows = ra.consistent_query(
-                self._server, whole, timeout=self.request_timeout
-            ).value
+        version, rows = self._query(whole)
         copy, self._version = self._connected(), -1
         if copied is None:
             remove_rows(copy)
@@ -133,6 +148,10 @@ class RaftDatabase(Database):
         if self._copy is None:
             self._copy = new_copy()
         return self._copy
+
+    def _query(self, function: Any) -> Any:
+        with store_errors(self.cluster):
+            return ra.consistent_query(self._server, function, timeout=self.request_timeout).value
 
     def _command(self, what: str, value: Any) -> Any:
         try:

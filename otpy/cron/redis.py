@@ -27,7 +27,8 @@ from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError
 
 LOG = logger("otpy.cron")
-LOCK_PAUSE = 0.005  # seconds between two attempts to get the lock
+LOCK_PAUSE = 0.005  # seconds between two attempts to get the lock, at first
+ATTEMPTS_WITHOUT_LOCK = 4  # of ``overwriting``
 SOLE, ENDED, FAILED, OVER, NAMED = KEYS[-5:]
 ENTRY, SLOT = "otpy_cron_entry", "otpy_cron_slot"
 STARTED, FINISHED, CHANGE = 8, 9, 5  # columns
@@ -51,9 +52,11 @@ class RedisDatabase(Database):
         self._is_checked = False
 
     def open(self) -> None:
-        with self.transaction() as made:
-            check_format(stored_format(made))
-            made.write(STATE_FORMAT)
+        with self.reading() as made:
+            check_format(version := stored_format(made))
+        if not version:
+            with self.transaction() as made:
+                made.write(STATE_FORMAT)
         if not self._is_checked:
             for risk in self._risks():
                 where = self._primary.where
@@ -81,9 +84,7 @@ class RedisDatabase(Database):
     def transaction(self, exclusive: bool = True) -> Generator[SqliteTransaction, None, None]:
         if not exclusive:
             raise row_copy.no_tables_of_jobs("Redis")
-        # With a new name, a late commit of the transaction before cannot pass for one of this.
-        who = f"{self._name} {secrets.token_hex(8)}"
-        with self._in_copy(who) as copy:
+        with self._in_copy(who := self._new_name()) as copy:
             try:
                 yield SqliteTransaction(copy)
                 changes = row_copy.changed_rows(copy)
@@ -93,6 +94,21 @@ class RedisDatabase(Database):
                 raise
             copy.rollback()  # it may have fetched history
             self._commit(copy, who, changes)
+
+    @contextmanager
+    def overwriting(self) -> Generator[SqliteTransaction, None, None]:
+        with self._in_copy("") as copy:
+            yield SqliteTransaction(copy)
+            changes = row_copy.changed_rows(copy)
+        # A commit without a name succeeds while nobody has the lock. The copy gets its rows later.
+        if all(isinstance(self._send("", changes), str) for _ in range(ATTEMPTS_WITHOUT_LOCK)):
+            with self._in_copy(who := self._new_name()) as copy:
+                copy.rollback()
+                self._commit(copy, who, changes)
+
+    def _new_name(self) -> str:
+        """Name a transaction, so that a late commit of the one before cannot pass for its own."""
+        return f"{self._name} {secrets.token_hex(8)}"
 
     @contextmanager
     def reading(self) -> Generator[SqliteTransaction, None, None]:
@@ -143,11 +159,14 @@ class RedisDatabase(Database):
                 if time.monotonic() > locked_since + LOCK_TIME + self.request_timeout:
                     where = self._primary.where
                     raise StoreError(f"{where}: other nodes keep the ledger locked")
-                time.sleep(LOCK_PAUSE)
+                time.sleep(LOCK_PAUSE + (time.monotonic() - locked_since) / 20)
+
+    def _send(self, who: str, changes: Changes) -> Any:
+        texts = [_json(one) if one else "" for change in changes.items() for one in change]
+        return self._ask("EVAL", COMMIT, len(KEYS), *KEYS, who, *texts)
 
     def _commit(self, copy: sqlite3.Connection, who: str, changes: Changes) -> None:
-        texts = [_json(one) if one else "" for change in changes.items() for one in change]
-        outcome = self._ask("EVAL", COMMIT, len(KEYS), *KEYS, who, *texts)
+        outcome = self._send(who, changes)
         self.is_full = outcome == "full"
         if isinstance(outcome, str):
             raise StoreError(f"{self._primary.where}: {FULL if self.is_full else LOST}")

@@ -405,7 +405,7 @@ class Scheduler:
             self.forget()
             return None
         if self.deployment.has_joined and (agenda.renews or self.roster.must_speak):
-            with self.ledger.write_only_turn() as renewal:
+            with self.ledger.write_only_turn(only_whole_rows=not agenda.claims) as renewal:
                 self.roster.stay(renewal)
                 renewal.renew(agenda.claims)
         return turn, verdicts

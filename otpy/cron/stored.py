@@ -24,7 +24,6 @@ import hashlib
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
-from functools import partial
 from itertools import pairwise
 from typing import Any
 
@@ -122,7 +121,6 @@ class StoredTable:
         self.turn = turn
         self.made = turn.made
         self.now = instant(turn.now)
-        self._has_definitions = partial(turn.ledger.database.may_use, turn.made, DEFINITIONS)
 
     # Reading.
 
@@ -140,7 +138,7 @@ class StoredTable:
         found = {key: entries[name] for key, (name, _) in parts.items() if name in entries}
         own = {key: parts[key] for key in found if parts[key][1] and not found[key].is_removed}
         found = {key: row for key, row in found.items() if key not in own}
-        if own and self._has_definitions():
+        if own and self.turn.may_use(DEFINITIONS):
             sql = f"SELECT name, slot, job, definition FROM {DEFINITIONS} WHERE {BY_KEY}"
             for name, slot, job, text in select_each(self.made, sql, [*own.values()]):
                 found[own_key(name, slot)] = replace(entries[name], job=job, text=text)
@@ -261,7 +259,7 @@ class StoredTable:
                     taken.setdefault(name, at)
         which = "WHERE slot = ? AND name IN ({})"
         update_all(self.made, f"UPDATE otpy_cron_slot SET kept = {REPLACED} {which}", marked)
-        if marked and self._has_definitions():
+        if marked and self.turn.may_use(DEFINITIONS):
             update_all(self.made, f"DELETE FROM {DEFINITIONS} {which}", marked)
             insert_all(self.made, f"INSERT INTO {DEFINITIONS} VALUES {{}}", saved)
         times = [(name, instant(at)) for name, at in taken.items() if at is not None]
@@ -350,7 +348,7 @@ class StoredTable:
 
     def prune_definitions(self) -> None:
         """Delete the definitions of the slots that have ended."""
-        if self._has_definitions():
+        if self.turn.may_use(DEFINITIONS):
             self.made.write(
                 f"DELETE FROM {DEFINITIONS} WHERE NOT EXISTS (SELECT 1 FROM otpy_cron_slot WHERE "
                 f"name = {DEFINITIONS}.name AND slot = {DEFINITIONS}.slot AND {OPEN})"

@@ -211,7 +211,7 @@ class StoredEntries:
 
     def review(self, turn: Turn, roster: Roster) -> None:
         """Have the due times read again. Update the problems, if entries or nodes have changed."""
-        if self._has_dropped_definitions:
+        if self._has_dropped_definitions and (turn.may_write or roster.goes_first(turn.now)):
             StoredTable(turn).prune_definitions()
             self._has_dropped_definitions = False
         state = turn.number(COUNTER), turn.number("nodes")

@@ -114,6 +114,9 @@ class UnknownDatabase(Database):
     def transaction(self, exclusive: bool = True) -> AbstractContextManager[Transaction]:
         return self._known().transaction(exclusive)
 
+    def migration_scripts(self) -> list[str]:
+        return self._known().migration_scripts()
+
     def now(self) -> datetime:
         return self._known().now()
 

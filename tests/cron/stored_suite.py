@@ -1,10 +1,12 @@
 """The tests of stored entries, which the test file of each ledger imports."""
 
+from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
-from otpy import aio, cron, gen_server, process
+from otpy import StoreError, aio, cron, gen_server, process
 from otpy.cron import Cron
+from otpy.cron.ledger import Ledger
 from otpy.testing import assert_receive, eventually
 from otpy.tools.cli import main
 from tests.cron.running import RARELY, ended
@@ -179,3 +181,15 @@ def test_entries_that_are_over_are_deleted_with_their_runs(
     start(jobs=jobs(), keep=0.0)
     eventually(lambda: names("entry") == ["@stored stays"])
     assert names("slot") == ["stays"]
+
+
+def test_a_poll_and_a_question_do_not_wait_for_the_lock(database):
+    with closing(database.again()) as other:
+        other.open()
+        ledger = Ledger(other)
+        with Ledger(database).write_only_turn(only_whole_rows=True) as turn:
+            turn.set_number("stored", 7)
+        with suppress(StoreError), Ledger(database).turn() as turn:  # a stall may cost the lock
+            turn.set_number("stored", 8)
+            found = ledger.idle_counters(1.0)["stored"], ledger.rows()
+        assert found == (7, [])

@@ -19,7 +19,7 @@ def steps(monkeypatch):
     counts = Counter()
 
     def counted(name, method):
-        return lambda *args: (counts.update([name]), method(*args))[1]
+        return lambda *args, **options: (counts.update([name]), method(*args, **options))[1]
 
     for name in ("idle_counters", "read_only_turn", "write_only_turn", "turn"):
         monkeypatch.setattr(Ledger, name, counted(name, getattr(Ledger, name)))

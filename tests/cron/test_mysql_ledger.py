@@ -12,6 +12,7 @@ from otpy.cron.urls import open_database
 from otpy.testing import Proxy, assert_receive, eventually
 from tests.cron.running import RARELY, database, ended, start  # noqa: F401 - fixtures
 from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger
+    test_a_poll_and_a_question_do_not_wait_for_the_lock,
     test_a_program_without_cron_adds_entries_and_reads_their_runs,
     test_a_slot_keeps_its_definition_through_a_restart,
     test_a_stored_entry_is_paused_replaced_and_removed,

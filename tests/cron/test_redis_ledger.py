@@ -13,6 +13,7 @@ from otpy.cron.urls import open_database
 from otpy.testing import eventually
 from tests.cron.running import RARELY, database, ended, start  # noqa: F401 - fixtures
 from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger
+    test_a_poll_and_a_question_do_not_wait_for_the_lock,
     test_a_program_without_cron_adds_entries_and_reads_their_runs,
     test_a_slot_keeps_its_definition_through_a_restart,
     test_a_stored_entry_is_paused_replaced_and_removed,
@@ -141,3 +142,15 @@ def test_a_ledger_of_format_1_and_one_of_a_later_format(server, opened):
     server.ask("HSET", KEYS[3], "format", 2)
     with pytest.raises(StoreRefused, match="a later version of otpy"):
         opened().open()
+
+
+@pytest.mark.parametrize("holder", ["", "frozen"])
+def test_a_sign_of_life_takes_the_lock_only_from_another_holder(server, opened, holder):
+    copy, other = opened(), opened()
+    copy.open()
+    server.ask("HSET", KEYS[3], "holder", holder, "until", 1)
+    with copy.overwriting() as made:
+        made.write("INSERT INTO otpy_cron_node VALUES ('me', 5, NULL)")
+    assert (int(server.ask("HGET", KEYS[3], "until")) > 1) == bool(holder)
+    for one in (copy, other):
+        assert one.read("SELECT * FROM otpy_cron_node") == [("me", 5, None)]

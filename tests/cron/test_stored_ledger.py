@@ -4,6 +4,7 @@ import pytest
 
 from tests.cron.running import database, start  # noqa: F401 - fixtures
 from tests.cron.stored_suite import (  # noqa: F401 - pytest finds them here
+    test_a_poll_and_a_question_do_not_wait_for_the_lock,
     test_a_program_without_cron_adds_entries_and_reads_their_runs,
     test_a_slot_keeps_its_definition_through_a_restart,
     test_a_stored_entry_is_paused_replaced_and_removed,

@@ -55,11 +55,10 @@ class RaftLedger(Machine[Tables]):
                 # that the cluster has lost.
                 if meta.term > max(LEAP, state.version):
                     state.version, state.recent = meta.term, []
-                missed = state.version - version
-                if not 0 <= missed <= len(state.recent):
+                if (missed := changes_since(version, state)) is None:
                     return state, "behind"
                 state.holder, state.until = who, meta.time + LOCK_TIME
-                return state, (meta.time, state.recent[len(state.recent) - missed :])
+                return state, (meta.time, missed)
             case ("commit", who, changes):
                 if state.holder != who:
                     return state, "lost"
@@ -80,6 +79,12 @@ def merge(rows: dict[Key, tuple[Any, ...]], changes: Changes) -> None:
             rows.pop(key, None)
         else:
             rows[key] = row
+
+
+def changes_since(version: int, state: Tables) -> list[Changes] | None:
+    """Return the changes after a version, or None if they are not kept any more."""
+    missed = state.version - version
+    return state.recent[len(state.recent) - missed :] if 0 <= missed <= len(state.recent) else None
 
 
 def whole(state: Tables) -> tuple[int, Changes]:
