@@ -153,6 +153,7 @@ if TYPE_CHECKING:
     from otpy import task_supervisor as task_supervisor
     from otpy import telemetry as telemetry
     from otpy import timer as timer
+    from otpy import wsgi as wsgi
     from otpy._pykka import pykka_child as pykka_child
     from otpy.agent import Agent as Agent
     from otpy.application import Application as Application
@@ -456,6 +457,7 @@ __all__ = [
     "task_supervisor",
     "telemetry",
     "timer",
+    "wsgi",
 ]
 
 

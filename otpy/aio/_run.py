@@ -18,6 +18,7 @@ from otpy.runtime._default import check_node, surrounding_node
 from otpy.runtime.arguments import check_function
 from otpy.runtime.node import Node
 from otpy.runtime.offload import as_own_process, offload
+from otpy.runtime.reports import warn_of_children
 from otpy.runtime.tasks import TaskProcess, become_process, reason_after, run_sync, task_process
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
@@ -87,8 +88,11 @@ async def attached(node: Node | None = None) -> AsyncGenerator[Pid, None]:
     ``node`` defaults to the node of the surrounding process, task or event loop, else to the
     default node. A task that is a process already stays that process.
     """
+    before = own_process()
     async with process(node) as me:
         yield me.pid
+        if me is not before:
+            warn_of_children(me)
 
 
 def persistent_process(node: Node | None = None) -> TaskProcess:

@@ -240,7 +240,7 @@ class _Tree:
                 try:
                     top_supervisor = await begun
                     try:
-                        async with _handing_over(node, top_supervisor, budget):
+                        async with _handing_over(node, top_supervisor, budget, Successors(node)):
                             yield node
                     finally:
                         keeper.cancel()
@@ -299,7 +299,7 @@ async def _process_of(node: Node) -> AsyncGenerator[None, None]:
 
 @asynccontextmanager
 async def _handing_over(
-    node: Node, top_supervisor: Pid, budget: _Budget
+    node: Node, top_supervisor: Pid, budget: _Budget, successors: Successors
 ) -> AsyncGenerator[None, None]:
     """Hand the names of the cluster over to workers that stay or come, and take over none.
 
@@ -310,7 +310,6 @@ async def _handing_over(
         yield
         return
     stops = asyncio.Event()
-    successors = Successors(node)
 
     async def leave() -> None:
         await stops.wait()

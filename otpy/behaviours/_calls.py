@@ -17,6 +17,8 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import NOPROC, is_word, same_reason
 from otpy.terms.signals import CancelCallSignal
 
+SLOW_INIT = 1.0  # seconds of an ``init`` after which the views of a web worker do not wait for it
+
 
 def timed_out(
     me: Process, dest: Pid | At, server: Any, request: Any, timeout: float | None
@@ -69,9 +71,21 @@ def resolve(
         found = me.node.names.whereis(server.name)
     else:
         found = where(me, server)
-    if found is None:
-        raise unsent(NOPROC, server, request, timeout, wait)
+    outage = me.node.outage
+    if found is None or (outage and _keeps_view_waiting(me, found)):
+        error = unsent(NOPROC, server, request, timeout, wait)
+        if outage:
+            error.add_note(outage)
+        raise error
     return found
+
+
+def _keeps_view_waiting(me: Process, server: Pid) -> bool:
+    """Return whether a thread or task from outside otpy calls a server that hangs in ``init``."""
+    proc = me.node.procs.get(server)
+    if proc is None or me.ancestors or getattr(proc.server, "starter", None) is None:
+        return False
+    return me.node.clock.now() - proc.born > SLOW_INIT
 
 
 def system(

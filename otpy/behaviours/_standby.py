@@ -125,7 +125,7 @@ def service_of(proc: Process, name: Any) -> tuple[Any, Any]:
     if isinstance(name, Global):
         service = proc.node.name_services.get("global")
         if service is None:
-            raise not_distributed(name, proc.node.name)
+            raise not_distributed(name, proc.node)
         if name.quorum is None:
             return service, name.name
         return service.leased(name.quorum), name.name

@@ -18,6 +18,7 @@ from otpy.runtime.process_state import Process
 from otpy.runtime.reports import function_name, initial_call, name_of
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
+from otpy.terms.signals import From
 from otpy.terms.texts import shown
 
 LOG = logger("otpy.supervisor")
@@ -114,6 +115,16 @@ def shown_process(proc: Process) -> str:
 def code_of(proc: Process) -> str:
     """Return the class or function of a process. ``Mailer.init`` would read as where it hangs."""
     return str(initial_call(proc)).removesuffix(".init")
+
+
+def in_init(node: Node) -> list[Process]:
+    """Return the processes that still run their ``init``, without supervisors that wait for one."""
+    starters = {
+        proc: starter.pid
+        for proc in list(node.procs.values())
+        if isinstance(starter := getattr(proc.server, "starter", None), From)
+    }
+    return [proc for proc in starters if proc.pid not in starters.values()]
 
 
 def awaited(node: Node, supervisor: Pid) -> Process | None:

@@ -1,6 +1,7 @@
 """Starting a node with its mesh and its global names."""
 
 import errno
+import os
 import threading
 import time
 from collections.abc import Iterable, Sequence
@@ -166,8 +167,7 @@ def start_node(
     return node
 
 
-def open_node(name: str, options: NodeOptions) -> Node:
-    """Start a node as ``start_node`` does, but leave it "starting": its tree is yet to start."""
+def _new_node(name: str, options: NodeOptions) -> Node:
     node = Node(
         name,
         orphan_grace=options.orphan_grace,
@@ -176,6 +176,12 @@ def open_node(name: str, options: NodeOptions) -> Node:
         switch_interval=options.switch_interval,
     )
     node.readiness.hold()
+    return node
+
+
+def open_node(name: str, options: NodeOptions) -> Node:
+    """Start a node as ``start_node`` does, but leave it "starting": its tree is yet to start."""
+    node = _new_node(name, options)
     options = options.checked(name)
     folder = checked_folder(options.state_dir)
     try:
@@ -186,6 +192,13 @@ def open_node(name: str, options: NodeOptions) -> Node:
             raise NodeError(f"{name} cannot start: {error}; raise the limit (ulimit -n)") from error
         raise
     return node
+
+
+def local_node(why: str, options: NodeOptions) -> Node:
+    """Open a node that refuses all that needs a cluster. Its name is unique among all hosts."""
+    node = _new_node(f"local-{os.getpid()}-{os.urandom(4).hex()}@nohost", options)
+    node.why_local = why
+    return node.start()
 
 
 def start_global_names(node: Node, mesh: Mesh, options: NodeOptions, folder: Folder | None) -> None:

@@ -102,6 +102,10 @@ class Requests:
     def _answer(self, request: Any, from_: From) -> Any:
         if not may_await(current().node, from_):
             return OtpyError("the request was not carried out, because its caller has given up")
+        return self.carry_out(request)
+
+    def carry_out(self, request: Any) -> Any:
+        """Return the answer to a request, or its error. This needs no process."""
         if not self._is_request(request):
             return BadArgument(f"cron has no request {shown(request)}")
         try:

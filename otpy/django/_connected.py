@@ -2,14 +2,11 @@
 
 from collections.abc import Generator
 from contextlib import contextmanager
-from typing import Any
 
-from django.apps import apps
-
-from otpy import asgi
 from otpy.django._settings import is_testing, read_settings
 from otpy.runtime._current import current_or_none
 from otpy.terms.names import NO_NODE
+from otpy.wsgi._worker import WORKER
 
 
 @contextmanager
@@ -23,12 +20,10 @@ def connected() -> Generator[None, None, None]:
 
     The node runs no children. In a worker, a job or a test, which have a node, this does nothing.
     """
-    config: Any = apps.get_app_config("otpy")
-    caller = current_or_none()
+    caller, settings = current_or_none(), read_settings()
     is_in_cluster = caller is not None and caller.node.name != NO_NODE
-    if is_in_cluster or config.worker.has_node or is_testing():
+    if is_in_cluster or WORKER.host is not None or is_testing() or not settings.node:
         yield
         return
-    options: dict[str, Any] = read_settings().node | {"port": 0}  # the port belongs to a worker
-    with asgi.worker_node(**options)() as node, node.attached():
+    with settings.start_node(port=0) as node, node.attached():  # the port belongs to a worker
         yield

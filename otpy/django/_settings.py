@@ -10,24 +10,33 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
+from otpy.asgi import worker_node
 from otpy.distribution.directory import directory_of
+from otpy.runtime.node import Node
 from otpy.supervisor import Supervisor
 from otpy.terms.texts import shown
 from otpy.terms.values import in_seconds, is_list, is_mapping, is_seconds, is_tuple
+from otpy.wsgi._tree import SHUTDOWN, START_WAIT
 
-DEFAULTS = {"CHILDREN": None, "IN_WORKERS": True, "NODE": "web", "SHUTDOWN": 25.0}
+TIMES = {"START_WAIT": START_WAIT, "SHUTDOWN": SHUTDOWN}
+DEFAULTS = {"CHILDREN": None, "IN_WORKERS": True, "NODE": "web", **TIMES}
 EXAMPLE = 'OTPY = {"CHILDREN": "shop.jobs.children"}'
 TREES = "a list of children, a Supervisor class, or a function that returns one of these"
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The checked setting. ``node`` has the arguments of ``worker_node``."""
+    """The checked setting. ``node`` has the arguments of ``worker_node``, or is empty."""
 
     children: Any
     in_workers: bool
     node: dict[str, Any]
+    start_wait: float
     shutdown: float
+
+    def start_node(self, **changes: Any) -> Node:
+        """Start a node in the cluster of the workers."""
+        return worker_node(**self.node | changes)()
 
     def imported(self) -> Any:
         """Return what ``CHILDREN`` names. Raises ``ImproperlyConfigured``."""
@@ -65,11 +74,15 @@ def read_settings() -> Settings:
         if key not in DEFAULTS:
             near = get_close_matches(str(key).upper(), DEFAULTS, 1) or DEFAULTS
             raise ImproperlyConfigured(f"OTPY has the key {key!r}; expected {', '.join(near)}")
-    children, in_workers, node, shutdown = (given.get(*pair) for pair in DEFAULTS.items())
-    if not is_seconds(shutdown := in_seconds(shutdown)):
-        raise ImproperlyConfigured(f'OTPY["SHUTDOWN"] is {shown(shutdown)}; expected seconds')
+    children, in_workers, node, *times = (given.get(*pair) for pair in DEFAULTS.items())
+    seconds: list[Any] = [in_seconds(one) for one in times]
+    for key, value in zip(TIMES, seconds, strict=True):
+        if not is_seconds(value):
+            raise ImproperlyConfigured(f'OTPY["{key}"] is {shown(value)}; expected seconds')
     if not isinstance(in_workers, bool):
         raise ImproperlyConfigured(f'OTPY["IN_WORKERS"] is {shown(in_workers)}; expected a bool')
+    if node is None:
+        return Settings(children, in_workers, {}, *seconds)
     if isinstance(node, str):
         node = {"name": node}
     if not is_mapping(node):
@@ -78,7 +91,7 @@ def read_settings() -> Settings:
             "the arguments of asgi.worker_node"
         )
     defaults = {"name": DEFAULTS["NODE"], "directory": directory_of(os.environ)}
-    return Settings(children, in_workers, {**defaults, **node}, shutdown)
+    return Settings(children, in_workers, {**defaults, **node}, *seconds)
 
 
 def is_testing() -> bool:

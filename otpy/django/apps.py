@@ -2,7 +2,7 @@
 
 import json
 import os
-from typing import Any, NoReturn
+from typing import NoReturn
 
 from django.apps import AppConfig, apps
 from django.conf import settings
@@ -17,7 +17,7 @@ from otpy.django._framework import Django
 from otpy.django._ledger import empty_stores
 from otpy.django._rollback import RollbackLedgers
 from otpy.django._settings import is_testing, read_settings
-from otpy.django._workers import Worker
+from otpy.django._workers import prepare_worker
 from otpy.runtime.framework import JOINED
 
 # The names of the test databases, for isolated servers and jobs, which read the settings anew.
@@ -37,7 +37,6 @@ class OtpyConfig(AppConfig):
         for alias, name in _test_databases().items():
             if alias in connections:
                 connections[alias].settings_dict["NAME"] = name
-        self.worker = Worker()
         self.rollback_ledgers = RollbackLedgers()
         JOINED.framework = Django()
         checks.register(check_children)
@@ -50,8 +49,7 @@ class OtpyConfig(AppConfig):
 @sync_and_async_middleware
 def application_loaded(_get_response: object) -> NoReturn:
     """Notice that the application is loaded. This middleware takes no part in requests."""
-    config: Any = apps.get_app_config(OtpyConfig.label)
-    config.worker.application_loaded()
+    prepare_worker()
     raise MiddlewareNotUsed
 
 

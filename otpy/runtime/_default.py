@@ -2,6 +2,7 @@
 
 import sys
 import threading
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from otpy.runtime._current import TASK_PROCESS, THREAD, current_or_none, running_task
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
 _lock = threading.RLock()
 _node: Node | None = None
 _borrowed: Node | None = None  # the default node, as long as only ``borrowed_node`` has returned it
+_provider: Callable[[], Node] = Node  # of the default node, when there is none
 
 
 class _Guard:
@@ -52,8 +54,7 @@ def default_node() -> Node:
             or _node.state == "stopped"
             or (_node is _borrowed and _node.is_forked_child)
         ):
-            _node = Node()
-            _node.start()
+            _node = _provider().start()
         _borrowed = None
         return _node
 
@@ -104,6 +105,13 @@ def set_default_node(node: Node | None) -> None:
     global _node
     with _lock:
         _node = node
+
+
+def provide_default_node(provider: Callable[[], Node]) -> None:
+    """Remove the default node, and have the next use of it call ``provider``."""
+    global _node, _provider
+    with _lock:
+        _node, _provider = None, provider
 
 
 def implicit_process() -> "Process":

@@ -11,7 +11,7 @@ from otpy.runtime._current import THREAD, may_wait
 from otpy.runtime.offload import wait_until
 from otpy.runtime.ports import Congested, NodeType
 from otpy.runtime.process_state import NodeGone, Process
-from otpy.terms.errors import Busy
+from otpy.terms.errors import Busy, NotDistributed
 from otpy.terms.messages import NodeDown, NodeUp
 from otpy.terms.pid import Creation, Pid
 
@@ -292,6 +292,8 @@ class Connections:
 
         Each session is announced with a ``SessionUp``.
         """
+        if why := self.node.why_local:  # each worker would take itself for the whole cluster
+            raise NotDistributed(f"this needs a cluster, and {self.node.name} is in none: {why}")
         self.session_readers[proc.pid] = None
         self.watchers[proc.pid] = {"visible": 1}
         up = self.sessions.up

@@ -15,6 +15,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
+    from otpy.runtime.node import Node
     from otpy.runtime.process_state import Process
 
 
@@ -88,7 +89,7 @@ def where(me: "Process", dest: Any) -> Pid | None:
     if isinstance(dest, Global):
         service = me.node.name_services.get("global")
         if service is None:
-            raise not_distributed(dest, me.node.name)
+            raise not_distributed(dest, me.node)
         found: Pid | None = service.whereis_name(dest.name)
         return found
     if isinstance(dest, Via):
@@ -131,10 +132,13 @@ def registered() -> list[str]:
     return sorted(current().node.names.table)
 
 
-def not_distributed(name: Global, node: str) -> NotDistributed:
+def not_distributed(name: Global, node: "Node") -> NotDistributed:
     """Return the error for the use of a ``Global`` name on a node that is in no cluster."""
+    needs = f"{shown(name)} needs a node of a cluster, and {node.name} is in none"
+    if node.why_local:
+        return NotDistributed(f"{needs}: {node.why_local}")
     return NotDistributed(
-        f"{shown(name)} needs a node of a cluster, and {node} is in none. For the workers of a web "
+        f"{needs}. For the workers of a web "
         'server use asgi.lifespan(..., node="web"), and a server that runs the lifespan, which '
         "Daphne does not. In a command of Django run this in 'with otpy.django.connected():'; "
         "elsewhere in 'with node.attached():', after node = start_node(\"NAME@HOST\")"

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from otpy.runtime._current import THREAD, forked_from, running_loop
 from otpy.runtime._deadline import Deadline
 from otpy.runtime._deadlocks import Deadlocks
+from otpy.runtime._patched import why_no_threads
 from otpy.runtime._stalls import Stalls
 from otpy.runtime.arguments import LONGEST_WAIT, check_number, check_seconds
 from otpy.runtime.connections import Connections
@@ -33,6 +34,7 @@ from otpy.runtime.ports import (
 from otpy.runtime.problems import Problems
 from otpy.runtime.process_state import BehaviourLoop, Process
 from otpy.runtime.readiness import Readiness
+from otpy.runtime.reports import warn_of_children
 from otpy.runtime.resources import ResourceTable
 from otpy.runtime.scheduler import GreenProcess, Scheduler, SimulatedThreadProcess
 from otpy.runtime.stopping import After, Before, Stopping
@@ -143,6 +145,9 @@ class Node:
         self.questions: dict[str, Callable[..., dict[str, Any]]] = {}  # of inspection, by name
         self.details: dict[str, Callable[[Process], Any]] = {}  # for inspecting a process, by key
         self.router: Router | None = None
+        self.why_local: str | None = None  # set if it stands in for a node of a cluster
+        self.outage: str | None = None  # in a web worker: why the tree does not run
+        self.is_of_test = False
         self.connections = Connections(self)
         # Users read these two tables as ``node.peers`` and ``node.hidden``.
         self.peers, self.hidden = self.connections.peers, self.connections.hidden
@@ -210,6 +215,8 @@ class Node:
                 raise NodeStopped(f"{self.name} was stopped; make a new Node")
             if self.state != "new":
                 return False
+            if not self.simulated and (refusal := why_no_threads()):
+                raise NodeError(refusal)
             self.state = "running"
             set_switch_interval(self.switch_interval)
             self.kernel.begin()
@@ -467,7 +474,8 @@ class Node:
         """Make the current thread a process of this node while the block runs; yield its pid.
 
         In a coroutine use ``async with aio.attached(node)``. It makes only the current task a
-        process, which a coroutine must be in order to receive.
+        process, which a coroutine must be in order to receive. A tree that is linked to the
+        process ends with the block; that is logged unless the node stops, too.
         """
         self.check()
         before = THREAD.proc
@@ -478,6 +486,7 @@ class Node:
         finally:
             THREAD.proc = before if not self.is_forked_child else None
             if not self.is_forked_child:
+                warn_of_children(proc)
                 proc.end("normal")
 
     def implicit(self) -> ThreadProcess:

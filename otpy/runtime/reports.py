@@ -31,6 +31,11 @@ MAX_NEIGHBOURS = 15  # as in OTP
 MAX_TEXT = 2_000  # characters of a state, a message or a dictionary in a report
 MAX_PICKLED_BYTES = 65_536  # bytes of a value that is pickled with its report
 MAX_EVENT_TEXT = 500  # characters of a string in a telemetry event
+STOP_WAIT = 0.5  # seconds after an ``attached`` block in which a stop of the node belongs to it
+ENDED_WITH_BLOCK = (
+    "%s: the end of an attached() block has stopped %s, which it had started with a link. Keep "
+    "the block open, or use wsgi.Lifespan in a web worker"
+)
 
 
 class Report(dict[str, Any]):
@@ -352,3 +357,20 @@ def outcome(proc: "Process", error: BaseException | None) -> Any:
         except ProcessExit:
             pass  # the process was ended while it waited for its report to be logged
     return reason
+
+
+def warn_of_children(parent: "Process") -> None:
+    """Log the servers that end with an ``attached`` block, unless the node stops right after it."""
+    node = parent.node
+    children = [
+        shown(name_of(proc) or proc.pid)
+        for proc in map(node.procs.get, list(parent.links or ()))
+        if proc and proc.trap_exit and getattr(proc.server, "parent", None) == parent.pid
+    ]
+
+    def warn() -> None:
+        if node.readiness.phase != "stopping":
+            logger("otpy.node").warning(ENDED_WITH_BLOCK, node.name, ", ".join(children))
+
+    if children and not node.simulated:
+        node.timers.arm(node.clock.now() + STOP_WAIT, node.new_ref(), None, action=warn)

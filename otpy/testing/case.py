@@ -180,6 +180,7 @@ class Case:
         self.leaves_processes = leaves_processes
         self.threads = Threads()
         self.node = _start_node(options)
+        self.node.is_of_test = True
         set_default_node(self.node)
         self.processes = Processes(self.node)
         self._before = THREAD.proc

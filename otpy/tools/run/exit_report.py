@@ -4,13 +4,12 @@ import logging
 from typing import Any
 
 from otpy.behaviours._children import AWAITED_CANDIDATE
-from otpy.behaviours._stop_limits import awaited, shown_child, shown_process
+from otpy.behaviours._stop_limits import awaited, in_init, shown_child, shown_process
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import initial_call, name_of, shown_reason
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILLED, SHUTDOWN, Crash, is_shutdown, is_word, start_failure
-from otpy.terms.signals import From
 from otpy.terms.texts import shown, text_of, type_name
 
 MAX_TEXT = 500  # characters of a reason
@@ -73,13 +72,8 @@ def shown_error(error: BaseException) -> str:
 
 
 def beginners(node: Node) -> list[Process]:
-    """Return the processes that still run their ``init``, without supervisors that wait for one."""
-    starters = {
-        proc: starter.pid
-        for proc in list(node.procs.values())
-        if isinstance(starter := getattr(proc.server, "starter", None), From)
-    }
-    return [_or_its_task(proc) for proc in starters if proc.pid not in starters.values()]
+    """Return the processes that hold up the start of a tree."""
+    return [_or_its_task(proc) for proc in in_init(node)]
 
 
 def _or_its_task(proc: Process) -> Process:

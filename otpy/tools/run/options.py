@@ -514,7 +514,7 @@ def node_arguments(options: Options, beam: OtherNodes | None = None) -> tuple[st
         found = [LocalDirectory(options.directory), *others]
     alone = not found and options.nodes == 1 and options.min_nodes <= 1 and _runs_alone()
     completed = {
-        "cookie": cookie_of(os.environ) or (_own_cookie() if alone else users_cookie()),
+        "cookie": cookie_of(os.environ) or (_own_cookie() if alone else _shared_cookie(options)),
         "port": port or 0,
         "directory": None,
         "discovery": [] if alone else found or None,
@@ -541,6 +541,18 @@ def _runs_alone() -> bool:
         )
         return True
     return False
+
+
+def _shared_cookie(options: Options) -> str | None:
+    """Return the user's cookie; None if there is none, and no option asks for a cluster."""
+    try:
+        return users_cookie()
+    except BadArgument as error:
+        asking = ("name", "host", "port", "discovery", "directory", "state_dir", "beam")
+        if any(map(vars(options).get, asking)) or max(options.nodes, options.min_nodes) > 1:
+            raise
+        LOG.warning("this node is in no cluster, and `otpy ls` does not find it: %s", error)
+        return None
 
 
 def _own_cookie() -> str:

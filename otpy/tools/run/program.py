@@ -18,7 +18,7 @@ from otpy.behaviours._stop_limits import awaited, shown_process
 from otpy.behaviours._withdrawal import withdraw
 from otpy.cluster.options import NodeOptions
 from otpy.cluster.ready import join_cluster
-from otpy.cluster.start import open_node
+from otpy.cluster.start import local_node, open_node
 from otpy.distribution.directory import NoDirectory
 from otpy.runtime._terminal import stop_on_hangup
 from otpy.runtime.logger import LOG_THREAD, logger
@@ -202,7 +202,11 @@ class Program:
         """Start the node and the tree, and report each step to the main thread."""
         options = self.options
         try:
-            self.causes.node = self.node = node = open_node(name, node_options)
+            if node_options.cookie is None:
+                node = local_node("it has no cookie; set OTPY_COOKIE", node_options)
+            else:
+                node = open_node(name, node_options)
+            self.causes.node = self.node = node
             self.health.begin(node)
             node.after_stop(lambda reason: self.events.put(("ended", reason)))
             with node.attached() as me:

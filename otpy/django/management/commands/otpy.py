@@ -48,5 +48,5 @@ def _join_workers(node: dict[str, Any]) -> None:
     if node.get("cookie") is not None:
         os.environ.pop("OTPY_COOKIE_FILE", None)
         os.environ["OTPY_COOKIE"] = node["cookie"]
-    if node["directory"] is not None:
+    if node.get("directory") is not None:
         os.environ[DIRECTORY_VARIABLE] = str(node["directory"])

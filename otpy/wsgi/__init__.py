@@ -1,0 +1,68 @@
+"""A supervision tree in each worker of a WSGI server, for Flask and other frameworks.
+
+::
+
+    app.wsgi_app = wsgi.Lifespan(app.wsgi_app, [Cache, Mailer])
+
+The worker serves whatever happens to its tree. If that cannot start, or ends, the worker reports
+the problem ``worker_tree`` and starts it again after a pause. Commands and tests start no tree.
+"""
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, Unpack
+from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
+
+from otpy import supervisor
+from otpy.asgi import Children, Flags, worker_node
+from otpy.runtime.arguments import check_function, check_seconds
+from otpy.runtime.node import Node
+from otpy.terms.values import Seconds
+from otpy.wsgi._tree import SHUTDOWN, START_WAIT, Plan
+from otpy.wsgi._worker import WORKER
+
+
+class Lifespan:
+    """A WSGI application that wraps another one, and runs a tree in each worker that serves it.
+
+    ``children``, ``arg`` and ``flags`` are those of ``supervisor.start_link``. ``children`` may be
+    a function that returns them. With an empty list, the node starts when a view first needs it.
+
+    ``node`` is a name or a function, as in ``asgi.running``, or None for workers without a cluster.
+    A new worker serves after ``start_wait`` seconds even if its tree is still starting.
+    ``shutdown`` is the time in which the tree must stop. Raises ``BadArgument``.
+    """
+
+    def __init__(
+        self,
+        app: WSGIApplication,
+        children: Children | Callable[[], Children],
+        arg: Any = None,
+        *,
+        node: str | Callable[[], Node] | None = "web",
+        start_wait: Seconds = START_WAIT,
+        shutdown: Seconds = SHUTDOWN,
+        **flags: Unpack[Flags],
+    ) -> None:
+        check_function("Lifespan", app)
+        starter = worker_node(node) if isinstance(node, str) else node
+        times = check_seconds("start_wait", start_wait), check_seconds("shutdown", shutdown)
+        start_link = partial(supervisor.start_link, arg=arg, **flags)
+        self._app, self._plan = app, Plan(children, starter, *times, start_link)
+        WORKER.application_loaded(self._plan)
+
+    def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+        WORKER.request_started(self._plan)
+        return self._app(environ, start_response)
+
+
+def post_worker_init(worker: Any) -> None:
+    """Start the tree of ``Lifespan`` or of Django. Import this hook in ``gunicorn.conf.py``."""
+    WORKER.gunicorn_ready(worker)
+
+
+__all__ = ["Lifespan", "post_worker_init"]
+
+
+def __dir__() -> list[str]:
+    return __all__
