@@ -14,6 +14,7 @@ from typing import Any, Generic, Protocol, TypeAlias, TypeGuard, TypeVar
 from urllib.parse import quote, urlencode
 
 from otpy.runtime._current import current
+from otpy.runtime._patched import why_no_threads
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.texts import text_of, type_name
 
@@ -91,7 +92,8 @@ class Changing(Generic[A]):
 
     def read(self, until: float) -> A:
         """Return the present address. Raises ``StoreError``, or ``StoreRefused`` if it is bad."""
-        calls, key = current().node.own(_Calls), function_key(self.function)
+        calls = _Calls() if why_no_threads() else current().node.own(_Calls)
+        key = function_key(self.function)
         call = calls.get(key)
         if call is None or time.monotonic() > call.expires:
             wait = FIRST_WAIT if call is None else min(2 * call.wait, LONGEST_WAIT)

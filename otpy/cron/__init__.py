@@ -62,7 +62,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any, Unpack
 
-from otpy.cron import _direct, client
+from otpy.cron import client
 from otpy.cron._machines.expressions import BadExpression
 from otpy.cron._machines.raft_ledger import RaftLedger
 from otpy.cron.definition import batches, define
@@ -85,16 +85,15 @@ CALL_TIMEOUT = 30.0  # seconds; the ledger may be slow
 
 
 def _ask(cron: Any, ledger: Any, *request: Any) -> Any:
-    has_threads = why_no_threads() is None
     if ledger is None and JOINED.framework is not None and isinstance(cron, str):
-        node = borrowed_node() if has_threads else None
+        node = None if why_no_threads() else borrowed_node()
         is_here = node and not node.outage and node.names.whereis(cron) is not None
         ledger = None if is_here else JOINED.framework.cron_options(cron)
     try:
         if ledger is None:
             answer = client.call(cron, request, CALL_TIMEOUT)
         else:
-            answer = (client if has_threads else _direct).ask(ledger, request, CALL_TIMEOUT)
+            answer = client.ask(ledger, request, CALL_TIMEOUT)
     except CallExit as error:
         if is_word(error.reason, NOPROC):
             error.add_note(

@@ -4,7 +4,7 @@ A node has one for each ledger, with one connection, however many threads and ta
 with the first request and ends when it has been idle for a while.
 """
 
-from contextlib import nullcontext, suppress
+from contextlib import closing, nullcontext, suppress
 from pathlib import PurePath
 from typing import Any
 
@@ -19,6 +19,7 @@ from otpy.cron.urls import ledger_of
 from otpy.gen_server import GenServer
 from otpy.runtime._current import current, current_or_none
 from otpy.runtime._default import borrowed_node
+from otpy.runtime._patched import why_no_threads
 from otpy.runtime.process_state import From
 from otpy.terms.errors import AlreadyStarted, CallExit, CallTimeout, StoreError
 from otpy.terms.reasons import NOPROC, NORMAL, is_word
@@ -102,10 +103,13 @@ def call(server: Any, request: tuple[Any, ...], timeout: float) -> Any:
 
 def ask(ledger: Any, request: tuple[Any, ...], timeout: float) -> Any:
     """Return the answer to a request. ``ledger`` may be all the options of a ``Cron``."""
+    options = check_options(ledger if is_mapping(ledger) else {"crontab": [], "ledger": ledger})
+    if why_no_threads():  # no process can run, so each greenlet connects for itself
+        with closing(_database(options)) as database:
+            return Requests(Connection(database), None).carry_out(request)
     # A thread does not stay a process, so that a web server can still fork it.
     with nullcontext() if current_or_none() else borrowed_node().attached():
         node = current().node
-        options = check_options(ledger if is_mapping(ledger) else {"crontab": [], "ledger": ledger})
         key = _key(options)
         while True:
             name = node.own(Clients).names.setdefault(key, f"otpy_cron_client_{next(node.numbers)}")

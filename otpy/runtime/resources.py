@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 import msgspec
 
 from otpy.runtime._current import TASK_PROCESS, THREAD, current, current_or_none, running_loop
+from otpy.runtime._patched import why_no_threads
 from otpy.runtime.arguments import check_function, checked_pid
 from otpy.runtime.logger import logger
 from otpy.runtime.marks import uninterrupted
@@ -472,6 +473,8 @@ def own(resource: T, close: Callable[[], Any] | None = None) -> T:
             raise BadArgument(f"own({shown(resource)}): it has no method close, and none was given")
     else:
         check_function("own", close)
+    if why_no_threads() and current_or_none() is None:
+        return resource  # there is no process that could end; the caller closes it
     me = current_or_none() or current()
     _check_can(close, me, f"own({shown(resource)})")
     owned = OwnedResource(resource, close, plain)

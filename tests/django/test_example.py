@@ -6,7 +6,9 @@ import signal
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from datetime import datetime, timedelta
+from urllib.error import HTTPError
 
 import pytest
 
@@ -51,7 +53,11 @@ class Hosts:
         )
 
     def await_answer(self, host):
-        soon(lambda: fetch(self.ports[host], "/status"))
+        def answers():
+            with suppress(HTTPError):  # on a busy machine the worker serves before its tree runs
+                return fetch(self.ports[host], "/status")
+
+        soon(answers)
 
     def stop(self, host):
         self.programs[host].terminate()
@@ -128,3 +134,37 @@ def audit(billing, subscribed, kills):
         assert billing.sql("SELECT holder FROM otpy_cron_node") == []
         assert billing.sql("SELECT 1 FROM otpy_elections WHERE until > now()") == []
     assert "Traceback" not in billing.log
+
+
+@pytest.mark.parametrize(
+    ("kind", "outage", "requests"),
+    [
+        ("postgres", "kill", 8),
+        *(
+            pytest.param(kind, outage, 24, marks=long)
+            for kind in ("postgres", "mariadb")
+            for outage in ("kill", "pause")
+        ),
+    ],
+)
+def test_recycled_workers_without_a_home_serve_through_an_outage(project, kind, outage, requests):
+    pytest.importorskip("gunicorn")
+    billing, port = project(kind, HOME=os.devnull, BILLING_SCHEDULE="* * * * * *"), free_port()
+    billing.run("manage.py", "migrate")
+    billing.sql("INSERT INTO billing_subscription (customer, in_trial) VALUES ('ada', FALSE)")
+    options = f"--timeout {WAIT:.0f} --workers 2 --preload --max-requests 3"
+    master = billing.start(f"-m gunicorn -b 127.0.0.1:{port} {options} billing.wsgi")
+    hosts = Hosts(billing)
+    hosts.await_billing()
+    getattr(billing.server, outage)()
+    try:
+        assert [fetch(port, "/") for _ in range(requests)] == ["Billing"] * requests
+        assert billing.log.count("Booting worker") > 2
+    finally:
+        (billing.server.start if outage == "kill" else billing.server.resume)()
+    hosts.await_billing()
+    assert fetch(port, "/subscribe/bob/14", "POST")
+    assert master.poll() is None
+    invoices = billing.sql("SELECT subscription_id, run FROM billing_invoice")
+    assert len(invoices) == len(set(invoices))
+    assert "with --max-requests" in billing.log

@@ -80,8 +80,9 @@ def test_an_unknown_server_starts_the_tree_with_its_first_request(probe):
     program = probe.start(f"{script} {port}", PYTHONPATH=path)
     assert soon(lambda: fetch(port, "/plain")) == f"{program.pid} {program.pid}"
     fetch(port, "/give-up")
-    assert program.wait(WAIT) == 1
-    assert "the supervision tree ended" in probe.log
+    soon(lambda: events(probe).count("started") == 2)
+    assert fetch(port, "/up")
+    assert "has ended, and is started again" in probe.log
 
 
 def test_the_command_runs_the_tree_beside_workers_that_reach_it(probe):
@@ -89,6 +90,7 @@ def test_the_command_runs_the_tree_beside_workers_that_reach_it(probe):
     command = probe.start("manage.py otpy run --settings probe_settings", **setting)
     soon(lambda: events(probe))
     probe.start(f"-m gunicorn -b 127.0.0.1:{port} billing.wsgi", **setting)
+    assert soon(lambda: fetch(port, "/threads")) == "1"
     holder, worker = soon(lambda: fetch(port, "/plain")).split()
     assert holder != worker
     fetch(port, "/async")  # the worker has no Cron, and writes to the ledger
@@ -121,10 +123,27 @@ def test_no_other_command_runs_the_tree_even_if_it_loads_the_application(probe):
     assert events(probe) == []
 
 
-def test_a_tree_that_cannot_start_fails_the_start_of_the_server(probe):
-    words = ["-m", "gunicorn", "-b", f"127.0.0.1:{free_port()}", "billing.wsgi"]
-    output = probe.run(*words, check=False, SETTING='{"CHILDREN": "probe_tree.none"}')
-    assert "'probe_tree.none' cannot be imported" in output
+def test_children_that_cannot_be_imported_fail_the_command_but_no_worker(probe):
+    port, error = free_port(), "'probe_tree.none' cannot be imported"
+    probe.env["SETTING"] = '{"CHILDREN": "probe_tree.none"}'
+    probe.start(OTHERS["gunicorn"].format(port=port))
+    soon(lambda: fetch(port, "/up") and error in probe.log)
+    assert error in probe.run("manage.py", "otpy", "run", check=False)
+
+
+def test_a_command_without_a_home_runs_the_jobs_that_views_add_under_gevent(probe):
+    pytest.importorskip("gevent")
+    (probe.home / ".otpy").touch()  # so there can be no cookie
+    assert "needs a node of a cluster" in probe.run("manage.py", "otpy", "run", check=False)
+    port, probe.env["SETTING"] = free_port(), '{"CHILDREN": "probe_tree.only_cron"}'
+    command = probe.start("manage.py otpy run")
+    probe.start(f"-m gunicorn -b 127.0.0.1:{port} -k gevent --preload billing.wsgi")
+    soon(lambda: fetch(port, "/add"))
+    soon(lambda: "ran" in events(probe))
+    assert "because gevent has replaced the threads" in probe.log
+    assert "once" in probe.run("manage.py", "otpy", "cron", "list")
+    command.terminate()
+    assert command.wait(WAIT) == 0
 
 
 @pytest.mark.parametrize(

@@ -192,4 +192,5 @@ def test_run_04_a_cookie_that_cannot_be_used_is_wrong_use(tmp_path, monkeypatch)
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / ".otpy" / "cookie").mkdir(parents=True)
     with pytest.raises(BadArgument, match="is a directory"):
-        node_arguments(parsed())
+        node_arguments(parsed("--min-nodes", "2"))
+    assert node_arguments(parsed())[1].cookie is None

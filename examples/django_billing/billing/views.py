@@ -4,7 +4,7 @@ from datetime import timedelta
 from functools import partial
 
 from django.db import transaction
-from django.http import JsonResponse
+from django.http import HttpResponse, JsonResponse
 from django.urls import path
 from django.utils import timezone
 from django.views.decorators.http import require_POST
@@ -12,6 +12,11 @@ from django.views.decorators.http import require_POST
 from billing.jobs import end_trial
 from billing.models import Subscription
 from otpy import cron, gen_server
+
+
+def home(request):
+    """Show a page that needs no database, and so works during an outage."""
+    return HttpResponse("Billing")
 
 
 @require_POST
@@ -33,4 +38,8 @@ def status(request):
     )
 
 
-urlpatterns = [path("subscribe/<customer>/<int:days>", subscribe), path("status", status)]
+urlpatterns = [
+    path("", home),
+    path("subscribe/<customer>/<int:days>", subscribe),
+    path("status", status),
+]

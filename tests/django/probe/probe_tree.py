@@ -53,6 +53,7 @@ def export():
     threading.Event().wait()
 
 
+only_cron = [(cron.Cron, {"jobs": [job]})]
 exporting = [(cron.Cron, {"crontab": [("@reboot", export, {"name": "export"})]})]
 
 
@@ -71,4 +72,6 @@ def give_up(request):
 
 
 urlpatterns = [path("plain", plain), path("async", awaiting), path("give-up", give_up)]
+urlpatterns.append(path("threads", lambda request: HttpResponse(threading.active_count())))
+urlpatterns.append(path("add", lambda request: HttpResponse(cron.add("once", job, every=1))))
 urlpatterns.append(path("up", lambda request: HttpResponse("up")))

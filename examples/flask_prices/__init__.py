@@ -1,0 +1,1 @@
+"""A Flask application with a migration and a cache warmer."""

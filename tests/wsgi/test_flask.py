@@ -1,0 +1,84 @@
+"""The Flask example under real servers and commands."""
+
+import os
+import signal
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from tests.django.projects import ROOT, WAIT, fetch, soon
+from tests.ports import free_port
+
+pytest.importorskip("flask")
+
+APP = """
+import os, threading
+from pathlib import Path
+from flask import Flask
+from examples.flask_prices import shop
+from otpy import GenServer, Ok, process, wsgi
+
+class Witness(GenServer):
+    def init(self, arg):
+        process.flag(trap_exit=True)
+        Path(f"{os.getpid()}.started").touch()
+        return Ok(None)
+
+    def terminate(self, reason, state):
+        Path(f"{os.getpid()}.stopped").touch()
+
+def create_app():
+    app = Flask(__name__)
+    app.add_url_rule("/price/<product>", view_func=shop.price)
+    app.wsgi_app = wsgi.Lifespan(app.wsgi_app, [*shop.children("shop.db"), Witness], start_wait=100)
+
+    @app.cli.command()
+    def threads():
+        app.test_client().get("/")
+        print("threads:", threading.active_count())
+
+    return app
+"""
+HOOK = """
+from otpy.wsgi import _worker, post_worker_init
+_worker._callers = lambda: ()  # as under a gunicorn with other frames
+"""
+GUNICORN = "-m gunicorn -t 120 -b 127.0.0.1:{port} app:create_app()"
+
+
+@pytest.fixture
+def shop(project, tmp_path):
+    (tmp_path / "app.py").write_text(APP)
+    (tmp_path / "hook.py").write_text(HOOK)
+    return project("sqlite", tmp_path, PYTHONPATH=ROOT)
+
+
+@pytest.mark.parametrize(
+    ("command", "workers"),
+    [
+        (f"{GUNICORN} -w 2 --preload --threads 2 -c hook.py", 2),
+        ("-m flask run --debug -p {port}", 1),
+        pytest.param("-m flask run -p {port}", 1, marks=pytest.mark.long),
+        pytest.param(f"{GUNICORN} -w 2", 2, marks=pytest.mark.long),
+        pytest.param(f"{GUNICORN} -w 2 --preload", 2, marks=pytest.mark.long),
+    ],
+)
+def test_each_worker_runs_the_tree_from_before_its_first_request(shop, command, workers):
+    def pids(event):
+        return {int(file.stem) for file in shop.home.glob(f"*.{event}")}
+
+    port = free_port()
+    program = shop.start(command.format(port=port))
+    soon(lambda: len(pids("started")) == workers)
+    assert soon(lambda: fetch(port, "/price/lamp")) == "2500"
+    os.kill(pids("started").pop() if "--debug" in command else program.pid, signal.SIGTERM)
+    program.wait(WAIT)
+    assert len(pids("started")) == len(pids("stopped")) == workers
+    with closing(sqlite3.connect(shop.home / "shop.db")) as database:
+        assert database.execute("select count(*) from prices").fetchone() == (1,)
+    assert "Traceback" not in shop.log
+
+
+def test_neither_a_command_nor_a_test_client_starts_the_tree(shop):
+    assert "threads: 1" in shop.run("-m", "flask", "threads")
