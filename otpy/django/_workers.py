@@ -15,7 +15,7 @@ from otpy.wsgi._worker import WORKER
 def prepare_worker() -> None:
     """Have the tree start if this process serves the application that it has loaded."""
     if not is_testing() and (plan := _plan()) is not None:
-        WORKER.application_loaded(plan)
+        WORKER.application_loaded(plan, is_complete=True)
         request_started.connect(_request_started)
 
 

@@ -4,7 +4,7 @@ WSGI has no lifespan, so the callers on the stack tell whether this process will
 
 | the application is loaded by                         | the tree starts                  |
 |------------------------------------------------------|----------------------------------|
-| a worker of gunicorn, or its master (``--preload``)  | in each worker, after its setup  |
+| a worker of gunicorn, or its master (``--preload``)  | when each worker boots           |
 | one of the ``SERVERS``, or ``flask run``             | at once                          |
 | something else, such as uWSGI, a shell or a command  | with the first real request      |
 
@@ -49,16 +49,22 @@ class Worker:
         self.host: Host | None = None
         self._lock = threading.Lock()
         self._loaded: Plan | None = None
+        self._is_hooked = False  # both the user and ``_add_hook`` may have set the hook
         self._seen: set[Plan] = set()  # by ``_start``
 
-    def application_loaded(self, plan: Plan) -> None:
-        """Start the tree if this is a worker of a known server, or else prepare for it."""
+    def application_loaded(self, plan: Plan, is_complete: bool = False) -> None:
+        """Start the tree if this is a worker of a known server, or else prepare for it.
+
+        Unless the application ``is_complete``, the tree may need the rest of its import.
+        """
         if self._loaded is None and hasattr(os, "register_at_fork"):
             os.register_at_fork(after_in_child=self._forked)
         self._loaded = plan
         if loading := _locals_of("gunicorn.workers.base", "load_wsgi"):
             self._add_hook(loading["self"].cfg)
-        elif _is_called_by(SERVERS) or _is_served_by_flask():
+        if is_complete and _is_called_by(SERVERS):
+            self.request_started(plan)
+        elif not loading and (_is_called_by(SERVERS) or _is_served_by_flask()):
             self._start(plan)
 
     def _forked(self) -> None:
@@ -76,7 +82,8 @@ class Worker:
 
     def gunicorn_ready(self, worker: Any) -> None:
         """Start the tree of the application that gunicorn has loaded."""
-        if (plan := self._loaded) is not None and plan not in self._seen:
+        if (plan := self._loaded) is not None and not self._is_hooked:
+            self._is_hooked = True
             if worker.cfg.max_requests and plan.children:
                 LOG.warning(RECYCLED, plan.shutdown)
             self.request_started(plan)
