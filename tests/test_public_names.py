@@ -75,7 +75,7 @@ __version__ actor_ref agent aio application asgi cluster_ready cron discovery dy
 election erpc gen_server gen_statem global_ horde hours make_ref minutes node partition_supervisor
 peer pg pool
     presence process pubsub pykka_child ra registry rpc seconds self_pid start_mesh start_node
-supervisor sys task task_supervisor telemetry timer
+supervisor sys task task_supervisor telemetry timer wsgi
 ConsumerSupervisor GenStage NoTable beam consumer_supervisor counters ets formerly gen_stage phash2
 Backoff MaybeHandled NotHandled
 MySQL Redis

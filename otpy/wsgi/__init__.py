@@ -17,7 +17,7 @@ from otpy import supervisor
 from otpy.asgi import Children, Flags, worker_node
 from otpy.runtime.arguments import check_function, check_seconds
 from otpy.runtime.node import Node
-from otpy.terms.values import Seconds
+from otpy.terms.values import Seconds, all_in_seconds
 from otpy.wsgi._tree import SHUTDOWN, START_WAIT, Plan
 from otpy.wsgi._worker import WORKER
 
@@ -47,7 +47,7 @@ class Lifespan:
         check_function("Lifespan", app)
         starter = worker_node(node) if isinstance(node, str) else node
         times = check_seconds("start_wait", start_wait), check_seconds("shutdown", shutdown)
-        start_link = partial(supervisor.start_link, arg=arg, **flags)
+        start_link = partial(supervisor.start_link, arg=arg, **all_in_seconds(flags))
         self._app, self._plan = app, Plan(children, starter, *times, start_link)
         WORKER.application_loaded(self._plan)
 

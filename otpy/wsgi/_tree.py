@@ -103,8 +103,8 @@ class Host:
         try:
             return self.plan.node() if self.plan.node else self._stand_in("its node is set to None")
         except BaseException as error:  # noqa: BLE001 - nothing may end the worker
-            why = redacted(text_of(error)).replace("give cookie=", "set OTPY_COOKIE")
-            return self._stand_in(f"{type_name(error)}: {why}")
+            why = redacted(text_of(error) or type_name(error))
+            return self._stand_in(why.replace("give cookie=", "set OTPY_COOKIE"))
 
     def _run(self) -> None:
         node, pause = None, 0.0

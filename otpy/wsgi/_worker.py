@@ -154,7 +154,7 @@ def _is_served_by_flask() -> bool:
     if not (options := _locals_of("flask.cli", "run_command")):
         return False
     if (reloads := options.get("reload")) is None:
-        reloads = sys.modules["flask.helpers"].get_debug_flag()
+        reloads = import_module("flask.helpers").get_debug_flag()
     return not reloads or "WERKZEUG_RUN_MAIN" in os.environ
 
 

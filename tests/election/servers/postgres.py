@@ -110,6 +110,7 @@ class Program:
         shutil.rmtree(self.directory, ignore_errors=True)
 
     def pause(self):
+        stop(self.process.pid)  # first, so that no backend is started or reaped meanwhile
         stop(*self.pids())
 
     def resume(self):
