@@ -7,6 +7,8 @@ from contextlib import closing
 
 import pytest
 
+from otpy import wsgi
+from otpy.runtime._default import default_or_none
 from tests.django.projects import ROOT, WAIT, fetch, soon
 from tests.ports import free_port
 
@@ -82,3 +84,22 @@ def test_each_worker_runs_the_tree_from_before_its_first_request(shop, command, 
 
 def test_neither_a_command_nor_a_test_client_starts_the_tree(shop):
     assert "threads: 1" in shop.run("-m", "flask", "threads")
+
+
+def test_a_server_inside_a_test_starts_no_tree(node):
+    app = wsgi.Lifespan(lambda environ, start_response: [b"up"], [])
+    assert app({}, None) == [b"up"]
+    assert default_or_none() is node
+
+
+def test_a_worker_whose_tree_hangs_serves_and_stops(shop):
+    hanging = APP.replace("return Ok(None)", "threading.Event().wait()")
+    (shop.home / "app.py").write_text(
+        hanging.replace("start_wait=100", "start_wait=0, shutdown=999")
+    )
+    port = free_port()
+    program = shop.start(f"{GUNICORN.format(port=port)} --graceful-timeout 999")
+    soon(lambda: list(shop.home.glob("*.started")) and "is still starting" in shop.log)
+    assert fetch(port, "/price/lamp") == "2500"
+    program.terminate()
+    assert program.wait(WAIT) == 0
