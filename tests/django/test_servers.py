@@ -119,7 +119,7 @@ def test_no_other_command_runs_the_tree_even_if_it_loads_the_application(probe):
         "commands.call_command('migrate'); django.test.Client().get('/none'); "
         "print('threads:', threading.active_count())"
     )
-    assert "threads: 1" in probe.run("manage.py", "shell", "-c", code)
+    assert "threads: 1\n" in probe.run("manage.py", "shell", "-c", code)
     assert events(probe) == []
 
 

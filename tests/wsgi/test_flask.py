@@ -83,7 +83,7 @@ def test_each_worker_runs_the_tree_from_before_its_first_request(shop, command, 
 
 
 def test_neither_a_command_nor_a_test_client_starts_the_tree(shop):
-    assert "threads: 1" in shop.run("-m", "flask", "threads")
+    assert "threads: 1\n" in shop.run("-m", "flask", "threads")
 
 
 def test_a_server_inside_a_test_starts_no_tree(node):
