@@ -32,6 +32,7 @@ LOG = logger("otpy.wsgi")
 # Seconds.
 START_WAIT, SHUTDOWN = 3.0, 25.0  # the defaults; gunicorn kills a silent worker after 30
 FIRST_PAUSE, LONGEST_PAUSE = 0.5, 10.0  # between two attempts
+BOOT_TIME = 25.0  # of the first attempt, in which a view waits for a server that is yet to start
 INIT_GRACE = 1.0  # for which a stop waits for a child that is still starting
 SPARE_TIME = 3.0  # beyond ``shutdown``, for which the exit waits for the tree
 
@@ -144,7 +145,7 @@ class Tree:
         self._successors = Successors(node)
         self._starting, self._stopping = threading.Lock(), threading.Event()
         self._problem = Problem(node, LOG, "worker_tree", "web", outlives=True)
-        node.takeover_pause = asgi.TAKEOVER_PAUSE
+        node.takeover_pause, node.booting_until = asgi.TAKEOVER_PAUSE, node.clock.now() + BOOT_TIME
         self._report("is still starting", after=plan.start_wait)
         threading.Thread(target=self._run, name="otpy-tree", daemon=True).start()
 
@@ -162,7 +163,7 @@ class Tree:
             except BaseException as error:  # noqa: BLE001 - nothing may end the worker
                 why = f"{type_name(error)}: {text_of(error)}"
                 self._report(f"cannot start, and is tried again: {why}", exc_info=error)
-            self._top = None
+            self._top, self._node.booting_until = None, 0.0
             self._tried.set()
             pause = _longer(pause if time.monotonic() - began < LONGEST_PAUSE else 0.0)
 
@@ -175,7 +176,7 @@ class Tree:
             if self._stopping.is_set():
                 return
             top = self._top = self._plan.start_link(children)
-        node.outage, self._successors = None, Successors(node)
+        node.outage, node.booting_until, self._successors = None, 0.0, Successors(node)
         self._problem.clear(f"{node.name}: the supervision tree runs")
         self._tried.set()
         end: Exit = process.receive(Exit, where=lambda one: one.pid == top)

@@ -1,5 +1,6 @@
 """A worker outlives each failure of its node and its tree, reports it, and recovers."""
 
+import asyncio
 import secrets
 import sys
 import threading
@@ -13,6 +14,7 @@ from otpy import (
     Global,
     Ok,
     Reply,
+    aio,
     asgi,
     election,
     gen_server,
@@ -22,8 +24,10 @@ from otpy import (
     pubsub,
     supervisor,
 )
+from otpy.behaviours import _calls
 from otpy.cron import Cron
 from otpy.runtime._default import set_default_node
+from otpy.runtime.waiting import pause_before_retry
 from otpy.testing import eventually
 from otpy.wsgi._tree import Host, Plan
 
@@ -115,16 +119,30 @@ def test_a_failed_start_is_reported_and_repeated(boot, answers, place, error):
     recovers(host)
 
 
-@pytest.mark.second_tier
-def test_neither_the_boot_nor_a_view_waits_for_a_start_that_hangs(boot, answers):
+def test_a_start_that_hangs_costs_a_view_only_its_timeout(boot, answers):
     host = boot([(Prices, answers.wait)], start_wait=0)
-    node = host.node()
-    born = node.procs[eventually(lambda: node.names.whereis("prices"), WAIT)].born
-    eventually(lambda: problems(host) and node.clock.now() > born + 1, WAIT)
-    with pytest.raises(CallExit, match="still starting"):
-        view(host)
+    eventually(lambda: host.node().names.whereis("prices") and problems(host), WAIT)
+    for name, why in (("prices", "timeout"), ("later", "still starting")):
+        with pytest.raises(CallExit, match=why):
+            host.node().run(gen_server.call, name, "get", 0.05)
     answers.set()
     recovers(host)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_view_waits_for_a_server_behind_a_slow_start(boot, answers, monkeypatch, is_async):
+    async def async_view():
+        async with aio.attached(host.node()):
+            return await aio.call("prices", "get", WAIT)
+
+    def pause(seconds):
+        answers.set()
+        pause_before_retry(seconds)
+
+    monkeypatch.setattr(_calls, "pause_before_retry", pause)
+    host = boot(lambda: answers.wait() and [Prices], start_wait=0)
+    eventually(lambda: problems(host), WAIT)
+    assert (asyncio.run(async_view()) if is_async else view(host)) == "lamp"
 
 
 def test_a_tree_that_exceeds_its_restart_limit_is_started_again(boot, caplog):
