@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 from otpy import cron, gen_server, task
 from otpy.cron import Cron
 from otpy.testing import Proxy
-from tests.benchmarks.ledgers import LEDGERS, _urls
+from tests.benchmarks.ledgers import LEDGERS, empty_ledgers
 from tests.benchmarks.plan import Plan, alternate
 from tests.benchmarks.table import Figure, Reach, figures, judge
 from tests.benchmarks.worker import worker
@@ -55,13 +55,13 @@ def idle(plan: Plan) -> list[Figure]:
     made: list[Figure] = []
     counts = [count for count in (1, 12, 100) if count * 100 <= plan.crowd]
     for name in LEDGERS:
-        row = f"ledger {name}, add beside idle workers"
+        row = f"cron add, {name}"
         if missing := import_module(f"tests.election.servers.{name}").MISSING:
             made.append(Figure(row, "otpy", "s", skipped=missing))
             continue
         taken: dict[str, list[float]] = {}
         with (
-            _urls(name) as (url, _),
+            empty_ledgers(name) as (url, _),
             worker("cron_workers:Program", url) as workers,
             worker("cron_workers:Program", url) as view,
         ):

@@ -15,7 +15,7 @@ LEDGERS = ("postgres", "mariadb", "redis")
 
 
 @contextmanager
-def _urls(name: str) -> Generator[list[str], None, None]:
+def empty_ledgers(name: str) -> Generator[list[str], None, None]:
     """Return two empty ledgers on one server."""
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         module = import_module(f"tests.election.servers.{name}")
@@ -36,7 +36,7 @@ def ledgers(plan: Plan) -> list[Figure]:
         if missing := import_module(f"tests.election.servers.{name}").MISSING:
             made.append(Figure(f"ledger {name}", "otpy", "s", skipped=missing))
             continue
-        with _urls(name) as urls, worker("cron_ends:Stored", plan.crowd, *urls) as node:
+        with empty_ledgers(name) as urls, worker("cron_ends:Stored", plan.crowd, *urls) as node:
             for step, rounds in (("add", 1), ("run", plan.rounds), ("first_request", 1)):
                 taken = alternate({"otpy": partial(node.do, step)}, rounds)
                 made += figures(f"ledger {name}, {step.replace('_', ' ')}", "s", taken)
