@@ -36,7 +36,8 @@ class Successors:
         """Note who starts just now, so that ``joined`` can tell when the first one is there."""
         if self._starting is None:
             self._peers = self._connected()
-            self._starting = _siblings(self._up_since)
+            names = " ".join(self._peers)  # ``worker_node`` puts the process id into a name
+            self._starting = {pid for pid in _siblings(self._up_since) if f"-{pid}@" not in names}
 
     async def joined(self, seconds: float) -> None:
         """Wait until one of them has joined the cluster, all have ended, or the time is over."""
@@ -48,8 +49,10 @@ class Successors:
             await asyncio.sleep(POLL_INTERVAL)
 
     def _connected(self) -> set[str]:
-        router = self._node.router
-        return set() if router is None else set(router.nodes())
+        """Return the connected nodes that run each horde which has children to hand over."""
+        router, hordes = self._node.router, self._node.listings.get("horde")
+        members = [one["members"] for one in hordes(False) if one["children"]] if hordes else []
+        return set() if router is None else set(router.nodes()).intersection(*members)
 
 
 def _siblings(since: float) -> set[int]:
