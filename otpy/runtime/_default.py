@@ -45,6 +45,12 @@ def keep(guard: _Guard | None) -> _Guard | None:
     return before
 
 
+def leave_node(node: Node | None) -> None:
+    """End this thread's implicit process if it is on ``node``."""
+    if _kept.guard is not None and _kept.guard.proc.node is node:
+        keep(None)
+
+
 def default_node() -> Node:
     """Return the default node; start it on first use."""
     global _node, _borrowed

@@ -17,7 +17,7 @@ from otpy.cluster.options import NodeOptions
 from otpy.cluster.start import local_node
 from otpy.election._once import CALL_OFF
 from otpy.inspection.overview import why_gave_up
-from otpy.runtime._default import set_default_node
+from otpy.runtime._default import leave_node, set_default_node
 from otpy.runtime.framework import closing
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
@@ -33,6 +33,7 @@ LOG = logger("otpy.wsgi")
 START_WAIT, SHUTDOWN = 3.0, 25.0  # the defaults; gunicorn kills a silent worker after 30
 FIRST_PAUSE, LONGEST_PAUSE = 0.5, 10.0  # between two attempts
 BOOT_TIME = 25.0  # of the first attempt, in which a view waits for a server that is yet to start
+OPEN_TIME = 5.0  # beyond ``start_wait``, for which a view waits for a node that is still opening
 INIT_GRACE = 1.0  # for which a stop waits for a child that is still starting
 SPARE_TIME = 3.0  # beyond ``shutdown``, for which the exit waits for the tree
 
@@ -54,6 +55,7 @@ class Host:
     def __init__(self, plan: Plan) -> None:
         self.plan, self.pid = plan, os.getpid()
         self._node: Node | None = None
+        self._replaced: Node | None = None  # it runs on for the views that are under way
         self._tree: Tree | None = None
         self._lock = threading.Lock()
         self._opened, self._tried, self._stopping = (threading.Event() for _ in range(3))
@@ -68,16 +70,17 @@ class Host:
                 self._thread.start()
 
     def wait(self) -> None:
-        """Wait for the first attempt to start the tree, until ``start_wait`` is over."""
+        """Before a request, wait for the first start of the tree, until ``start_wait`` is over."""
+        leave_node(self._replaced)
         if self.plan.children and not self._tried.wait(self._wait_until - time.monotonic()):
-            self.node()  # this reports a node that is still opening
+            self.node(grace=0.0)  # this reports a node that is still opening
 
-    def node(self) -> Node:
+    def node(self, grace: float = OPEN_TIME) -> Node:
         """Return the node for views, which this call may start."""
         if os.getpid() != self.pid:
             return Node().start()
         self.start()
-        self._opened.wait(self._wait_until - time.monotonic())
+        self._opened.wait(self._wait_until + grace - time.monotonic())
         return self._node or self._stand_in("its node is still opening")
 
     def stop(self) -> None:
@@ -116,17 +119,26 @@ class Host:
                 if node is not before:
                     self._move_to(node)
         self._close(self._node)
+        self._close(self._replaced)
 
     def _move_to(self, node: Node) -> None:
+        node.booting_until = node.clock.now() + BOOT_TIME if self.plan.children else 0.0
         with self._lock:
             before, self._node = self._node, node
         self._opened.set()  # first, because a waiting view holds the lock of the default node
         set_default_node(node)
         if before is not None and before is not node:
             LOG.warning("%s is now the node of this worker, in place of %s", node.name, before.name)
-            self._close(before)
+            self._retire(before)
         if self.plan.children and not self._stopping.is_set():
             self._tree = Tree(self.plan, node, self._tried)
+
+    def _retire(self, node: Node) -> None:
+        """Stop the tree now and its node later, because that kills the views that still use it."""
+        tree, self._tree, self._replaced = self._tree, None, node
+        if tree and node.state == "running":
+            tree.stop()
+        threading.Timer(self.plan.shutdown, node.stop).start()  # a daemon, like this thread
 
     def _close(self, node: Node | None) -> None:
         tree, self._tree = self._tree, None
@@ -145,7 +157,7 @@ class Tree:
         self._successors = Successors(node)
         self._starting, self._stopping = threading.Lock(), threading.Event()
         self._problem = Problem(node, LOG, "worker_tree", "web", outlives=True)
-        node.takeover_pause, node.booting_until = asgi.TAKEOVER_PAUSE, node.clock.now() + BOOT_TIME
+        node.takeover_pause = asgi.TAKEOVER_PAUSE
         self._report("is still starting", after=plan.start_wait)
         threading.Thread(target=self._run, name="otpy-tree", daemon=True).start()
 

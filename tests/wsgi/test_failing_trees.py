@@ -4,6 +4,7 @@ import asyncio
 import secrets
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
@@ -85,7 +86,7 @@ def in_cluster(tmp_path):
 
 
 def problems(host):
-    return {one["kind"]: one["text"] for one in host.node().problems.current()}
+    return {one["kind"]: one["text"] for one in host.node(grace=0).problems.current()}
 
 
 def view(host):
@@ -201,11 +202,26 @@ def test_the_tree_moves_into_the_cluster_when_the_node_opens(boot, answers, in_c
         return in_cluster() if answers.wait(None if hangs else 0) else no_cookie()
 
     host = boot([Prices], open_node, 0 if hangs else WAIT)
-    local = host.node()
+    local = host.node(grace=0)
     assert ("still opening" if hangs else "no home") in problems(host)["worker_node"]
     answers.set()
-    eventually(lambda: local.state == "stopped" and host.node().router, WAIT)
+    eventually(lambda: host.node().router, WAIT)
     recovers(host)
+    assert local.names.whereis("prices") is None
+
+
+def test_a_view_outlives_the_move_and_the_next_request_is_in_the_cluster(boot, answers, in_cluster):
+    def requests():
+        me = process.self_pid()
+        answers.set()
+        eventually(lambda: host.node().router and host.node().names.whereis("prices"), WAIT)
+        assert process.self_pid() == me
+        host.wait()
+        return gen_server.call("prices", "get", WAIT)
+
+    host = boot([Prices], lambda: in_cluster() if answers.is_set() else no_cookie())
+    with ThreadPoolExecutor() as thread:
+        assert thread.submit(requests).result() == "lamp"
 
 
 @pytest.mark.parametrize(
