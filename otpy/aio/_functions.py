@@ -95,7 +95,7 @@ async def call(
             raise
         await leave(me, token, None)
         return value
-    if TRACING.tracer is not None or me.node.booting_until or (wait and type_of(wait) is not Proof):
+    if TRACING.tracer is not None or (wait and type_of(wait) is not Proof):
         return await run_sync(gen_server.call, server, request, timeout, wait)
     try:
         dest = server if type(server) is Pid else _calls.resolve(me, server, request, timeout, wait)

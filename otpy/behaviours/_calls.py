@@ -1,25 +1,21 @@
 """The steps of a call that ``gen_server``, ``aio`` and ``sys`` share."""
 
-from math import inf
 from typing import Any
 
 from otpy.behaviours._causes import taken_cause
 from otpy.behaviours._handover import note_timeout
 from otpy.behaviours._start import TIMED_OUT, await_reply, forget_call
 from otpy.process import Dest
-from otpy.runtime._current import current_for_blocking, may_wait
+from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.names import where
 from otpy.runtime.process_state import Interrupted, Process
-from otpy.runtime.waiting import pause_before_retry
 from otpy.terms.errors import CallExit, CallTimeout, NotHandled
 from otpy.terms.handover import Unhandled
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NOPROC, is_word, same_reason
 from otpy.terms.signals import CancelCallSignal
-
-START_POLL = 0.02  # seconds between two looks of a view for a server that is yet to start
 
 
 def timed_out(
@@ -73,24 +69,12 @@ def resolve(
         found = me.node.names.whereis(server.name)
     else:
         found = where(me, server)
-    if found is not None or (found := _once_started(me, server, timeout)) is not None:
+    if found is not None:
         return found
     error = unsent(NOPROC, server, request, timeout, wait)
     if outage := me.node.outage:
         error.add_note(outage)
     raise error
-
-
-def _once_started(me: Process, server: Any, timeout: float | None) -> Pid | None:
-    """Let a view wait for a name while the tree of its new worker is starting."""
-    node = me.node
-    if not node.booting_until or me.ancestors or not may_wait():
-        return None
-    until = inf if timeout is None else node.clock.now() + timeout
-    name = server.name if isinstance(server, At) else server
-    while node.clock.now() < min(until, node.booting_until) and where(me, name) is None:
-        pause_before_retry(START_POLL)
-    return where(me, name)
 
 
 def system(

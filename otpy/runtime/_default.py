@@ -53,6 +53,13 @@ def leave_node(node: Node | None) -> None:
 
 def default_node() -> Node:
     """Return the default node; start it on first use."""
+    node = _started_default()
+    if node.wait_for_tree is not None:
+        node.wait_for_tree()
+    return node
+
+
+def _started_default() -> Node:
     global _node, _borrowed
     with _lock:
         if (
@@ -73,13 +80,13 @@ def borrowed_node() -> Node:
     global _borrowed
     with _lock:
         before, was_borrowed = _node, _node is _borrowed
-        node = surrounding_node()
+        node = surrounding_node(_started_default)
         if node is _node and (was_borrowed or node is not before):
             _borrowed = node
         return node
 
 
-def surrounding_node() -> Node:
+def surrounding_node(default: Callable[[], Node] = default_node) -> Node:
     """Return the node of the current process or event loop, or else the default node.
 
     A plain task is on the node of the task that started it. Creates no process.
@@ -92,7 +99,7 @@ def surrounding_node() -> Node:
     starter = TASK_PROCESS.get()
     if starter is not None and running_task() is not None and starter.node.state == "running":
         return starter.node
-    return default_node()
+    return default()
 
 
 def check_node(what: str, node: object) -> None:

@@ -147,7 +147,7 @@ class Node:
         self.router: Router | None = None
         self.why_local: str | None = None  # set if it stands in for a node of a cluster
         self.outage: str | None = None  # in a web worker: why the tree does not run
-        self.booting_until = 0.0  # in a web worker: until when calls wait for the first start
+        self.wait_for_tree: Callable[[], None] | None = None  # in a web worker, for its views
         self.is_of_test = False
         self.connections = Connections(self)
         # Users read these two tables as ``node.peers`` and ``node.hidden``.

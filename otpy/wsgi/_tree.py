@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from otpy import asgi, gen_server, process, supervisor
@@ -32,7 +33,7 @@ LOG = logger("otpy.wsgi")
 # Seconds.
 START_WAIT, SHUTDOWN = 3.0, 25.0  # the defaults; gunicorn kills a silent worker after 30
 FIRST_PAUSE, LONGEST_PAUSE = 0.5, 10.0  # between two attempts
-BOOT_TIME = 25.0  # of the first attempt, in which a view waits for a server that is yet to start
+BOOT_TIME = 15.0  # of the first attempt, in which the views that use otpy wait for its end
 OPEN_TIME = 5.0  # beyond ``start_wait``, for which a view waits for a node that is still opening
 INIT_GRACE = 1.0  # for which a stop waits for a child that is still starting
 SPARE_TIME = 3.0  # beyond ``shutdown``, for which the exit waits for the tree
@@ -122,7 +123,9 @@ class Host:
         self._close(self._replaced)
 
     def _move_to(self, node: Node) -> None:
-        node.booting_until = node.clock.now() + BOOT_TIME if self.plan.children else 0.0
+        if self.plan.children:
+            self._tried = threading.Event() if self._tree else self._tried
+            node.wait_for_tree = partial(self._hold_view, time.monotonic() + BOOT_TIME)
         with self._lock:
             before, self._node = self._node, node
         self._opened.set()  # first, because a waiting view holds the lock of the default node
@@ -132,6 +135,11 @@ class Host:
             self._retire(before)
         if self.plan.children and not self._stopping.is_set():
             self._tree = Tree(self.plan, node, self._tried)
+
+    def _hold_view(self, until: float) -> None:
+        # No view runs within ``start_wait``. A caller may then be a thread for which a child waits.
+        if not self._tried.is_set() and time.monotonic() >= self._wait_until:
+            self._tried.wait(until - time.monotonic())
 
     def _retire(self, node: Node) -> None:
         """Stop the tree now and its node later, because that kills the views that still use it."""
@@ -175,7 +183,7 @@ class Tree:
             except BaseException as error:  # noqa: BLE001 - nothing may end the worker
                 why = f"{type_name(error)}: {text_of(error)}"
                 self._report(f"cannot start, and is tried again: {why}", exc_info=error)
-            self._top, self._node.booting_until = None, 0.0
+            self._top = None
             self._tried.set()
             pause = _longer(pause if time.monotonic() - began < LONGEST_PAUSE else 0.0)
 
@@ -188,7 +196,7 @@ class Tree:
             if self._stopping.is_set():
                 return
             top = self._top = self._plan.start_link(children)
-        node.outage, node.booting_until, self._successors = None, 0.0, Successors(node)
+        node.outage, self._successors = None, Successors(node)
         self._problem.clear(f"{node.name}: the supervision tree runs")
         self._tried.set()
         end: Exit = process.receive(Exit, where=lambda one: one.pid == top)

@@ -17,6 +17,7 @@ from otpy import (
     Reply,
     aio,
     asgi,
+    cron,
     election,
     gen_server,
     horde,
@@ -25,10 +26,8 @@ from otpy import (
     pubsub,
     supervisor,
 )
-from otpy.behaviours import _calls
 from otpy.cron import Cron
 from otpy.runtime._default import set_default_node
-from otpy.runtime.waiting import pause_before_retry
 from otpy.testing import eventually
 from otpy.wsgi._tree import Host, Plan
 
@@ -130,20 +129,23 @@ def test_a_start_that_hangs_costs_a_view_only_its_timeout(boot, answers):
     recovers(host)
 
 
-@pytest.mark.parametrize("is_async", [False, True])
-def test_a_view_waits_for_a_server_behind_a_slow_start(boot, answers, monkeypatch, is_async):
-    async def async_view():
-        async with aio.attached(host.node()):
-            return await aio.call("prices", "get", WAIT)
-
-    def pause(seconds):
-        answers.set()
-        pause_before_retry(seconds)
-
-    monkeypatch.setattr(_calls, "pause_before_retry", pause)
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda: gen_server.call("prices", "get", WAIT),
+        lambda: asyncio.run(aio.call("prices", "get", WAIT)),
+        lambda: process.whereis("prices"),
+    ],
+)
+def test_a_view_that_uses_otpy_waits_for_a_slow_start(boot, answers, monkeypatch, use):
     host = boot(lambda: answers.wait() and [Prices], start_wait=0)
     eventually(lambda: problems(host), WAIT)
-    assert (asyncio.run(async_view()) if is_async else view(host)) == "lamp"
+    wait = host._tried.wait
+    monkeypatch.setattr(host._tried, "wait", lambda seconds: answers.set() or wait(seconds))
+    with ThreadPoolExecutor(1) as views:
+        views.submit(cron.find, ledger=cron.MemoryLedger()).result()
+        assert not answers.is_set()
+        assert views.submit(use).result()
 
 
 def test_a_tree_that_exceeds_its_restart_limit_is_started_again(boot, caplog):
