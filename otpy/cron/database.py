@@ -155,7 +155,10 @@ class Database(ABC):
         return bool(made.rows("SELECT 1 FROM sqlite_master WHERE name = ?", table))
 
     def migration_scripts(self) -> list[str]:
-        """Return the SQL of each migration, if this database has roles that may lack the right."""
+        """Return the SQL of each migration, if this database has roles that may lack the right.
+
+        Number 0 creates the tables of format 1, and is empty if they exist.
+        """
         return []
 
     def in_schema(self, schema: object) -> "Database":

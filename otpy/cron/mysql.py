@@ -184,7 +184,9 @@ class MySQLDatabase(Database):
         ((user,),) = self._ask("SELECT CURRENT_USER()")
         account = "`{}`@`{}`".format(*user.replace("`", "``").rsplit("@", 1))
         steps = zip(self._tables(MIGRATIONS), ADDED_TABLES, strict=True)
-        return [f"{create};\n{GRANT.format(table, account)}" for create, table in steps]
+        first = [*self._tables(SCHEMA), *(GRANT.format(table, account) for table in TABLES)]
+        later = [f"{create};\n{GRANT.format(table, account)}" for create, table in steps]
+        return ["" if self._sees_tables() else ";\n".join(first), *later]
 
     def exists(self) -> bool:
         if self._sees_tables():

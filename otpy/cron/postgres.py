@@ -199,7 +199,7 @@ class PostgresDatabase(Database):
         self._is_checked = True
 
     def _migrate(self, table: str) -> bool:
-        script = self.migration_scripts()[ADDED_TABLES.index(table)]
+        script = self.migration_scripts()[ADDED_TABLES.index(table) + 1]
         try:
             with self.transaction() as made:
                 if not all(self._has(made, table)):
@@ -216,8 +216,15 @@ class PostgresDatabase(Database):
 
     def migration_scripts(self) -> list[str]:
         with self.reading() as made:  # the search path may begin with another schema
-            ((self._found_schema,),) = made.rows(f"SELECT {SCHEMA_OF}", TABLES[0])
-        return [*map(self.again().qualified, SCRIPTS)]
+            query = f"SELECT {SCHEMA_OF}, quote_ident(current_user)"
+            ((self._found_schema, role),) = made.rows(query, TABLES[0])
+        first = [*SCHEMA, STATE_FORMAT, GRANT.replace("...", role)]
+        if self.schema is not None:
+            first.insert(0, f"CREATE SCHEMA IF NOT EXISTS {self._quoted_schema}")
+            first.append(f"GRANT USAGE ON SCHEMA {self._quoted_schema} TO {role}")
+        return [
+            *map(self.again().qualified, ["" if self.exists() else ";\n".join(first), *SCRIPTS])
+        ]
 
     def exists(self) -> bool:
         with self.reading() as made:

@@ -227,8 +227,8 @@ def _explain(expression: str, zone: str, days: Any) -> int:
 def _sql(target: str) -> int:
     for options in crontabs(target):
         with closing(ledger_of(options, read_entries(options).all)) as database:
-            scripts = enumerate(database.migration_scripts(), 1)
-            text = "\n".join(f"-- Migration {number}\n{one};" for number, one in scripts)
+            scripts = enumerate(database.migration_scripts())
+            text = "\n".join(f"-- Migration {number}\n{one};" for number, one in scripts if one)
         print(text or "-- This ledger has no roles, so cron migrates it by itself.")
     return 0
 

@@ -425,3 +425,13 @@ def test_a_ledger_may_be_given_in_keywords(place, opened):
     keywords = f"host=127.0.0.1 port={place.server.port} user=postgres dbname={place.name}"
     claim_in(opened(keywords, "one"))
     assert len(opened(place.url()).rows()) == 1
+
+
+@pytest.mark.parametrize("schema", [None, "jobs"])
+def test_the_migrations_of_an_empty_database_begin_with_its_tables(place, opened, schema, caplog):
+    url = place.url(user=place.role())
+    database = open_database(url)
+    with closing(database.in_schema(schema) if schema else database) as empty:
+        place.sql(";".join(empty.migration_scripts()))
+    claim_in(opened(url, "one", schema=schema))
+    assert "otpy cron sql" not in caplog.text

@@ -221,3 +221,12 @@ def test_a_user_works_without_a_migration_of_cron(server, database, url, user, t
     if table == "missing":
         sql("DROP TABLE otpy_cron_definition;")
     check_a_role_without_the_right(request, user, sql)
+
+
+@pytest.mark.usefixtures("node")
+def test_the_migrations_of_an_empty_database_begin_with_its_tables(server, database, user, caplog):
+    with closing(open_database(user)) as ledger:
+        for statement in ";".join(ledger.migration_scripts()).split(";"):
+            server.sql(statement, database=database)
+        ledger.open()
+    assert "otpy cron sql" not in caplog.text
