@@ -90,7 +90,8 @@ class RedisDatabase(Database):
                 changes = row_copy.changed_rows(copy)
             except Exception:
                 with suppress(StoreError):  # the lock ends by itself
-                    self._commit(copy, who, {})
+                    if self._primary.connection is not None:  # or a second timeout may follow
+                        self._commit(copy, who, {})
                 raise
             copy.rollback()  # it may have fetched history
             self._commit(copy, who, changes)

@@ -86,6 +86,8 @@ class Requests:
 
     def fail_waiting(self, error: StoreError) -> None:
         """Answer the calls in the mailbox after a failure, or each would wait for it again."""
+        if self.ledger.database.is_full:  # it answers at once, and still reads and removes
+            return
 
         def is_waiting(item: object) -> bool:
             return isinstance(item, Call) and self._is_request(item.request)

@@ -275,3 +275,17 @@ def test_an_unsure_claim_is_put_back_after_its_node_was_taken_for_dead(server, d
     ledger._unsure_claims.add(Claim("job", "1", instant(1), 1))
     answers(ledger)
     assert [(row.state, row.attempt) for row in ledger.rows()] == [("waiting", 0)]
+
+
+def test_a_transaction_whose_fetch_fails_does_not_wait_for_the_server_again(server, database):  # noqa: F811
+    def fetch():
+        with Ledger(database).turn() as turn:
+            server.ask("CLIENT", "PAUSE", 600_000, "WRITE")
+            database.request_timeout = 0.2
+            before.append(server.ask("INFO", "stats")["total_connections_received"])
+            turn.slots()
+
+    before = []
+    with pytest.raises(StoreError, match="no answer in time"):
+        fetch()
+    assert server.ask("INFO", "stats")["total_connections_received"] == before[0] + 1  # for INFO

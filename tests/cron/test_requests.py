@@ -7,6 +7,7 @@ import pytest
 
 from otpy import cron, gen_server, process, sys
 from otpy.cron.client import Clients
+from otpy.cron.stored import StoredTable
 from otpy.terms.errors import BadArgument, CallExit, StoreError
 from tests.cron.virtual import HOUR, Ran, World, at
 
@@ -172,3 +173,19 @@ def test_a_mistyped_job_is_warned_of_once(world, ask, caplog):
         ask("add", name, job, every=HOUR)
     (warning,) = caplog.messages
     assert "did you mean 'job'" in warning
+
+
+def test_a_full_ledger_fails_only_the_request_that_needs_room(world, monkeypatch, quiet_log):
+    def refuse(*_):
+        process.sleep(1.0)
+        raise StoreError("it is full")
+
+    def add():
+        with pytest.raises(StoreError, match="it is full"):
+            cron.add("order", "job", "@daily")
+
+    monkeypatch.setattr(cron.MemoryLedger, "is_full", True)
+    monkeypatch.setattr(StoredTable, "add", refuse)
+    world.sim.run(process.spawn, add)
+    world.let_pass(0.5)
+    assert world.ask("remove", "stored")
