@@ -46,6 +46,7 @@ STATES: Mapping[Verdict, State] = {
     "interrupt": "interrupted",
     "fail": "failed",
 }
+WAITS = ("waiting", "delayed")
 CLAIM = "state = 'claimed', attempt = ?, holder = ?, until = ?, started = ?, reason = NULL"
 PUT = "state = ?, finished = ?, until = ?, reason = ?"
 
@@ -140,6 +141,8 @@ class Settlement:
         by_key = {(row.name, row.slot): row for row in rows}
         slots = [self._open_slot(row, statuses.get(key)) for key, row in by_key.items()]
         self._write(decide(slots, self.terms, self.room), by_key)
+        if failed := [one for one in slots if one.is_undefined and one.status in WAITS]:
+            self._revive(failed)
         self._update_backlog(names, rows)
         running.update(claim.name for claim in self.verdicts.run)
         if next(self.backlog.first(self.room, running), None) is not None:
@@ -315,7 +318,6 @@ class Settlement:
             if state == "claimed":
                 row.attempt, row.holder = row.attempt + 1, self.holder
                 self.room[self.terms[row.key].queue] -= 1
-                self.backlog.remove(row.key)
                 self.verdicts.run.append(row.claim)
                 self.verdicts.keys[row.claim] = row.key
                 if dead is not None:
@@ -328,6 +330,22 @@ class Settlement:
             update_all(self.made, f"UPDATE otpy_cron_slot SET {sets} WHERE {which}", each)
         sql = f"UPDATE otpy_cron_slot SET reason = ? WHERE state = 'claimed' AND {which}"
         update_all(self.made, sql, replaced)
+        # This comes last, because a turn without the lock ends at its first write.
+        for key in self.verdicts.keys.values():
+            self.backlog.remove(key)
+
+    def _revive(self, failed: list[OpenSlot]) -> None:
+        """Bring back the last slot that otpy 0.3 has skipped behind each of these retries.
+
+        That version relies on the retry to run the new definition, so neither would run it.
+        """
+        self.turn.need(lambda past: past.latest({one.name for one in failed}, 1))
+        behind = [(one.name, f"{one.slot} was waiting") for one in failed if one.key == one.name]
+        sql = "SELECT slot, name FROM otpy_cron_slot WHERE name = ? AND reason = ?"
+        if found := select_each(self.made, f"{sql} ORDER BY at DESC LIMIT 1", behind):
+            sql = "UPDATE otpy_cron_slot SET state = 'new', finished = NULL, reason = NULL"
+            update_all(self.made, f"{sql} WHERE slot = ? AND name IN ({{}})", found)
+            self.again.append(self.now)
 
     def _take_over(self, row: _Row, sets: str, values: tuple[Any, ...]) -> bool:
         """Change a claimed row, unless its job commits ``slot.transaction()`` just now."""

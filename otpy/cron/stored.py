@@ -23,7 +23,7 @@ ledger loses changes. For that case a node also reads the time again when it ren
 import hashlib
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
-from datetime import datetime
+from datetime import UTC, datetime
 from itertools import pairwise
 from typing import Any
 
@@ -57,6 +57,8 @@ SELECT = f"SELECT {COLUMNS} FROM otpy_cron_entry"
 OPEN = "state IN ('new', 'waiting', 'claimed')"
 OPEN_SLOTS = f"""SELECT name, slot, at, attempt, kept, COALESCE(started, until) FROM otpy_cron_slot
 WHERE {OPEN} AND name IN ({{}})"""
+POSTPONE = "UPDATE otpy_cron_slot SET state = 'waiting', until = ?"
+UNTIL_RESUMED = micros(datetime(9000, 1, 1, tzinfo=UTC))  # for the slot of a paused single run
 BY_KEY = "name = ? AND slot = ?"
 BETWEEN = "change BETWEEN ? AND ?"
 
@@ -255,7 +257,7 @@ class StoredTable:
                     marked.append((slot, name))
                     saved.append((name, slot, old.job, old.text))
                 work = new.job, definition.args, definition.kwargs
-                if is_single and not new.paused and work != (old.job, was.args, was.kwargs):
+                if is_single and work != (old.job, was.args, was.kwargs):
                     taken.setdefault(name, at)
         which = "WHERE slot = ? AND name IN ({})"
         update_all(self.made, f"UPDATE otpy_cron_slot SET kept = {REPLACED} {which}", marked)
@@ -264,7 +266,10 @@ class StoredTable:
             insert_all(self.made, f"INSERT INTO {DEFINITIONS} VALUES {{}}", saved)
         times = [(name, instant(at)) for name, at in taken.items() if at is not None]
         number = self.turn.number(COUNTER)  # tells the slots of one second apart
-        self.turn.add_slots([Due(name, f"{slot_id(at)}-{number}", at) for name, at in times])
+        due = [Due(name, f"{slot_id(at)}-{number}", at) for name, at in times]
+        self.turn.add_slots(due)
+        held = [(UNTIL_RESUMED, one.slot, one.name) for one in due if changed[one.name][1].paused]
+        update_all(self.made, f"{POSTPONE} {which}", held)
 
     def _beginning(self, planned: Planned) -> datetime:
         """Return the time after which slots count.
@@ -300,6 +305,8 @@ class StoredTable:
             self._put([row.due_at(self.now, self.now) if row.is_active else row])
             return
         planned = Definition.read(row.text).planned(row.name)
+        held = "WHERE state = 'waiting' AND name = ? AND until = ?"
+        self.made.write(f"{POSTPONE} {held}", self.turn.now, row.name, UNTIL_RESUMED)
         last = row.last if is_once(planned.expression) else self.now
         self._put([replace(row, last=last).due_at(planned.next_after(last), self.now)])
 

@@ -111,3 +111,24 @@ def test_a_quick_rolling_deploy_is_no_new_start_of_the_cluster():
             world.stop(old)
     world.let_pass(20.0)
     assert len(job.runs) == 1
+
+
+def test_slots_that_a_poll_finds_keep_their_order():
+    job = Ran(seconds=1.0)
+    crontab = [(RARELY, job, {"name": name, "queue": "narrow"}) for name in "abc"]
+    world = workers(crontab, NODES[:1], queues={"narrow": 1})
+    requested = [world.ask("run_now", name, ledger=world.ledger) for name in "abc"]
+    world.let_pass(5.0)
+    assert job.slots == requested
+
+
+def test_a_retry_does_not_wait_for_a_poll_on_a_node_that_lets_others_go_first(quiet_log):
+    def fail(slot):
+        attempts.append(slot.attempt)
+        raise ConnectionError
+
+    attempts, options = [], {"name": "rare", "max_attempts": 8, "backoff": 10.0}
+    world = workers([(RARELY, fail, options)], poll=HOUR, claim_time=DAY)
+    world.ask("run_now", "rare")
+    world.let_pass(80.0)
+    assert attempts == [*range(1, 9)]

@@ -6,6 +6,7 @@ import pytest
 
 from otpy import cron, process
 from otpy.cron import MemoryLedger
+from otpy.cron.definition import Definition
 from otpy.cron.stored import StoredTable
 from tests.cron.virtual import DAY, HOUR, MINUTE, World
 
@@ -154,3 +155,31 @@ def test_a_slot_whose_definition_is_gone_fails(shop, why, monkeypatch, caplog):
     assert shop.outcomes() == [("failed", "its entry was replaced")]
     assert shop.ran == [("remind", 1)]
     assert "is failed: its entry was replaced" in caplog.text
+
+
+def test_a_pause_only_postpones_a_step_for_the_second_of_the_running_one(shop):
+    shop.serve()
+    when = shop.now
+    shop.add("close", 1, at=when)
+    shop.let_pass(RUNS)
+    shop.call("pause")
+    for step in (2, 3):
+        shop.add("close", step, at=when)
+    assert shop.outcomes() == [("done", None), ("waiting", None)]
+    shop.call("resume")
+    assert shop.outcomes() == [("done", None)] * 2
+    assert shop.ran == [("close", 1), ("close", 3)]
+
+
+def test_a_step_that_an_older_node_has_skipped_behind_a_retry_runs(shop, monkeypatch, quiet_log):
+    with monkeypatch.context() as patch:  # as by otpy 0.3
+        patch.setattr(StoredTable, "_keep_slots", lambda *_: None)
+        patch.setattr(Definition, "has_made", lambda *_: True)
+        shop.serve()
+        shop.add("remind", 1, **RETRIED)
+        shop.let_pass(WAITS)
+        shop.add("close", 2)
+        shop.let_pass(2.0)
+        assert shop.call("last_run").state == "skipped"
+    assert shop.outcomes() == [("done", None), ("failed", "its entry was replaced")]
+    assert shop.ran == [("remind", 1), ("close", 2)]
