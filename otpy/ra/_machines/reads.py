@@ -2,8 +2,8 @@
 
 A read notes the commit index. It may be answered when a majority has confirmed, in a *round* that
 began after the read, that the leader still leads, and when the noted index is applied. A new leader
-notes its first own entry, because it does not know before that what is committed. Reads that come
-while a round is under way share the next one.
+notes its first own entry, because it does not know before that what is committed, and confirms no
+read until that entry is committed. Reads that come while a round is under way share the next one.
 """
 
 from typing import Any
@@ -54,6 +54,6 @@ class Reads(Replication):
             self.begin_round()
             sure = self.confirmed()
         ready = [one for one in self.reads if one[0] <= sure]
-        if ready:
+        if ready and self.commit >= self.first:
             self.reads = [one for one in self.reads if one[0] > sure]
             self.effects += [Read(keys, index) for _, index, keys in ready]

@@ -843,12 +843,26 @@ def test_raft_58_a_leader_leads_on_if_nobody_takes_over():
 def test_raft_59_60_a_read_waits_for_a_majority_and_the_leaders_first_entry():
     bench = Bench((command(1),)).elect()
     last = bench.raft.log.last
+    bench.written()
     bench.do("read", ["r"])
     assert not bench.of(Read)
     assert not bench.of(Write)
-    bench.receive(Appended(2, "b", 0, 1))
+    bench.receive(Appended(2, "b", last, 0))
+    assert not bench.of(Read)
+    bench.receive(Appended(2, "b", last, 1))
     assert bench.of(Read) == [Read(["r"], 2)]
     assert bench.raft.log.last == last
+
+
+def test_a_new_leader_confirms_no_read_until_its_first_entry_is_committed():
+    """``start_cluster`` waits for a read, and the machine leads only from that entry on."""
+    bench = Bench().elect()
+    bench.written()
+    bench.do("read", ["r"])
+    bench.receive(Appended(2, "b", 0, 1))  # the answer to a heartbeat does not wait for the disk
+    assert not bench.of(Read)
+    bench.receive(Appended(2, "b", 1, 1))
+    assert bench.of(Read) == [Read(["r"], 1)]
 
 
 def test_raft_61_a_deposed_leader_answers_no_read():
@@ -862,17 +876,18 @@ def test_raft_61_a_deposed_leader_answers_no_read():
 
 def test_raft_62_reads_share_a_round_and_an_earlier_answer_does_not_count():
     bench = Bench().elect()
+    bench.written()
     bench.do("read", ["first"])
     beats = len(bench.sent(Append))
     for name in ("second", "third"):
         bench.do("read", [name])
         assert bench.sent() == []
     assert beats == 2  # one for each member
-    bench.receive(Appended(2, "b", 0, 1))
+    bench.receive(Appended(2, "b", 1, 1))
     assert [one.keys for one in bench.of(Read)] == [["first"]]
     bench.receive(Appended(2, "c", 0, 1))
     assert not bench.of(Read)
-    bench.receive(Appended(2, "b", 0, 2))
+    bench.receive(Appended(2, "b", 1, 2))
     assert [one.keys for one in bench.of(Read)] == [["second"], ["third"]]
 
 
