@@ -6,15 +6,22 @@ from msgspec.structs import replace
 from otpy import ra
 from otpy.ra._system import Members
 from otpy.runtime._current import current
+from otpy.testing import eventually
 from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
 from tests.ra.machines import Counter, value
 
-PATIENT = ra.Timings(election=2.0)  # a leader keeps its office while a busy machine holds it up
+# No stall of a busy machine lasts so long. So the first node leads until the test changes that.
+PATIENT = ra.Timings(election=60.0, disk=60.0)
+ELECTION_TIMEOUT = 2.0  # seconds, in a test that needs one to pass
 
 
 def with_timings(**fields):
     """Mark a test whose ``nodes`` have these fields of ``ra.Timings``."""
     return pytest.mark.parametrize("nodes", [fields], indirect=True, ids=["-".join(fields)])
+
+
+# For a test that stops the leader, lets a hand-over fail, or shows that no election happens.
+with_election_timeouts = with_timings(election=ELECTION_TIMEOUT)
 
 
 class RaNodes:
@@ -55,7 +62,14 @@ class RaNodes:
 
     def counter(self, shorts="abc", config=None):
         """Start the cluster "counter", led by the first node."""
-        return self.run(shorts[0], ra.start_cluster, "counter", Counter, self.names(shorts), config)
+        names = self.names(shorts)
+        started = self.run(shorts[0], ra.start_cluster, "counter", Counter, names, config)
+        self.await_leader("counter", shorts)
+        return started
+
+    def await_leader(self, name, shorts="abc"):
+        """Wait until all these members know a leader. A start waits only for a majority."""
+        eventually(lambda: all(self.run(short, ra.lookup_leader, name) for short in shorts))
 
     def add(self, number, short="a", **options):
         return self.run(short, ra.process_command, "counter", number, **options)

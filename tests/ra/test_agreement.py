@@ -13,6 +13,7 @@ from otpy.distribution.codec import common_fingerprint, encode_released
 from otpy.ra import _agreement, _applier, _member, _state_checks
 from otpy.ra._system import Members
 from otpy.testing import eventually
+from tests.ra.clusters import with_election_timeouts
 from tests.ra.machines import value
 
 RAISES = {}  # by short name: the class of the error that the command "new" raises there
@@ -106,6 +107,7 @@ def test_rbet_23_a_member_on_which_alone_apply_raises_stops_until_it_can(nodes):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_a_member_that_has_stopped_hands_leadership_over(nodes):
     bank(nodes)
     RAISES["c"] = ValueError
@@ -146,6 +148,7 @@ def lose_the_leader_after(nodes, monkeypatch, command):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_the_next_leader_with_the_same_code_finishes_a_failure(nodes, monkeypatch):
     bank(nodes)
     lose_the_leader_after(nodes, monkeypatch, "refuse")
@@ -153,6 +156,7 @@ def test_the_next_leader_with_the_same_code_finishes_a_failure(nodes, monkeypatc
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_an_answered_command_is_not_failed_by_a_next_leader_without_memory(nodes, monkeypatch):
     bank(nodes)
     RAISES.update(b=MemoryError, c=MemoryError)
@@ -166,6 +170,7 @@ def test_an_answered_command_is_not_failed_by_a_next_leader_without_memory(nodes
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_an_answered_command_is_not_failed_by_a_next_leader_with_other_code(nodes, monkeypatch):
     CODES["a"] = b"newer"
     RAISES.update(b=ValueError, c=ValueError)
@@ -177,6 +182,7 @@ def test_an_answered_command_is_not_failed_by_a_next_leader_with_other_code(node
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_a_leader_that_stops_gracefully_says_that_it_has_not_answered(nodes, monkeypatch):
     CODES["a"] = b"older"
     bank(nodes, "a")
@@ -192,6 +198,7 @@ def test_a_leader_that_stops_gracefully_says_that_it_has_not_answered(nodes, mon
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_an_operator_decides_what_no_member_can(nodes, monkeypatch):
     CODES["a"] = b"older"
     bank(nodes)
@@ -246,6 +253,7 @@ def test_a_majority_that_ignores_a_new_command_takes_the_leaders_state(nodes, ca
 
 @pytest.mark.second_tier
 @pytest.mark.parametrize("leader", "ab")
+@with_election_timeouts
 def test_members_that_ignored_a_command_lose_after_they_have_got_the_new_code(
     nodes, monkeypatch, leader
 ):
@@ -341,6 +349,7 @@ def test_a_slow_comparison_is_followed_by_a_long_pause(nodes, monkeypatch):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_a_command_is_read_again_when_its_module_has_been_imported(nodes, monkeypatch):
     late = types.ModuleType("late_orders")
     late.Order = make_dataclass("Order", ["number"])
@@ -359,6 +368,7 @@ def test_a_command_is_read_again_when_its_module_has_been_imported(nodes, monkey
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_a_snapshot_is_read_again_when_its_module_has_been_imported(nodes, monkeypatch):
     late = types.ModuleType("later_orders")
     late.Order = make_dataclass("Order", ["number"])

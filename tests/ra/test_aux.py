@@ -12,6 +12,7 @@ def caches(nodes):
     """A cluster whose machine sends to a process, and that process's view of its members."""
     with nodes["a"].attached() as me:
         ra.start_cluster("cache", Caching, nodes.names(), me)
+        nodes.await_leader("cache")
         yield [At("cache", name) for name in nodes.names()]
 
 

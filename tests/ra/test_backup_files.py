@@ -12,6 +12,7 @@ from otpy.ra._sqlite import SqliteStore
 from otpy.runtime._files import write_new
 from otpy.testing import eventually
 from otpy.tools.cli import main
+from tests.ra.clusters import with_election_timeouts
 from tests.ra.programs import NODES, programs  # noqa: F401 - a fixture
 from tests.released.released import RELEASES
 
@@ -34,6 +35,7 @@ def members(folder):
         return store.open(A)
 
 
+@with_election_timeouts
 def test_the_sample_is_restored_and_copied_again(nodes, tmp_path):
     def take(name, **options):
         command = ("take", name, "eve", None)

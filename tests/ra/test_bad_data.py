@@ -10,6 +10,7 @@ import pytest
 from otpy import At, BadArgument, StartError, gen_server, process, ra
 from otpy.ra._sqlite import FILE, PAGE
 from otpy.testing import eventually
+from tests.ra.clusters import with_election_timeouts
 from tests.ra.machines import Counter, value
 
 
@@ -154,6 +155,7 @@ def test_a_command_of_a_class_that_the_leader_lacks_is_refused(nodes, monkeypatc
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_ra_40_a_member_with_older_code_stays_down_until_it_has_the_newer(
     nodes, monkeypatch, caplog
 ):
@@ -178,6 +180,7 @@ def test_ra_40_a_member_with_older_code_stays_down_until_it_has_the_newer(
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_a_machine_whose_module_is_not_loaded_is_named(nodes, tmp_path, monkeypatch, caplog):
     (tmp_path / "late_machine.py").write_text(
         "from tests.ra.machines import Counter\nclass Late(Counter): pass\n"

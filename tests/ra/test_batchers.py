@@ -12,6 +12,7 @@ from otpy.ra._member import BatchedCommand, CommandBatch
 from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.cluster.nodes import COOKIE
+from tests.ra.clusters import with_election_timeouts
 from tests.ra.machines import Counter, value
 
 COMMAND_TIMEOUT = 60.0  # seconds for one command on a busy machine
@@ -73,6 +74,7 @@ def test_rbet_10_each_of_many_processes_gets_its_own_error(nodes):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_rbet_09_commands_of_many_processes_count_once_while_leaders_come_and_go(nodes):
     nodes.counter()
     servers = [At("counter", name) for name in nodes.names()]

@@ -14,7 +14,7 @@ from otpy.ra._machines.messages import Membership
 from otpy.ra._system import Members
 from otpy.runtime._current import current
 from otpy.testing import eventually
-from tests.ra.clusters import with_timings
+from tests.ra.clusters import with_election_timeouts, with_timings
 from tests.ra.machines import Counted, Mailbag, value
 
 UID = "0123456789abcdef"
@@ -103,6 +103,7 @@ def restart(member):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_rlog_18_a_restart_after_an_orderly_stop_applies_nothing_again(nodes):
     with nodes["a"].attached():
         ra.start_cluster("counter", Counted, nodes.names("a"))
@@ -118,6 +119,7 @@ def test_rlog_18_a_restart_after_an_orderly_stop_applies_nothing_again(nodes):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_rlog_18_a_checkpoint_that_the_code_cannot_read_is_passed_over(nodes):
     with nodes["a"].attached():
         ra.start_cluster("counter", Counted, nodes.names("a"))
@@ -131,6 +133,7 @@ def test_rlog_18_a_checkpoint_that_the_code_cannot_read_is_passed_over(nodes):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_rlog_18_a_restart_after_a_crash_begins_after_the_last_checkpoint(nodes):
     with nodes["a"].attached():
         ra.start_cluster("counter", Counted, nodes.names("a"))

@@ -6,6 +6,7 @@ import pytest
 
 from otpy import At, GenServer, NodeDown, NodeUp, Ok, Reply, gen_server, node, process, ra
 from otpy.testing import eventually
+from tests.ra.clusters import with_election_timeouts
 from tests.ra.machines import Persistent, Reasons, Wanting, note_node, value
 from tests.ra.stored import written
 
@@ -154,6 +155,7 @@ def test_ra_50_a_timer_can_be_set_again_for_the_same_instant(nodes):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_rbet_11_a_timer_that_fires_while_no_one_takes_over_is_not_lost(nodes):
     nodes.counter()
     nodes.run("c", ra.stop_server, "counter")
@@ -210,6 +212,7 @@ def test_ra_48_a_node_is_monitored_until_the_machine_demonitors_it(nodes):
         assert nodes.raft("a", "wanting").log.last == before + 1
 
 
+@with_election_timeouts
 def test_ra_48_a_new_leader_reports_what_the_last_one_did_not_see(nodes):
     with nodes["a"].attached() as me:
         ra.start_cluster("wanting", Wanting, nodes.names("ab"), me)
@@ -253,6 +256,7 @@ def test_ra_17_a_command_whose_caller_gave_up_may_be_applied_later(nodes):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_ra_14_19_commands_wait_for_a_leader_and_keep_their_order(nodes):
     nodes.counter()
     with nodes["c"].attached():

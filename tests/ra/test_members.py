@@ -11,7 +11,7 @@ from otpy.ra import _transfers
 from otpy.ra._system import Members, SystemState
 from otpy.runtime._current import current
 from otpy.testing import eventually
-from tests.ra.clusters import with_timings
+from tests.ra.clusters import ELECTION_TIMEOUT, with_election_timeouts, with_timings
 from tests.ra.machines import Counter, Large, value
 
 
@@ -112,6 +112,7 @@ def test_ra_56_a_change_that_is_asked_for_again_finds_itself_done(nodes):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_rbet_13_a_change_right_after_an_election_waits_until_it_is_allowed(nodes):
     nodes.counter("ab")
     for short in "ba" * 5:
@@ -184,6 +185,7 @@ def test_a_forced_replacement_begins_without_a_majority_and_ends_when_that_is_ba
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_members_are_replaced_while_commands_arrive(nodes):
     nodes.counter()
     everyone, answered, done = [At("counter", name) for name in nodes.names()], [], False
@@ -263,7 +265,7 @@ class Gate:
 
 
 @pytest.mark.second_tier
-@with_timings(kept_entries=0)
+@with_timings(election=ELECTION_TIMEOUT, kept_entries=0)
 def test_raft_43_a_member_that_receives_a_large_snapshot_votes_and_follows(nodes, monkeypatch):
     """Leadership changes when half of the snapshot has arrived."""
     monkeypatch.setattr(_transfers, "process", gate := Gate(5))
@@ -289,7 +291,7 @@ def test_raft_43_a_member_that_receives_a_large_snapshot_votes_and_follows(nodes
         assert ra.local_query(receiver, len, index=2, timeout=60.0).value == size
 
 
-@with_timings(kept_entries=0, piece_bytes=1000)
+@with_timings(election=ELECTION_TIMEOUT, kept_entries=0, piece_bytes=1000)
 def test_raft_44_a_transfer_that_was_cut_off_begins_again(nodes, monkeypatch):
     receiver = At("large", nodes.name("c"))
     with nodes["a"].attached():

@@ -28,7 +28,7 @@ from otpy.ra._store import MemberConfig
 from otpy.ra._system import Create, Members
 from otpy.runtime._current import current
 from otpy.testing import eventually
-from tests.ra.clusters import with_timings
+from tests.ra.clusters import ELECTION_TIMEOUT, with_election_timeouts, with_timings
 from tests.ra.machines import Counter, Wanting, fail, value, wrong_oddly
 from tests.ra.stored import written
 
@@ -107,6 +107,7 @@ def test_ra_07_a_member_on_a_node_that_is_down_cannot_be_stopped(nodes):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_ra_06_a_new_member_waits_for_its_first_election_and_a_known_one_does_not(nodes):
     with nodes["a"].attached():
         config = MemberConfig(
@@ -188,6 +189,7 @@ def test_ra_10_a_member_that_crashes_is_restarted_with_its_state(nodes):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_ra_10_a_member_that_crashes_again_and_again_stays_down_and_no_other(nodes, caplog):
     nodes.counter("a")
     with nodes["a"].attached():
@@ -386,6 +388,7 @@ def test_rbet_01_an_error_with_any_text_harms_nobody(nodes):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_rbet_05_without_a_majority_requests_fail_early(nodes):
     nodes.counter()
     nodes.add(5)
@@ -435,6 +438,7 @@ def test_rbet_15_a_removed_member_knows_it(nodes):
     eventually(answer)
 
 
+@with_election_timeouts
 def test_rbet_15_a_leader_that_was_removed_knows_it_after_a_restart(nodes):
     nodes.counter()
     nodes.run("b", ra.remove_member, "counter", nodes.name("a"))
@@ -446,6 +450,7 @@ def test_rbet_15_a_leader_that_was_removed_knows_it_after_a_restart(nodes):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_rbet_16_a_long_command_delays_no_heartbeat(nodes):
     nodes.counter()
     nodes.run("a", ra.pipeline_command, "counter", ("sleep", 2.0))
@@ -472,6 +477,7 @@ def slow(state):
     time.sleep(0.2)
 
 
+@with_election_timeouts
 def test_rbet_18_the_best_survivor_goes_on_alone(nodes):
     nodes.counter()
     nodes.add(5)
@@ -484,6 +490,7 @@ def test_rbet_18_the_best_survivor_goes_on_alone(nodes):
     assert nodes.run("a", ra.members, "counter") == (nodes.names("a"), nodes.name("a"))
 
 
+@with_election_timeouts
 def test_rbet_18_a_log_that_is_longer_but_of_an_earlier_term_is_not_the_best(nodes):
     away = ["x@127.0.0.1", "y@127.0.0.1", "z@127.0.0.1"]
     members = Membership((*nodes.names("ab"), *away))
@@ -518,6 +525,7 @@ def test_the_functions_that_wait_can_be_awaited(nodes):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_ra_38_a_new_version_is_in_force_when_all_members_have_it(nodes, monkeypatch):
     nodes.counter()
     monkeypatch.setattr(Counter, "version", 1)
@@ -586,6 +594,7 @@ def spoiled(applying):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_rbet_10_a_command_is_never_called_not_done_when_its_member_dies_with_it(nodes):
     """The member takes the command, and its node ends before the answer."""
     nodes.counter()
@@ -614,6 +623,7 @@ def test_the_members_come_back_when_their_system_is_killed(nodes):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_ra_42_a_restart_does_not_carry_effects_out_again(nodes):
     nodes.counter("a")
     with nodes["b"].attached() as me:
@@ -628,7 +638,7 @@ def test_ra_42_a_restart_does_not_carry_effects_out_again(nodes):
         assert process.receive(int, timeout=10) == 3
 
 
-@with_timings(hold_timeouts=0)
+@with_timings(election=ELECTION_TIMEOUT, hold_timeouts=0)
 def test_ra_01_a_cluster_forms_although_its_first_election_takes_long(nodes, monkeypatch):
     """The member refuses requests at once, and may not be asked to stand again because of that."""
     stood, call = [], ra._founding.call_member

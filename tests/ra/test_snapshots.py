@@ -5,7 +5,7 @@ import pytest
 from otpy import At, BadArgument, process, ra
 from otpy.ra._machines.raft import Raft
 from otpy.testing import eventually
-from tests.ra.clusters import with_timings
+from tests.ra.clusters import ELECTION_TIMEOUT, with_election_timeouts, with_timings
 from tests.ra.machines import Counted, Times, value
 
 
@@ -55,7 +55,7 @@ def test_a_size_with_which_no_member_can_work_is_refused(name, value):
 
 
 @pytest.mark.second_tier
-@with_timings(snapshot_entries=50)
+@with_timings(election=ELECTION_TIMEOUT, snapshot_entries=50)
 def test_rbet_21_a_restart_after_a_crash_applies_what_came_after_the_snapshot(nodes):
     with nodes["a"].attached():
         ra.start_cluster("counter", Counted, nodes.names("a"))
@@ -86,6 +86,7 @@ def test_ra_33_every_member_and_every_replay_sees_the_time_of_the_leader(nodes):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_ra_43_and_rlog_13_an_effect_may_happen_again_and_its_index_tells_so(nodes, monkeypatch):
     """The leader dies before its disk knows that the command was applied."""
     monkeypatch.setattr(Raft, "keep_commit", lambda raft: None)
