@@ -2,7 +2,8 @@
 
 import threading
 import time
-from typing import Any
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 from otpy.application._controller import NAME as APPLICATIONS
 from otpy.rpc import NAME as REX
@@ -13,8 +14,10 @@ from otpy.runtime.process_state import Process
 from otpy.runtime.reports import initial_call
 from otpy.runtime.threads import ThreadProcess
 
+T = TypeVar("T")
 END_TIMEOUT = 1.0  # seconds that threads and processes which are about to end may take
 POLL_INTERVAL = 0.001  # seconds between two polls of them
+LONGEST_POLL = 0.02  # seconds that one poll counts at most: nothing ends while the machine stalls
 SHOWN_PROCESSES = 10  # processes that a failed test lists
 NODES_OWN = (APPLICATIONS, REX)  # processes that a node starts on demand
 ADVICE = (
@@ -34,12 +37,8 @@ class Threads:
 
     def left_behind(self) -> list[str]:
         """Return the test's threads that still run, as a list with one failure or none."""
-        until = time.monotonic() + END_TIMEOUT
-        while new := self._new():
-            if time.monotonic() > until:
-                return [f"threads still running after the test: {', '.join(new)}"]
-            time.sleep(POLL_INTERVAL)
-        return []
+        new = _remaining(self._new)
+        return [f"threads still running after the test: {', '.join(new)}"] if new else []
 
     def _new(self) -> list[str]:
         return sorted(
@@ -60,12 +59,8 @@ class Processes:
 
     def left_behind(self) -> list[str]:
         """Return the test's processes that still run, and where, as one failure or none."""
-        until = time.monotonic() + END_TIMEOUT
-        while found := [proc for proc in list(self._node.procs.values()) if self._is_left(proc)]:
-            if time.monotonic() > until:
-                return [_failure_text(found)]
-            time.sleep(POLL_INTERVAL)
-        return []
+        found = _remaining(lambda: list(filter(self._is_left, list(self._node.procs.values()))))
+        return [_failure_text(found)] if found else []
 
     def _is_left(self, proc: Process) -> bool:
         if (
@@ -80,6 +75,16 @@ class Processes:
             return False  # of a running application, or the node's own: it ends with the node
         # A thread that acts as a process for a while is reported as a thread, if it still runs.
         return not isinstance(proc, ThreadProcess) or not proc.lent
+
+
+def _remaining(find: Callable[[], list[T]]) -> list[T]:
+    """Return what ``find`` still finds after it has had the time to end."""
+    left, before = END_TIMEOUT, time.monotonic()
+    while (found := find()) and left > 0:
+        time.sleep(POLL_INTERVAL)
+        now = time.monotonic()
+        left, before = left - min(now - before, LONGEST_POLL), now
+    return found
 
 
 def _failure_text(found: list[Process]) -> str:

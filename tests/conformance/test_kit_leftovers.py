@@ -1,8 +1,12 @@
 """TEST: processes that a test leaves running fail it."""
 
+import itertools
 from collections.abc import Callable
+from types import SimpleNamespace
 
 import pytest
+
+from otpy.testing import leftovers
 
 Outcomes = Callable[..., pytest.RunResult]
 
@@ -142,3 +146,11 @@ def test_it(start_supervised):
     assert_receive("elected", timeout=30)
 """
     outcomes(test, passed=1)
+
+
+def test_test_08_a_stall_of_the_machine_does_not_use_up_the_time_to_end(monkeypatch) -> None:
+    stalling = SimpleNamespace(monotonic=itertools.count(step=60).__next__, sleep=lambda _: None)
+    polls = iter([["ending"], ["ending"], []])
+    with monkeypatch.context() as patch:
+        patch.setattr(leftovers, "time", stalling)
+        assert leftovers._remaining(polls.__next__) == []
