@@ -129,7 +129,7 @@ class BeamConnection:
 
     def _enqueue(self, data: Data, signal: Signal | None) -> None:
         sender, held = None, False
-        if signal is not None and (self._order.lanes or len(data) > FRAGMENT_BYTES):
+        if signal is not None and (self._held or self._order.lanes or len(data) > FRAGMENT_BYTES):
             sender = getattr(signal, "sender", None)
             if sender is None:
                 sender = origin_of(signal)

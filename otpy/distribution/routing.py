@@ -88,7 +88,7 @@ class Routing:
             buffers = lent(checked(buffers))
         elif type(signal) in URGENT and form and self._sent_first(node, buffers[0], session):
             return
-        if self.interruptible():
+        if self.interruptible() and not self.closed:  # a stopped mesh has no I/O thread
             self.wire.soon(partial(self._route, node, signal, session, buffers))
         else:
             self._route(node, signal, session, buffers)

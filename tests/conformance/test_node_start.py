@@ -1,6 +1,7 @@
 """NODE-12: the distribution of a running node, started and stopped."""
 
 import asyncio
+import signal
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -108,8 +109,11 @@ def test_node_12_a_node_that_comes_back_is_dialed_as_any_other(nodes: Nodes) -> 
     eventually(lambda: node.list_() == [B])
 
 
-def test_node_12_what_comes_too_late_is_unreachable(nodes: Nodes) -> None:
+@pytest.mark.parametrize("handler", [signal.default_int_handler, print], ids=["plain", "handler"])
+def test_node_12_what_comes_too_late_is_unreachable(nodes, handler, request) -> None:
     """start/stop distribution at run time: a signal that still finds the mesh is answered for."""
+    before = signal.signal(signal.SIGINT, handler)  # with a user's handler, the I/O thread sends
+    request.addfinalizer(lambda: signal.signal(signal.SIGINT, before))
     lost: list[Any] = []
     nodes.home.events.attach("test", "send_unreachable", lambda _, told: lost.append(told))
     nodes.start()

@@ -98,7 +98,7 @@ class FakeNode:
         return Pid(made.started, made.node, made.bits, number)
 
     def send(self, dest: Pid, body: Any) -> None:
-        self.router.stream(self.pid(), dest, False, body)
+        self.router.stream_from_thread(self.pid(), dest, False, body)
 
     def got(self, kind: str = "inbound") -> list[Any]:
         return [what for name, what in list(self.log) if name == kind]
