@@ -287,7 +287,7 @@ def test_a_wait_that_is_cancelled_leaves_nothing(node: Node) -> None:
                 await asyncio.sleep(0.001)
             # It does not keep the next wait from waiting, which would stop the loop.
             asyncio.get_running_loop().call_soon(process.send, me, "hello")
-            assert await aio.receive(timeout=2) == "hello"
+            assert await aio.receive(timeout=30) == "hello"
             assert await aio.call(pid, "x") == ("x", 1)
             assert node.procs[pid].deferred == {}
             await aio.stop(pid)

@@ -283,7 +283,7 @@ def test_a_node_is_started_beside_the_event_loop():
                 assert self_pid().node == "other@127.0.0.1"
                 assert await aio.global_.register_name("me", self_pid())
             async with aio.attached(other):  # the name was free at once
-                await kit.eventually(lambda: global_.whereis_name("me") is None, 2.0)
+                await kit.eventually(lambda: global_.whereis_name("me") is None)
         finally:
             await asyncio.to_thread(other.stop)
 

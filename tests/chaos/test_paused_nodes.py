@@ -85,7 +85,8 @@ def test_a_paused_node_holds_a_registration_up_for_net_ticktime_at_most(
 def test_a_node_that_was_paused_says_so_in_its_log(cluster: Make) -> None:
     c = cluster(2, net_ticktime=TICK)
     c.pause("a")
-    assert c.wait_for(lambda: not c.call("b", node.list_))
+    until = time.monotonic() + TICK  # b gives up sooner, because it counts from the last tick
+    assert c.wait_for(lambda: not c.call("b", node.list_) and time.monotonic() > until)
     c.resume("a")
     assert c.wait_for(lambda: "a@127.0.0.1: this program did not run for" in c.logs("a"))
     assert "did not run" not in c.logs("b")

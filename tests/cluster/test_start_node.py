@@ -22,6 +22,7 @@ from otpy import (
 from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.directory import Directory
 from otpy.testing import eventually
+from tests.time_limits import within
 
 COOKIE = "the cookie of these tests"
 
@@ -70,11 +71,9 @@ def test_a_node_that_does_not_answer_is_not_waited_for_longer_than_said(tmp_path
     with socket.create_server(("127.0.0.1", 0)) as mute:  # takes connections and says nothing
         port = mute.getsockname()[1]
         Directory(tmp_path).add(Entry("mute@127.0.0.1", "127.0.0.1", port, os.getpid()))
-        began = time.monotonic()
-        with start_node(
-            "a@127.0.0.1", cookie=COOKIE, directory=tmp_path, sync_nodes_timeout=0.3
-        ) as a:
-            assert 0.3 <= time.monotonic() - began < 2.0
+        with within(2.0, at_least=0.3):
+            a = start_node("a@127.0.0.1", cookie=COOKIE, directory=tmp_path, sync_nodes_timeout=0.3)
+        with a:
             assert not a.peers
 
 

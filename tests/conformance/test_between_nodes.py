@@ -2,7 +2,6 @@
 
 import os
 import socket
-import time
 from typing import Any
 
 import pytest
@@ -30,6 +29,7 @@ from otpy.distribution.directory import Directory
 from otpy.testing import eventually
 from tests.cluster.nodes import Cluster, cluster
 from tests.conformance.keepers import Keeper, keeper_on, kept
+from tests.time_limits import within
 
 __all__ = ["cluster"]
 A, B = "a@127.0.0.1", "b@127.0.0.1"
@@ -63,14 +63,12 @@ def test_gs_36_a_cast_waits_for_no_node(cluster: Cluster) -> None:
         Directory(cluster.directory).add(Entry("deaf@127.0.0.1", "127.0.0.1", port, os.getpid()))
         with cluster.nodes["a"].attached():
             keeper = gen_server.start(Keeper, [], name="keeper")
-            began = time.monotonic()
-            for number in range(200):
-                gen_server.cast(At("keeper", "deaf@127.0.0.1"), number)
-                gen_server.cast(keeper, number)
-            gen_server.abcast("keeper", "all", ["deaf@127.0.0.1", A])
-            took = time.monotonic() - began
+            with within(1.0, "the casts waited"):
+                for number in range(200):
+                    gen_server.cast(At("keeper", "deaf@127.0.0.1"), number)
+                    gen_server.cast(keeper, number)
+                gen_server.abcast("keeper", "all", ["deaf@127.0.0.1", A])
             assert gen_server.call(keeper, "x") == [*range(200), "all"]
-        assert took < 1.0, f"400 casts took {took:.2f} s"
 
 
 def test_gs_38_abcast_reaches_who_can_be_reached(cluster: Cluster) -> None:

@@ -47,6 +47,7 @@ from tests.conformance.remote import (
     until_told,
     where,
 )
+from tests.time_limits import within
 
 __all__ = ["cluster", "far"]
 
@@ -111,11 +112,10 @@ def test_erpc_03_a_time_out_holds_while_the_peer_is_frozen(far: Far) -> None:
     """{erpc,timeout}, also where nothing reads the request."""
     assert erpc.call(FAR, add, 1, 2, timeout=10) == 3
     far.pause("a")
-    began = process.monotonic_time()
-    with pytest.raises(RemoteTimeout) as failed:
-        erpc.call(FAR, add, 1, 2, timeout=0.5)
-    assert failed.value.reason == ("erpc", "timeout")
-    assert 0.5 <= process.monotonic_time() - began < 2.5
+    with within(2.5, at_least=0.5):
+        with pytest.raises(RemoteTimeout) as failed:
+            erpc.call(FAR, add, 1, 2, timeout=0.5)
+        assert failed.value.reason == ("erpc", "timeout")
     far.resume("a")
     assert erpc.call(FAR, add, 1, 2, timeout=10) == 3
     clean()
@@ -176,9 +176,8 @@ def test_erpc_06_multicall_gives_outcomes_in_node_order(place: Place) -> None:
     signal = ("exit", ("signal", "killed"))
     assert of(killed, "kill") == [signal, lost, signal, signal]
     late_ = ("error", ("erpc", "timeout"))
-    began = process.monotonic_time()
-    assert of(for_ever, timeout=0.2) == [late_, lost, late_, late_]
-    assert process.monotonic_time() - began < 0.6, "each waited by itself"
+    with within(0.6, "each waited by itself"):
+        assert of(for_ever, timeout=0.2) == [late_, lost, late_, late_]
     assert erpc.multicall([], where) == []
     wrongs: list[Any] = ["a@127.0.0.1", [place.node, "b"]]
     for wrong in wrongs:

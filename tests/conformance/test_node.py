@@ -3,7 +3,6 @@
 import os
 import socket
 import threading
-import time
 from typing import Any
 
 import pytest
@@ -30,6 +29,7 @@ from otpy.testing import eventually
 from otpy.testing.cluster import Cluster as Programs
 from tests.cluster.nodes import Cluster, cluster
 from tests.conformance.keepers import keeper_on, kept
+from tests.time_limits import within
 
 __all__ = ["cluster"]
 A, B, NOWHERE = "a@127.0.0.1", "b@127.0.0.1", "nowhere@127.0.0.1"
@@ -68,10 +68,9 @@ def test_node_01_ping_and_connect(cluster: Cluster) -> None:
         assert node.ping(A) == "pong"
         assert node.connect(B) is True
         assert node.connect(A) is True
-        began = time.monotonic()
-        assert node.ping(NOWHERE) == "pang"
-        assert node.connect(NOWHERE) is False
-        assert time.monotonic() - began < 1.0  # nobody knows it: there is nothing to wait for
+        with within(1.0):  # nobody knows it: there is nothing to wait for
+            assert node.ping(NOWHERE) == "pang"
+            assert node.connect(NOWHERE) is False
         assert node.list_() == [B]
         assert (node.alive(), node.self_()) == (True, A)
         assert node.list_(["this", "connected", "this"]) == node.list_("known") == [A, B]
@@ -115,11 +114,10 @@ def test_node_02_one_node_down_for_each_monitor(cluster: Cluster) -> None:
         cluster.partition("a", "b")
         assert all(is_down(process.receive(timeout=5)) for _ in range(2))
         assert nothing_came(cluster)
-        began = time.monotonic()
-        node.monitor(NOWHERE, True)
-        node.monitor(NOWHERE, True)
-        assert [process.receive(timeout=5) for _ in range(2)] == [SETUP_FAILED] * 2
-        assert time.monotonic() - began < 1.0
+        with within(1.0):
+            node.monitor(NOWHERE, True)
+            node.monitor(NOWHERE, True)
+            assert [process.receive(timeout=5) for _ in range(2)] == [SETUP_FAILED] * 2
         assert nothing_came(cluster)
         node.monitor(A, True)  # itself: nothing will ever come, as in OTP
 
@@ -129,12 +127,10 @@ def test_node_02_a_node_that_has_stopped_is_down_at_once(cluster: Cluster) -> No
     cluster.start("ab")
     cluster.nodes.pop("b").stop()
     eventually(lambda: cluster.meshes["a"].nodes() == [])
-    with cluster.nodes["a"].attached():
-        began = time.monotonic()
+    with cluster.nodes["a"].attached(), within(2.0):
         node.monitor(B, True)
         assert process.receive(timeout=5) == NodeDown(B, "connection_setup_failed")
         assert node.connect(B) is False
-        assert time.monotonic() - began < 2.0
 
 
 def test_node_02_a_monitor_set_while_the_end_of_a_session_is_told_is_of_the_next(

@@ -25,6 +25,7 @@ from tests.conformance.remote import (
     until_told,
     where,
 )
+from tests.time_limits import within
 
 __all__ = ["cluster", "far", "place"]
 
@@ -85,10 +86,9 @@ def test_rpc_04_a_time_out_holds_when_nothing_can_be_sent(cluster: Cluster) -> N
     cluster.start("ab")
     with cluster.nodes["a"].attached():
         cluster.partition("a", "b")
-        began = process.monotonic_time()
-        got = rpc.call("b@127.0.0.1", add, 1, 2, timeout=0.05)
-        assert got in (BadRpc("timeout"), BadRpc("nodedown"))
-        assert process.monotonic_time() - began < 3
+        with within(3):
+            got = rpc.call("b@127.0.0.1", add, 1, 2, timeout=0.05)
+            assert got in (BadRpc("timeout"), BadRpc("nodedown"))
         cluster.heal("a", "b")
         assert rpc.call("b@127.0.0.1", add, 1, 2, timeout=5) == 3
         clean()
@@ -98,9 +98,8 @@ def test_rpc_04_a_time_out_holds_while_the_peer_is_frozen(far: Far) -> None:
     """timeout is enforced even if the request cannot be sent: nothing there reads it."""
     assert rpc.call(FAR, add, 1, 2, timeout=10) == 3
     far.pause("a")
-    began = process.monotonic_time()
-    assert rpc.call(FAR, add, 1, 2, timeout=0.5) == BadRpc("timeout")
-    assert 0.5 <= process.monotonic_time() - began < 2.5
+    with within(2.5, at_least=0.5):
+        assert rpc.call(FAR, add, 1, 2, timeout=0.5) == BadRpc("timeout")
     far.resume("a")
     assert rpc.call(FAR, add, 1, 2, timeout=10) == 3
     clean()

@@ -27,6 +27,7 @@ from otpy.terms.signals import DownSignal, ExitSignal, Signal, SpawnedSignal
 from otpy.testing.assertions import eventually
 from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
+from tests.time_limits import within
 
 A, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"
 
@@ -380,9 +381,8 @@ def test_one_who_waits_for_a_node_that_has_gone_is_told_soon(join: Join) -> None
     eventually(lambda: meshed(a, b))
     b.router.stop()
     eventually(lambda: a.got("down"))
-    began = time.monotonic()
-    assert not a.router.connect(B, 4.0)
-    assert time.monotonic() - began < 3.0
+    with within(3.0):
+        assert not a.router.connect(B, 4.0)
 
 
 def test_a_link_does_not_poll_its_socket_during_the_handshake(join: Join, monkeypatch) -> None:

@@ -17,6 +17,7 @@ from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.election.servers import consul as servers
 from tests.election.servers.programs import certificate
 from tests.ports import free_ports
+from tests.time_limits import within
 
 pytestmark = pytest.mark.second_tier
 
@@ -94,17 +95,15 @@ def text(value):
 
 
 def waiting(watch, seconds=10.0):
-    """Start to wait; return a function that returns the answer and how long it took since."""
+    """Start to wait; return a function that returns the answer."""
     answers = []
-    thread = threading.Thread(target=lambda: answers.append((watch.wait(seconds), now())))
+    thread = threading.Thread(target=lambda: answers.append(watch.wait(seconds)))
     thread.start()
     time.sleep(0.2)  # a wait has no event for "I wait now"
-    since = now()
 
     def result():
         thread.join(seconds + 5)
-        answer, at = answers[0]
-        return answer, at - since
+        return answers[0]
 
     return result
 
@@ -206,9 +205,8 @@ def test_cons_06_the_leader_sees_at_once_that_an_operator(server, name, hand):
         server.delete_key(name)
     else:
         server.ask("PUT", f"session/destroy/{held.session}")
-    answer, took = result()
-    assert answer is True
-    assert took < 1
+    with within(1):
+        assert result() is True
     assert one.renew(held.session, 5.0) == Lost("key_gone")
     server.election(name, 5).store("two", now).acquire(None, 5.0)
     assert one.renew(held.session, 5.0) == Lost(
@@ -221,13 +219,12 @@ def test_cons_07_a_wait_without_a_change_ends_in_time(server, name):
     held = one.acquire(None, 5.0)
     watch = server.election(name, 5).watch("two", now)
     for _ in range(2):
-        before = now()
-        assert watch.wait(0.5) is False
-        assert 0.4 < now() - before < 1
+        with within(1, at_least=0.4):
+            assert watch.wait(0.5) is False
     one.renew(held.session, 5.0)
     result = waiting(watch)
     one.release(held.session, 5.0)
-    assert result()[0] is True
+    assert result() is True
 
 
 def test_cons_07_a_wait_at_an_agent_that_hangs_ends_in_time(server, name):
@@ -256,19 +253,17 @@ def test_cons_07_a_restored_server_with_a_smaller_index_is_watched_from_the_star
     restore = urllib.request.Request(f"{server.url}/v1/snapshot", data=snapshot, method="PUT")
     urllib.request.urlopen(restore).close()
     time.sleep(0.2)  # the watch has no event for "I wait again"
-    before = now()
-    one.release(held.session, 5.0)
-    assert result()[0] is True
-    assert now() - before < 1
+    with within(1):
+        one.release(held.session, 5.0)
+        assert result() is True
 
 
 def test_cons_08_a_clean_hand_over_takes_milliseconds(server, name):
     one, two = (server.election(name, 5).store(candidate, now) for candidate in ("one", "two"))
     held = one.acquire(None, 5.0)
     one.release(held.session, 5.0)
-    before = now()
-    assert isinstance(two.acquire(None, 5.0), Acquired)
-    assert now() - before < 0.5
+    with within(0.5):
+        assert isinstance(two.acquire(None, 5.0), Acquired)
 
 
 def test_cons_08_the_lock_delay_of_another_maker_is_waited_for(server, name):

@@ -18,6 +18,7 @@ from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import eventually
 from tests.election.fixtures import Recording
 from tests.election.servers.etcd import MISSING, Cluster, Server, text
+from tests.time_limits import within
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.skipif(MISSING is not None, reason=str(MISSING))]
 now = SystemClock.boottime
@@ -291,11 +292,10 @@ def test_etcd_13_a_member_that_hangs_costs_one_deadline(cluster, name):
     held = elected(store)
     hangs.pause()
     try:
-        before = now()
-        with pytest.raises(StoreError, match="no answer in time"):
-            store.renew(held.session, 0.5)
-        assert isinstance(store.renew(held.session, 5.0), float)
-        assert now() - before < 2.0
+        with within(2.0):
+            with pytest.raises(StoreError, match="no answer in time"):
+                store.renew(held.session, 0.5)
+            assert isinstance(store.renew(held.session, 5.0), float)
     finally:
         hangs.resume()
 

@@ -23,6 +23,7 @@ from tests.election.fixtures import Recording
 from tests.election.servers import kubernetes as servers
 from tests.election.servers.programs import Program, certificate
 from tests.ports import free_ports
+from tests.time_limits import within
 
 pytestmark = pytest.mark.second_tier
 
@@ -415,17 +416,15 @@ def test_elec_14_leader_and_follower_go_on_at_another_api_server(pair, name, nod
 
 
 def waiting(watch, seconds=10.0):
-    """Start to wait; return a function that returns the answer and how long it took since."""
+    """Start to wait; return a function that returns the answer."""
     answers = []
-    thread = threading.Thread(target=lambda: answers.append((watch.wait(seconds), now())))
+    thread = threading.Thread(target=lambda: answers.append(watch.wait(seconds)))
     thread.start()
     time.sleep(0.2)  # a wait has no event for "I wait now"
-    since = now()
 
     def result():
         thread.join(seconds + 5)
-        answer, at = answers[0]
-        return answer, at - since
+        return answers[0]
 
     return result
 
@@ -436,21 +435,20 @@ def test_a_watch_sees_another_holder_and_not_the_own_renewals(server, name):
     held = one.acquire(None, 5.0)
     result = waiting(watch, 1.0)
     one.renew(held.session, 5.0)
-    assert result()[0] is False
+    assert result() is False
     result = waiting(watch)
     server.delete_key(name)
-    answer, took = result()
-    assert answer is True
-    assert took < 1
+    with within(1):
+        assert result() is True
     result = waiting(watch)
     server.election(name, 15).store("two", now).acquire(None, 5.0)
-    assert result()[0] is True
+    assert result() is True
 
 
 def test_a_watch_at_a_server_that_hangs_ends_in_time(fake, name):
     fake.election(name, 60).store("one", now).acquire(None, 5.0)
     result = waiting(watch := fake.election(name, 1).watch("two", now), 0.5)
-    assert result()[0] is False
+    assert result() is False
     for hang in (lambda: None, fake.pause):  # the holder renews seldom; the server hangs
         hang()
         before = now()
@@ -494,9 +492,8 @@ def test_a_candidate_without_the_watch_right_reads_at_intervals(fake, name):
     one = fake.election(name, 1).store("one", now)
     one.renew(held.session, 5.0)
     one.release(held.session, 5.0)
-    answer, took = result()
-    assert answer is True
-    assert took < 1
+    with within(1):
+        assert result() is True
 
 
 # Electors of another make.

@@ -19,6 +19,7 @@ from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.election.servers import postgres as servers
+from tests.time_limits import within
 
 pytestmark = pytest.mark.second_tier
 
@@ -403,10 +404,8 @@ def test_pgsql_09_a_stopped_server_costs_one_deadline(server, name):
     server.pause()
     try:
         for ask in (lambda: one.renew(held.session, 0.3), lambda: new.acquire(None, 0.3)):
-            before = now()
-            with pytest.raises(StoreError, match="no answer in time"):
+            with within(1.5, at_least=0.2), pytest.raises(StoreError, match="no answer in time"):
                 ask()
-            assert 0.2 < now() - before < 1.5
     finally:
         server.resume()
     assert isinstance(one.renew(held.session, 5.0), float)

@@ -47,6 +47,7 @@ from tests.global_.leaders import (
     supervised,
     whereis,
 )
+from tests.time_limits import within
 
 SIMULATED = ("a@sim", "b@sim", "c@sim")
 
@@ -93,11 +94,10 @@ def test_a_leader_that_ends_gives_its_lease_back(cluster: Cluster) -> None:
     leader = led([*nodes.values()])
     home = nodes[short(leader)]
     lease = lease_of(home)
-    began = time.monotonic()
-    with home.attached():
-        process.exit(process.whereis("sup"), "kill")
-    eventually(lambda: whereis(home) not in (None, leader), timeout=10)
-    assert time.monotonic() - began < 2.5, "it waited for the lease to run out"
+    with within(2.5, "it waited for the lease to run out"):
+        with home.attached():
+            process.exit(process.whereis("sup"), "kill")
+        eventually(lambda: whereis(home) not in (None, leader), timeout=10)
     assert not lease.valid()
 
 

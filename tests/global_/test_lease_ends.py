@@ -3,7 +3,6 @@
 And names that are leased by one process and registered without a quorum by another.
 """
 
-import time
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +36,7 @@ from tests.global_.leaders import (
     supervised,
     whereis,
 )
+from tests.time_limits import within
 
 LONG = 5.0  # seconds of a lease that no test waits for
 SOON = 2.5
@@ -84,11 +84,9 @@ def test_when_its_lease_server_is_killed_a_holder_is_demoted_and_the_name_is_fre
     leader = led([*nodes.values()])
     home = nodes[short(leader)]
     lease, before = lease_of(home), server(home)
-    began = time.monotonic()
-    with capture_log() as log:
+    with within(SOON, "it waited for the lease to run out"), capture_log() as log:
         kill(home, before)
         eventually(lambda: whereis(home) not in (None, leader), timeout=10)
-    assert time.monotonic() - began < SOON, "it waited for the lease to run out"
     assert "the lease server ended: 'killed'" in log
     assert lease.until == float("-inf")
     with home.attached():
@@ -135,11 +133,10 @@ def test_when_the_keeper_of_the_lease_server_is_killed_nothing_is_held_any_more(
     leader = led([*nodes.values()])
     supervised(nodes["b"])
     lease = lease_of(nodes["a"])
-    began = time.monotonic()
-    kill(nodes["a"], keeper(nodes["a"]))
-    eventually(lambda: lease.until == float("-inf"))
-    eventually(lambda: whereis(nodes["c"]) not in (None, leader), timeout=10)
-    assert time.monotonic() - began < SOON
+    with within(SOON):
+        kill(nodes["a"], keeper(nodes["a"]))
+        eventually(lambda: lease.until == float("-inf"))
+        eventually(lambda: whereis(nodes["c"]) not in (None, leader), timeout=10)
     assert short(led([nodes["b"], nodes["c"]])) == "b"
 
 
@@ -181,11 +178,10 @@ def test_a_node_that_stops_gives_its_leases_back_when_their_holders_have_ended(
     supervised(nodes["b"])
     eventually(lambda: row(nodes["b"]).standby == holder)
     lease = lease_of(nodes["a"])
-    began = time.monotonic()
-    nodes["a"].stop()
-    assert lease.until == float("-inf")
-    assert short(led([nodes["b"], nodes["c"]])) == "b"
-    assert time.monotonic() - began < SOON, "it waited for the lease to run out"
+    with within(SOON, "it waited for the lease to run out"):
+        nodes["a"].stop()
+        assert lease.until == float("-inf")
+        assert short(led([nodes["b"], nodes["c"]])) == "b"
 
 
 def test_no_process_of_a_node_that_stops_gets_a_lease(cluster: Cluster) -> None:

@@ -1,17 +1,16 @@
 """Members whose disk is full, fails or hangs, and leadership that is handed to a hung member."""
 
-import time
-
 import pytest
 
 from otpy import At, RemoteError, node, ra
 from otpy.testing import Cluster, eventually
 from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
-from tests.ra.clusters import RaNodes
+from tests.ra.clusters import ELECTION_TIMEOUT, RaNodes
 from tests.ra.machines import Counter, add_soon, value
 from tests.ra.slow_store import SlowStore
+from tests.time_limits import within
 
-QUICK = ra.Timings(heartbeat=0.05, election=0.3, disk=0.5)
+TIMINGS = ra.Timings(election=ELECTION_TIMEOUT, disk=ELECTION_TIMEOUT)
 
 
 @pytest.fixture
@@ -21,7 +20,7 @@ def disks(cluster, tmp_path):  # noqa: F811
     made = RaNodes(cluster, tmp_path)
     made.stores = {short: SlowStore() for short in "abc"}
     for short, store in made.stores.items():
-        made.run(short, ra.start, store, timings=QUICK)
+        made.run(short, ra.start, store, timings=TIMINGS)
     made.counter()
     yield made
     for store in made.stores.values():
@@ -70,16 +69,14 @@ def test_rbet_02_19_a_hung_member_costs_at_most_a_second_or_two(tmp_path):
         nodes.pause("b")
         with pytest.raises(RemoteError, match="not done: timeout"):
             nodes.call("d", ra.transfer_leadership, member, names[1])
-        began = time.monotonic()
-        assert nodes.call("d", ra.process_command, member, 1).reply == 2
-        assert time.monotonic() - began < 2.0
+        with within(2.0):
+            assert nodes.call("d", ra.process_command, member, 1).reply == 2
         nodes.resume("b")
         nodes.call("d", ra.consistent_query, At("counter", names[1]), value)
         nodes.pause("a")
         members = [At("counter", name) for name in names[1:]]
-        began = time.monotonic()
-        assert nodes.call("d", ra.process_command, members, 1).reply == 3
-        assert time.monotonic() - began < 5.0  # about 0.8 s on a machine with time to spare
+        with within(5.0):  # about 0.8 s on a machine with time to spare
+            assert nodes.call("d", ra.process_command, members, 1).reply == 3
         nodes.resume("a")
 
 

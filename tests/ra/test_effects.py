@@ -1,6 +1,7 @@
 """What a machine wants done: messages, monitors, timers and further commands."""
 
 import functools
+import re
 
 import pytest
 
@@ -184,9 +185,10 @@ def test_ra_51_the_reply_to_such_a_command_goes_where_the_machine_wants(nodes):
 def test_rbet_04_a_failure_that_no_caller_learns_is_reported(nodes, caplog):
     nodes.counter()
     want(nodes, ra.AppendCommand("raise"))
-    text = "counter: the command 3: 'raise' has failed: ValueError: as told"
-    eventually(lambda: text in caplog.text)
-    assert caplog.text.count(text) == 1  # by the leader alone
+    # The index is greater than 3 if a late answer has made the caller repeat its command.
+    text = re.compile(r"counter: the command [3-9]: 'raise' has failed: ValueError: as told")
+    eventually(lambda: text.search(caplog.text))
+    assert len(text.findall(caplog.text)) == 1  # by the leader alone
 
 
 def test_rbet_04_a_command_of_the_machine_that_cannot_be_stored_is_reported(nodes, caplog):

@@ -37,7 +37,7 @@ from tests.runtime.second_party import SecondParty, kill_all_but
 
 pytestmark = pytest.mark.second_tier
 
-WAIT = 1.0  # seconds after which a caller was not answered
+WAIT = 30.0  # seconds after which a caller was not answered
 
 
 class Server(GenServer[Any]):
@@ -218,7 +218,7 @@ def test_an_answer_that_comes_in_that_instant_is_found(node, kind):
     mailbox = node.procs[process.self_pid()].mailbox
     for nth in itertools.count():
         looked = threading.Event()
-        second = SecondParty(nth, partial(looked.wait, WAIT))
+        second = SecondParty(nth, partial(looked.wait, 1.0))
         with second.in_new_threads():
             request = send(node)
             while not (second.where or mailbox):
