@@ -133,7 +133,8 @@ def test_pgsql_03_time_zones_and_clients_clocks_do_not_matter(server, name):
     wrong = Postgres(name, berlin).store("three", lambda: now() + 1e6)
     held = one.acquire(None, 5.0)
     for other in (two, wrong):
-        assert 4.0 < other.acquire(None, 5.0).again <= 5.0
+        again = other.acquire(None, 5.0).again
+        assert 4.9 - (now() - held.sent) < again <= 5.0
     assert isinstance(one.renew(held.session, 5.0), float)
 
 

@@ -89,3 +89,12 @@ def nodes(cluster, tmp_path, request):  # noqa: F811
     made = RaNodes(cluster, tmp_path, replace(PATIENT, **getattr(request, "param", {})))
     made.start()
     return made
+
+
+@pytest.fixture
+def no_repeats(monkeypatch):
+    """Let callers wait for a late answer, in a test that expects commands at certain indexes.
+
+    A command that is sent again counts once, but it may take a second entry of the log.
+    """
+    monkeypatch.setattr("otpy.ra._requests.first_member_timeout", lambda _, timeout: timeout)

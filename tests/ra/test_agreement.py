@@ -88,6 +88,7 @@ def test_rbet_01_what_fails_on_the_leader_has_failed_everywhere(nodes):
 
 
 @pytest.mark.second_tier
+@pytest.mark.usefixtures("no_repeats")
 def test_rbet_23_a_member_on_which_alone_apply_raises_stops_until_it_can(nodes):
     bank(nodes)
     RAISES["c"] = MemoryError

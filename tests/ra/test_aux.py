@@ -28,6 +28,7 @@ def test_ra_36_each_member_has_a_state_of_its_own_which_a_restart_begins_anew(ca
     assert "hits" not in ra.aux_command(follower, "look")
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_ra_36_an_effect_reaches_every_member_and_a_restart_does_not_repeat_it(caches, nodes):
     ra.process_command("cache", "miss")
     for member in caches:

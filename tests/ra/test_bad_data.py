@@ -25,6 +25,7 @@ def change(path, statement):
 
 
 @pytest.mark.second_tier
+@pytest.mark.usefixtures("no_repeats")
 def test_rbet_07_08_a_damaged_member_is_replaced_by_the_command_that_the_error_names(nodes, caplog):
     nodes.counter()
     nodes.run("a", ra.start_cluster, "other", Counter, nodes.names())
@@ -48,6 +49,7 @@ class Ignoring(Counter):
 
 
 @pytest.mark.second_tier
+@pytest.mark.usefixtures("no_repeats")
 def test_rbet_07_08_a_damaged_page_is_named_with_the_way_on_and_ends_no_other_cluster(
     nodes, caplog
 ):

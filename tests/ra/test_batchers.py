@@ -168,6 +168,7 @@ class Gated(Counter):
         return super().apply(meta, command, state)
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_rbet_16_an_answer_does_not_wait_for_a_series_of_slow_commands(nodes):
     Gated.gate.clear()
     nodes.run("a", ra.start_cluster, "gated", Gated, nodes.names())

@@ -79,6 +79,7 @@ def test_a_command_that_takes_two_election_timeouts_travels_once_and_deposes_nob
     assert sum(carried) < 1.5 * size
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_a_command_above_the_limit_is_refused_before_it_is_sent(nodes):
     nodes.counter("a")
     for send in (ra.process_command, ra.pipeline_command):

@@ -147,6 +147,7 @@ def test_rlog_18_a_restart_after_a_crash_begins_after_the_last_checkpoint(nodes)
         assert Counted.applied - before == 1
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_ra_55_a_machine_asks_for_a_checkpoint_which_leaves_the_log(nodes):
     with nodes["a"].attached():
         ra.start_cluster("mail", Mailbag, nodes.names())
@@ -160,6 +161,7 @@ def test_ra_55_a_machine_asks_for_a_checkpoint_which_leaves_the_log(nodes):
 
 
 @pytest.mark.second_tier
+@pytest.mark.usefixtures("no_repeats")
 def test_ra_55_a_checkpoint_becomes_the_snapshot_when_a_release_cursor_passes_it(nodes):
     with nodes["a"].attached():
         ra.start_cluster("mail", Mailbag, nodes.names())
@@ -175,6 +177,7 @@ def test_ra_55_a_checkpoint_becomes_the_snapshot_when_a_release_cursor_passes_it
             assert ra.local_query(member, value, index=8).value == [6]
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_ra_53_a_machine_reads_its_commands_back_from_the_log(nodes):
     with nodes["b"].attached() as me:
         ra.start_cluster("mail", Mailbag, nodes.names())
@@ -187,6 +190,7 @@ def test_ra_53_a_machine_reads_its_commands_back_from_the_log(nodes):
 
 
 @with_timings(snapshot_entries=10)
+@pytest.mark.usefixtures("no_repeats")
 def test_ra_53_the_log_of_such_a_machine_stays_until_it_is_released(nodes):
     with nodes["a"].attached() as me:
         ra.start_cluster("mail", Mailbag, nodes.names())

@@ -27,6 +27,7 @@ def disks(cluster, tmp_path):  # noqa: F811
         store.go.set()
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_rbet_06_and_rlog_09_on_full_disks_queries_work_and_writing_resumes(disks):
     disks.add(5)
     eventually(lambda: disks.run("a", ra.key_metrics, "counter")["last_written_index"] == 2)

@@ -1,7 +1,6 @@
 """What a machine wants done: messages, monitors, timers and further commands."""
 
 import functools
-import re
 
 import pytest
 
@@ -16,6 +15,7 @@ def want(nodes, *effects, short="a"):
     nodes.add(("effects", effects), short)
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_ra_45_the_member_on_the_node_of_the_receiver_sends_a_local_message(nodes):
     nodes.counter()
     with nodes["b"].attached() as me:
@@ -32,6 +32,7 @@ def test_ra_45_the_member_on_the_node_of_the_receiver_sends_a_local_message(node
         assert process.receive(str, timeout=10) == "end"
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_ra_45_the_leader_sends_a_local_message_to_a_node_without_a_member(nodes):
     nodes.counter("ab")
     with nodes["c"].attached() as me:
@@ -182,13 +183,13 @@ def test_ra_51_the_reply_to_such_a_command_goes_where_the_machine_wants(nodes):
         assert got == [("sum", 5), ("error", ra.Failure("ValueError: as told"))]
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_rbet_04_a_failure_that_no_caller_learns_is_reported(nodes, caplog):
     nodes.counter()
     want(nodes, ra.AppendCommand("raise"))
-    # The index is greater than 3 if a late answer has made the caller repeat its command.
-    text = re.compile(r"counter: the command [3-9]: 'raise' has failed: ValueError: as told")
-    eventually(lambda: text.search(caplog.text))
-    assert len(text.findall(caplog.text)) == 1  # by the leader alone
+    text = "counter: the command 3: 'raise' has failed: ValueError: as told"
+    eventually(lambda: text in caplog.text)
+    assert caplog.text.count(text) == 1  # by the leader alone
 
 
 def test_rbet_04_a_command_of_the_machine_that_cannot_be_stored_is_reported(nodes, caplog):

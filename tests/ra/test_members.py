@@ -80,6 +80,7 @@ def test_ra_58_a_member_leaves_and_its_data_goes_also_if_it_is_lost_for_good(nod
     assert nodes.add(1).reply == 1
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_ra_60_the_members_with_their_figures_and_as_one_of_them_sees_them(nodes):
     nodes.counter("ab")
     nodes.run("a", ra.add_member, "counter", nodes.name("c"), vote="never")
@@ -135,6 +136,7 @@ def test_a_change_that_would_cost_the_majority_is_refused(nodes, change):
     assert nodes.add(1, "c", timeout=30.0).reply == 6
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_a_forced_removal_deletes_no_data_before_it_is_committed(nodes):
     nodes.counter()
     nodes.run("b", ra.stop_server, "counter")
@@ -224,6 +226,7 @@ def test_a_member_whose_folder_was_wiped_is_named_until_it_is_replaced(nodes):
     eventually(lambda: not problems(nodes["a"]), 30.0)
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_a_member_that_was_restored_from_a_backup_is_named_and_catches_up(nodes, caplog):
     nodes.counter()
     nodes.run("c", gen_server.stop, "ra")
@@ -238,6 +241,7 @@ def test_a_member_that_was_restored_from_a_backup_is_named_and_catches_up(nodes,
 
 
 @with_timings(snapshot_entries=5)
+@pytest.mark.usefixtures("no_repeats")
 def test_a_state_that_no_snapshot_can_hold_is_named_and_the_log_is_kept(nodes):
     nodes.store(nodes.name("a")).max_snapshot_bytes = 3
     nodes.counter("a")
@@ -266,6 +270,7 @@ class Gate:
 
 @pytest.mark.second_tier
 @with_timings(election=ELECTION_TIMEOUT, kept_entries=0)
+@pytest.mark.usefixtures("no_repeats")
 def test_raft_43_a_member_that_receives_a_large_snapshot_votes_and_follows(nodes, monkeypatch):
     """Leadership changes when half of the snapshot has arrived."""
     monkeypatch.setattr(_transfers, "process", gate := Gate(5))
@@ -292,6 +297,7 @@ def test_raft_43_a_member_that_receives_a_large_snapshot_votes_and_follows(nodes
 
 
 @with_timings(election=ELECTION_TIMEOUT, kept_entries=0, piece_bytes=1000)
+@pytest.mark.usefixtures("no_repeats")
 def test_raft_44_a_transfer_that_was_cut_off_begins_again(nodes, monkeypatch):
     receiver = At("large", nodes.name("c"))
     with nodes["a"].attached():

@@ -9,6 +9,7 @@ from otpy.testing import eventually
 from tests.ra.machines import leave, value, wrong
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_ra_26_a_local_query_shows_which_entry_its_member_has_applied(nodes):
     nodes.counter()
     nodes.add(7)
@@ -90,6 +91,7 @@ def test_ra_30_an_index_of_a_wrong_type_harms_only_its_caller(nodes):
     assert nodes.run("a", ra.key_metrics, "counter")["term"] == 1
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_ra_30_a_local_query_can_wait_for_an_index(nodes):
     nodes.counter()
     nodes.run("c", ra.stop_server, "counter")

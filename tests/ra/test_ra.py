@@ -144,6 +144,7 @@ def test_ra_08_a_cluster_without_a_majority_cannot_be_deleted(nodes):
 
 
 @pytest.mark.parametrize("joined", ["first", "later"])
+@pytest.mark.usefixtures("no_repeats")
 def test_ra_08_a_member_that_was_down_deletes_its_data_when_it_comes_back(nodes, joined):
     if joined == "first":
         nodes.counter()
@@ -314,6 +315,7 @@ def test_ra_24_pipelined_commands_are_rejected_while_leadership_is_handed_over(n
         )
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_ra_32_a_command_knows_where_it_stands_and_who_asked(nodes):
     nodes.counter()
     with nodes["b"].attached() as me:
@@ -377,6 +379,7 @@ def test_rbet_03_an_effect_that_raises_harms_nobody(nodes, effect):
     assert nodes.run("a", ra.key_metrics, "counter")["term"] == 1
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_rbet_01_an_error_with_any_text_harms_nobody(nodes):
     nodes.counter()
     with pytest.raises(ra.CommandFailed, match=r"OSError: caf\?"):
@@ -505,6 +508,7 @@ def test_rbet_18_a_log_that_is_longer_but_of_an_earlier_term_is_not_the_best(nod
     assert nodes.run("b", ra.force_shrink_to, "counter") == 2
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_rbet_22_what_cannot_be_stored_is_refused_at_the_call(nodes):
     nodes.counter()
     with pytest.raises(NotSendable, match="lock"):
@@ -570,6 +574,7 @@ def test_rbet_23_a_member_whose_state_differs_is_found(nodes):
 
 
 @with_timings(snapshot_entries=10, kept_entries=0)  # a new member gets the snapshot
+@pytest.mark.usefixtures("no_repeats")
 def test_rbet_23_a_member_on_which_alone_apply_raised_is_found(nodes, caplog):
     nodes.counter()
     nodes.add(("raise on", nodes.name("c")))

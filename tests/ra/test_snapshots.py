@@ -10,6 +10,7 @@ from tests.ra.machines import Counted, Times, value
 
 
 @with_timings(kept_entries=0)
+@pytest.mark.usefixtures("no_repeats")
 def test_ra_54_a_release_cursor_makes_each_member_drop_its_log(nodes):
     nodes.counter()
     for _ in range(20):
@@ -69,6 +70,7 @@ def test_rbet_21_a_restart_after_a_crash_applies_what_came_after_the_snapshot(no
         assert Counted.applied - before == 21
 
 
+@pytest.mark.usefixtures("no_repeats")
 def test_ra_33_every_member_and_every_replay_sees_the_time_of_the_leader(nodes):
     with nodes["a"].attached():
         ra.start_cluster("times", Times, nodes.names())
