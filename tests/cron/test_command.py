@@ -132,8 +132,9 @@ def test_run_and_list_beside_a_node(otpy, shop, start_supervised):
         assert why in line
 
 
+@pytest.mark.second_tier
 def test_a_run_waits_for_no_dead_node(otpy, shop):
-    pid = Cron.start_link({**shop.children[0][1], "claim_time": 1.0})
+    pid = Cron.start_link({**shop.children[0][1], "claim_time": 4.0})
     eventually(cron.entries)
     process.unlink(pid)
     process.exit(pid, "kill")  # the ledger takes the node for alive for a while

@@ -72,6 +72,7 @@ def at_once(node: Node, database: Database, count: int, work: Callable[[Ledger],
 
     def run(number: int) -> T:
         with node.attached(), closing(database.again()) as own:
+            own.request_timeout = WAIT  # with an unfair lock, one may wait for all the others
             ready.wait()
             return work(Ledger(own, f"node{number}", CLAIM_TIME))
 
