@@ -162,6 +162,7 @@ def test_ra_55_a_machine_asks_for_a_checkpoint_which_leaves_the_log(nodes):
 
 @pytest.mark.second_tier
 @pytest.mark.usefixtures("no_repeats")
+@with_election_timeouts
 def test_ra_55_a_checkpoint_becomes_the_snapshot_when_a_release_cursor_passes_it(nodes):
     with nodes["a"].attached():
         ra.start_cluster("mail", Mailbag, nodes.names())

@@ -16,7 +16,7 @@ from otpy.ra._store import MemberConfig
 from otpy.ra._system import Create, call_system
 from otpy.testing import eventually
 from tests.cluster.nodes import COOKIE, cluster  # noqa: F401 - a fixture
-from tests.ra.clusters import PATIENT, RaNodes
+from tests.ra.clusters import PATIENT, RaNodes, with_election_timeouts
 from tests.ra.machines import Counter, value
 
 
@@ -245,6 +245,7 @@ def test_a_folder_of_another_node_is_refused_if_nodes_are_listed(pods):
 
 
 @pytest.mark.second_tier
+@with_election_timeouts
 def test_of_concurrent_calls_one_starts_the_cluster_and_all_can_use_it(nodes):
     def start(short, name, together, outcomes):
         with nodes[short].attached():

@@ -81,6 +81,7 @@ def test_ra_58_a_member_leaves_and_its_data_goes_also_if_it_is_lost_for_good(nod
 
 
 @pytest.mark.usefixtures("no_repeats")
+@with_election_timeouts
 def test_ra_60_the_members_with_their_figures_and_as_one_of_them_sees_them(nodes):
     nodes.counter("ab")
     nodes.run("a", ra.add_member, "counter", nodes.name("c"), vote="never")

@@ -6,10 +6,12 @@ import pytest
 
 from otpy import At, BadArgument, ra
 from otpy.testing import eventually
+from tests.ra.clusters import with_election_timeouts
 from tests.ra.machines import leave, value, wrong
 
 
 @pytest.mark.usefixtures("no_repeats")
+@with_election_timeouts
 def test_ra_26_a_local_query_shows_which_entry_its_member_has_applied(nodes):
     nodes.counter()
     nodes.add(7)
@@ -102,6 +104,7 @@ def test_ra_30_a_local_query_can_wait_for_an_index(nodes):
     assert nodes.run("c", ra.local_query, "counter", value, index=index).value == 10
 
 
+@with_election_timeouts
 def test_ra_61_the_leader_is_looked_up_without_a_message(nodes):
     nodes.counter("ab")
     assert [nodes.run(short, ra.lookup_leader, "counter") for short in "abc"] == [

@@ -80,6 +80,7 @@ def test_ra_03_starting_a_cluster_that_exists_harms_nothing(nodes):
     assert nodes.add(1).reply == 6
 
 
+@with_election_timeouts
 def test_starting_a_cluster_whose_member_is_stopped_names_the_call_that_starts_it(nodes):
     nodes.counter("a")
     nodes.run("a", ra.stop_server, "counter")
@@ -145,6 +146,7 @@ def test_ra_08_a_cluster_without_a_majority_cannot_be_deleted(nodes):
 
 @pytest.mark.parametrize("joined", ["first", "later"])
 @pytest.mark.usefixtures("no_repeats")
+@with_election_timeouts
 def test_ra_08_a_member_that_was_down_deletes_its_data_when_it_comes_back(nodes, joined):
     if joined == "first":
         nodes.counter()
@@ -546,6 +548,7 @@ def restart(nodes, short):
     eventually(lambda: nodes.leader(short) is not None)
 
 
+@with_election_timeouts
 def test_ra_34_35_48_and_54_what_else_a_machine_may_want(nodes):
     with nodes["a"].attached() as me:
         ra.start_cluster("wanting", Wanting, nodes.names("ab"), me)
