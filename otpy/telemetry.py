@@ -441,6 +441,8 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     "raft_superseded": ("`ra`", "The folder has the data of a member that a recovery left out"),
     "raft_disk_full": ("`ra`", "The node's members cannot write"),
     "raft_state_too_large": ("the cluster", "The state does not fit into a snapshot"),
+    "worker_node": ("`web`", "A web worker cannot join its cluster, and uses a local node"),
+    "worker_tree": ("`web`", "The tree of a web worker cannot start, starts slowly, or has ended"),
     "cron_ledger": (
         "the `Cron`",
         "Its ledger is unreachable, locked or refuses it, so no job starts",
