@@ -15,7 +15,7 @@ from otpy.terms.errors import BadArgument, StoreRefused
 from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
-    from otpy.cron.redis import History
+    from otpy.cron._redis_history import History
 
 T = TypeVar("T")
 Row = tuple[Any, ...]
