@@ -368,11 +368,11 @@ class Program:
 
     def _drain(self, node: Node) -> None:
         """Answer requests for a while, without taking leaderships."""
-        self._note("draining for %g s", self.options.drain)
         node.readiness.enter("draining", "signal")
         until = time.monotonic() + self.options.drain
         with node.attached():
             withdraw()
+        self._note("draining for %g s", self.options.drain)
         while (left := until - time.monotonic()) > 0:
             try:
                 event, _ = self.events.get(timeout=left)
