@@ -15,7 +15,7 @@ takes just before a ``try`` is released, too.
 - Python 3.11: ``PyThreadState_SetAsyncExc``, if the thread waits for the GIL at such a place. This
   version of the interpreter then raises the exception at once. Checking and setting are one C call,
   so the thread cannot move in between. A loop cannot be ended this way if at every check it is
-  asleep or waits for a lock or a socket.
+  asleep or waits for a lock or a socket. One that is mostly inside calls of C takes many attempts.
 
 Orphans (``orphans.py``) are interrupted by the second method on 3.12, too, because the few tool ids
 of ``sys.monitoring`` are not spent on them. From 3.13 on a thread no longer checks for exceptions
