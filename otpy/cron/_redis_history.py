@@ -36,7 +36,7 @@ class History:
         self._fetch(ENTRY, [as_json((ENTRY, name)) for name in absent])
 
     def latest(self, names: Iterable[str], most: int) -> None:
-        """Fetch the last slots of each entry, and for its last successes and failures."""
+        """Fetch the last ``most`` slots of each entry with a result, and as many without one."""
         self._scan(SLOT, _of_names(names), most)
 
     def finished(self, periods: Sequence[tuple[int, int]], most: int) -> None:
@@ -60,7 +60,7 @@ class History:
                 count *= 2
 
     def prunable(self, before: int, most: int) -> None:
-        """Fetch the oldest slots that are not the last of their entry, and for that last one."""
+        """Fetch the oldest slots that may be deleted, and the last slot of each entry concerned."""
         count = most
         while True:
             rows = self._scan(SLOT, [("ZRANGEBYSCORE", ENDED, 0, before - 1)], count)

@@ -122,7 +122,7 @@ class Database(ABC):
         return self.transaction()
 
     def overwriting(self) -> AbstractContextManager[Transaction]:
-        """Return a ``turn`` that only stores whole rows, whatever these have held."""
+        """Return a ``turn`` that only stores whole rows, regardless of their earlier contents."""
         return self.turn()
 
     def reading(self) -> AbstractContextManager[Transaction]:

@@ -11,7 +11,7 @@ The ledger has one lock, so a node uses the cheapest of these steps that can do 
 |-------------------|---------------------------------------------------|--------------------------|
 | one query         | at each poll of an idle node                      | no                       |
 | a read-only turn  | if that shows news, and before each sign of life  | no                       |
-| a write-only turn | for the sign of life, three times a claim_time    | for one message          |
+| a write-only turn | for the sign of life, every 5 s by default        | for one message          |
 | a turn            | if there is something else to write               | for several round trips  |
 """
 
@@ -377,7 +377,8 @@ class Scheduler:
         if self.is_idle(agenda):
             self.tick_off(agenda)
             return
-        turn, verdicts = (not agenda.writes and self.try_reading(agenda)) or self.write(agenda)
+        without_lock = None if agenda.writes else self.try_reading(agenda)
+        turn, verdicts = without_lock or self.write(agenda)
         if not self.deployment.has_joined:
             return
         self.tick_off(agenda)

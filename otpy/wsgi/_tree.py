@@ -33,7 +33,7 @@ LOG = logger("otpy.wsgi")
 # Seconds.
 START_WAIT, SHUTDOWN = 3.0, 25.0  # the defaults; gunicorn kills a silent worker after 30
 FIRST_PAUSE, LONGEST_PAUSE = 0.5, 10.0  # between two attempts
-BOOT_TIME = 15.0  # of the first attempt, in which the views that use otpy wait for its end
+BOOT_TIME = 15.0  # for which views that use processes wait for the first start of the tree
 OPEN_TIME = 5.0  # beyond ``start_wait``, for which a view waits for a node that is still opening
 INIT_GRACE = 1.0  # for which a stop waits for a child that is still starting
 SPARE_TIME = 3.0  # beyond ``shutdown``, for which the exit waits for the tree
