@@ -4,19 +4,23 @@ A function is called for each connection, on a thread of its own because it take
 connections of a node share a call that is under way, so one that hangs costs few threads.
 """
 
+import os
+import re
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
+from pathlib import PurePath
 from types import FunctionType
 from typing import Any, Generic, Protocol, TypeAlias, TypeGuard, TypeVar
-from urllib.parse import quote, urlencode
+from urllib.parse import quote, unquote, urlencode, urlsplit
 
 from otpy.runtime._current import current
 from otpy.runtime._patched import why_no_threads
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
-from otpy.terms.texts import text_of, type_name
+from otpy.terms.secrets import trimmed
+from otpy.terms.texts import shown_address, text_of, type_name
 
 A = TypeVar("A")
 FIRST_WAIT, LONGEST_WAIT = 5.0, 60.0  # seconds until a function that hangs is called once more
@@ -45,6 +49,29 @@ def plain_url(url: Any) -> Any:
         hosts = quote(options.pop("host"), safe=":,[]")
     login = f"{user}:{password}@" if user or password else ""
     return f"{url.drivername}://{login}{hosts}/{database}?{urlencode(options, quote_via=quote)}"
+
+
+def unquoted(text: str) -> str:
+    """Return a setting without what a file leaves around it: blanks, a byte-order mark, quotes."""
+    text = trimmed(text)
+    return text[1:-1].strip() if len(text) > 1 and text[0] == text[-1] in "'\"" else text
+
+
+def sqlite_path(url: object) -> str | None:
+    """Return the file that a ``Path`` or a URL of SQLite names, and None for any other value."""
+    if isinstance(url, PurePath):
+        return os.path.expanduser(url)
+    found = re.match(
+        r"(?is)sqlite(?:\+\w*)?://(/.*)", unquoted(url) if isinstance(url, str) else ""
+    )
+    path = found and unquote(urlsplit(f"sqlite://{found[1]}").path[1:])
+    return os.path.expanduser(path) if path else None
+
+
+def shown_unknown(url: object) -> str:
+    """Return an address of no known kind for a message. Any part of it may be a password."""
+    scheme, _, rest = (unquoted(url) if isinstance(url, str) else "").partition("://")
+    return shown_address(f"{scheme}://..." if "@" in rest else url)
 
 
 def is_function(url: object) -> TypeGuard[Callable[[], Any]]:

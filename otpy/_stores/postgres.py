@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from otpy._stores.postgres_connection import Database
 
 SCHEME = r"(?i)postgres(ql)?(\+\w+)?://"  # SQLAlchemy names the driver behind a "+"
+CONNINFO = re.compile(r"[a-z_]+\s*=")  # libpq's other form, such as "host=db dbname=shop"
 NO_RIGHT = "42501"  # an SQLSTATE
 
 

@@ -10,9 +10,9 @@ import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 
+from otpy._stores.sqlite import LOCKED
 from otpy.terms.errors import StoreError
 
-LOCKED = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
 RUNNING_TIME = 0.5  # seconds after its last sign for which a statement may still be running
 PROGRESS_STEPS = 100_000  # steps of SQLite's virtual machine between two signs of a statement
 

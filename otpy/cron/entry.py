@@ -12,6 +12,7 @@ from types import MethodType
 from typing import TYPE_CHECKING, Any, ClassVar, TypedDict, Unpack, get_args
 from zoneinfo import ZoneInfo
 
+from otpy._stores.address import unquoted
 from otpy.cron._machines.expressions import (
     REBOOT,
     BadExpression,
@@ -522,12 +523,6 @@ def _with_zone_first(expression: str) -> str:
     """Turn a zone behind an expression into a prefix, which otpy 0.3 can read in the ledger."""
     found = re.fullmatch(r"(?i)([^=|]*[^\s=|])\s+(UTC|[a-z]+/[a-z]\S*)", unquoted(expression))
     return expression if found is None else f"CRON_TZ={found[2]} {found[1]}"
-
-
-def unquoted(text: str) -> str:
-    """Return a setting without what a file leaves around it: blanks, a byte-order mark, quotes."""
-    text = trimmed(text)
-    return text[1:-1].strip() if len(text) > 1 and text[0] == text[-1] in "'\"" else text
 
 
 def doubts_about(expression: Times | None, zone: tzinfo) -> list[str]:

@@ -1,27 +1,29 @@
 """The ledger that a URL names, or that a crontab has without one."""
 
-import os
-import re
 import time
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from datetime import datetime
-from pathlib import PurePath
 from typing import Any
-from urllib.parse import unquote, urlsplit
 
-from otpy._stores.address import Changing, is_function, plain_url
+from otpy._stores.address import (
+    Changing,
+    is_function,
+    plain_url,
+    shown_unknown,
+    sqlite_path,
+    unquoted,
+)
 from otpy._stores.mysql import is_mysql_url
+from otpy._stores.postgres import CONNINFO, is_postgres_url
 from otpy._stores.redis import is_redis_url
 from otpy.cron.database import Database, Transaction
 from otpy.cron.default_ledger import DefaultDatabase
-from otpy.cron.entry import Planned, unquoted
+from otpy.cron.entry import Planned
 from otpy.cron.sqlite import SqliteDatabase
 from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument
-from otpy.terms.texts import shown_address
 
-CONNINFO = re.compile(r"[a-z_]+\s*=")  # libpq's other form, such as "host=db dbname=shop"
 EXPECTED = (
     "sqlite:///FILE, such as sqlite:///jobs.db, postgresql://USER@HOST/DATABASE, "
     "mysql://USER@HOST/DATABASE, redis://HOST, raft, or raft://CLUSTER"
@@ -53,18 +55,11 @@ def open_database(ledger: object) -> Database:
 
 def _database_at(ledger: object, function: object = None) -> Database:
     """Return the database at a URL. One on a server gets later URLs from ``function``, if any."""
-    if isinstance(ledger, PurePath):
-        return SqliteDatabase(os.path.expanduser(ledger))
-    if not isinstance(ledger, str):
-        raise BadArgument(f"ledger={shown_address(ledger)}; expected {EXPECTED}")
-    url = unquoted(ledger)
+    if path := sqlite_path(ledger):
+        return SqliteDatabase(path)
+    url = unquoted(ledger) if isinstance(ledger, str) else ""
     scheme, found, rest = url.partition("://")
-    kind = scheme.lower().partition("+")[0]  # SQLAlchemy names a driver there
-    is_conninfo = CONNINFO.match(url) is not None
-    if kind == "sqlite" and rest.startswith("/"):
-        if path := unquote(urlsplit(f"sqlite://{rest}").path[1:]):
-            return SqliteDatabase(os.path.expanduser(path))
-    elif is_conninfo or (kind in ("postgresql", "postgres") and found):
+    if CONNINFO.match(url) or is_postgres_url(url):
         from otpy.cron.postgres import PostgresDatabase
 
         return PostgresDatabase(function or url)
@@ -80,9 +75,7 @@ def _database_at(ledger: object, function: object = None) -> Database:
         from otpy.cron.raft import CLUSTER, RaftDatabase
 
         return RaftDatabase(rest or CLUSTER)
-    if found and "@" in rest:  # any part of it may be a password
-        ledger = f"{scheme}://..."
-    raise BadArgument(f"ledger={shown_address(ledger)}; expected {EXPECTED}")
+    raise BadArgument(f"ledger={shown_unknown(ledger)}; expected {EXPECTED}")
 
 
 def _has_password(name: str) -> bool:
