@@ -152,14 +152,18 @@ class Database(Dialer[Conninfo, Connection]):
         return self.connection is not None and not self.connection.closed
 
     def ask(
-        self, statements: LiteralString, values: Mapping[str, Any], timeout: float
+        self,
+        statements: LiteralString,
+        values: Mapping[str, Any],
+        timeout: float,
+        once: bool = False,
     ) -> list[list[Row]]:
         """Run statements on a server that takes writes, as ``Connection.ask`` does.
 
         If a connection that was kept turns out to be closed or read-only, they run once more on a
-        new one. Raises ``StoreError`` without an answer, and the next call begins with another
-        server. Raises ``StoreRefused`` if asking again makes no sense. An error of the server is
-        their cause.
+        new one, unless ``once`` is true. Raises ``StoreError`` without an answer, and the next call
+        begins with another server. Raises ``StoreRefused`` if asking again makes no sense. An error
+        of the server is their cause.
         """
         until = time.monotonic() + timeout
         while True:
@@ -175,12 +179,14 @@ class Database(Dialer[Conninfo, Connection]):
                     refused = isinstance(error, LASTING)
                     raise (StoreRefused if refused else StoreError)(str(error)) from error
                 why = self.failed(error)
-                if connection is not kept:
+                if once or connection is not kept:
                     raise StoreError(why) from error
                 continue
             if connection is not kept or not connection.is_read_only:
                 return rows
-            self.failed("read-only")  # the rows may be those of a former primary
+            why = self.failed("read-only")  # the rows may be those of a former primary
+            if once:
+                raise StoreError(why)
 
     def _log_in(self, address: str, until: float) -> Connection:
         params = self.url.params[self.index]

@@ -149,6 +149,7 @@ class SimulatedScheduler(Scheduler):
         self.until: Callable[[], bool] = lambda: False
         self.limit = float("inf")
         self.at_rest: Callable[[], None] | None = None  # called before time jumps
+        self.twins: dict[type, Any] = {}  # the stores in memory that all nodes share, by class
         self._sources: dict[Node, list[Source]] = {}
 
     def begin(self) -> None:

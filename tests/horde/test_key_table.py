@@ -1,0 +1,367 @@
+"""The table of keys, in each database."""
+
+import sqlite3
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from functools import partial
+from pathlib import Path
+from uuid import UUID
+
+import pytest
+
+from otpy import GenServer, formerly
+from otpy.horde._key_table import MAX_STATE, Row, RowRefused, Write, table_at
+from otpy.horde._key_values import identity
+from otpy.simulation.cluster import ClusterSimulation
+from otpy.terms.errors import BadArgument, StoreError, StoreRefused
+from tests.django.projects import database_servers as database_servers
+from tests.election.servers import module_of
+
+ROOT = Path(__file__).parents[2]
+POOLED = pytest.param("pgbouncer", marks=pytest.mark.second_tier)
+
+
+class Cart(GenServer):
+    pass
+
+
+class Other(GenServer):
+    pass
+
+
+@formerly(["Cart", "Basket"])
+class Trolley(GenServer):
+    pass
+
+
+def only(*kinds):
+    return pytest.mark.parametrize("db", kinds, indirect=True)
+
+
+def of(key, cls=Cart):
+    return identity((cls, key))
+
+
+def put(key, expected=None, tag="1", state=b"state", alarm=None, cls=Cart):
+    return Write(of(key, cls), (cls, key), expected, tag and Row(state, tag, alarm, 0))
+
+
+def kinds(results):
+    return [one if type(one) is bool else type(one) for one in results]
+
+
+class Database:
+    """An empty database with the strictest isolation as its default, and its operator."""
+
+    def __init__(self, request, folder, stack):
+        self.kind, self.stack = request.param.replace("pgbouncer", "postgres"), stack
+        if self.kind == "sqlite":
+            self.url = folder / "keys.db"
+            self.connect = partial(sqlite3.connect, self.url, isolation_level=None)
+            return
+        module, name = module_of(self.kind), f"keys{time.monotonic_ns()}"
+        self.server = server = request.getfixturevalue("database_servers")(self.kind)
+        self.name = name
+        server.sql(f"CREATE DATABASE {name}")
+        if self.kind == "postgres":
+            server.sql(f"ALTER DATABASE {name} SET default_transaction_isolation = serializable")
+            server.sql(f"ALTER DATABASE {name} SET timezone = 'Asia/Tokyo'")
+            self.url = server.url(database=name)
+            self.connect = partial(module.psycopg.connect, self.url, autocommit=True)
+            if request.param == "pgbouncer":
+                if module.NO_POOLER:
+                    pytest.skip(module.NO_POOLER)
+                self.url = self.closed_later(module.Pooler(server)).url(database=name)
+        else:
+            import pymysql
+
+            self.url = server.url_of("root", name)
+            login = {"host": "127.0.0.1", "port": server.port, "user": "root", "database": name}
+            self.connect = partial(pymysql.connect, **login, autocommit=True, ssl_disabled=True)
+
+    def closed_later(self, resource):
+        return self.stack.enter_context(closing(resource))
+
+    def table(self, horde="carts", url=None):
+        return self.closed_later(table_at(url or self.url, horde))
+
+    def sql(self, *statements):
+        with closing(self.connect()) as connection:
+            cursor = connection.cursor()
+            for one in statements:
+                cursor.execute(one)
+            return list(cursor.fetchall()) if cursor.description else []
+
+    def hold(self, *statements):
+        """Run statements in a transaction that stays open; return its cursor."""
+        cursor = self.closed_later(self.connect()).cursor()
+        for one in ("SET TRANSACTION ISOLATION LEVEL READ COMMITTED", "BEGIN", *statements):
+            cursor.execute(one)
+        return cursor
+
+
+@pytest.fixture(params=["sqlite", "postgres", POOLED, "mariadb", "mysql"])
+def db(request, tmp_path):
+    with ExitStack() as stack:
+        yield Database(request, tmp_path, stack)
+
+
+@pytest.fixture
+def table(db):
+    return db.table()
+
+
+def test_a_write_changes_only_a_row_with_the_expected_tag(table):
+    assert table.load([of("a")]) == [None]
+    assert table.load([]) == table.write([]) == []
+    assert table.write([put(key) for key in "abcde"]) == [True] * 5
+    right = [put("a", "1", "2", b""), put("b", "1", None), put("f")]
+    wrong = [put("c", None, "2"), put("d", "0", "2"), put("e", "0", None)]
+    missing = [put("g", "1", "2"), put("h", "1", None), put("i", None, None)]
+    assert table.write(right + wrong + missing) == [True] * 3 + [False] * 6
+    rows = [Row(b"", "2", None, 0), None, *[put("c").row] * 4, None, None, None]
+    assert table.load([of(key) for key in "abcdefghi"]) == rows
+    table.remove(of("a"))
+    assert table.load([of("a"), of("c"), of("c")]) == [None, rows[2], rows[2]]
+
+
+def test_keys_classes_and_hordes_are_compared_exactly(db, table):
+    keys = ["a", "A", "a ", "ä", "", 1, "1", b"1", (1,), None, "a\0", "😀", "😁", UUID(int=1)]
+    keys += ["x" * 10_000, "x" * 10_000 + "y", "'; %s :id \\", -(10**30)]
+    writes = [put(key, state=of(key, cls), cls=cls) for key in keys for cls in (Cart, Other)]
+    for one in (table, db.table("Carts"), db.table("carts \0")):
+        assert one.write(writes) == [True] * len(writes)
+        assert one.load([write.identity for write in writes]) == [write.row for write in writes]
+        assert sorted(one.keys(Cart, None, 100)) == sorted(map(of, keys))
+    readable = db.sql("SELECT horde, class_name, key_text FROM otpy_keys")
+    assert ("carts", f"{__name__}.Cart", "😀") in readable
+
+
+@only("postgres")
+@pytest.mark.parametrize("encoding", ["LATIN1", "SQL_ASCII"])
+def test_a_database_without_unicode_takes_any_key(db, encoding):
+    db.sql(f"CREATE DATABASE {db.name}x ENCODING {encoding} LOCALE 'C' TEMPLATE template0")
+    table = db.table("😀", db.server.url(database=f"{db.name}x"))
+    assert table.write([put("😀"), put("😁")]) == [True, True]
+
+
+@only("sqlite", "postgres", "mariadb", "mysql")
+def test_the_largest_state_fits_and_a_larger_row_fails_alone(table):
+    large = put("a", state=bytes(MAX_STATE))
+    assert kinds(table.write([large, put("b", state=bytes(2 * MAX_STATE))])) == [True, RowRefused]
+    assert table.load([of(key) for key in "abcdef"]) == [large.row, *[None] * 5]
+
+
+def test_keys_are_listed_in_pages_while_they_are_deleted_and_after_renamings(table):
+    table.write([put(key) for key in range(7)] + [put(0, cls=Other)])
+    assert table.load([of(0, Trolley)]) == [put(0).row]
+    found = [None]
+    while page := table.keys(Trolley, found[-1], 3):
+        found += page
+        table.remove(page[-1])
+    assert sorted(found[1:]) == [of(key) for key in range(7)]
+
+
+def test_alarms_come_in_pages_in_order_and_never_early(db, table):
+    times = [0.0, 5.0, 5.0, 5.0, 5.0, 6.0000001, 1_800_000_000.123456, 253_402_300_799.5]
+    table.write([put(key, alarm=at) for key, at in enumerate([*times, None])])
+    db.table("other").write([put("a", alarm=1.0)])
+    times[5], found = 6.000001, []
+    while page := table.due(float("inf"), found[-1] if found else None, 2):
+        found += page
+    assert [one.alarm for one in found] == times
+    assert [row.alarm for row in table.load([one.identity for one in found])] == times
+    assert (len(set(found)), found[0].text) == (8, f"{__name__}.Cart 0")
+    assert [len(table.due(until, None, 9)) for until in (4.9, 5.0, 6.0000009)] == [1, 5, 5]
+
+
+def test_a_row_that_a_trigger_or_a_constraint_refuses_fails_alone(db, table):
+    table.write([put(key, tag=key) for key in "abcd"])
+    trigger = "CREATE TRIGGER veto BEFORE UPDATE ON otpy_keys FOR EACH ROW"
+    if db.kind == "sqlite":
+        db.sql(f"{trigger} WHEN NEW.tag = 'bad' BEGIN SELECT RAISE(FAIL, 'vetoed'); END")
+    elif db.kind == "postgres":
+        db.sql(
+            "CREATE FUNCTION veto() RETURNS trigger AS $$BEGIN RAISE 'vetoed'; END$$ "
+            f"LANGUAGE plpgsql; {trigger} WHEN (NEW.tag = 'bad') EXECUTE FUNCTION veto()"
+        )
+    else:
+        signal = "SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'vetoed', MYSQL_ERRNO = 30001"
+        db.sql(f"{trigger} IF NEW.tag = 'bad' THEN {signal}; END IF")
+    db.sql("CREATE UNIQUE INDEX tags ON otpy_keys (tag)")
+    writes = [put("a", "a", "1"), put("b", "b", "bad"), put("c", "c", "2"), put("e", None, "d")]
+    results = table.write(writes)
+    assert kinds(results) == [True, RowRefused, True, RowRefused]
+    assert "vetoed" in str(results[1])
+    assert [row.tag for row in table.load([of(key) for key in "abcd"])] == [*"1b2d"]
+
+
+@only("sqlite")
+@pytest.mark.parametrize(
+    "damage",
+    [
+        *("state = 'text'", "state = CAST(x'ff' AS TEXT)", "tag = x'00'", "failures = 'x'"),
+        *("alarm = 1", "alarm = 'soon'", "alarm = x'00'", "format = 2"),
+    ],
+)
+def test_a_damaged_row_fails_alone_and_can_be_removed(db, table, damage):
+    table.write([put(key, alarm=1.0) for key in "ab"])
+    db.sql(f"UPDATE otpy_keys SET {damage} WHERE key_text = 'a'")
+    assert kinds(table.load([of("a"), of("b")])) == [RowRefused, Row]
+    (first,) = table.due(2.0, None, 1)
+    assert of("b") in [one.identity for one in (first, *table.due(2.0, first, 1))]
+    table.remove(of("a"))
+    assert table.load([of("a")]) == [None]
+
+
+@only("sqlite")
+def test_a_damaged_identity_is_not_taken_for_a_key(db, table):
+    table.write([put("a", alarm=1.0)])
+    db.sql("UPDATE otpy_keys SET identity = 7")
+    assert [one.identity for one in table.due(2.0, None, 9)] == [b""]
+    with pytest.raises(RowRefused, match="damaged identity"):
+        table.keys(Cart, None, 9)
+
+
+@only("postgres", "mariadb", "mysql")
+def test_rows_that_an_operator_keeps_locked_fail_alone(db, table):
+    table.write([put(key) for key in "abcd"])
+    db.sql("CREATE TABLE copied AS SELECT * FROM otpy_keys WHERE key_text = 'c'")
+    table.remove(of("c"))
+    operator = db.hold(
+        "UPDATE otpy_keys SET failures = 1 WHERE key_text = 'a'",
+        "DELETE FROM otpy_keys WHERE key_text = 'b'",
+        "INSERT INTO otpy_keys SELECT * FROM copied",
+    )
+    locked = [put("a", "1", "2"), put("b", "1", None), put("c")]
+    results = table.write([*locked, put("d", "1", "2"), put("e")])
+    assert kinds(results) == [StoreError] * 3 + [True] * 2
+    assert table.write([put("a"), put("b")]) == [False, False]
+    assert table.load([of("a")]) == [put("a").row]
+    operator.execute("ROLLBACK")
+    assert table.write(locked) == [True] * 3
+
+
+@only("postgres", "mariadb")
+def test_no_session_stays_behind_a_locked_table(db, table):
+    table.write([put("a")])
+    if db.kind == "postgres":
+        operator, unlock = db.hold("LOCK otpy_keys"), "ROLLBACK"
+        waiting = "SELECT 1 FROM pg_locks WHERE NOT granted"
+    else:
+        operator, unlock = db.hold("LOCK TABLES otpy_keys WRITE"), "UNLOCK TABLES"
+        waiting = "SELECT 1 FROM information_schema.processlist WHERE state LIKE '%metadata lock'"
+    with pytest.raises(StoreError, match="otpy_keys") as raised:
+        table.write([put("a", "1", "2")])
+    assert raised.type is StoreError
+    assert any(not db.sql(waiting) for _ in range(2000))
+    operator.execute(unlock)
+    assert table.write([put("a", "1", "2")]) == [True]
+
+
+@only("postgres")
+def test_a_connection_that_the_server_has_closed_is_replaced(db, table):
+    table.write([put("a")])
+    sessions = f"pg_stat_activity WHERE datname = '{db.name}'"
+    db.server.sql(f"SELECT pg_terminate_backend(pid, 30000) FROM {sessions}")
+    assert table.write([put("b")]) == [True]
+
+
+def test_nodes_create_the_table_at_once_and_each_write_has_one_winner(db):
+    together = threading.Barrier(4, timeout=60)
+
+    def node(number):
+        won = []
+        with closing(table_at(db.url, "carts")) as table:
+            for step in [(None, "1"), ("1", "2"), ("2", None), (None, "3")]:
+                together.wait()
+                keys = range(20)[:: 1 if number % 2 else -1]
+                while keys:
+                    results = table.write([put(key, *step) for key in keys])
+                    assert RowRefused not in kinds(results)
+                    pairs = list(zip(keys, results, strict=True))
+                    won += [(key, step) for key, result in pairs if result is True]
+                    keys = [key for key, result in pairs if type(result) is StoreError]
+        return won
+
+    with ThreadPoolExecutor(4) as pool:
+        won = [one for some in pool.map(node, range(4)) for one in some]
+    assert len(won) == len(set(won)) == 80
+
+
+def test_a_table_that_vanishes_is_not_created_again(db, table):
+    other = db.closed_later(table.again())
+    table.write([put("a")])
+    db.url.unlink() if db.kind == "sqlite" else db.sql("DROP TABLE otpy_keys")
+    with pytest.raises(StoreError, match="otpy_keys"):
+        table.load([of("a")])
+    for one in (table, other):
+        with pytest.raises(StoreRefused, match=r"otpy_keys.*vanished"):
+            one.write([put("b")])
+
+
+@pytest.mark.parametrize(
+    ("columns", "why"), [("format INTEGER DEFAULT 2", "format 2"), ("id INTEGER", "not made it")]
+)
+def test_a_newer_or_foreign_table_is_refused(db, table, columns, why):
+    db.sql(f"CREATE TABLE otpy_keys ({columns})")
+    with pytest.raises(StoreRefused, match=f"otpy_keys.*{why}"):
+        table.load([of("a")])
+
+
+@only("sqlite")
+def test_a_damaged_file_is_refused_and_left_alone(db, table):
+    db.url.write_text("no database" * 100)
+    with pytest.raises(StoreRefused, match=r"otpy_keys.*keys\.db"):
+        table.write([put("a")])
+    assert db.url.read_text() == "no database" * 100
+
+
+def test_a_function_may_give_the_address(db, table):
+    assert db.table(url=lambda: db.url).write([put("a")]) == [True]
+    assert table.load([of("a")]) == [put("a").row]
+
+
+def test_a_relative_path_is_resolved_once(tmp_path, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.chdir(tmp_path)
+        table = table_at("sqlite:///keys.db", "carts")
+    assert (table.connections, list(tmp_path.iterdir())) == (1, [])
+    with closing(table.again()) as other:
+        other.write([put("a")])
+    assert (tmp_path / "keys.db").exists()
+
+
+@pytest.mark.parametrize(
+    "store",
+    [
+        *("", 7, "keys.db", "sqlite://", "sqlite:///:memory:", "sqlite:///file:a?mode=memory"),
+        *("redis://:hunter2@127.0.0.1", "mysql://me:hunter2@127.0.0.1"),
+    ],
+)
+def test_a_bad_store_is_refused_without_its_password(store):
+    with pytest.raises(BadArgument) as raised:
+        table_at(store, "carts")
+    assert "hunter2" not in str(raised.value)
+
+
+def test_a_missing_driver_is_named(monkeypatch):
+    monkeypatch.setitem(sys.modules, "otpy._stores.postgres_connection", None)
+    with pytest.raises(StoreRefused, match="pip install"):
+        table_at("postgresql://127.0.0.1/shop", "carts")
+
+
+def test_the_nodes_of_a_simulation_share_a_twin_that_outlasts_them(tmp_path):
+    table, write = partial(table_at, tmp_path / "keys.db", "carts"), put("a", alarm=1.0)
+    for seed in range(2):
+        with closing(ClusterSimulation(seed=seed, nodes=["a@sim", "b@sim"])) as sim:
+            assert sim.call("a@sim", lambda: table().write([write])) == [True]
+            sim.kill("a@sim")
+            sim.restart("a@sim")
+            for node in ("a@sim", "b@sim"):
+                assert sim.call(node, lambda: table().load([of("a")])) == [write.row]
+                assert len(sim.call(node, lambda: table().due(1.0, None, 9))) == 1
+    assert not list(tmp_path.iterdir())
