@@ -509,6 +509,9 @@ def reply(from_: From, value: Any) -> None:
     if not isinstance(from_, From):
         raise BadArgument(f"reply({shown(from_)}): expected the from_ of a handle_call")
     me = current()
+    holds = getattr(me.server, "holds_reply", None)  # a key does until its state is saved
+    if holds is not None and holds(from_, value):
+        return
     if me.pid == from_.server:
         answer(me, from_, True, value)  # first: if it raises, our end still answers the caller
         if me.handling == from_:

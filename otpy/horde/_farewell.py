@@ -6,13 +6,10 @@ from logging import WARNING
 
 from otpy.crdt._machines.exchange import Exchange
 from otpy.distribution.codec import DecodeError, decode
-from otpy.horde._key_saving import HAND_OFF
-from otpy.horde._key_values import key_text
+from otpy.horde._key_values import HAND_OFF, key_text
 from otpy.horde._machines.supervisor import Children
 from otpy.horde._moves import Moves
 from otpy.horde._reports import LOG, counted
-from otpy.terms.reasons import is_word
-from otpy.terms.values import is_tuple
 
 FAREWELL_TIMEOUT = 1.0  # seconds to wait for another node, if no state is at stake
 STATE_TIMEOUT = 5.0  # seconds to wait for it otherwise
@@ -85,15 +82,15 @@ class Farewell:
             LOG.warning("%s with %s, and no other node goes on with them", stopped, hand_offs)
 
     def _unsaved_keys(self) -> Iterator[str]:
-        """Yield the keys with ``save_state`` whose hand-offs have changes that the store lacks."""
+        """Yield the keys whose hand-offs have changes that their store lacks."""
         for identity, (_, entry) in self.children.entries.items():
             if entry.hand_off is None:
                 continue
             with suppress(DecodeError):  # this node has declined the child, and reported that
                 match decode(self.children.spec(identity, entry)).start[1]:
-                    case (str(), (type() as cls, key)) if hasattr(cls, "save_state"):
-                        state = decode(entry.hand_off)
-                        if is_tuple(state) and state and is_word(state[0], HAND_OFF):
+                    case (str(), (type() as cls, key)) if type(identity) is bytes:
+                        word, _, *of_store = decode(entry.hand_off)
+                        if word == HAND_OFF and (any(of_store) or hasattr(cls, "save_state")):
                             yield f"{cls.__qualname__} {key_text(key)}"
                     case _:
                         pass

@@ -15,6 +15,7 @@ nodes have agreed (``_machines/claims.py``). It answers a router with one of the
 
 from contextlib import suppress
 from dataclasses import dataclass, field
+from operator import methodcaller
 from typing import Any
 
 from otpy import gen_server, process
@@ -25,8 +26,9 @@ from otpy.behaviours.child_spec import child_spec
 from otpy.behaviours.results import NoReply, Ok, Reply
 from otpy.crdt.replica import yield_between_steps
 from otpy.distribution.codec import DecodeError, decode
-from otpy.horde._key_loop import LOAD_FAILED, KeyLoop, start_key
-from otpy.horde._key_values import KeyedChild
+from otpy.horde._key_loop import KeyLoop, start_key
+from otpy.horde._key_queue import Job
+from otpy.horde._key_values import LOAD_FAILED, KeyedChild
 from otpy.horde._machines.claims import Claim, Claims
 from otpy.horde._machines.routes import Key
 from otpy.horde._starting import add_child
@@ -36,7 +38,7 @@ from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.ports import NodeType
 from otpy.runtime.process_state import From
-from otpy.terms.errors import CallExit, ChildError, NameTaken, NotRegistered, StartError
+from otpy.terms.errors import CallExit, ChildError, NameTaken, NotRegistered, StartError, StoreError
 from otpy.terms.handover import PROVES
 from otpy.terms.messages import Down, Response
 from otpy.terms.names import At
@@ -139,6 +141,14 @@ class Locator(InternalServer[State]):
             case (str("claim"), str() as name, bytes() as identity, *_):
                 state.without.discard(from_.pid.node)
                 return Reply(self._vote(state, (name, identity), from_.pid.node))
+            case (str("table"), str() as name, str("keys" | "remove") as method, *arguments):
+                found = hosted(current().node, name)
+                if found is None or found.store.table is None:
+                    return Reply(("elsewhere" if found is None else "no_store", None))
+                process.spawn(
+                    _ask_table, found, methodcaller(method, *arguments), from_, green=True
+                )
+                return NoReply()
             case _:
                 return super().handle_call(request, from_, state)
 
@@ -341,6 +351,14 @@ def _add(found: Horde, key: Key, child: KeyedChild) -> None:
     except CallExit:
         answer = ("elsewhere", None)  # the supervisor has stopped
     process.exit((SHUTDOWN, answer))
+
+
+def _ask_table(found: Horde, query: Any, from_: From) -> None:
+    """Run a query for ``horde.stored_keys`` or ``horde.delete``, whose node may lack the store."""
+    try:
+        reply(from_, ("done", found.store.ask(Job("query", query))))
+    except StoreError as error:
+        reply(from_, ("failed", str(error)))
 
 
 def _is_missing(found: Horde, key: Key) -> bool:

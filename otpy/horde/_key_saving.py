@@ -1,129 +1,260 @@
-"""Loading and saving the state of a key, through ``load_state`` and ``save_state`` of its class.
+"""Saving the state of a key: the changes that wait, and the replies that wait for them.
 
-Each save has the next version, and the store must refuse it unless it has the version before. So
-a process that has been replaced, for example during a split, learns of that at its next save.
+Each message that changes the state leaves a snapshot. One save stores the latest of them. The
+earlier ones are needed if a later message crashes, or makes a state that the store refuses.
+
+A write succeeds only if the store still has the version that this process knows. So a process that
+has been replaced, for example during a split, learns of that at its next save. A write that raises
+may have succeeded all the same, and the next one finds that out. ``_key_stores.py`` has those rules
+for the table and for callbacks.
 """
 
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from copy import deepcopy
+from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
-from otpy import process
-from otpy.distribution.codec import encode_stored
-from otpy.horde._key_values import KeyedChild
+from otpy.distribution.codec import decode, encode, encode_stored
+from otpy.horde._key_queue import Job
+from otpy.horde._key_values import HAND_OFF, KeyedChild, described
+from otpy.horde._supervisor_server import Horde
 from otpy.runtime._current import current
-from otpy.terms.awaitables import is_coroutine, is_coroutine_function
-from otpy.terms.errors import NotSendable, OtpyError
-from otpy.terms.texts import text_of
-from otpy.terms.values import is_tuple, is_whole
+from otpy.runtime.delivery import answer
+from otpy.runtime.offload import wait_until
+from otpy.runtime.process_state import From
+from otpy.terms.errors import NotSendable, OtpyError, StoreError
 
-HAND_OFF = "otpy key 1"  # begins a hand-off
-SAVED_HAND_OFF = "otpy saved key 1"  # begins one whose state is encoded again, and is in the store
-MAX_ATTEMPTS = 100  # failed saves that are remembered, because one of them may have succeeded
+FIRST_PAUSE = 0.1  # seconds between a failed save and the next attempt
+LONGEST_PAUSE = 2.0  # seconds
+# Beyond these limits, a new snapshot replaces the one before it.
+MAX_SNAPSHOTS = 200
+MAX_SNAPSHOT_BYTES = 2**24
+IMMUTABLE = (type(None), bool, int, float, str, bytes)
+GIVEN_UP = "the store has not answered in the time that the process had to stop"
+Maybe = tuple[Any] | tuple[()]  # a state or none; None itself is a state
+Replies = list[tuple[From, Any]]
 
 
-class StoreFailed(OtpyError):
-    """A callback raised the exception that is the cause of this one."""
+class Refused(OtpyError):
+    """The store works, but cannot hold this state or cannot read this row."""
 
 
 class Superseded(OtpyError):
-    """The store has a version that another process has saved."""
+    """The store has a version that another process may have saved."""
 
 
-class StoreCall(NamedTuple):
-    """A callback that has not returned yet."""
+class Alarm(NamedTuple):
+    """When a key is woken, in seconds since 1970, and how often its handler has failed."""
 
-    callback: str
-    child: KeyedChild
-    since: float
-
-
-StoreCalls = dict["Saving", StoreCall]  # of one horde on one node, the oldest first
+    at: float | None = None
+    failures: int = 0
 
 
-class Saving:
-    """The version of one key in the store. The methods wait for the callbacks."""
+class Known(NamedTuple):
+    """The version that the store has, unless one of the ``attempts`` since has succeeded."""
 
-    __slots__ = ("attempts", "calls", "child", "digest", "under_way", "version")
+    version: Any
+    attempts: tuple[Any, ...] = ()
 
-    def __init__(self, child: KeyedChild, calls: StoreCalls) -> None:
-        self.child, self.calls = child, calls
-        # During a save: the state, and ``version`` and ``attempts`` as they are if that save fails.
-        self.under_way: tuple[Any, int, list[bytes | None]] | None = None
-        self.version = 0  # that the store has; 0 if it has none
-        self.digest: bytes | None = None  # of the state that needs no saving, if that is known
-        self.attempts: list[bytes | None] = []  # the digests of the saves that raised since
 
-    def load(self, module: Any) -> tuple[Any] | tuple[()]:
-        """Return the saved state in a tuple, which is empty if there is none."""
-        found = self._read(module)
-        if found is None:
-            return ()
-        self.version = found[1]
-        return (found[0],)
+@dataclass(slots=True)
+class Snapshot:
+    """The state after a message. ``data`` is None if it cannot be encoded."""
 
-    def save(self, module: Any, state: Any) -> None:
-        """Save a state if it has changed. Raises ``StoreFailed`` and ``Superseded``."""
-        digest = digest_of(state)
-        if digest is not None and digest == self.digest and not self.attempts:
-            return
+    data: bytes | None
+    digest: bytes | None
+    alarm: Alarm
+    is_awaited: bool  # True if a caller waits for each of its changes, and can get an error
+    replies: Replies = field(default_factory=Replies)
+    copied: int = 0  # of the replies
+
+
+class Saving(ABC):
+    """The saves of one process, which calls the methods unless they say otherwise.
+
+    The methods wait for the store, and raise ``StoreError`` if it fails.
+    """
+
+    known: Known
+
+    def __init__(self, horde: Horde, child: KeyedChild, identity: bytes, module: Any) -> None:
+        self.horde, self.child, self.identity, self.module = horde, child, identity, module
+        self.queue, self.now = horde.store, horde.store.node.clock.now
+        self.alarm = Alarm()
+        self.saved: tuple[bytes | None, Alarm] = None, self.alarm  # the digest that needs no saving
+        self.unsaved: list[Snapshot] = []
+        self.pause = 0.0  # after the latest failure; 0 while saves succeed
+        self.since: float | None = None  # when the save began that is under way
+        self.job: Job | None = None
+        self.has_given_up = False
+
+    @abstractmethod
+    def load(self) -> Maybe:
+        """Return the saved state. Raises ``Refused`` for a row that cannot be read."""
+
+    @abstractmethod
+    def is_outdated(self, version: int) -> bool:
+        """Return whether the store is ahead, given the ``version`` of a ``Displaced``."""
+
+    @abstractmethod
+    def resume(self, knowledge: tuple[Any, ...]) -> bool:
+        """Go on from the end of a hand-off; return False if that is not about this store."""
+
+    @abstractmethod
+    def _knowledge(self, known: Known, alarm: Alarm) -> tuple[Any, ...]:
+        """Return the end of a hand-off."""
+
+    @abstractmethod
+    def _encoded(self, state: Any) -> bytes | None:
+        """Return the ``data`` of a snapshot. Raises ``Refused``."""
+
+    @abstractmethod
+    def _store(self, snapshot: Snapshot, live: Maybe) -> None:
+        """Save a snapshot, whose state may be at hand. Raises ``Refused`` and ``Superseded``."""
+
+    @property
+    def title(self) -> str:
+        """The key, for messages."""
+        return described(self.horde.replica.name, self.child)
+
+    def begin(self, state: Any, is_unsaved: bool) -> None:
+        """Note the state after ``init``, which needs saving only if a predecessor has left it."""
+        if is_unsaved or self.alarm != self.saved[1]:
+            self.record(state, [])
+        else:
+            self.saved = digest_of(self._encoded(state)), self.alarm
+
+    def record(self, state: Any, replies: Replies) -> None:
+        """Take a snapshot if something has changed. Send the replies if nothing is unsaved."""
+        data, unsaved = self._encoded(state), self.unsaved
+        new = Snapshot(data, digest_of(data), self.alarm, bool(replies))
+        last = unsaved[-1] if unsaved else None
+        before = self.saved if last is None else (last.digest, last.alarm)
+        if data is None or (new.digest, new.alarm) != before:
+            room = min(MAX_SNAPSHOTS, 2 + MAX_SNAPSHOT_BYTES // len(data or b"."))
+            if last is not None and (last.data is None or len(unsaved) >= room):
+                new.replies, new.copied = last.replies, last.copied
+                new.is_awaited &= last.is_awaited
+                unsaved[-1] = new
+            else:
+                unsaved.append(new)
+        if unsaved:
+            unsaved[-1].replies += replies
+        else:
+            send(replies)
+
+    def detach(self) -> bool:
+        """Copy the latest replies; return whether further messages cannot change what waits."""
+        last = self.unsaved[-1]
+        is_detached = last.data is not None
+        for at in range(last.copied, len(last.replies)):
+            from_, value = last.replies[at]
+            if copy := copy_of(value):
+                last.replies[at] = from_, copy[0]
+            is_detached &= bool(copy)
+        last.copied = len(last.replies)
+        return is_detached
+
+    def flush(self, live: Maybe) -> None:
+        """Save the snapshots and send their replies. ``live`` is the state of the latest one.
+
+        Raises ``Refused`` and ``Superseded``, and has then dropped what it could not save.
+        """
+        unsaved, self.since = self.unsaved, self.now()
+        count = len(unsaved)
         try:
-            while not self._write(module, state, digest):
-                found = self._read(module) if self.attempts else None
-                if found is None or found[1] != self.version + 1 or not self._attempted(found[0]):
-                    raise Superseded(f"the store has refused version {self.version + 1}")
-                self.version, self.attempts = found[1], []  # only the answer to that save was lost
-        finally:
-            self.under_way = None
-        self.version, self.digest, self.attempts = self.version + 1, digest, []
-
-    def _attempted(self, state: Any) -> bool:
-        digest = digest_of(state)
-        return digest is not None and digest in self.attempts
-
-    def _read(self, module: Any) -> tuple[Any, int] | None:
-        found = self._run(module, "load_state")
-        if found is not None and not (
-            is_tuple(found) and len(found) == 2 and is_whole(found[1], 1)
-        ):
-            raise TypeError(
-                f"{type(module).__qualname__}.load_state returned a bad {type(found).__name__}; "
-                "expected (state, version) as save_state got them, or None for a new key"
-            )
-        return None if found is None else (found[0], found[1])
-
-    def _write(self, module: Any, state: Any, digest: bytes | None) -> bool:
-        self.under_way = state, self.version, [*self.attempts, digest]
-        try:
-            saved = self._run(module, "save_state", state, self.version + 1)
-        except StoreFailed:
-            if digest not in self.attempts and len(self.attempts) < MAX_ATTEMPTS:
-                self.attempts.append(digest)
+            while unsaved:
+                last = unsaved[count - 1]
+                try:
+                    self._store(last, live if count == len(unsaved) else ())
+                except Refused:
+                    if count == 1:
+                        raise
+                    count = 1  # the snapshots before the refused one are saved one by one
+                    continue
+                done, unsaved[:count] = unsaved[:count], []
+                self.saved, self.pause = (last.digest, last.alarm), 0.0
+                self.queue.saved_at = self.now()
+                send([reply for snapshot in done for reply in snapshot.replies])
+        except StoreError:
+            self.failed()
             raise
-        if not isinstance(saved, bool):
-            what = "None" if saved is None else f"a value of type {type(saved).__name__}"
-            raise TypeError(
-                f"{type(module).__qualname__}.save_state returned {what}; expected True, or False "
-                "if the store does not have the version before this one"
-            )
-        return saved
-
-    def _run(self, module: Any, name: str, *more: Any) -> Any:
-        """Run a callback where it blocks neither a scheduler nor an event loop."""
-        callback, args = getattr(module, name), (self.child[1], *more)
-        try:
-            self.calls[self] = StoreCall(name, self.child, current().node.clock.now())
-            is_async = is_coroutine_function(callback)
-            result = callback(*args) if is_async else process.blocking(callback, *args)
-            return process.await_coroutine(result) if is_coroutine(result) else result
-        except Exception as error:
-            raise StoreFailed(f"{name} raised {type(error).__name__}: {text_of(error)}") from error
+        except Exception:
+            unsaved.clear()
+            raise
         finally:
-            self.calls.pop(self, None)
+            self.since = self.job = None
 
+    def failed(self) -> None:
+        """Make the pause longer."""
+        self.pause = min(max(FIRST_PAUSE, 2 * self.pause), LONGEST_PAUSE)
 
-def digest_of(state: Any) -> bytes | None:
-    """Return bytes that differ for different states; None for a state that cannot be encoded."""
-    try:
-        return blake2b(encode_stored(state), digest_size=16).digest()
-    except NotSendable:
+    def rest(self, longest: float) -> None:
+        """Wait for the end of the pause, or for ``give_up``."""
+        job = self.job = Job("query", None)
+
+        def begin(wake: Callable[[], None]) -> None:
+            job.wake = wake
+
+        wait_until(current(), begin, self.now() + min(self.pause, longest))
+
+    def _begun(self, job: Job) -> Job:
+        if self.has_given_up:
+            raise StoreError(GIVEN_UP)
+        self.job = job
+        return job
+
+    # The horde's server and the runner call these, on their own threads.
+
+    def give_up(self) -> None:
+        """Wait for the store no longer, because the process must stop. A callback runs on."""
+        self.has_given_up = True
+        if (job := self.job) is not None:
+            self.queue.finish(job, StoreError(GIVEN_UP))
+
+    def can_travel(self) -> bool:
+        """Return whether a hand-off would have all unsaved changes."""
+        return all(last.data is not None for last in self.unsaved[-1:])
+
+    def hand_off(self) -> bytes | None:
+        """Return the unsaved changes for a successor, if there are any that can travel."""
+        known = self.known  # first, so that an old state never gets a newer version
+        for last in self.unsaved[::-1]:
+            if last.data is not None:
+                knowledge = self._knowledge(known, last.alarm)
+                try:
+                    return encode_stored((HAND_OFF, decode(last.data), *knowledge))
+                except OtpyError:
+                    break
         return None
+
+
+def send(replies: Replies, ok: bool = True) -> None:
+    """Send replies that have waited, or with ``ok=False`` the reasons why their calls fail."""
+    me = current()
+    for from_, value in replies:
+        try:
+            answer(me, from_, ok, value)
+        except NotSendable as error:
+            answer(me, from_, False, ("not_sendable", str(error)))
+        if me.handling == from_:
+            me.handling = None
+        (me.deferred or {}).pop(from_.ref, None)
+
+
+def copy_of(reply: Any) -> Maybe:
+    """Return a copy of a reply, which may be part of the state, if the reply can be sent."""
+    if type(reply) in IMMUTABLE:
+        return (reply,)
+    try:
+        encode(reply)
+        return (deepcopy(reply),)
+    except Exception:  # noqa: BLE001 - copying may run user code
+        return ()
+
+
+def digest_of(data: bytes | None) -> bytes | None:
+    """Return a short form of an encoded state."""
+    return None if data is None else blake2b(data, digest_size=16).digest()

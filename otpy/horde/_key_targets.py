@@ -63,7 +63,7 @@ class Targets:
             backlog = self._backlog(key, child)
             size, overflow = self._limit(backlog)
             is_full = backlog.length >= size
-            waits = is_full and overflow == "wait" and must_wait(me) and not _is_of(me, key)
+            waits = is_full and overflow == "wait" and must_wait(me) and not is_of(me, key)
             if is_full and overflow in ("refuse", "exit"):
                 backlog.lost += 1
                 self.changed[backlog] = None
@@ -163,6 +163,6 @@ class Targets:
         self.known.pop((backlog.key[0], backlog.child), None)
 
 
-def _is_of(me: Process, key: Key) -> bool:
-    """Return whether a process is that of a key. It would wait for itself forever."""
+def is_of(me: Process, key: Key) -> bool:
+    """Return whether a process is that of a key, and so must not wait for it."""
     return (getattr(me.server, "horde", None), getattr(me.server, "identity", None)) == key

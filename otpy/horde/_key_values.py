@@ -11,6 +11,7 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.messages import Notice
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name
+from otpy.terms.reasons import SHUTDOWN
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 
@@ -18,6 +19,10 @@ KeyedChild = tuple[type[GenServer[Any]], Any]
 # Two values of these types are equal exactly if their bytes are, in every release of a program.
 KEY_TYPES = (str, int, bytes, UUID, type(None))
 CALLBACKS = ("load_state", "save_state")
+HAND_OFF = "otpy key 1"  # begins a hand-off; then come the state, and what is known of its store
+LOAD_FAILED = "load_failed"  # begins the reason of a start that is worth repeating
+UNREADABLE = "unreadable_row"  # begins the reason of a start that is not
+DELETED = (SHUTDOWN, "deleted")  # the reason with which ``horde.delete`` stops a process
 MAX_TEXT = 200  # characters of a key in messages
 
 
@@ -35,6 +40,7 @@ class Displaced(DataClass, Notice, frozen=True):
     """The last message of a process that has lost to another one of its key, after a long split.
 
     It has the ``version`` that the loser has saved, or its ``state`` if its class does not save.
+    A process that saves in the table compares its tag with that of the row.
     """
 
     version: int

@@ -1,38 +1,47 @@
-"""A process for each key: ``horde.call``, ``horde.cast`` and ``horde.stop``."""
+"""A process for each key: ``horde.call``, ``cast``, ``stop``, ``delete`` and ``stored_keys``."""
 
 from contextlib import suppress
+from math import inf
 from typing import Any, TypeVar, overload
 
 from otpy import gen_server
 from otpy.behaviours._children import start_error
 from otpy.behaviours._requests import Request, Untyped
-from otpy.distribution.codec import encode
+from otpy.distribution.codec import decode, encode
+from otpy.horde._key_locator import LOCATOR, possible_hosts
 from otpy.horde._key_router import cause, router
-from otpy.horde._key_targets import Targets
-from otpy.horde._key_values import KeyedChild, described, identity
+from otpy.horde._key_targets import Targets, is_of
+from otpy.horde._key_values import DELETED, KeyedChild, described, identity
 from otpy.horde._machines.routes import Key, Target
+from otpy.horde._saved_key_loop import SavedKeyLoop
 from otpy.horde._supervisor_server import Name, find
 from otpy.runtime._current import THREAD, current, current_for_blocking
 from otpy.runtime.arguments import check_timeout
+from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import Process
 from otpy.terms.errors import (
     AlreadyStarted,
+    BadArgument,
     CallExit,
     CallTimeout,
     ChildError,
     NotHandled,
     NotHandledTimeout,
     StartError,
+    StoreError,
     maybe_handled,
     with_request,
 )
 from otpy.terms.handover import Proof
-from otpy.terms.names import local_key
+from otpy.terms.names import At, local_key
+from otpy.terms.pid import Pid
 from otpy.terms.reasons import MAILBOX_FULL, NOPROC, NORMAL, is_shutdown, is_word
-from otpy.terms.values import Seconds, in_seconds, is_tuple
+from otpy.terms.texts import shown
+from otpy.terms.values import Seconds, in_seconds, is_tuple, is_whole
 
 R = TypeVar("R")
 TIMEOUT = 30.0  # seconds; longer than the takeover of a node's children, also with a quorum
+HOST_PAUSE = 0.2  # seconds between two searches for a node that has the store
 Timeout = Seconds | None
 ONCE: Any = Proof.ANY
 
@@ -116,22 +125,97 @@ def cast(horde: Name, child: KeyedChild, request: Any) -> None:
 def stop(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
     """Stop the process of a key, if it has one, after the caller's earlier requests.
 
-    The state is saved if the class has ``save_state``, and is discarded otherwise. The next request
-    starts a new process. Raises ``CallExit`` if the state could not be saved, and as ``call``.
+    The state is saved if the key has a store, and is discarded otherwise. The next request, or the
+    alarm, starts a new process. Raises as ``call``, and ``CallExit`` if the state could not be
+    saved; a new process then keeps trying.
     """
     me = current_for_blocking("horde.stop")
     request = _Request(me, "stop", horde, child, (), in_seconds(timeout), me.node.clock.now())
-    target = request.find(None, starts=False)
-    while target is not None:
-        try:
-            gen_server.stop(target.pid, NORMAL, request.left())
-        except CallExit as error:
-            has_moved = is_shutdown(error.reason) or is_word(error.reason, NOPROC)
-            if not has_moved and not request.has_ended(target, error):
-                raise with_request(error, request.called) from None
-            target = request.find(target, starts=False)
-        else:
-            return
+    request.stop(NORMAL, starts=False)
+
+
+def delete(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
+    """Remove a key with its stored state and its alarm, after the caller's earlier requests.
+
+    Its process does that, and ends with ``("shutdown", "deleted")``; it starts first if necessary.
+    The row of a key that cannot start is removed, too. The next request begins with a new state. A
+    callback may delete its own key, which takes effect when the callback returns.
+
+    Raises as ``stop``, ``StoreError``, and ``BadArgument`` for a class with ``save_state``.
+    """
+    me = current_for_blocking("horde.delete")
+    request = _Request(me, "delete", horde, child, (), in_seconds(timeout), me.node.clock.now())
+    _check_stored("delete", child[0])
+    if isinstance(me.server, SavedKeyLoop) and is_of(me, request.key):
+        me.server.deletes = True
+        return
+    try:
+        request.stop(DELETED, starts=True)
+    except (StartError, ChildError):
+        _ask_table(me, horde, request.left(), "remove", request.key[1])
+
+
+def stored_keys(
+    horde: Name,
+    cls: type[gen_server.GenServer[Any]],
+    *,
+    after: KeyedChild | None = None,
+    limit: int = 100,
+    timeout: Timeout = TIMEOUT,
+) -> list[KeyedChild]:
+    """Return up to ``limit`` keys of a class that the horde's ``store`` has, as ``(class, key)``.
+
+    For the next page, pass the last one as ``after``. An empty list is the end. The order is
+    stable, but not that of the keys. No process starts, and this node need not run the horde.
+
+    Raises ``StoreError``, ``BadArgument`` and ``NotRegistered``.
+    """
+    me = current_for_blocking("horde.stored_keys")
+    _key(me, horde, (cls, None))
+    _check_stored("stored_keys", cls)
+    if not is_whole(limit, 1):
+        raise BadArgument(f"limit={shown(limit)}; expected an int above 0")
+    last = None if after is None else identity(after)
+    return [*map(decode, _ask_table(me, horde, check_timeout(timeout), "keys", cls, last, limit))]
+
+
+def process_of(horde: str, child: KeyedChild, timeout: float) -> Pid:
+    """Return the process of a key, which starts if there is none. Raises as ``call``."""
+    me = current()
+    target = _Request(me, "call", horde, child, (), timeout, me.node.clock.now()).find(None, True)
+    assert target is not None
+    return target.pid
+
+
+def _check_stored(function: str, cls: type) -> None:
+    if hasattr(cls, "save_state"):
+        raise BadArgument(
+            f"horde.{function}: {cls.__qualname__} has save_state, so otpy does not know its table"
+        )
+
+
+def _ask_table(me: Process, horde: Name, timeout: float | None, *query: Any) -> Any:
+    """Return the result of a method of the table, from the first node that has the store."""
+    name, now = local_key(horde), me.node.clock.now
+    until, why = now() + (inf if timeout is None else timeout), "no connected node runs it"
+    while now() < until:
+        words: list[str] = []
+        for node in (me.node.name, *possible_hosts(me.node, "all")):
+            try:
+                left = max(0.0, until - now())
+                word, value = gen_server.call(At(LOCATOR, node), ("table", name, *query), left)
+            except CallExit as error:
+                why = why if is_word(error.reason, NOPROC) else str(error)
+                continue
+            if word == "done":
+                return value
+            if word == "failed":
+                raise StoreError(value)
+            words.append(word)
+        if "no_store" in words:
+            raise BadArgument(f"the horde {name} has no store=")
+        wait_until(me, lambda _: None, min(until, now() + HOST_PAUSE))
+    raise StoreError(f"the store of the horde {name} was not reached: {why}")
 
 
 def _key(me: Process, horde: Name, child: KeyedChild) -> Key:
@@ -176,6 +260,19 @@ class _Request:
                 return gen_server.call(target.pid, self.arguments[0], self.left(), ONCE)
             except CallExit as error:
                 attempt = target, error
+
+    def stop(self, reason: Any, starts: bool) -> None:
+        """Stop the process, or its successor if it moves meanwhile."""
+        target = self.find(None, starts)
+        while target is not None:
+            try:
+                return gen_server.stop(target.pid, reason, self.left())
+            except CallExit as error:
+                has_moved = is_shutdown(error.reason) or is_word(error.reason, NOPROC)
+                if not has_moved and not self.has_ended(target, error):
+                    raise with_request(error, self.called) from None
+                target = self.find(target, starts)
+        return None
 
     def find(self, failed: Target | None, starts: bool) -> Target | None:
         """Wait for the process of the key; ``failed`` has not handled the request."""

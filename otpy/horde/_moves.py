@@ -14,6 +14,9 @@ A child that exceeds a limit is killed. The horde's ``hand_off_timeout`` replace
 "asked", and a child that exceeds that one goes on to "stopping". When the program stops, its
 deadline ends every phase, and replaces the default ``shutdown``.
 
+A key with a saved state repeats its last save, and its time does not run while the store works off
+its queue. If the store fails or stands still, the unsaved changes go to another node instead.
+
 Only ``AT_ONCE`` children move at a time, so that the first ones are done early and keep their state
 if the node runs out of time. Slow ones do not count, and get more collectors.
 """
@@ -40,7 +43,9 @@ from otpy.terms.reasons import KILL, SHUTDOWN, is_word
 
 AT_ONCE = 200  # children that move at a time
 SLOW = 0.1  # seconds after which a child counts as slow
-SLOW_SAVE = 1.0  # seconds after which the state that a key is still saving is sent ahead
+SLOW_SAVE = 1.0  # seconds without any save after which unsaved changes go to another node
+TRAVEL_TIME = 1.5  # seconds before the program's deadline at which they do so in any case
+TERMINATE_TIME = 0.25  # seconds before its limit at which a key stops repeating a failed save
 CHECK_INTERVAL = 0.02  # seconds between two checks while children wait for their turn
 MAX_COLLECTORS = 256  # threads that call ``hand_off``
 HAND_OFF_TIMEOUT = 5.0  # seconds for a hand-off, unless the child's ``shutdown`` is longer
@@ -66,6 +71,11 @@ class Move:
     save_secured: bool = False  # True once a key was asked for the state that it is saving
     killed: bool = False
     finished: bool = False  # True if the child has ended by itself, and is not restarted
+
+    @property
+    def has_finished(self) -> bool:
+        """True once a key has saved its state or encoded it."""
+        return getattr(self.loop, "handed_off", None) is not None
 
     @property
     def data(self) -> bytes | None:
@@ -142,6 +152,8 @@ class Moves:
                     move.since = self.node.clock.now()  # ``hand_off`` has that time again
                 self.suspended.append(move)
             return True
+        if move.tenure.saving is not None and not move.has_finished:
+            move.collected = move.tenure.unsaved()
         if _has_ended_by_itself(move, message.reason):
             move.finished = not wants_restart(move.tenure.spec.restart, message.reason)
         self._end(move)
@@ -177,7 +189,7 @@ class Moves:
             self.armed = True
             process.send_after(process.self_pid(), CHECK, CHECK_INTERVAL)
 
-    def check(self) -> None:
+    def check(self, has_successor: bool) -> None:
         """Kill the children whose time is over, and send the hand-offs of slow ones ahead."""
         self.armed = False
         now, collecting = self.node.clock.now(), 0
@@ -198,7 +210,8 @@ class Moves:
             elif move.phase == "asked":
                 self._check_asked(move, waited, limit, is_late)
             elif move.phase == "stopping":
-                self._check_stopping(move, waited, limit, is_late)
+                self._check_saving(move, now, limit, has_successor and move.why != "no_quorum")
+                self._check_stopping(move, now - move.since, limit, is_late)
         if self.suspended and collecting == len(self.collectors):
             more = min(collecting, len(self.suspended), MAX_COLLECTORS - collecting)
             self._add_collectors(more)
@@ -215,20 +228,34 @@ class Moves:
                 process.exit(collector, KILL)
             _stop(move)
 
+    def _check_saving(self, move: Move, now: float, limit: float, has_successor: bool) -> None:
+        """Decide whether a key goes on waiting for its store."""
+        saving = move.tenure.saving
+        if saving is None or ((since := saving.since) is None and not saving.pause):
+            return
+        if self.children.me in self.children.leaving:  # else other keys might save forever
+            move.since = max(move.since, saving.queue.saved_at)
+        if saving.pause and now >= min(self.until, move.since + limit) - TERMINATE_TIME:
+            saving.give_up()
+        waited = now - (move.since if saving.pause or since is None else max(move.since, since))
+        is_late = now >= self.until - TRAVEL_TIME and now - self.begun[move] >= SLOW_SAVE
+        if has_successor and (waited >= SLOW_SAVE or is_late) and saving.can_travel():
+            saving.give_up()
+            if not move.save_secured and saving.job in saving.queue.running:  # a callback hangs
+                move.save_secured = True
+                if (data := move.tenure.unsaved()) is not None:
+                    self.children.secure(move.tenure.key, data)
+
     def _check_stopping(self, move: Move, waited: float, limit: float, is_late: bool) -> None:
         key, is_key = move.tenure.key, hasattr(move.loop, "handed_off")
         if waited >= SLOW and not move.secured and (data := move.data) is not None:
             move.secured = True
             if move.why != "no_quorum":
                 self.children.secure(key, data)
-        elif is_key and move.data is None and waited >= SLOW_SAVE and not move.save_secured:
-            move.save_secured = True
-            if move.why != "no_quorum" and (data := move.loop.hand_off_during_save()) is not None:
-                self.children.secure(key, data)
         if is_late or waited >= limit > 0:
-            if is_key and move.data is None:
-                move.collected = move.loop.hand_off_during_save()
-            if is_key and move.data is None:
+            saving = move.tenure.saving
+            travels = saving is not None and saving.since is not None and move.tenure.unsaved()
+            if is_key and not (move.has_finished or travels):
                 self.reports.lost(key, BUSY)
             else:
                 self.reports.killed(key)

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from otpy.crdt._machines.replicated_map import Key
 from otpy.horde._events import child_text
-from otpy.horde._key_saving import StoreCalls
+from otpy.horde._key_queue import StoreQueue
 from otpy.horde._key_values import described
 from otpy.horde._machines.supervisor import Children
 from otpy.runtime._current import current
@@ -33,9 +33,9 @@ def counted(number: int) -> str:
 class Reports:
     """The reports of one server, whose process calls all methods."""
 
-    def __init__(self, name: str, children: Children, store_calls: StoreCalls) -> None:
+    def __init__(self, name: str, children: Children, store: StoreQueue) -> None:
         node = current().node
-        self.name, self.children, self.store_calls = name, children, store_calls
+        self.name, self.children, self.store = name, children, store
         self.deadline = node.deadline
         self.title = f"the horde {name}"
         text = f"{self.title} has children that do not run, because no node can read them"
@@ -81,19 +81,21 @@ class Reports:
         """Update the problems, once per second. ``cause`` returns why a child cannot be read."""
         self.flush()
         self._check_unread(cause)
-        self._check_unplaced(members)
+        if self.children.me not in self.children.leaving:  # its end reports what is lost
+            self._check_unplaced(members)
         self._check_failing(members, now)
         self._check_store(now)
 
     def _check_store(self, now: float) -> None:
-        slow = [one for one in self.store_calls.copy().values() if now - one.since >= SLOW_STORE]
+        slow = [one for one in self.store.running.copy().items() if now - one[1] >= SLOW_STORE]
         if not slow:
             self.slow_store.clear(f"{self.title} no longer waits for its store")
             return
-        callback, child, since = slow[0]
+        (job, since), held = slow[0], len(slow) + len(self.store.waiting["callback"])
+        callback, child = job.subject
         self.slow_store.report(
             f"{callback} has not returned for {now - since:.0f} s for {described(self.name, child)}"
-            f", and the store holds up {counted(len(slow))} in all. Give its requests a timeout"
+            f", and the store holds up {counted(held)} in all. Give its requests a timeout"
         )
 
     def _check_unread(self, cause: Callable[[Key], str | None]) -> None:

@@ -9,6 +9,7 @@ of the child.
 | fails in its first start | reports that, for the caller of ``start_child`` |
 | fails in a later start | tries again after a pause, with the same hand-off |
 | crashes | restarts it; after ``max_restarts`` only with pauses |
+| is a key, and ends with unsaved changes | restarts it with them |
 | needs a name that is kept for a child that is away | waits |
 | needs a name that another child holds | lets the server end one of the two, and waits |
 | is to move | asks it whether it may, if it has a choice; ``_moves.py`` does the rest |
@@ -34,6 +35,8 @@ from otpy.behaviours.results import Ok, Stop
 from otpy.crdt.values import loaded_or_cause
 from otpy.distribution.codec import decode_exact
 from otpy.dynamic_supervisor import ID
+from otpy.gen_server import GenServer
+from otpy.horde._key_values import LOAD_FAILED, UNREADABLE
 from otpy.horde._registry_server import Registries
 from otpy.horde._tenure import TENURE, ChildName, Tenure, callback, is_standby, tenure_of
 from otpy.runtime._current import current
@@ -46,7 +49,7 @@ from otpy.terms.messages import Down, Exit
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
 from otpy.terms.plain import reason_text
-from otpy.terms.reasons import KILL, NORMAL
+from otpy.terms.reasons import KILL, NORMAL, is_word
 from otpy.terms.texts import shown
 from otpy.terms.values import is_hashable, is_tuple
 
@@ -200,7 +203,10 @@ class Runner(InternalServer[Running]):
             return self._end(
                 state, "failed", ("already_started", holder) if name and taken else reason
             )
-        if state.child.failures == 0:
+        word = reason[0] if tenure.saving is not None and is_tuple(reason) and reason else None
+        if is_word(word, UNREADABLE) and tenure.data is None:
+            return self._end(state, "finished")  # so that the next request gets the error
+        if state.child.failures == 0 and not is_word(word, LOAD_FAILED):  # that is a problem
             report(state.child, "start_error", reason, "failed to start")
         return self._failed(state, reason, None)
 
@@ -245,8 +251,8 @@ class Runner(InternalServer[Running]):
         child, tenure = state.child, state.tenure
         self._note_exit(state, reason)
         if not is_demotion(reason):
-            tenure.data = tenure.handed_over = None
-            if not wants_restart(child.restart, reason):
+            tenure.data, tenure.handed_over = tenure.unsaved(), None
+            if tenure.data is None and not wants_restart(child.restart, reason):
                 return self._end(state, "finished")
             return self._failed(state, reason, current().node.clock.now() - child.since)
         tenure.refused = _lost_name(tenure, reason)
@@ -312,6 +318,22 @@ class Runner(InternalServer[Running]):
             case _:
                 LOG.error("%r.may_move failed: %s", pid, shown_reason(answer))
                 return False
+
+
+class GreenRunner(Runner):
+    """A runner that needs no thread while its child starts."""
+
+    _otpy_kind = "green"
+
+
+def runner_for(tenure: Tenure) -> type[Runner]:
+    """Return the class of a runner. The start of a key may wait long for its store."""
+    if type(tenure.key) is not bytes:
+        return Runner
+    cls = tenure.spec.start[1][1][0]
+    own_classes = set(cls.__mro__) - set(GenServer.__mro__)
+    may_block = any(name in vars(one) for one in own_classes for name in ("start_link", "__init__"))
+    return Runner if may_block and cls._otpy_kind != "green" else GreenRunner
 
 
 def _loop(pid: Pid) -> Any:

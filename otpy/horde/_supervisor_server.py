@@ -32,7 +32,8 @@ from otpy.horde import _events, _listing, _moves
 from otpy.horde._child_names import ChildNames
 from otpy.horde._choosing import Choosing, Function, Question
 from otpy.horde._farewell import Farewell
-from otpy.horde._key_saving import StoreCalls
+from otpy.horde._key_queue import StoreQueue
+from otpy.horde._key_table import Table
 from otpy.horde._machines.entries import FINAL, Entry, name_epoch
 from otpy.horde._machines.liveness import CHILDREN_TIMEOUT, Liveness
 from otpy.horde._machines.supervisor import (
@@ -49,7 +50,7 @@ from otpy.horde._moves import Move, Moves
 from otpy.horde._outdated import HordeReplica
 from otpy.horde._registry_server import Registries
 from otpy.horde._reports import Reports
-from otpy.horde._runner import Report, Rules, Runner
+from otpy.horde._runner import Report, Rules, runner_for
 from otpy.horde._tenure import ChildName, Tenure
 from otpy.horde._values import named_spec
 from otpy.runtime._current import current
@@ -74,6 +75,7 @@ LARGE_HAND_OFF = 2**20  # bytes: such a hand-off gets a message of its own
 MOVES_AT_ONCE = 10  # children that are moved at a time by an active redistribution
 MOVE_RETRY = 60.0  # seconds until a child that did not want to move is asked again
 TIMER_SLACK = 0.01  # seconds, so that a time has surely passed when its timer fires
+STORE_CONCURRENCY = 16  # calls of ``load_state`` and ``save_state`` that run at a time
 COMPARE = ("$compare",)
 SETTLE = ("$settle",)
 CHANGES = ("start_child", "restart_child", "terminate_child", "sync")  # refused during a stop
@@ -100,6 +102,8 @@ class Options:
     limit_moves: bool = True
     distribute_moves: bool = True
     hand_off_timeout: float | None = None
+    table: Table | None = field(default=None, repr=False)
+    store_concurrency: int = STORE_CONCURRENCY
 
 
 class Horde:
@@ -118,7 +122,9 @@ class Horde:
             self.replica.exchange, options.takeover_after, options.quorum, options.net_ticktime
         )
         self.watched: dict[Key, Pid] = {}  # children, each with a process that awaits its changes
-        self.store_calls: StoreCalls = {}
+        self.store = StoreQueue(me, options.table, options.store_concurrency)
+        self.waker: Pid | None = None  # the process that starts keys for their alarms
+        self.checked_states: dict[type, int] = {}  # of keys: how many were encoded as a test
 
     def members(self) -> list[Pid]:
         """Return the servers within reach, this one included."""
@@ -208,7 +214,7 @@ class HordeServer(InternalServer[State]):
         longest_stop = None if arg.quorum is None else CHILDREN_TIMEOUT
         name = local_key(arg.name)
         rules = Rules(arg.max_restarts, arg.max_seconds, arg.backoff, longest_stop, name)
-        reports = Reports(name, children, horde.store_calls)
+        reports = Reports(name, children, horde.store)
         moves = Moves(children, reports, arg.hand_off_timeout)
         return Ok(State(horde, rules, reports, moves, ChildNames(me.node, children)))
 
@@ -323,7 +329,7 @@ class HordeServer(InternalServer[State]):
                 self._settle(state)
                 return None
             case (str("$moves"),):
-                state.moves.check()
+                state.moves.check(any(one != state.horde.pid for one in state.horde.able()))
             case (str("$compare"),):
                 state.compare_all = True
             case (str("$kill"), Pid() as pid):
@@ -344,6 +350,8 @@ class HordeServer(InternalServer[State]):
         state.changed.update(dict.fromkeys(of_children))
         if isinstance(message, (Down, NodeUp, NodeDown)) or len(of_children) < len(keys):
             state.compare_all = True
+        if isinstance(message, Down) or message == TICK_MESSAGE:
+            horde.liveness.note_absences(horde.children.joined, current().node.clock.now())
         if isinstance(message, Down):
             process.send_after(horde.pid, COMPARE, horde.liveness.timeout + TIMER_SLACK)
         elif message == TICK_MESSAGE:
@@ -393,6 +401,8 @@ class HordeServer(InternalServer[State]):
                 _events.refused(horde, key, value)
             case "gave_up":
                 self._forget(state, key)
+                if tenure.unsaved() is not None:
+                    state.reports.lost(key, "it was given up with unsaved changes")
                 _events.refused(horde, key, value)
                 children.gave_up(key, _reason(value), reason_text(value))
             case "failed":
@@ -556,7 +566,8 @@ class HordeServer(InternalServer[State]):
             spec, handed_over = _read(children, key, entry)
             epoch = name_epoch(entry, horde.pid.node)
             tenure = Tenure(key, spec, children, epoch, entry.data, handed_over)
-            pid = gen_server.start_link(Runner, (horde.pid, tenure, not entry.is_new, state.rules))
+            argument = horde.pid, tenure, not entry.is_new, state.rules
+            pid = gen_server.start_link(runner_for(tenure), argument)
         except (DecodeError, StartError) as error:
             if entry.is_new:
                 children.finished(key, _reason((NOT_READABLE, str(error), horde.pid.node)))
@@ -667,6 +678,8 @@ class HordeServer(InternalServer[State]):
         state.moves.until = deadline.end_of(SAVING, horde.pid)
         until = deadline.end_of(RECORDING, horde.pid)
         children.leave()
+        if horde.waker is not None:
+            process.exit(horde.waker, KILL)
         horde.replica.discover()
         early, state.early = state.early, {}
         for _, from_ in early.values():
@@ -688,6 +701,7 @@ class HordeServer(InternalServer[State]):
         for move in state.moves.all.values():  # the deadline has left no time for them
             state.moves.kill(move)
         state.moves.end_runners()
+        horde.store.close()
 
     def _serve(self, state: State, timeout: float | None) -> None:
         """Handle one message while the server stops."""

@@ -7,13 +7,16 @@ it: for the hand-off, and because the names that they take during a start are th
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.crdt._machines.replicated_map import Key
 from otpy.horde._machines.table import Table
 from otpy.runtime.process_state import Process
 from otpy.terms.pid import Pid
+
+if TYPE_CHECKING:
+    from otpy.horde._key_saving import Saving
 
 TENURE = "$horde.tenure"  # the key in the runner's process dictionary
 
@@ -42,8 +45,13 @@ class Tenure:
     starting: bool = True  # until the start function returns
     names: tuple[ChildName, ...] = ()
     refused: ChildName | None = None  # the name that the latest start did not get
+    saving: "Saving | None" = None  # of the latest process of a key with a saved state
     _user: str | None = "runner"  # who acts on the child: "runner", "server", or nobody
     _lock: threading.Lock = field(default_factory=threading.Lock, repr=False)
+
+    def unsaved(self) -> bytes | None:
+        """Return a hand-off with the changes that the latest process of a key has not saved."""
+        return None if self.saving is None else self.saving.hand_off()
 
     def enter(self) -> bool:
         """Let the runner act on the child until ``leave``, unless the server has taken it."""

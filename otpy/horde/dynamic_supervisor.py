@@ -25,9 +25,11 @@ two nodes know of the child, and a child is lost only if all nodes that know of 
   the problem ``horde_children_wait``, until the module is imported or a newer node joins.
 """
 
+from pathlib import PurePath
 from typing import Any, Literal, NamedTuple, Required, TypedDict, Unpack
 
 from otpy import gen_server
+from otpy._stores.address import Url
 from otpy.behaviours._children import ChildCount, ChildInfo
 from otpy.behaviours._flags import check_intensity
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_keys, keywords
@@ -36,11 +38,14 @@ from otpy.distribution.codec import DecodeError, decode
 from otpy.dynamic_supervisor import _check_child, _check_pid
 from otpy.horde import registry
 from otpy.horde._choosing import Function as Choose
+from otpy.horde._key_alarms import Waker
 from otpy.horde._key_locator import LOCATOR, Locator, start_on_demand
+from otpy.horde._key_table import table_at
 from otpy.horde._machines.entries import FINAL, Entry, claim
 from otpy.horde._runner import handed_over
 from otpy.horde._starting import add_child, started
 from otpy.horde._supervisor_server import (
+    STORE_CONCURRENCY,
     Horde,
     HordeServer,
     Name,
@@ -59,6 +64,7 @@ from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, all_in_seconds, in_seconds, is_seconds, is_whole
 
 CALL_TIMEOUT = 30.0  # seconds
+Store = Url | PurePath
 Status = Literal["alive", "shutting_down", "dead"]
 
 
@@ -89,6 +95,8 @@ class HordeOptions(TypedDict, total=False):
     limit_moves: bool
     distribute_moves: bool
     hand_off_timeout: Seconds | None
+    store: Store | None
+    store_concurrency: int
 
 
 class DynamicSupervisor:
@@ -119,6 +127,8 @@ def start_link(
     limit_moves: bool = True,
     distribute_moves: bool = True,
     hand_off_timeout: Seconds | None = None,
+    store: Store | None = None,
+    store_concurrency: int = STORE_CONCURRENCY,
 ) -> Pid:
     """Start this node's part of a dynamic supervisor, linked to the caller.
 
@@ -149,9 +159,15 @@ def start_link(
     ``takeover_after``, ``net_ticktime`` (as for ``start_node``) and 6 s after the loss. That side
     keeps their state in case the majority returns.
 
-    Two options apply to the processes of keys (``horde.call``). A process stops when it has had no
-    request for ``idle_timeout``. With ``save_interval`` a changed state is saved within that time
-    instead of before each reply; with ``float("inf")`` only when the process stops.
+    Four options apply to the processes of keys (``horde.call``):
+
+    - ``store`` is the URL of an SQLite, PostgreSQL or MySQL database, or a function that returns
+      it. Its table ``otpy_keys`` has the state of each key whose class has no ``save_state``.
+    - With ``save_interval`` a changed state is saved within that time instead of before each reply;
+      with ``float("inf")`` only when the process stops.
+    - At most ``store_concurrency`` calls of ``load_state`` and ``save_state`` run at a time on this
+      node. The ``store`` needs at most two connections.
+    - A process stops when it has had no request for ``idle_timeout``, and has no timer pending.
 
     Raises ``BadArgument``, ``BadFlags``, ``NotAName`` and ``AlreadyStarted``; ``StartError`` if a
     connected node runs this horde on otpy 0.2; in a coroutine ``WouldBlockLoop``.
@@ -190,6 +206,8 @@ def start_link(
         raise BadArgument(
             f"hand_off_timeout={shown(hand_off_timeout)}; expected seconds above 0, or None"
         )
+    if not is_whole(store_concurrency, 1):
+        raise BadArgument(f"store_concurrency={shown(store_concurrency)}; expected an int above 0")
     options = Options(
         name,
         max_restarts,
@@ -206,9 +224,14 @@ def start_link(
         limit_moves,
         distribute_moves,
         hand_off,
+        None if store is None else table_at(store, local_key(name)),
+        store_concurrency,
     )
     start_on_demand(me.node, LOCATOR, Locator)
-    return gen_server.start_link(HordeServer, options, name=name)
+    pid = gen_server.start_link(HordeServer, options, name=name)
+    if store is not None:
+        Waker(find(me.node, name)).start()
+    return pid
 
 
 def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:

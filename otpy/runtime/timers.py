@@ -106,6 +106,12 @@ class Timers:
         timer = self.armed.get(ref)
         return None if timer is None else max(0.0, timer.when - now)
 
+    def has_pending(self, pid: Pid) -> bool:
+        """Return whether user code has set a timer to a process that is not periodic."""
+        with self.lock:
+            timers = list(map(self.armed.get, self.by_pid.get(pid, ())))
+        return any(one and one.setter is not None and one.period is None for one in timers)
+
     def forget(self, pid: Pid) -> None:
         """Drop the timers to a pid, because the process has died."""
         if pid not in self.by_pid:

@@ -110,6 +110,8 @@ def start_failure(reason: Any) -> str | None:
         )
     if len(rest) == 1 and is_word(word, "not_importable", "not_sendable", "system_limit"):
         return text_of(rest[0], MAX_TEXT)
+    if len(rest) == 1 and is_word(word, "unreadable_row", "store_refused"):
+        return text_of(rest[0], MAX_TEXT)
     if len(rest) == 1 and is_word(word, "bad_return_from_init"):
         return f"init returned {shown(rest[0])}; expected Ok(state, data), IGNORE or Stop(reason)"
     if len(rest) == 1 and is_word(word, "bad_return") and is_tuple(rest[0]) and len(rest[0]) == 3:

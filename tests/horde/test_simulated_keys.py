@@ -172,7 +172,7 @@ def casts_are_not_sent_again(monkeypatch):
 
 
 def nothing_is_handed_over(monkeypatch):
-    monkeypatch.setattr(KeyLoop, "_encode", lambda self, is_unsaved: None)
+    monkeypatch.setattr(KeyLoop, "_encode", lambda self: None)
 
 
 def each_side_adds_keys(monkeypatch):

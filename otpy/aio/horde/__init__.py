@@ -4,14 +4,30 @@ from otpy import horde as _sync
 from otpy.aio import _wrappers
 from otpy.aio._keys import call
 from otpy.aio.horde import dynamic_supervisor, registry
-from otpy.horde import cast
+from otpy.horde import cast, get_alarm, set_alarm
 
 _wrap = _wrappers.Wrappers("horde")
 
 stop = _wrap.on_node(_sync.stop)
 """Stop the process of a key, if it has one, after the caller's earlier requests."""
 
-__all__ = ["call", "cast", "dynamic_supervisor", "registry", "stop"]
+delete = _wrap.on_node(_sync.delete)
+"""Remove a key with its stored state and its alarm, after the caller's earlier requests."""
+
+stored_keys = _wrap.on_node(_sync.stored_keys)
+"""Return a page of the keys of a class that the horde's ``store`` has."""
+
+__all__ = [
+    "call",
+    "cast",
+    "delete",
+    "dynamic_supervisor",
+    "get_alarm",
+    "registry",
+    "set_alarm",
+    "stop",
+    "stored_keys",
+]
 
 
 def __dir__() -> list[str]:

@@ -41,6 +41,8 @@ class Liveness:
         if quorum is not None:
             self.timeout += net_ticktime + CHILDREN_TIMEOUT + MARGIN
         self.without_quorum: float | None = None  # since when
+        self.absent: set[Pid] = set()  # supervisors that are out of reach, and may still run
+        self.divided_at = float("-inf")  # when there last were any
 
     def members(self) -> list[Pid]:
         """Return the supervisors within reach, this one included. Any thread may call this."""
@@ -91,6 +93,22 @@ class Liveness:
         lost = tuple(sorted(one for one in set(supervisors) if self._is_lost(one, now)))
         if lost != self._announced(exchange.me):
             exchange.map.put((LOST, exchange.me), lost)
+
+    def note_absences(self, supervisors: Iterable[Pid], now: float) -> None:
+        """Note which supervisors may run children without this one knowing."""
+        exchange, before = self.exchange, self.absent
+        lost = [one for one in supervisors if self._is_lost(one, now)]
+        self.absent = {
+            one
+            for one in (*before, *exchange.away, *lost)
+            if exchange.absent_since(one, now) is not None and exchange.ended_at(one, now) is None
+        }
+        if before or self.absent:
+            self.divided_at = now
+
+    def is_whole_since(self, time: float) -> bool:
+        """Return whether no child can have run twice since then. Any thread may call this."""
+        return not self.absent and self.divided_at + CHILDREN_TIMEOUT < time
 
     def _announced(self, voter: Pid) -> tuple[Pid, ...] | None:
         for one in self.exchange.map.versions((LOST, voter)):
