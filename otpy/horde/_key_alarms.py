@@ -32,7 +32,8 @@ from otpy.terms.values import Seconds, in_seconds
 POLL_INTERVAL = 1.0  # seconds; a key starts up to this long before its alarm
 PAGE = 200  # alarms that are read, and keys that are started, at a time
 START_TIME = 2.0  # seconds for which the start of a key holds up the next page
-PAUSES = Backoff(5.0, 60.0)  # between the attempts to wake a key whose alarm stays due
+OTHERS_DELAY = 5.0  # seconds for which an alarm is left to the node whose share it is
+PAUSES = Backoff(1.0, 60.0)  # between the attempts to wake a key whose alarm stays due
 LONGEST_DELAY = 1e9  # seconds; a greater number is a timestamp that was given by mistake
 LATEST = datetime(9999, 1, 1, tzinfo=UTC).timestamp()
 
@@ -135,17 +136,21 @@ class Waker:
     def _is_wanted(self, due: Due) -> bool:
         now = self.node.clock.now()
         if due not in self.seen:
-            entry = self.horde.children.entry(due.identity)
-            runs = entry is not None and entry.state == "running"
-            is_mine = not runs and place(due.identity, self.horde.able()) == self.horde.pid
-            self.seen[due] = 0, now if is_mine else now + PAUSES.pause(1, 1.0), None
-        return now >= self.seen[due][1]
+            is_mine = place(due.identity, self.horde.able()) == self.horde.pid
+            delay = 0.0 if is_mine else OTHERS_DELAY
+            self.seen[due] = 0, now + delay, None
+        is_overdue = self.node.clock.wall() >= due.alarm + POLL_INTERVAL
+        return now >= self.seen[due][1] and (is_overdue or not self._runs(due))
+
+    def _runs(self, due: Due) -> bool:
+        entry = self.horde.children.entry(due.identity)
+        return entry is not None and entry.state == "running"
 
     def _wake(self, due: Due) -> None:
-        attempts, failure = self.seen[due][0] + 1, None
+        attempts, failure, ran = self.seen[due][0] + 1, None, self._runs(due)
         try:
             pid = process_of(self.name, decode(due.identity), START_TIME)
-            if attempts > 1:  # the process may have missed a write from the other side of a split
+            if ran:  # the clock may have jumped, or the other side of a split has set the alarm
                 process.send(pid, Displaced(0, None))
         except CallTimeout:
             attempts = 1  # the key starts or moves, and the horde reports it if that lasts

@@ -20,7 +20,7 @@ from otpy.horde._key_table import MAX_STATE, Table
 from otpy.runtime._current import current
 from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import Process
-from otpy.terms.errors import StoreError
+from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
 from otpy.terms.texts import text_of, type_name
@@ -176,7 +176,7 @@ class StoreQueue:
             table.close()
         finally:
             self.outages.pop(kind, None)
-            if results is None and kind != "query":
+            if results is None and kind != "query" and not isinstance(failure, StoreRefused):
                 self.outages[kind] = failure, self.node.clock.now() + FAILURE_TIME
                 with self.lock:
                     jobs += self.waiting[kind]

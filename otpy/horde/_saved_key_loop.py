@@ -49,7 +49,6 @@ LAST_SAVE_TIME = 3.0  # seconds for which a process that stops, and is not to mo
 LAST_SAVE_PAUSE = 0.5  # seconds between those attempts, at most
 ALARM_PAUSES = Backoff(1.0, 300.0)  # after a failure of ``handle_alarm``
 ALARM_IS_NEAR = 3.0  # seconds before its alarm in which a process does not count as idle
-LONGEST_TIMER = 3600.0  # seconds after which an alarm is compared with the wall clock again
 
 
 class Ringing(OwnItem):
@@ -116,10 +115,12 @@ class SavedKeyLoop(KeyLoop):
     def _load(self) -> None:
         try:
             loaded = self.saving.load()
-        except (StoreError, Refused) as error:
+        except Refused as error:
+            text = f"{self._described()}: {error}"
+            LOG.error("%s", text)
+            self.quit((SHUTDOWN, UNREADABLE), (UNREADABLE, text))
+        except StoreError as error:
             text = self._report(error)
-            if isinstance(error, Refused):
-                self.quit((SHUTDOWN, UNREADABLE), (UNREADABLE, text))
             lasts = isinstance(error, StoreRefused)
             self.quit((SHUTDOWN, LOAD_FAILED), ("store_refused" if lasts else LOAD_FAILED, text))
         except TypeError as error:
@@ -292,9 +293,7 @@ class SavedKeyLoop(KeyLoop):
     def _arm_alarm(self) -> None:
         if self.timer is not None:
             self.proc.node.timers.cancel(self.timer, 0.0)
-        is_set = self.saving.alarm.at is not None
-        seconds = min(max(0.0, self._until_alarm()), LONGEST_TIMER)
-        self.timer = self._arm(seconds, self._check_alarm) if is_set else None
+        self.timer = self._arm(max(0.0, self._until_alarm()), self._check_alarm)
 
     def _check_alarm(self) -> Any:
         if self._until_alarm() > 0:

@@ -12,15 +12,20 @@ from random import Random
 
 import pytest
 
-from otpy import MaybeHandled, NotHandled, OtpyError, horde, process
+from otpy import MaybeHandled, NotHandled, Ok, OtpyError, Reply, horde, process
+from otpy.distribution.codec import decode
 from otpy.horde import _key_locator
+from otpy.horde._key_alarms import Waker
 from otpy.horde._key_loop import KeyLoop
+from otpy.horde._key_sqlite import twin_of
 from otpy.horde._machines.routes import Routes
 from otpy.simulation.faults import KINDS
 from tests.horde.carts import Cart, SavedCart, Store, processes, start
+from tests.horde.stored_shop import URL
+from tests.horde.stored_shop import batches as batches
 from tests.testing.searches import Search, breaks_within
 
-pytestmark = [pytest.mark.usefixtures("quiet_log"), pytest.mark.search]
+pytestmark = [pytest.mark.usefixtures("quiet_log", "batches"), pytest.mark.search]
 SEEDS = int(os.environ.get("OTPY_KEYS_SEEDS", "3"))
 
 
@@ -78,10 +83,12 @@ class Clients:
             self.outcomes[item] = "cast"
             self.sim.call(name, horde.cast, "carts", (self.cls, key), item)
 
-    def check(self, *kept):
+    def check(self, *kept, unasked=None):
         """Stop the clients, and check the carts. Items with these outcomes must be there."""
         self.sending.clear()
         self.sim.let_pass(20.0)
+        if unasked is not None:  # before any request wakes a key
+            unasked()
         running = Counter(key for key, _ in processes(self.sim))
         assert all(number == 1 for number in running.values()), f"run twice: {running}"
         assert not self.errors
@@ -98,17 +105,45 @@ class Clients:
         assert not lost, f"lost: {lost}"
 
 
-def saved_items_outlast_every_fault(sim):
+def saved_items_outlast_every_fault(sim, cls=SavedCart, check_unasked=None):
     Store.reset()
-    clients = Clients(sim, SavedCart, 1.0)
+    clients = Clients(sim, cls, 1.0)
     while sim.calm > sim.sched.clock.time:
         Store.is_away = clients.draw.random() < 0.1
+        Store.lost_answers = clients.draw.randrange(3)
         clients.let_pass(clients.draw.uniform(0.5, 3.0))
     Store.is_away = False
     sim.heal()
     clients.let_pass(5.0)
     sim.wait(sim.meshed)
-    clients.check("answered")
+    clients.check("answered", unasked=check_unasked)
+
+
+class AlarmedCart(Cart):
+    """Each item sets the alarm, which notes how many items it has seen."""
+
+    def init(self, key):
+        return Ok({"items": [], "seen": 0})
+
+    def handle_call(self, request, from_, state):
+        if request != "items":
+            self.handle_cast(request, state)
+        return Reply(state["items"])
+
+    def handle_cast(self, item, state):
+        state["items"].append(item)
+        horde.set_alarm(item[1] % 9)
+
+    def handle_alarm(self, state):
+        state["seen"] = len(state["items"])
+
+
+def stored_items_and_alarms_outlast_every_fault(sim):
+    def check_alarms():
+        states = [decode(x) for (x,) in twin_of(sim.sched).ask("SELECT state FROM otpy_keys")]
+        assert {len(state["items"]) - state["seen"] for state in states} == {0}
+
+    saved_items_outlast_every_fault(sim, AlarmedCart, check_alarms)
 
 
 def deploys_lose_and_fail_nothing(sim):
@@ -154,12 +189,21 @@ FAULTS = Search(
     window=(2.0, 30.0),
     kinds=KINDS,
 )
+STORED = Search(
+    stored_items_and_alarms_outlast_every_fault,
+    partial(start, idle_timeout=1.0, store=URL),
+    faults=4,
+    window=(2.0, 30.0),
+    kinds=KINDS,
+)
 DEPLOYS = Search(deploys_lose_and_fail_nothing, start, faults=0)
 SPLITS = Search(short_splits_lose_nothing, start, faults=0)
 
 
 @pytest.mark.second_tier
-@pytest.mark.parametrize("search", [FAULTS, DEPLOYS, SPLITS], ids=lambda one: one.test.__name__)
+@pytest.mark.parametrize(
+    "search", [FAULTS, STORED, DEPLOYS, SPLITS], ids=lambda one: one.test.__name__
+)
 def test_the_promises_hold(search):
     assert search.run(range(SEEDS)) == SEEDS
 
@@ -179,6 +223,10 @@ def each_side_adds_keys(monkeypatch):
     monkeypatch.setattr(_key_locator.Claims, "obstacle", lambda *_: None)
 
 
+def no_key_is_woken(monkeypatch):
+    monkeypatch.setattr(Waker, "start", lambda self: None)
+
+
 def the_store_ignores_versions(monkeypatch):
     def save_state(self, key, items, version):
         Store.rows[key] = (list(items), version)
@@ -194,6 +242,7 @@ def the_store_ignores_versions(monkeypatch):
         (casts_are_not_sent_again, SPLITS),
         (each_side_adds_keys, SPLITS),
         (nothing_is_handed_over, DEPLOYS),
+        (no_key_is_woken, STORED),
         (the_store_ignores_versions, FAULTS),
     ],
 )

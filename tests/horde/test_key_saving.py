@@ -1,0 +1,334 @@
+"""The rules of saving, which are the same for the horde's table and for callbacks."""
+
+import logging
+import threading
+
+import pytest
+
+from otpy import CallExit, MaybeHandled, Ok, Reply, Stop, gen_server, horde, process, sys
+from tests.horde.carts import Cart, Locked, SavedCart, Store, Unlocked, processes
+from tests.horde.key_shop import A, B, errors
+from tests.horde.key_shop import shop as shop
+from tests.horde.stored_shop import (
+    URL,
+    AsyncBasket,
+    Basket,
+    SavedAsyncBasket,
+    SavedBasket,
+    SavedThreadBasket,
+    ThreadBasket,
+    stored,
+)
+from tests.horde.stored_shop import batches as batches
+
+pytestmark = pytest.mark.usefixtures("batches")
+both = pytest.mark.parametrize("cls", [Basket, SavedBasket])
+every_kind = pytest.mark.parametrize(
+    "cls", [Basket, ThreadBasket, AsyncBasket, SavedBasket, SavedThreadBasket, SavedAsyncBasket]
+)
+
+
+def together(s, *requests):
+    """Let calls wait in the key's mailbox, in this order; return their outcomes."""
+    pid, begun = s.call(A, "pid"), []
+    s.call(pid.node, "pid")
+    s.sim.call(A, sys.suspend, pid)
+    for request in requests:
+        begun.append(s.begin(pid.node, request))
+        s.sim.let_pass(0.001)
+    s.sim.call(A, sys.resume, pid)
+    return [s.outcome(one) for one in begun]
+
+
+def stop_fully(s, name):
+    """Stop a node gracefully; return what it has lost."""
+    node = s.sim.nodes[name]
+    s.stop_node(name)
+    s.sim.wait(lambda: node.state == "stopped")
+    return node.deadline.losses
+
+
+def after(s, seconds, work):
+    s.sim.call(B, process.spawn, lambda: (process.sleep(seconds), work()))
+
+
+# Shared saves.
+
+
+@every_kind
+def test_requests_that_wait_share_a_save_and_each_reply_has_its_own_state(shop, batches, cls):
+    s = shop(cls, store=URL)
+    assert together(s, 1, 2, 3) == [[1], [1, 2], [1, 2, 3]]
+    assert stored(s) == {"ann": [1, 2, 3]}
+    assert (Store.rows["ann"][1] if Store.rows else len(batches)) == 1
+
+
+@every_kind
+def test_a_crash_undoes_only_its_own_request(shop, cls):
+    s = shop(cls, store=URL)
+    first, crash, last = together(s, 1, "half", 2)
+    assert (first, type(crash), last) == ([1], MaybeHandled, [1, 2])
+
+
+@both
+@pytest.mark.parametrize("crash", ["half", "linked"])
+def test_changes_outlive_a_crash_during_an_outage(shop, cls, crash):
+    s = shop(cls, store=URL)
+    s.call(A, 1)
+    Store.is_away = True
+    s.cast(A, 2, 3)
+    assert isinstance(s.outcome(s.begin(A, crash)), MaybeHandled)
+    Store.is_away = False
+    s.sim.let_pass(3.0)
+    assert stored(s) == {"ann": [1, 2, 3]}
+
+
+@both
+def test_replies_that_wait_through_an_outage_do_not_change_with_the_state(shop, cls):
+    s = shop(cls, store=URL)
+    s.call(A, "pid")
+    Store.is_away, begun = True, []
+    for item in (1, 2):
+        begun.append(s.begin(A, item))
+        s.sim.let_pass(0.5)
+    assert begun == [[], []]
+    Store.is_away = False
+    assert [s.outcome(one) for one in begun] == [[1], [1, 2]]
+
+
+class Diligent(Basket):
+    def handle_call(self, request, from_, items):
+        if request == "fail":
+            return Stop("broken", [*items, "fail"], reply="noted")
+        gen_server.cast(process.self_pid(), ("slow", 5.0, "afterwards"))
+        return super().handle_call(request, from_, items)
+
+
+def test_a_reply_does_not_wait_for_work_that_its_handler_has_left_for_later(shop):
+    assert shop(Diligent, store=URL).call(A, 1, timeout=1.0) == [1]
+
+
+def test_the_reply_of_a_stop_waits_for_its_save_whatever_the_reason(shop):
+    s = shop(Diligent, store=URL)
+    assert (s.call(A, "fail"), stored(s)) == ("noted", {"ann": ["fail"]})
+
+
+@pytest.mark.parametrize(("cls", "rows"), [(Basket, {"ann": [1]}), (SavedBasket, {})])
+def test_gen_server_reply_waits_for_the_table_but_not_for_callbacks(shop, cls, rows):
+    s = shop(cls, store=URL)
+    assert (s.call(A, ("early", 1)), stored(s)) == ([1], rows)
+
+
+def test_many_keys_share_a_transaction(shop, batches):
+    s = shop(Basket, store=URL, hosts="a")
+    assert [s.outcome(x) for x in [s.begin(A, 1, key) for key in range(30)]] == [[1]] * 30
+    assert sum(batches) == 30 > 5 * len(batches)
+
+
+# States that the store refuses.
+
+
+@every_kind
+def test_a_refused_state_fails_its_request_with_the_cause_and_spares_earlier_ones(shop, cls):
+    s = shop(cls, store=URL)
+    first, refused = together(s, 1, "huge")
+    assert isinstance(refused, MaybeHandled)
+    assert "'ann'" in str(refused)
+    assert ("no bytes, please" if Store.rows else "the limit is 4,194,304") in str(refused)
+    assert (first, s.call(A, 2), s.problems()) == ([1], [1, 2], [])
+
+
+@both
+@pytest.mark.parametrize("interval", [None, 0.1])
+def test_a_new_key_goes_on_after_a_refused_cast(shop, caplog, cls, interval):
+    s = shop(cls, store=URL, save_interval=interval)
+    s.cast(A, bytes(5 * 2**20))
+    s.sim.let_pass(3.0)
+    assert s.call(A, 1) == [1]
+    assert any("'ann'" in line and "changes are lost" in line for line in errors(caplog))
+
+
+class Unstorable(SavedBasket):
+    def init(self, key):
+        return Ok([b""] if key == "ann" else [])
+
+
+def test_a_key_whose_first_state_is_refused_too_gives_its_caller_the_cause(shop):
+    with pytest.raises(MaybeHandled, match="no bytes, please"):
+        shop(Unstorable).call(A, 1)
+
+
+@pytest.mark.parametrize("rows", [{}, {"ann": ([], 1)}])
+def test_a_store_that_only_reads_for_a_while_has_refused_nothing(shop, monkeypatch, rows):
+    s = shop(SavedCart, save_interval=0.1, hosts="a")
+    Store.rows.update(rows)
+    with monkeypatch.context() as read_only:
+        read_only.setattr(Store, "save_state", lambda *_: 1 / 0)
+        s.call(A, 1)
+        s.sim.let_pass(15.0)
+    s.sim.let_pass(3.0)
+    assert stored(s) == {"ann": [1]}
+
+
+# Who has written a row.
+
+
+class Sorting(SavedCart):
+    """Its store returns another state than it was given, as ``jsonb`` may."""
+
+    def save_state(self, key, items, version):
+        return super().save_state(key, sorted(items), version)
+
+
+@pytest.mark.parametrize("cls", [Basket, Sorting])
+@pytest.mark.parametrize("after_a_deploy", [False, True])
+def test_lost_answers_cost_nothing_while_all_nodes_are_within_reach(shop, cls, after_a_deploy):
+    s = shop(cls, store=URL)
+    home, other, _ = s.places()
+    s.call(home, 3)
+    if after_a_deploy:
+        stop_fully(s, other)
+    Store.lost_answers = 2
+    assert s.call(home, 2) == [3, 2]
+    assert s.call(home, 1) == [3, 2, 1]
+    assert sorted(stored(s)["ann"]) == [1, 2, 3]
+
+
+@both
+@pytest.mark.parametrize("own", [2, 3], ids=["an equal state", "another state"])
+def test_the_write_of_a_second_process_is_never_taken_for_a_failed_one(shop, cls, own):
+    s = shop(cls, store=URL, takeover_after=0.5)
+    home, *others = s.places()
+    s.call(home, 1)
+    s.sim.partition([home], others)
+    s.sim.let_pass(15.0)
+    assert s.call(others[0], 2) == [1, 2]
+    Store.is_away = True
+    begun = s.begin(home, own)
+    s.sim.let_pass(0.05)
+    Store.is_away = False
+    assert isinstance(s.outcome(begun), MaybeHandled)
+    assert s.call(home, 4) == stored(s)["ann"] == [1, 2, 4]
+
+
+@both
+def test_a_state_that_is_changed_back_replaces_a_write_whose_answer_was_lost(shop, cls):
+    s = shop(cls, store=URL)
+    pid = s.call(A, "pid")
+    Store.lost_answers = 1
+    s.cast(A, 1)
+    s.sim.wait(lambda: not Store.lost_answers)
+    s.sim.call(A, sys.replace_state, pid, emptied)
+    assert (s.call(A, "items"), stored(s)) == ([], {"ann": []})
+
+
+def emptied(items):
+    return []
+
+
+# Moves and stops.
+
+
+def test_a_saved_key_that_moves_is_loaded(shop):
+    s = shop(SavedCart)
+    home, other, _ = s.places()
+    s.call(other, 1)
+    Store.rows["ann"] = (["as the new release reads it"], 1)
+    assert stop_fully(s, home) == []
+    assert s.call(other, "items") == ["as the new release reads it"]
+
+
+@every_kind
+def test_unsaved_changes_travel_through_two_moves_during_an_outage(shop, cls):
+    s = shop(cls, store=URL, save_interval=0.1)
+    home, second, last = s.places()
+    Store.lost_answers = 1
+    s.call(last, 1)
+    s.sim.wait(lambda: not Store.lost_answers)
+    Store.is_away = True
+    s.call(last, 2)
+    assert stop_fully(s, home) + stop_fully(s, second) == []
+    Store.is_away = False
+    s.sim.let_pass(3.0)
+    assert stored(s) == {"ann": [1, 2]}
+
+
+@every_kind
+@pytest.mark.parametrize("outage", [0.0, 6.0, 60.0])
+def test_the_last_node_repeats_its_saves_until_its_deadline(shop, caplog, cls, outage):
+    s = shop(cls, store=URL, save_interval=60.0, hosts="a")
+    s.call(A, 1)
+    Store.is_away = outage > 0
+    after(s, outage, lambda: setattr(Store, "is_away", False))
+    losses = stop_fully(s, A)
+    if outage > 8.0:
+        assert any("without saving 1 of its keys" in line for line in losses)
+    else:
+        assert (losses, stored(s)) == ([], {"ann": [1]})
+    assert outage or not [one for one in caplog.records if one.levelno >= logging.WARNING]
+
+
+class Counted(SavedCart, shutdown=1.0):
+    running = most = 0
+
+    def save_state(self, key, items, version):
+        Counted.running += 1
+        Counted.most = max(Counted.most, Counted.running)
+        process.sleep(0.6)
+        Counted.running -= 1
+        return super().save_state(key, items, version)
+
+
+def test_callbacks_take_turns_and_the_time_of_a_key_starts_with_its_turn(shop):
+    s = shop(Counted, save_interval=60.0, hosts="a", store_concurrency=2)
+    Counted.running = Counted.most = 0
+    for key in range(12):
+        s.call(A, 1, key)
+    assert (stop_fully(s, A), len(Store.rows), Counted.most) == ([], 12, 2)
+
+
+def test_changes_for_which_the_deadline_leaves_no_turn_go_to_another_node(shop):
+    s = shop(Counted, save_interval=60.0, hosts="ab", store_concurrency=1)
+    for key in range(40):
+        s.call(B, 1, key)
+    assert sum(node == A for _, node in processes(s.sim)) * 0.6 > 8.0
+    assert stop_fully(s, A) == []
+    assert [s.call(B, "items", key) for key in range(40)] == [[1]] * 40
+
+
+@both
+def test_a_stop_that_cannot_save_leaves_the_changes_to_a_new_process(shop, cls):
+    s = shop(cls, store=URL, save_interval=60.0)
+    s.call(A, 1)
+    Store.is_away = True
+    with pytest.raises(CallExit, match="not_saved"):
+        s.sim.call(A, horde.stop, "carts", (cls, "ann"))
+    Store.is_away = False
+    s.sim.let_pass(1.0)
+    assert stored(s) == {"ann": [1]}
+
+
+# Mistakes.
+
+
+class LockedLater(Cart):
+    def handle_call(self, request, from_, items):
+        return Reply(None, threading.Lock())
+
+
+@pytest.mark.parametrize(("cls", "count"), [(Locked, 1), (LockedLater, 1), (Unlocked, 0)])
+def test_a_state_that_cannot_move_gets_one_warning_before_any_move(shop, caplog, cls, count):
+    s = shop(cls, hosts="a")
+    for key in range(3):
+        s.call(A, 1, key)
+    assert caplog.text.count("would lose its state in a move") == count
+
+
+def test_save_state_on_a_server_that_is_no_key_gets_one_warning(start_supervised, caplog):
+    Store.reset()
+    start_supervised(horde.child_spec(name="carts"))
+    horde.call("carts", (SavedCart, "ann"), 1)
+    assert "save_state" not in caplog.text
+    horde.dynamic_supervisor.start_child("carts", (SavedCart, "ann"))
+    start_supervised((SavedCart, "bob"))
+    assert caplog.text.count("SavedCart has save_state, but") == 1
