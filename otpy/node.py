@@ -40,7 +40,6 @@ from otpy.distribution._machines.dialing import AutoConnect
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import checked_node
 from otpy.runtime.nodes import (
-    View,
     Which,
     alive,
     connect,
@@ -53,9 +52,10 @@ from otpy.runtime.nodes import (
     spawn,
     spawn_link,
     spawn_monitor,
-    spawn_request,
     view,
 )
+from otpy.runtime.spawning import spawn_request
+from otpy.runtime.view import View
 from otpy.terms.defaults import (
     AUTO_CONNECT,
     LEASE_TIME,

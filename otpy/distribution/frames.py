@@ -205,18 +205,3 @@ def unframe(data: bytes) -> list[Signal]:
     for held in read_frame(data):
         signals.extend(held.signals() if isinstance(held, Stream) else (held,))
     return [open_signal(signal) for signal in signals]
-
-
-__all__ = [
-    "Stream",
-    "carries_unreadable",
-    "encode_run",
-    "encode_signal",
-    "encode_signal_apart",
-    "frame",
-    "open_signal",
-    "read_frame",
-    "read_large",
-    "run_head",
-    "unframe",
-]

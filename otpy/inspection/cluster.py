@@ -299,6 +299,3 @@ def own_address(node: str) -> str:
             return str(one.getsockname()[0])
     except OSError as error:
         raise BadArgument(f"{node}: its host cannot be reached: {error}") from None
-
-
-__all__ = ["Answer", "Cluster", "inspecting"]

@@ -227,6 +227,3 @@ class Events:
     def _detached(self, handler_id: str, event: str, error: BaseException) -> None:
         data = {"id": handler_id, "event": event, "error": error_name(error)}
         self._emit("handler_detached", data)
-
-
-__all__ = ["EventHistory", "Events", "Handler", "KeptEvent"]

@@ -309,22 +309,3 @@ class NodeSpawn:
 
 def _not_started(reason: Any) -> None:
     raise ProcessExit(reason)
-
-
-__all__ = [
-    "View",
-    "Which",
-    "alive",
-    "connect",
-    "disconnect",
-    "list_",
-    "monitor",
-    "monitor_nodes",
-    "ping",
-    "self_",
-    "spawn",
-    "spawn_link",
-    "spawn_monitor",
-    "spawn_request",
-    "view",
-]
