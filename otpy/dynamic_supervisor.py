@@ -51,8 +51,8 @@ from otpy.behaviours._pauses import begin_pause, draw_for, forget_failures
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords, of_class
 from otpy.behaviours.child_spec import child_spec as checked
 from otpy.behaviours.results import Ignore, Ok, Reply, Stop
-from otpy.process import Dest
-from otpy.runtime._current import current, current_for_blocking
+from otpy.process import Dest, monotonic_time
+from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_flag
 from otpy.supervisor import _flags_of
 from otpy.terms.backoff import backoff_of
@@ -197,17 +197,17 @@ class Driver(InternalServer[Dynamic]):
                 note_end(child, reason)
                 if ended_badly(child, reason):
                     self._report(child, "child_terminated", reason, "terminated")
-                steps = state.exited(pid, reason, _now(), draw_for(child))
+                steps = state.exited(pid, reason, monotonic_time(), draw_for(child))
                 return self._perform(steps, state, child, pid)
             case (str("$retry"), Pid() as pid):
                 child = state.children.get(pid)
                 if child is None or not child.restarting or child.paused_until is not None:
                     return None
-                steps = state.retry(child, _now(), draw_for(child))
+                steps = state.retry(child, monotonic_time(), draw_for(child))
                 return self._perform(steps, state, child, None)
             case (str("$resume"), Pid() as pid):
                 child = state.children.get(pid)
-                if child is None or not child.is_due(_now()):
+                if child is None or not child.is_due(monotonic_time()):
                     return None
                 return self._perform(state.resume(child), state, child, None)
             case _:
@@ -288,10 +288,6 @@ class Driver(InternalServer[Dynamic]):
 
 class _GreenDriver(Driver, green=True):
     """A driver on the thread of its green children: a start or stop needs no thread switch."""
-
-
-def _now() -> float:
-    return current().node.clock.now()
 
 
 def _count(state: Dynamic) -> ChildCount:

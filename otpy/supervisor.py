@@ -72,7 +72,7 @@ from otpy.behaviours._pauses import begin_pause, draw_for, forget_failures
 from otpy.behaviours._stop_limits import StopLimits
 from otpy.behaviours.child_spec import ChildSpec, check, child_spec, keyed, of_class
 from otpy.behaviours.results import Ignore, Ok, Reply, Stop
-from otpy.process import Dest
+from otpy.process import Dest, monotonic_time
 from otpy.runtime import waiting
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime._term import has_lost_term
@@ -313,7 +313,7 @@ class Driver(InternalServer[Restarts]):
                 self.terminate(SHUTDOWN, state)
                 return Stop((SHUTDOWN, ("failed_to_start_child", spec.id, value)))
             note_failed_restart(child, value)
-            self._perform(state.retry(child, _now(), draw_for(child)), state, child, None)
+            self._perform(state.retry(child, monotonic_time(), draw_for(child)), state, child, None)
             held_back = flags.strategy != "one_for_one"
         return Ok(state)
 
@@ -330,17 +330,17 @@ class Driver(InternalServer[Restarts]):
                 note_end(child, reason)
                 if ended_badly(child, reason):
                     report(child, "child_terminated", reason, "terminated")
-                steps = state.exited(pid, reason, _now(), draw_for(child))
+                steps = state.exited(pid, reason, monotonic_time(), draw_for(child))
                 return self._perform(steps, state, child, pid)
             case (str("$retry"), child_id):
                 child = safe_get(state.children, child_id)
                 if child is None or not child.restarting or child.paused_until is not None:
                     return None
-                steps = state.retry(child, _now(), draw_for(child))
+                steps = state.retry(child, monotonic_time(), draw_for(child))
                 return self._perform(steps, state, child, None)
             case (str("$resume"), child_id):
                 child = safe_get(state.children, child_id)
-                if child is None or not child.is_due(_now()):
+                if child is None or not child.is_due(monotonic_time()):
                     return None
                 return self._perform(state.resume(child), state, child, None)
             case _:
@@ -446,10 +446,6 @@ class _GreenDriver(Driver, green=True):
     """A driver on the thread of its green children: a start or stop needs no thread switch."""
 
 
-def _now() -> float:
-    return current().node.clock.now()
-
-
 def _new_child(spec: ChildSpec) -> Child:
     return Child(
         spec.id, spec.restart, spec.significant, spec=spec, backoff=backoff_of(spec.backoff)
@@ -497,10 +493,10 @@ def _stop(child: Child) -> None:
 def _shut_down(child: Child, ref: Ref) -> Any:
     """Return the ``Down`` of a child, or None if a program that stops cannot wait for it."""
     limits = StopLimits(current())
-    kill_at = limits.shut_down(child) + _now()
+    kill_at = limits.shut_down(child) + monotonic_time()
     while True:
         until = min(kill_at, limits.next_check())
-        timeout = None if until == inf else max(0.0, until - _now())
+        timeout = None if until == inf else max(0.0, until - monotonic_time())
         with suppress(ReceiveTimeout):
             return process.receive(Down, where=lambda down: down.ref == ref, timeout=timeout)
         if until == kill_at:
