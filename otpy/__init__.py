@@ -10,48 +10,8 @@ from otpy import _old_paths as _old_paths
 
 __version__ = "0.4.0.dev0"
 
-_ERRORS = (
-    "AddressInUse",
-    "AlreadyRegistered",
-    "AlreadyStarted",
-    "ApplicationError",
-    "BadArgument",
-    "BadChildSpec",
-    "BadFlags",
-    "Busy",
-    "CallExit",
-    "CallTimeout",
-    "ChildError",
-    "ClusterNotReady",
-    "Ignored",
-    "MaybeHandled",
-    "NameTaken",
-    "NoProcess",
-    "NoTable",
-    "NodeError",
-    "NodeForked",
-    "NodeNameTaken",
-    "NodeStopped",
-    "NotAName",
-    "NotDistributed",
-    "NotHandled",
-    "NotRegistered",
-    "NotSendable",
-    "NotSimulated",
-    "OtpyError",
-    "ProcessExit",
-    "QuorumError",
-    "ReceiveTimeout",
-    "RemoteError",
-    "RemoteTimeout",
-    "StartError",
-    "StoreError",
-    "StoreRefused",
-    "WeakCookie",
-    "WouldBlockLoop",
-)
+# The module of each public name, except for submodules and the exceptions of ``terms/errors.py``.
 _HOMES: dict[str, str] = {
-    **dict.fromkeys(_ERRORS, "otpy.terms.errors"),
     **dict.fromkeys(("Pid", "Ref", "Creation"), "otpy.terms.pid"),
     **dict.fromkeys(("Global", "Via", "At"), "otpy.terms.names"),
     **dict.fromkeys(
@@ -466,6 +426,8 @@ def __getattr__(name: str) -> Any:
 
     if name in _HOMES:
         value: Any = getattr(import_module(_HOMES[name]), name)
+    elif name in __all__ and name[0].isupper():
+        value = getattr(import_module("otpy.terms.errors"), name)
     elif name in __all__ or name == "sys":
         value = import_module(f"otpy.{name}")
     else:
