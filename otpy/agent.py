@@ -285,7 +285,4 @@ __all__ = [
     "stop",
     "update",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -126,7 +126,4 @@ __all__ = [
     "sub",
     "sub_get",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -294,7 +294,4 @@ __all__ = [
     "whereis_name",
     "which_children",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

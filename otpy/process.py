@@ -665,7 +665,4 @@ __all__ = [
     "unregister",
     "whereis",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -189,7 +189,4 @@ __all__ = [
     "nb_yield",
     "yield_",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -495,7 +495,4 @@ def _table() -> str:  # pyright: ignore[reportUnusedFunction]
 
 
 __all__ = ["EVENTS", "PROBLEMS", "Event", "plain"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -290,7 +290,4 @@ __all__ = [
     "sleep",
     "tc",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

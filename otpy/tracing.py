@@ -312,7 +312,4 @@ def _error_type(error: BaseException) -> str:
 
 
 __all__ = ["start", "stop"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

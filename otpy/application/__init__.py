@@ -452,7 +452,4 @@ __all__ = [
     "unload",
     "which_applications",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

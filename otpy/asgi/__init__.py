@@ -550,7 +550,4 @@ class _Inner:
 
 
 __all__ = ["Lifespan", "end_server", "lifespan", "running", "worker_node"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

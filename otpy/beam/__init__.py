@@ -50,7 +50,4 @@ __all__ = [
     "tagged",
     "to_bytes",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

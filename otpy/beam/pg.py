@@ -179,7 +179,4 @@ __all__ = [
     "which_groups",
     "which_local_groups",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

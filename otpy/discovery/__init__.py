@@ -36,7 +36,4 @@ __all__ = [
     "Static",
     "Strategy",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -66,7 +66,4 @@ __all__ = [
     "once",
     "resign",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -757,7 +757,4 @@ __all__ = [
     "update_element",
     "whereis",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

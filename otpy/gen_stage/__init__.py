@@ -466,7 +466,4 @@ __all__ = [
     "stream",
     "sync_subscribe",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

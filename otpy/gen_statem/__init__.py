@@ -455,7 +455,4 @@ __all__ = [
     "wait_response",
     "whereis",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -241,7 +241,4 @@ def app(node: Node | None = None, *, workers: bool = True) -> Answer:
 
 
 __all__ = ["ALERTS", "METRICS", "app", "collector", "registry"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

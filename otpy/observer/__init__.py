@@ -23,7 +23,4 @@ from otpy.observer.application import Access as Access
 from otpy.observer.application import app as app
 
 __all__ = ["Access", "app"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -121,7 +121,4 @@ def stop(pool: process.Dest) -> None:
 
 
 __all__ = ["child_spec", "start_link", "status", "stop"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

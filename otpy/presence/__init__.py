@@ -362,7 +362,4 @@ def _living(
 
 
 __all__ = ["Presence", "get_by_key", "list_", "track", "untrack", "update"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

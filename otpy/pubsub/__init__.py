@@ -182,7 +182,4 @@ __all__ = [
     "subscribe",
     "unsubscribe",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -805,7 +805,4 @@ __all__ = [
     "trigger_election",
     "try_out",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -473,7 +473,4 @@ __all__ = [
     "values",
     "whereis_name",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

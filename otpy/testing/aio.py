@@ -119,7 +119,4 @@ __all__ = [
     "refute_receive",
     "refute_received",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -33,7 +33,4 @@ __all__ = [
     "draw_schedule",
     "lasts",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -3,7 +3,4 @@
 from otpy.simulation.cluster import ClusterSimulation
 
 __all__ = ["ClusterSimulation"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

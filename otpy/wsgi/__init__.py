@@ -62,7 +62,4 @@ def post_worker_init(worker: Any) -> None:
 
 
 __all__ = ["Lifespan", "post_worker_init"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -16,7 +16,4 @@ from otpy.testing.suites._elections import ElectionSuite, StoreServer  # noqa: E
 from otpy.testing.suites._ledgers import LedgerSuite  # noqa: E402
 
 __all__ = ["ElectionSuite", "LedgerSuite", "StoreServer"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names
