@@ -331,7 +331,11 @@ MODULES = [
         """,
     ),
     (suites, "ElectionSuite LedgerSuite StoreServer"),
-    (horde, "Horde call cast child_spec dynamic_supervisor handed_over registry stop"),
+    (
+        horde,
+        "Horde call cast child_spec delete dynamic_supervisor get_alarm handed_over registry "
+        "set_alarm stop stored_keys",
+    ),
     (beam, "Atom Beam Tls charlist elixir global_ pg struct tagged to_bytes"),
     (
         beam.global_,
@@ -364,7 +368,10 @@ MODULES = [
         wait_for_quorum which_children FailingChild failing_children restart_child
         """,
     ),
-    (aio.horde, "call cast dynamic_supervisor registry stop"),
+    (
+        aio.horde,
+        "call cast delete dynamic_supervisor get_alarm registry set_alarm stop stored_keys",
+    ),
     (aio.beam, "global_ pg"),
     (
         aio.beam.global_,

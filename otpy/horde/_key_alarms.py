@@ -26,6 +26,8 @@ from otpy.runtime.problems import Problem
 from otpy.terms.backoff import Backoff
 from otpy.terms.errors import BadArgument, CallTimeout, OtpyError, ReceiveTimeout, StoreError
 from otpy.terms.messages import Down
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import KILL
 from otpy.terms.texts import shown, text_of
 from otpy.terms.values import Seconds, in_seconds
 
@@ -95,14 +97,22 @@ class Waker:
     def __init__(self, horde: Horde) -> None:
         self.horde, self.node, self.name = horde, horde.store.node, horde.replica.name
         self.problem = Problem(self.node, LOG, "horde_alarms", self.name, owner=horde.pid)
+        self.pid: Pid | None = None
         # For each alarm that is due: the attempts so far, the time of the next, and the last error.
         self.seen: dict[Due, tuple[int, float, str | None]] = {}
 
     def start(self) -> None:
-        """Start the process that polls the table for as long as the horde runs."""
-        proc = self.node.make("green", self._run)
-        self.horde.waker = proc.pid
-        proc.start()
+        """Start the process that polls the table, unless it runs."""
+        if self.pid not in self.node.procs:
+            proc = self.node.make("green", self._run)
+            self.pid, self.horde.waker = proc.pid, self
+            proc.start()
+
+    def stop(self) -> None:
+        """End that process, because the horde stops."""
+        self.horde.waker = None
+        if self.pid is not None:
+            process.exit(self.pid, KILL)
 
     def _run(self) -> None:
         process.monitor(self.horde.pid)

@@ -1,7 +1,8 @@
 """Saving the state of a key: the changes that wait, and the replies that wait for them.
 
 Each message that changes the state leaves a snapshot. One save stores the latest of them. The
-earlier ones are needed if a later message crashes, or makes a state that the store refuses.
+earlier ones are needed if a later message crashes, or makes a state that the store refuses. Only
+callbacks with a ``save_interval`` get no snapshot until it is time to save.
 
 A write succeeds only if the store still has the version that this process knows. So a process that
 has been replaced, for example during a split, learns of that at its next save. A write that raises
@@ -119,6 +120,11 @@ class Saving(ABC):
         """The key, for messages."""
         return described(self.horde.replica.name, self.child)
 
+    @property
+    def records_each_message(self) -> bool:
+        """True if the snapshots and the store have the changes of all finished messages."""
+        return self.horde.options.save_interval is None
+
     def begin(self, state: Any, is_unsaved: bool) -> None:
         """Note the state after ``init``, which needs saving only if a predecessor has left it."""
         if is_unsaved or self.alarm != self.saved[1]:
@@ -134,6 +140,7 @@ class Saving(ABC):
         before = self.saved if last is None else (last.digest, last.alarm)
         if data is None or (new.digest, new.alarm) != before:
             room = min(MAX_SNAPSHOTS, 2 + MAX_SNAPSHOT_BYTES // len(data or b"."))
+            room = room if self.horde.options.save_interval is None else 2
             if last is not None and (last.data is None or len(unsaved) >= room):
                 new.replies, new.copied = last.replies, last.copied
                 new.is_awaited &= last.is_awaited

@@ -44,6 +44,10 @@ class TableSaving(Saving):
     known = Known(None)
     tag = ""  # of this process's attempts on the known version
 
+    @property
+    def records_each_message(self) -> bool:
+        return True
+
     def load(self) -> Maybe:
         row = self._read()
         if row is None:

@@ -147,6 +147,8 @@ def delete(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
     request = _Request(me, "delete", horde, child, (), in_seconds(timeout), me.node.clock.now())
     _check_stored("delete", child[0])
     if isinstance(me.server, SavedKeyLoop) and is_of(me, request.key):
+        if me.server.is_ending:
+            raise BadArgument("horde.delete comes too late in terminate: the last save is over")
         me.server.deletes = True
         return
     try:

@@ -78,6 +78,14 @@ class Move:
         return getattr(self.loop, "handed_off", None) is not None
 
     @property
+    def keeps_state(self) -> bool:
+        """True for a key whose successor would get its state if it were killed now."""
+        saving = self.tenure.saving
+        if saving is None or self.has_finished:
+            return self.has_finished
+        return saving.can_travel() and (saving.records_each_message or saving.since is not None)
+
+    @property
     def data(self) -> bytes | None:
         """The hand-off of the child, or else the one that it has not started with."""
         encoded: bytes | None = getattr(self.loop, "handed_off", None)
@@ -253,9 +261,7 @@ class Moves:
             if move.why != "no_quorum":
                 self.children.secure(key, data)
         if is_late or waited >= limit > 0:
-            saving = move.tenure.saving
-            travels = saving is not None and saving.since is not None and move.tenure.unsaved()
-            if is_key and not (move.has_finished or travels):
+            if is_key and not move.keeps_state:
                 self.reports.lost(key, BUSY)
             else:
                 self.reports.killed(key)

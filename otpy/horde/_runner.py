@@ -170,6 +170,10 @@ class Runner(InternalServer[Running]):
     def terminate(self, reason: Any, state: Running) -> None:
         is_taken = not state.tenure.enter()
         pid, longest = state.child.pid, state.rules.longest_stop
+        saving = state.tenure.saving
+        if saving is not None and state.tenure.data is not None and not is_taken:
+            text = f"{saving.title} is not restarted, so its unsaved changes are lost"
+            current().node.deadline.report_loss(LOG, text)
         if pid is None or (is_taken and pid not in current().node.procs):
             return  # the child does not run, or has moved
         if longest is not None and not process.alive(state.parent):

@@ -2,8 +2,8 @@
 
 - Without a ``save_interval``, a reply waits until the state is saved. The messages that were in the
   mailbox together are handled first, and share that save.
-- Whatever ends the process, the changes of the messages that it has finished are saved, or else go
-  to a successor. A successor without such changes loads the state.
+- Whatever ends the process, its snapshots are saved, or else go to a successor. A successor that
+  gets none loads the state.
 - ``handle_alarm`` runs when the alarm is due. A snapshot with a later alarm is taken before it, and
   that one is saved if the handler fails.
 """
@@ -102,7 +102,7 @@ class SavedKeyLoop(KeyLoop):
         KeyLoop.run(self, module)
         if hasattr(self, "saving"):
             self.saving.module = module
-            if self.interval is None:
+            if self.saving.records_each_message:
                 self.handle_call = partial(self._holding_reply, self.handle_call)
 
     # The start.
@@ -144,7 +144,7 @@ class SavedKeyLoop(KeyLoop):
         self._arm_alarm()
 
     def _is_checked(self) -> bool:
-        return (self.has_table and self.interval is None) or KeyLoop._is_checked(self)
+        return self.has_table or KeyLoop._is_checked(self)
 
     def _changed_by_init(self) -> Any:
         return self._save() if self.saving.unsaved else self._changed() if self.continued else None
@@ -200,7 +200,7 @@ class SavedKeyLoop(KeyLoop):
         if not self.interval_runs:
             self.interval_runs = True
             self._arm(self.interval, self._save_after_interval)
-        return None
+        return self._snapshot() if self.saving.records_each_message else None
 
     def _save_after_interval(self) -> Any:
         self.interval_runs = False
@@ -228,9 +228,14 @@ class SavedKeyLoop(KeyLoop):
                 self.pause_runs = True
                 self._arm(saving.pause, self._save_after_pause)
 
+    def _snapshot(self) -> Any:
+        return self._waiting(partial(self._or_stop, self._record))
+
     def _record(self) -> Maybe:
         kept, replies, self.replies = self._kept(), self.replies, []
-        self.saving.record(kept, replies)
+        self.saving.record(kept, replies if self.interval is None else [])
+        if self.interval is not None:
+            send(replies)
         return (kept,)
 
     def _attempt(self, write: Callable[[], None]) -> StoreError | None:
@@ -264,7 +269,7 @@ class SavedKeyLoop(KeyLoop):
             why = f"another process has saved the key: {error}"
             self._report_loss(f"ends and loses its unsaved changes, because {why}")
             return SUPERSEDED
-        self._report_loss(f"ends; its unsaved changes are lost: {text_of(error)}")
+        self._report_loss(f"ends, and loses a state that cannot be saved: {text_of(error)}")
         return "not_saved", f"{self._described()}: {text_of(error)}"
 
     def _problem(self) -> Problem:
@@ -293,7 +298,10 @@ class SavedKeyLoop(KeyLoop):
     def _arm_alarm(self) -> None:
         if self.timer is not None:
             self.proc.node.timers.cancel(self.timer, 0.0)
-        self.timer = self._arm(max(0.0, self._until_alarm()), self._check_alarm)
+        if (seconds := self._until_alarm()) > 0:
+            self.timer = self._arm(seconds, self._check_alarm)
+        else:  # an alarm that is overdue comes before the request that has started the process
+            self.proc.put(Step(self._check_alarm))
 
     def _check_alarm(self) -> Any:
         if self._until_alarm() > 0:
@@ -303,7 +311,7 @@ class SavedKeyLoop(KeyLoop):
         node, failures = self.proc.node, self.saving.alarm.failures + 1
         pause = ALARM_PAUSES.pause(failures, node.entropy.random())
         self.saving.alarm = Alarm(node.clock.wall() + pause, failures)
-        return self._then(self._waiting(partial(self._or_stop, self._record)), self._ring)
+        return self._then(self._snapshot(), self._ring)
 
     def _ring(self) -> Any:
         self.saving.alarm = Alarm()

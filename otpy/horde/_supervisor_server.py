@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from functools import cache, partial
 from itertools import islice
 from math import inf
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 from weakref import WeakValueDictionary
 
 from otpy import gen_server, process
@@ -67,6 +67,9 @@ from otpy.terms.pid import Pid
 from otpy.terms.plain import reason_text
 from otpy.terms.reasons import KILL
 from otpy.terms.texts import shown
+
+if TYPE_CHECKING:
+    from otpy.horde._key_alarms import Waker
 
 LOG = logger("otpy.supervisor")
 SETTLED_AT_ONCE = 500  # children that are compared before the server reads its mailbox again
@@ -123,7 +126,7 @@ class Horde:
         )
         self.watched: dict[Key, Pid] = {}  # children, each with a process that awaits its changes
         self.store = StoreQueue(me, options.table, options.store_concurrency)
-        self.waker: Pid | None = None  # the process that starts keys for their alarms
+        self.waker: Waker | None = None
         self.checked_states: dict[type, int] = {}  # of keys: how many were encoded as a test
 
     def members(self) -> list[Pid]:
@@ -372,6 +375,8 @@ class HordeServer(InternalServer[State]):
         children.forget(now, members, max(losses, default=None))
         children.join()
         state.names.check(state.tenures)
+        if horde.waker is not None:
+            horde.waker.start()  # again, if it was killed
         if horde.options.redistribution == "active":
             self._redistribute(state, MOVES_AT_ONCE)
         state.compare_all = True
@@ -401,8 +406,6 @@ class HordeServer(InternalServer[State]):
                 _events.refused(horde, key, value)
             case "gave_up":
                 self._forget(state, key)
-                if tenure.unsaved() is not None:
-                    state.reports.lost(key, "it was given up with unsaved changes")
                 _events.refused(horde, key, value)
                 children.gave_up(key, _reason(value), reason_text(value))
             case "failed":
@@ -679,7 +682,7 @@ class HordeServer(InternalServer[State]):
         until = deadline.end_of(RECORDING, horde.pid)
         children.leave()
         if horde.waker is not None:
-            process.exit(horde.waker, KILL)
+            horde.waker.stop()
         horde.replica.discover()
         early, state.early = state.early, {}
         for _, from_ in early.values():

@@ -8,6 +8,7 @@ from itertools import pairwise
 import pytest
 
 from otpy import MaybeHandled, Ok, Reply, horde, process, timer
+from otpy.horde._supervisor_server import find
 from tests.horde.carts import Cart, Store, processes
 from tests.horde.key_shop import NODES, A, errors
 from tests.horde.key_shop import shop as shop
@@ -82,6 +83,16 @@ def test_an_alarm_fires_without_a_request_after(shop, event, idle):
         s.sim.restart(name)
     s.sim.wait(lambda: stored(s) == {"ann": ["rung"]})
     assert due <= RUNG[0] < due + 15.0
+
+
+def test_alarms_go_on_after_the_helper_processes_of_the_store_were_killed(shop):
+    s = shop(Lot, store=URL, idle_timeout=0.1, hosts="a")
+    s.call(A, ("alarm", 4.0))
+    found = find(s.sim.nodes[A], "carts")
+    for pid in (found.waker.pid, *found.store.workers):
+        s.sim.call(A, process.exit, pid, "kill")
+    s.sim.let_pass(5.0)
+    assert stored(s) == {"ann": ["rung"]}
 
 
 def test_an_unsaved_alarm_travels(shop):

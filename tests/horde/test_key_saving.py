@@ -145,7 +145,7 @@ def test_a_new_key_goes_on_after_a_refused_cast(shop, caplog, cls, interval):
     s.cast(A, bytes(5 * 2**20))
     s.sim.let_pass(3.0)
     assert s.call(A, 1) == [1]
-    assert any("'ann'" in line and "changes are lost" in line for line in errors(caplog))
+    assert any("'ann'" in line and "cannot be saved" in line for line in errors(caplog))
 
 
 class Unstorable(SavedBasket):
@@ -306,6 +306,20 @@ def test_a_stop_that_cannot_save_leaves_the_changes_to_a_new_process(shop, cls):
     Store.is_away = False
     s.sim.let_pass(1.0)
     assert stored(s) == {"ann": [1]}
+
+
+class Paused(Basket, backoff=(20.0, 20.0)):
+    pass
+
+
+def test_changes_that_wait_for_a_restart_are_not_dropped_silently(shop, caplog):
+    s = shop(Paused, store=URL)
+    s.call(A, 1)
+    Store.is_away = True
+    s.cast(A, 2, "crash")
+    s.sim.let_pass(1.0)
+    s.sim.call(A, horde.stop, "carts", (Paused, "ann"))
+    assert "is not restarted, so its unsaved changes are lost" in caplog.text
 
 
 # Mistakes.

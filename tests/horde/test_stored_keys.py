@@ -50,6 +50,17 @@ def test_a_state_that_cannot_be_sent_fails_the_start_or_its_request(shop):
     assert s.call(A, 2) == [1, 2]
 
 
+@pytest.mark.parametrize("cls", [Basket, AsyncBasket])
+@pytest.mark.parametrize("failure", ["half", "huge"])
+def test_with_an_interval_a_bad_request_costs_no_earlier_change(shop, cls, failure):
+    s = shop(cls, store=URL, save_interval=60.0)
+    for item in range(4):
+        s.call(A, item)
+    assert stored(s) == {}
+    assert isinstance(s.outcome(s.begin(A, failure)), MaybeHandled)
+    assert s.call(A, "items") == [0, 1, 2, 3]
+
+
 def test_a_deploy_that_adds_the_store_saves_the_states_that_move(shop):
     s = shop(hosts="a")
     s.call(C, 1)
