@@ -9,6 +9,7 @@ a program, ``Cron`` rolls back the transaction of a job that was killed.
 import os
 import sqlite3
 import time
+import weakref
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
@@ -158,7 +159,8 @@ class MemoryDatabase(SqliteMemory, SqliteDatabase):
 
     def __init__(self, path: str | None = None) -> None:
         super().__init__(path or f"file:otpy-cron-{id(self)}?mode=memory&cache=shared")
-        self._kept = self._connect() if path is None else None  # without any, the data is gone
+        if path is None:  # this connection keeps the data, but not for a later object with this id
+            weakref.finalize(self, self._connect().close).atexit = False
         self._first: MemoryDatabase | None = None  # kept alive, so that its id names no other one
 
     @contextmanager

@@ -11,7 +11,7 @@ from contextlib import closing
 import pytest
 
 from otpy import cron, process
-from otpy.cron.sqlite import SqliteDatabase
+from otpy.cron.sqlite import MemoryDatabase, SqliteDatabase
 from otpy.cron.urls import open_database
 from otpy.terms.errors import StoreError
 from otpy.testing import eventually
@@ -144,3 +144,11 @@ def test_a_changed_byte_in_a_row_is_warned_of(file, ledger, caplog):
     file.write_bytes(file.read_bytes().replace(b"abdone", b"acdone"))
     open_once(ledger)
     assert f"{file} is damaged" in caplog.text
+
+
+def test_a_new_ledger_in_memory_has_nothing_of_one_that_was_freed():
+    for _ in range(10):
+        database = MemoryDatabase()
+        assert not database.exists()
+        database.open()
+        database.close()
