@@ -29,6 +29,7 @@ from otpy.django._connected import connected
 from otpy.django._election import DatabaseElection
 from otpy.django._ledger import DatabaseLedger
 from otpy.django._settings import read_settings
+from otpy.django._store import DatabaseStore
 
 
 def children() -> Any:
@@ -39,7 +40,7 @@ def children() -> Any:
     return read_settings().tree()
 
 
-__all__ = ["DatabaseElection", "DatabaseLedger", "children", "connected"]
+__all__ = ["DatabaseElection", "DatabaseLedger", "DatabaseStore", "children", "connected"]
 
 
 def __dir__() -> list[str]:

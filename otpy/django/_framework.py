@@ -15,6 +15,7 @@ from otpy.cron.scheduler import NAME
 from otpy.cron.trees import crons_in
 from otpy.django._ledger import DatabaseLedger, StandInLedger
 from otpy.django._settings import Settings, is_testing, read_settings
+from otpy.django._store import DatabaseStore
 from otpy.runtime.logger import logger
 
 LOG = logger("otpy.django")
@@ -76,6 +77,10 @@ class Django:
     def instead_of(self, ledger: Database) -> Database:
         """Return a ledger in the test database during tests, and otherwise ``ledger``."""
         return StandInLedger(ledger) if is_testing() and not ledger.needs_node else ledger
+
+    def table_of_test(self, horde: str) -> object:
+        """Return a table of keys in the test database during tests, and otherwise None."""
+        return DatabaseStore()._otpy_table(horde) if is_testing() else None
 
     @contextmanager
     def beside_transaction(self, ledger: object, entry: str) -> Generator[None, None, None]:

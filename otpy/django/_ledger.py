@@ -7,7 +7,6 @@ from datetime import datetime
 from typing import Any
 
 from django import db
-from django.apps import apps
 from django.db import transaction
 
 from otpy.cron import mysql, postgres
@@ -19,6 +18,7 @@ from otpy.cron.redis import RedisDatabase
 from otpy.cron.row_copy import no_tables_of_jobs
 from otpy.cron.sqlite import MemoryDatabase, SqliteDatabase
 from otpy.django._databases import Address, address_of
+from otpy.django._rollback import database_of_test
 from otpy.django._settings import is_testing
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument, StoreError
@@ -57,7 +57,7 @@ class DatabaseLedger(Database):
 
     def _resolved(self) -> Database:
         """Return otpy's connection, a new one in tests, which replace the database."""
-        memory = self._of_test()
+        memory = database_of_test(self.using, self._schema)
         if memory is not self._in_memory:
             self.close()
             self._own, self._in_memory = memory and memory.again(), memory
@@ -67,16 +67,10 @@ class DatabaseLedger(Database):
             self._own = own if self._schema is None else own.in_schema(self._schema)
         return self._own
 
-    def _of_test(self) -> MemoryDatabase | None:
-        """Return the ledger of a test whose transaction will be rolled back."""
-        config: Any = apps.app_configs.get("otpy")
-        ledgers = getattr(config, "rollback_ledgers", None)  # the app may not be installed
-        return None if ledgers is None else ledgers.current(self.using, self._schema)
-
     @property
     def _inner(self) -> Database:
-        if self._of_test() is not self._in_memory:  # another test has begun
-            self.open()
+        if database_of_test(self.using, self._schema) is not self._in_memory:
+            self.open()  # another test has begun
         inner = self._own or self._resolved()
         inner.request_timeout = self.request_timeout
         return inner
@@ -121,7 +115,7 @@ class DatabaseLedger(Database):
     def _of_job(self) -> Generator["JobTransaction", None, None]:
         """Return a transaction on Django's connection of this thread, and raise Django's errors."""
         connection: Any = db.connections[self.using]
-        if self._of_test() is not None:
+        if database_of_test(self.using, self._schema) is not None:
             raise BadArgument(
                 "slot.transaction() must commit, but this test is rolled back; use the mark "
                 "django_db(transaction=True), or a TransactionTestCase"
@@ -274,6 +268,6 @@ def empty_stores(using: str) -> None:
     """Remove otpy's rows from a test database, when Django has removed those of the models."""
     connection = db.connections[using]
     with connection.cursor() as cursor:
-        tables = {*TABLES, *ADDED_TABLES, "otpy_elections"}
+        tables = {*TABLES, *ADDED_TABLES, "otpy_elections", "otpy_keys"}
         for table in tables & {*connection.introspection.table_names(cursor)}:
             cursor.execute(f"DELETE FROM {table}")

@@ -11,6 +11,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from django import db
+from django.apps import apps
 from django.db.backends.signals import connection_created
 
 from otpy.cron.sqlite import MemoryDatabase
@@ -43,6 +44,13 @@ class RollbackLedgers:
                         known[schema] = _copy_of(ledger)
                     ledger = known[schema]
         return ledger
+
+
+def database_of_test(alias: str, purpose: object) -> MemoryDatabase | None:
+    """Return the database of a test that will be rolled back, for a ledger's schema or for keys."""
+    config: Any = apps.app_configs.get("otpy")
+    ledgers = getattr(config, "rollback_ledgers", None)  # the app may not be installed
+    return None if ledgers is None else ledgers.current(alias, purpose)
 
 
 def _copy_of(outer: MemoryDatabase | None) -> MemoryDatabase:

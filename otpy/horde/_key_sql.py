@@ -65,6 +65,7 @@ class Dialect(ABC):
     columns: str  # the query for the names and defaults of the table's columns
     alarm = "alarm"  # that column as text, in ISO 8601
     after_cursor = "(alarm, id) > (:alarm, :id)"
+    by_alarm = ""  # the hint to read a range of the index of alarms
     zone = ""  # the suffix of a time in UTC
     path = ""  # of SQLite's file
     has_unicode = True
@@ -90,7 +91,7 @@ class Dialect(ABC):
             except StoreError as error:
                 if not self.ask(self.columns):  # otherwise another node was faster
                     raise type(error)(f"{error}. Its owner can run:\n{self.schema}") from None
-        defaults = dict(found or self.ask(self.columns))
+        defaults: dict[str, str | None] = dict(found or self.ask(self.columns))
         if (version := defaults.get("format")) and version != str(FORMAT):
             raise StoreRefused(f"it has the format {version}, but this otpy knows only {FORMAT}")
         if not (version and {*Change._fields} - {"expected"} <= {*defaults}):
@@ -174,13 +175,15 @@ class MySQL(Dialect):
     WHERE table_schema = DATABASE() AND table_name = 'otpy_keys'"""
     alarm = "CAST(alarm AS CHAR)"
     after_cursor = "(alarm > :alarm OR alarm = :alarm AND id > :id)"  # only this uses the index
+    by_alarm = "FORCE INDEX (otpy_keys_alarm)"
     BEGIN = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;"  # which locks no gaps
     # The first query also finds the rows that others are inserting. ``wait_timeout`` ends the
     # transaction of a frozen node.
     LOCK = """SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; {0};
-    SET wait_timeout = 5, time_zone = '+0:00'; START TRANSACTION; {0}; {0} FOR UPDATE SKIP LOCKED"""
+    SET wait_timeout = 5, innodb_lock_wait_timeout = 1, time_zone = '+0:00';
+    START TRANSACTION; {0}; {0} FOR UPDATE SKIP LOCKED"""
     GENERAL = ("08", "25", "42", "70", "HY")  # the classes of SQLSTATE that no single row causes
-    DUPLICATE, DEADLOCK, OF_ROWS = 1062, 1213, (1366, 1644, 3819)  # numbers of errors
+    DUPLICATE, CONTENDED, REFUSED = 1062, (1205, 1213), (1366, 1644, 3819)  # numbers of errors
 
     def __init__(self, url: object) -> None:
         self._primary = mysql.primary_of(url)
@@ -211,10 +214,10 @@ class MySQL(Dialect):
         except Error as error:
             code, failure = error.args[0], self._primary.error(error)
             state = getattr(error, "sqlstate", None) or "HY"
-            if state.startswith(self.GENERAL) and code not in self.OF_ROWS:
+            if state.startswith(self.GENERAL) and code not in self.CONTENDED + self.REFUSED:
                 raise failure from None
             self.ask("ROLLBACK; SET wait_timeout = DEFAULT")
-            is_race = code == self.DEADLOCK or (code == self.DUPLICATE and "PRIMARY" in str(error))
+            is_race = code in self.CONTENDED or (code == self.DUPLICATE and "PRIMARY" in str(error))
             raise (Contended if is_race else RowRefused)(str(failure)) from None
         return [one.id for one, result in zip(free, results, strict=False) if result.count]
 

@@ -4,6 +4,7 @@ import sqlite3
 import weakref
 from collections.abc import Generator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 from otpy._stores.sqlite import SqliteFile, SqliteMemory
@@ -19,7 +20,7 @@ class Sqlite(SqliteFile, Dialect):
     def _transaction(self, only_reads: bool) -> Generator[sqlite3.Connection, None, None]:
         try:
             with self._connected() as connection:
-                connection.text_factory = lambda text: text.decode(errors="replace")
+                connection.text_factory = partial(bytes.decode, errors="replace")
                 # In memory, a reader would make a writer fail at once.
                 if only_reads and not isinstance(self, SqliteMemory):
                     connection.execute("BEGIN")

@@ -12,7 +12,7 @@ from copy import copy
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from hashlib import sha256
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import msgspec
 
@@ -22,6 +22,7 @@ from otpy.horde._key_sql import FORMAT, TIMEOUT, Change, Contended, Dialect, MyS
 from otpy.horde._key_sql import RowRefused as RowRefused
 from otpy.horde._key_values import MAX_TEXT, KeyedChild, key_text
 from otpy.runtime._current import current
+from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.plain import class_name
 
@@ -116,7 +117,7 @@ class Table:
             results = _written(sql, wanted, time.monotonic() + TIMEOUT)
             if rest := {one.id: one.expected for one in wanted if one.id not in results}:
                 query = f"SELECT id, tag FROM otpy_keys WHERE format = {FORMAT} AND {listed(rest)}"
-                tags = dict(sql.ask(query))
+                tags: dict[str, str] = dict(sql.ask(query))
                 locked = StoreError("another transaction has locked the row in the table otpy_keys")
                 results |= {id_: locked for id_, tag in rest.items() if tags.get(id_) == tag}
         return [results.get(one.id, False) for one in changes]
@@ -143,7 +144,7 @@ class Table:
                 where += f" AND {sql.after_cursor}"
             rows = sql.ask(
                 f"SELECT identity, {sql.alarm}, class_name, key_text, id FROM otpy_keys "
-                f"WHERE {where} ORDER BY alarm, id LIMIT {limit:d}",
+                f"{sql.by_alarm} WHERE {where} ORDER BY alarm, id LIMIT {limit:d}",
                 **values,
             )
         return [
@@ -230,6 +231,8 @@ def table_at(store: object, horde: str) -> Table:
         from otpy.horde._key_sqlite import twin_of
 
         return Table(horde, partial(twin_of, node.user), 1)
+    if make := getattr(type(store), "_otpy_table", None):  # Django's database
+        return cast(Table, make(store, horde))
     folder = os.getcwd()
     if address.is_function(store):
         changing = address.Changing(store, partial(_dialect_at, folder=folder, function=store))
@@ -237,7 +240,7 @@ def table_at(store: object, horde: str) -> Table:
     else:
         dialect = partial(_dialect_at, address.plain_url(store), folder)
         table = Table(horde, dialect, 1 if dialect().path else 2)
-    return table
+    return table if JOINED.framework is None else JOINED.framework.table_of_test(horde) or table
 
 
 def _dialect_at(store: object, folder: str, function: object = None) -> Dialect:

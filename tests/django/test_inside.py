@@ -8,13 +8,21 @@ LONG = pytest.mark.long
 PROBE = Path(__file__).with_name("probe")
 
 
+def run_cases(project, kind, *words, **env):
+    pytest.importorskip("pytest_django")
+    billing = project(kind, PYTEST_DISABLE_PLUGIN_AUTOLOAD=1, PYTHONPATH=PROBE, **env)
+    plugins = ["-p", "otpy.testing.plugin", "-p", "pytest_django.plugin", "-p", "no:cacheprovider"]
+    options = ["-c", "pytest.ini", "--ds", "probe_settings", "--noconftest", "--tb=short"]
+    return billing.run("-m", "pytest", "-q", *plugins, *options, *words, PROBE / "probe_cases.py")
+
+
 @pytest.mark.parametrize(
     "kind", ["postgres", *(pytest.param(one, marks=LONG) for one in ("mariadb", "mysql", "sqlite"))]
 )
 def test_the_cases_pass(project, kind):
-    pytest.importorskip("pytest_django")
-    billing = project(kind, PYTEST_DISABLE_PLUGIN_AUTOLOAD=1, PYTHONPATH=PROBE)
-    plugins = ["-p", "otpy.testing.plugin", "-p", "pytest_django.plugin", "-p", "no:cacheprovider"]
-    options = ["-c", "pytest.ini", "--ds", "probe_settings", "--noconftest", "--tb=short"]
-    output = billing.run("-m", "pytest", "-q", *plugins, *options, PROBE / "probe_cases.py")
+    output = run_cases(project, kind)
     assert "warning" not in output, output
+
+
+def test_keys_are_stored_in_a_test_database_in_memory(project):
+    run_cases(project, "sqlite", "-k", "stored_keys", IN_MEMORY=1)

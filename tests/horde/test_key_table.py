@@ -6,18 +6,18 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from uuid import UUID
 
 import pytest
 
 from otpy import GenServer, formerly
+from otpy.horde._key_sql import MySQL, Postgres
 from otpy.horde._key_table import MAX_STATE, Row, RowRefused, Write, table_at
 from otpy.horde._key_values import identity
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
-from tests.django.projects import database_servers as database_servers
 from tests.election.servers import module_of
 
 ROOT = Path(__file__).parents[2]
@@ -53,8 +53,21 @@ def kinds(results):
     return [one if type(one) is bool else type(one) for one in results]
 
 
+@pytest.fixture(scope="session")
+def database_servers(tmp_path_factory):
+    with ExitStack() as stack:
+
+        @cache
+        def server(kind):
+            return stack.enter_context(
+                closing(module_of(kind).Server(tmp_path_factory.mktemp(kind)))
+            )
+
+        yield server
+
+
 class Database:
-    """An empty database with the strictest isolation as its default, and its operator."""
+    """An empty database with unusual defaults, and its operator."""
 
     def __init__(self, request, folder, stack):
         self.kind, self.stack = request.param.replace("pgbouncer", "postgres"), stack
@@ -65,8 +78,9 @@ class Database:
         module, name = module_of(self.kind), f"keys{time.monotonic_ns()}"
         self.server = server = request.getfixturevalue("database_servers")(self.kind)
         self.name = name
-        server.sql(f"CREATE DATABASE {name}")
         if self.kind == "postgres":
+            name = "postgres"  # a new database takes much longer than a new schema
+            server.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
             server.sql(f"ALTER DATABASE {name} SET default_transaction_isolation = serializable")
             server.sql(f"ALTER DATABASE {name} SET timezone = 'Asia/Tokyo'")
             self.url = server.url(database=name)
@@ -78,6 +92,8 @@ class Database:
         else:
             import pymysql
 
+            server.sql(f"CREATE DATABASE {name} CHARACTER SET latin1")
+            server.sql("SET GLOBAL TRANSACTION ISOLATION LEVEL SERIALIZABLE")
             self.url = server.url_of("root", name)
             login = {"host": "127.0.0.1", "port": server.port, "user": "root", "database": name}
             self.connect = partial(pymysql.connect, **login, autocommit=True, ssl_disabled=True)
@@ -265,7 +281,7 @@ def test_no_session_stays_behind_a_locked_table(db, table):
 @only("postgres")
 def test_a_connection_that_the_server_has_closed_is_replaced(db, table):
     table.write([put("a")])
-    sessions = f"pg_stat_activity WHERE datname = '{db.name}'"
+    sessions = "pg_stat_activity WHERE application_name = 'otpy'"
     db.server.sql(f"SELECT pg_terminate_backend(pid, 30000) FROM {sessions}")
     assert table.write([put("b")]) == [True]
 
@@ -318,6 +334,47 @@ def test_a_damaged_file_is_refused_and_left_alone(db, table):
     with pytest.raises(StoreRefused, match=r"otpy_keys.*keys\.db"):
         table.write([put("a")])
     assert db.url.read_text() == "no database" * 100
+
+
+@only("postgres")
+def test_a_role_needs_only_the_rights_to_use_the_table(db):
+    db.sql(f"CREATE ROLE {db.name} LOGIN; GRANT USAGE ON SCHEMA public TO {db.name}")
+    check_rights(db.table(url=db.server.url(db.name)), db.sql, db.name, Postgres.schema)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["mariadb", "mysql"])
+def test_a_user_of_mysql_needs_only_the_rights_to_use_the_table(kind, tmp_path):
+    with closing(module_of(kind).Server(tmp_path, accounts=True)) as server:
+        server.sql("CREATE USER shop@'127.0.0.1'")
+        server.sql("GRANT SELECT ON jobs.* TO shop@'127.0.0.1'")
+        with closing(table_at(server.url_of("shop", "jobs"), "carts")) as table:
+            check_rights(table, server.sql, "shop@'127.0.0.1'", MySQL.schema)
+
+
+def check_rights(table, sql, user, schema):
+    with pytest.raises(StoreRefused, match="CREATE TABLE otpy_keys"):
+        table.load([of("a")])
+    sql(schema)
+    with pytest.raises(StoreRefused, match=r"otpy_keys.*denied"):
+        table.write([put("a")])
+    sql(f"GRANT SELECT, INSERT, UPDATE, DELETE ON otpy_keys TO {user}")
+    assert table.write([put("a")]) == [True]
+
+
+def test_the_manual_has_the_statements_that_create_the_table():
+    manual = (ROOT / "docs" / "stores.md").read_text()
+    assert Postgres.schema in manual
+    assert MySQL.schema in manual
+
+
+def test_a_table_of_format_1_opens_whole(db, table):
+    name = f"otpy-keys-{db.kind.replace('mariadb', 'mysql')}-1.sql"
+    db.sql(*(ROOT / "tests" / "formats" / name).read_text().split(";")[:-1])
+    assert table.load([of("ann")]) == [Row(b"\x07", "5e" * 16, 1_800_000_000.25, 2)]
+    assert table.keys(Cart, None, 9) == [of("ann")]
+    assert [one.identity for one in table.due(2e9, None, 9)] == [of("ann")]
+    assert table.write([put("ann", "5e" * 16)]) == [True]
 
 
 def test_a_function_may_give_the_address(db, table):

@@ -34,8 +34,10 @@ from otpy import (
     task,
 )
 from otpy._stores.mysql import mysql_url
-from otpy.django import DatabaseElection, DatabaseLedger
+from otpy.django import DatabaseElection, DatabaseLedger, DatabaseStore
 from otpy.django._databases import _mysql_url
+from otpy.horde._key_table import Row, Write, table_at
+from otpy.horde._key_values import identity
 from otpy.testing import assert_receive, eventually, suites
 
 commits = pytest.mark.django_db(transaction=True)
@@ -322,6 +324,8 @@ class TestElectionInSqlite(suites.ElectionSuite):
 def test_a_test_that_may_not_use_the_database_does_not_get_the_real_one():
     with pytest.raises(RuntimeError, match="Database access not allowed"):
         DatabaseLedger().open()
+    with pytest.raises(StoreRefused, match="Database access not allowed"):
+        table_at(DatabaseStore(), "carts").load([])
 
 
 def test_an_unknown_database_or_engine_is_refused(node, monkeypatch):
@@ -384,6 +388,21 @@ def test_stored_entries_do_not_outlast_their_test(name, by_url, settings, tmp_pa
     Subscription.objects.create(customer=name)  # SQLite is locked until the rollback
     cron.add(name, query, RARELY)
     assert (stored(), real.exists()) == ([name], False)
+
+
+@pytest.mark.parametrize(
+    "mode",
+    [pytest.param("rollback", marks=pytest.mark.django_db), pytest.param("commit", marks=commits)],
+)
+@pytest.mark.parametrize("by_url", [False, True])
+def test_stored_keys_do_not_outlast_their_test(node, mode, by_url, tmp_path):
+    Subscription.objects.create(customer=mode)  # SQLite is locked until the rollback
+    table = table_at(tmp_path / "real.db" if by_url else DatabaseStore(), "carts")
+    write = Write(identity((Plain, 1)), (Plain, 1), None, Row(b"", "1", None, 0))
+    assert table.write([write]) == [True]
+    assert table.again().load([write.identity]) == [write.row]
+    assert not (tmp_path / "real.db").exists()
+    assert mode == "rollback" or "otpy_keys" in connection.introspection.table_names()
 
 
 class TestWithDataOfTheClass(TestCase):

@@ -1,0 +1,54 @@
+"""The table of a horde's keys in a database of ``DATABASES``."""
+
+from collections.abc import Generator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+
+from django.db import DEFAULT_DB_ALIAS
+
+from otpy.django._databases import Address, address_of
+from otpy.django._rollback import database_of_test
+from otpy.django._settings import is_testing
+from otpy.horde._key_sql import Dialect, MySQL, Postgres
+from otpy.horde._key_sqlite import Memory, Sqlite
+from otpy.horde._key_table import Table
+from otpy.terms.errors import StoreRefused
+
+
+@dataclass(frozen=True)
+class DatabaseStore:
+    """The database ``using`` as the store of a horde's keys: ``store=DatabaseStore()``."""
+
+    using: str = DEFAULT_DB_ALIAS
+
+    def _otpy_table(self, horde: str) -> Table:
+        if is_testing():
+            return _TableOfTest(horde, self._of_test, 1)
+        return Table(horde, lambda: _dialect(address_of(self.using)))
+
+    def _of_test(self) -> Dialect:
+        if not is_testing():
+            raise StoreRefused("the horde has outlived the tests that started it")
+        memory = database_of_test(self.using, Table)
+        try:
+            return Memory(memory.path) if memory else _dialect(address_of(self.using))
+        except Exception as error:  # each test runner forbids the database in its own way
+            raise StoreRefused(str(error)) from error
+
+
+class _TableOfTest(Table):
+    """A table that keeps no connection, because each test may replace or drop the database."""
+
+    @contextmanager
+    def _request(self) -> Generator[Dialect, None, None]:
+        self._seen.clear()
+        with closing(self), super()._request() as dialect:
+            yield dialect
+
+
+def _dialect(address: Address) -> Dialect:
+    if address.vendor != "sqlite":
+        return (MySQL if address.vendor == "mysql" else Postgres)(address)
+    if (name := str(address.name)) == ":memory:":
+        raise StoreRefused(f"DATABASES[{address.alias!r}] is in memory; give it a file")
+    return Memory(name) if name.startswith("file:") else Sqlite(name)
