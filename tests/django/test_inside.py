@@ -26,3 +26,10 @@ def test_the_cases_pass(project, kind):
 
 def test_keys_are_stored_in_a_test_database_in_memory(project):
     run_cases(project, "sqlite", "-k", "stored_keys", IN_MEMORY=1)
+
+
+@pytest.mark.parametrize("kind", ["postgres", pytest.param("mariadb", marks=LONG)])
+def test_outside_tests_keys_are_stored_in_the_real_database(project, kind):
+    billing = project(kind, PYTHONPATH=PROBE)
+    billing.run("manage.py", "shell", "-c", "import probe_tree; probe_tree.count_in_a_new_horde()")
+    assert list(billing.sql("SELECT horde, key_text FROM otpy_keys")) == [("counters", "ann")]

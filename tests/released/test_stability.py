@@ -34,6 +34,7 @@ SAMPLES = {
     "the definitions of cron's replaced slots | migration 1; in Raft `otpy cron row 1` | 0.4": (
         "otpy-cron-migration-1.db otpy-cron-row-1.json"
     ),
+    "the table `otpy_keys` | 1 | 0.4": "otpy-keys-*-1.sql",
     "elections in etcd, Consul and Kubernetes | none | 0.2": "otpy-elections.json */elections.json",
     "elections in PostgreSQL | none | 0.2": "otpy-postgres-1.sql",
     "elections in PostgreSQL | 1 | 0.3": "otpy-elections-1.sql */postgres.sql",

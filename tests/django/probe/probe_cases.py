@@ -12,7 +12,7 @@ from django.db import connection, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.test import TestCase
-from probe_tree import Isolated
+from probe_tree import Isolated, count_in_a_new_horde
 
 import otpy.django
 from billing.models import Subscription
@@ -403,6 +403,11 @@ def test_stored_keys_do_not_outlast_their_test(node, mode, by_url, tmp_path):
     assert table.again().load([write.identity]) == [write.row]
     assert not (tmp_path / "real.db").exists()
     assert mode == "rollback" or "otpy_keys" in connection.introspection.table_names()
+
+
+@commits
+def test_stored_keys_outlast_their_horde(node):
+    assert [count_in_a_new_horde() for _ in range(2)] == [1, 2]
 
 
 class TestWithDataOfTheClass(TestCase):

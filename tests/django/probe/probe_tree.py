@@ -8,12 +8,29 @@ from django.db import connection
 from django.http import HttpResponse
 from django.urls import path
 
-from otpy import GenServer, Global, Ok, Reply, aio, cron, gen_server, process
+from otpy import GenServer, Global, Ok, Reply, aio, cron, gen_server, horde, process
+from otpy.django import DatabaseStore
 
 
 def note(text):
     with Path(os.environ["HOME"], "events").open("a") as events:
         events.write(f"{text}\n")
+
+
+class Counter(GenServer):
+    def init(self, key):
+        return Ok(0)
+
+    def handle_call(self, request, from_, count):
+        return Reply(count + 1, count + 1)
+
+
+def count_in_a_new_horde():
+    pid = horde.dynamic_supervisor.start_link(name="counters", store=DatabaseStore())
+    try:
+        return horde.call("counters", (Counter, "ann"), "add", timeout=60)
+    finally:
+        gen_server.stop(pid)
 
 
 class Probe(GenServer):
