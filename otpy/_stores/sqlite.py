@@ -4,6 +4,7 @@ import os
 import re
 import sqlite3
 import time
+from abc import ABC
 from contextlib import suppress
 from pathlib import Path
 
@@ -23,7 +24,7 @@ LASTING = (  # errors that do not pass by themselves
 LOCK_PAUSE = 0.002  # seconds until a transaction tries again to begin
 
 
-class SqliteFile:
+class SqliteFile(ABC):  # cron's UnknownDatabase can only become a class with this base
     """The base class of a store in a file, with a connection that the current process owns."""
 
     request_timeout: float  # seconds for which a statement waits for a lock

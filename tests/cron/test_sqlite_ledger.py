@@ -146,9 +146,11 @@ def test_a_changed_byte_in_a_row_is_warned_of(file, ledger, caplog):
     assert f"{file} is damaged" in caplog.text
 
 
-def test_a_new_ledger_in_memory_has_nothing_of_one_that_was_freed():
-    for _ in range(10):
-        database = MemoryDatabase()
-        assert not database.exists()
-        database.open()
-        database.close()
+def test_a_ledger_in_memory_leaves_nothing_for_a_later_one_with_its_id():
+    database = MemoryDatabase()
+    database.open()
+    database.close()
+    later = MemoryDatabase(database.path)
+    del database
+    assert not later.exists()
+    later.close()
