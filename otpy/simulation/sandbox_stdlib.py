@@ -26,7 +26,7 @@ from otpy.simulation.sandbox_threads import (
 )
 
 Replacement = tuple[Any, str, Any]  # owner, name, new value
-CLOCKS = ("monotonic", "perf_counter", "process_time", "thread_time", "time")
+CLOCKS = ("monotonic", "perf_counter", "process_time", "thread_time")
 _BEFORE: list[Replacement] = []  # the originals of what ``replace`` has replaced
 
 
@@ -42,12 +42,19 @@ def _instead(real: Any, simulated: Callable[..., Any]) -> Callable[..., Any]:
     return either
 
 
-def _seconds(sandbox: Sandbox) -> float:
-    return sandbox.now()
+def _wall(sandbox: Sandbox) -> float:
+    return sandbox.now() + sandbox.clock.jumped
 
 
-def _nanoseconds(sandbox: Sandbox) -> int:
-    return int(sandbox.now() * 1e9)
+def _clock_gettime(sandbox: Sandbox, which: int) -> float:
+    return _wall(sandbox) if which == time.CLOCK_REALTIME else sandbox.now()
+
+
+def _in_nanoseconds(read_clock: Callable[..., float]) -> Callable[..., int]:
+    def nanoseconds(*args: Any) -> int:
+        return int(read_clock(*args) * 1e9)
+
+    return nanoseconds
 
 
 def _sleep(sandbox: Sandbox, seconds: float) -> None:
@@ -59,12 +66,12 @@ def _sleep(sandbox: Sandbox, seconds: float) -> None:
 
 
 def _clocks() -> Iterator[Replacement]:
-    for name in CLOCKS:
-        yield time, name, _instead(getattr(time, name), _seconds)
-        yield time, f"{name}_ns", _instead(getattr(time, f"{name}_ns"), _nanoseconds)
-    for name, read_clock in (("clock_gettime", _seconds), ("clock_gettime_ns", _nanoseconds)):
+    clocks: dict[str, Callable[..., float]] = dict.fromkeys(CLOCKS, Sandbox.now)
+    clocks.update(time=_wall, clock_gettime=_clock_gettime)
+    for name, read in clocks.items():
         if hasattr(time, name):
-            yield time, name, _instead(getattr(time, name), _of_any_clock(read_clock))
+            yield time, name, _instead(getattr(time, name), read)
+            yield time, f"{name}_ns", _instead(getattr(time, f"{name}_ns"), _in_nanoseconds(read))
     yield time, "sleep", _instead(time.sleep, _sleep)
     # These use the current time if they are given none.
     for name in ("ctime", "gmtime", "localtime"):
@@ -72,25 +79,18 @@ def _clocks() -> Iterator[Replacement]:
     strftime, localtime = time.strftime, time.localtime
 
     def formatted(sandbox: Sandbox, form: str, t: Any = None) -> str:
-        return strftime(form, localtime(_seconds(sandbox)) if t is None else t)
+        return strftime(form, localtime(_wall(sandbox)) if t is None else t)
 
     yield time, "strftime", _instead(strftime, formatted)
     # Modules of the standard library that have imported the clock by name.
-    monotonic = _instead(time.monotonic, _seconds)
+    monotonic = _instead(time.monotonic, Sandbox.now)
     yield threading, "_time", monotonic
     yield queue, "time", monotonic
 
 
-def _of_any_clock(read_clock: Callable[[Sandbox], Any]) -> Callable[..., Any]:
-    def now(sandbox: Sandbox, which: int) -> Any:
-        return read_clock(sandbox)
-
-    return now
-
-
 def _now_as_default(real: Any) -> Callable[..., Any]:
     def now(sandbox: Sandbox, seconds: float | None = None) -> Any:
-        return real(_seconds(sandbox) if seconds is None else seconds)
+        return real(_wall(sandbox) if seconds is None else seconds)
 
     return _instead(real, now)
 
@@ -170,7 +170,7 @@ def _dates() -> Iterator[Replacement]:
         def now(cls, tz: Any = None) -> Any:
             kind: Any = super() if cls is not Datetime else real
             sandbox = here()
-            return kind.now(tz) if sandbox is None else kind.fromtimestamp(sandbox.now(), tz)
+            return kind.now(tz) if sandbox is None else kind.fromtimestamp(_wall(sandbox), tz)
 
         @classmethod
         def today(cls) -> Any:

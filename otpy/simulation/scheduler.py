@@ -12,6 +12,7 @@ import math
 import random
 from collections import deque
 from collections.abc import Callable
+from datetime import datetime
 from typing import Any
 
 from otpy.runtime._current import THREAD
@@ -33,6 +34,7 @@ class VirtualClock:
 
     def __init__(self, start: float = 1_000_000.0) -> None:
         self.time = start
+        self.jumped = 0.0  # seconds by which the wall clock is ahead of ``time``
 
     def now(self) -> float:
         """Return the time in seconds."""
@@ -40,7 +42,7 @@ class VirtualClock:
 
     def wall(self) -> float:
         """Return the seconds since the epoch."""
-        return self.time
+        return self.time + self.jumped
 
     def boottime(self) -> float:
         """Return the time in seconds. A simulated machine is never suspended."""
@@ -61,7 +63,11 @@ class NodeClock:
         time = self._base.time
         return self._shown + (time - self._since) * self.rate if self.skewed else time
 
-    wall = boottime = now
+    boottime = now
+
+    def wall(self) -> float:
+        """Return the seconds since the epoch."""
+        return self.now() + self._base.jumped
 
     def run_at(self, rate: float) -> None:
         """Run at ``rate`` times the normal speed from now on."""
@@ -377,6 +383,21 @@ class Simulation:
                 f"seed {self.seed}: {proc.pid!r} waits for ever, or for more than {limit} s"
             )
         return box[0]
+
+    def jump_clock(self, when: datetime | Seconds) -> None:
+        """Move the wall clock of all nodes forward, to a datetime or by a duration.
+
+        No time passes for timers, timeouts and ``time.monotonic``. Raises ``BadArgument``.
+        """
+        clock, step = self.sched.clock, None
+        if not isinstance(when, datetime):
+            step = in_seconds(when)
+        elif when.utcoffset() is not None:
+            step = when.timestamp() - clock.wall()
+        if not (isinstance(step, (int, float)) and 0 <= step < math.inf):
+            expected = "a later datetime with a time zone, or a duration that is not negative"
+            raise BadArgument(f"jump_clock({shown(when)}); expected {expected}")
+        clock.jumped += step
 
     def settle(self) -> None:
         """Run until nothing is ready and no timer is armed."""

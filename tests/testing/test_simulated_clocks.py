@@ -1,6 +1,7 @@
 """Clocks of simulated nodes that run too fast or too slow, and what follows them."""
 
 import asyncio
+import datetime
 import time
 from typing import Any
 
@@ -145,3 +146,32 @@ def test_timers_of_a_paused_node_whose_clock_is_skewed_fire_when_it_goes_on() ->
 def test_a_clock_that_stands_or_goes_back_is_refused(rate: float) -> None:
     with pytest.raises(BadArgument, match="a rate above 0"):
         cluster().inject(ClockSkew(A, rate, 1.0))
+
+
+def test_a_jump_moves_the_wall_clocks_of_all_nodes_and_no_other_clock() -> None:
+    def clocks() -> tuple[list[float], list[float]]:
+        wall = [time.time(), time.time_ns() / 1e9, time.clock_gettime(time.CLOCK_REALTIME)]
+        wall += [datetime.datetime.now(datetime.UTC).timestamp(), time.mktime(time.localtime())]
+        others = [time.monotonic(), time.clock_gettime(time.CLOCK_MONOTONIC)]
+        return wall, [*others, process.monotonic_time()]
+
+    sim, date = cluster(), datetime.datetime(2030, 1, 1, tzinfo=datetime.UTC)
+    _, before = sim.run(clocks)
+    sim.kill(B)
+    sim.jump_clock(60)
+    sim.jump_clock(date)
+    sim.jump_clock(datetime.timedelta(hours=1))
+    sim.restart(B)
+    for name in NAMES:
+        wall, others = sim.call(name, clocks)
+        assert wall == pytest.approx([date.timestamp() + 3600] * len(wall), abs=1)
+        assert others == pytest.approx(before, abs=1)
+
+
+def test_a_jump_needs_a_definite_time_that_is_not_in_the_past() -> None:
+    dates = map(datetime.datetime.fromisoformat, ("2030-01-01", "1970-01-01T00:00Z"))
+    bad: list[Any] = [-1, float("inf"), float("nan"), "1", None, *dates]
+    sim = cluster()
+    for when in bad:
+        with pytest.raises(BadArgument, match="jump_clock"):
+            sim.jump_clock(when)
