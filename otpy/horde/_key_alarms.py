@@ -35,6 +35,7 @@ POLL_INTERVAL = 1.0  # seconds; a key starts up to this long before its alarm
 PAGE = 200  # alarms that are read, and keys that are started, at a time
 START_TIME = 2.0  # seconds for which the start of a key holds up the next page
 OTHERS_DELAY = 5.0  # seconds for which an alarm is left to the node whose share it is
+MEETING_TIME = 5.0  # seconds in which a new node may not know yet of others that run the keys
 PAUSES = Backoff(1.0, 60.0)  # between the attempts to wake a key whose alarm stays due
 LONGEST_DELAY = 1e9  # seconds; a greater number is a timestamp that was given by mistake
 LATEST = datetime(9999, 1, 1, tzinfo=UTC).timestamp()
@@ -97,6 +98,7 @@ class Waker:
     def __init__(self, horde: Horde) -> None:
         self.horde, self.node, self.name = horde, horde.store.node, horde.replica.name
         self.problem = Problem(self.node, LOG, "horde_alarms", self.name, owner=horde.pid)
+        self.waits_until = self.node.clock.now() + (0 if self.node.router is None else MEETING_TIME)
         self.pid: Pid | None = None
         # For each alarm that is due: the attempts so far, the time of the next, and the last error.
         self.seen: dict[Due, tuple[int, float, str | None]] = {}
@@ -149,6 +151,8 @@ class Waker:
             is_mine = place(due.identity, self.horde.able()) == self.horde.pid
             delay = 0.0 if is_mine else OTHERS_DELAY
             self.seen[due] = 0, now + delay, None
+        if now < self.waits_until and len(self.horde.members()) == 1:
+            return False
         is_overdue = self.node.clock.wall() >= due.alarm + POLL_INTERVAL
         return now >= self.seen[due][1] and (is_overdue or not self._runs(due))
 

@@ -9,7 +9,7 @@ import pytest
 
 from otpy import MaybeHandled, Ok, Reply, horde, process, timer
 from otpy.horde._supervisor_server import find
-from tests.horde.carts import Cart, Store, processes
+from tests.horde.carts import Cart, Store, processes, start
 from tests.horde.key_shop import NODES, A, errors
 from tests.horde.key_shop import shop as shop
 from tests.horde.stored_shop import URL, Basket, sql, stored
@@ -87,12 +87,21 @@ def test_an_alarm_fires_without_a_request_after(shop, event, idle):
 
 def test_alarms_go_on_after_the_helper_processes_of_the_store_were_killed(shop):
     s = shop(Lot, store=URL, idle_timeout=0.1, hosts="a")
-    s.call(A, ("alarm", 4.0))
+    s.call(A, ("alarm", 6.0))
     found = find(s.sim.nodes[A], "carts")
     for pid in (found.waker.pid, *found.store.workers):
         s.sim.call(A, process.exit, pid, "kill")
-    s.sim.let_pass(5.0)
+    s.sim.let_pass(7.0)
     assert stored(s) == {"ann": ["rung"]}
+
+
+def test_a_new_node_that_has_not_met_the_others_starts_no_second_process(shop):
+    s = shop(Lot, store=URL, hosts="a")
+    s.call(A, ("alarm", 2.0))
+    s.sim.partition([A], NODES[1:])
+    s.sim.call(NODES[1], process.spawn, lambda: (start(store=URL), process.sleep(99)))
+    s.sim.let_pass(3.0)
+    assert (len(RUNG), processes(s.sim)) == (1, [("ann", A)])
 
 
 def test_an_unsaved_alarm_travels(shop):
@@ -120,7 +129,7 @@ def test_an_alarm_is_replaced_cleared_and_deleted_and_a_crash_changes_none(shop)
 @pytest.mark.parametrize("interval", [None, 60.0])
 @pytest.mark.parametrize("failure", ["half", "linked", "huge"])
 def test_a_failed_handler_is_undone_and_retried_while_requests_go_on(shop, failure, interval):
-    s = shop(Lot, store=URL, save_interval=interval, hosts="a")
+    s = shop(Lot, store=URL, save_interval=interval, hosts="ab")
     PLAN.extend([failure] * 3)
     s.call(A, ("alarm", 0.1, 1))
     s.sim.let_pass(0.5)
@@ -150,14 +159,14 @@ class Expiring(Lot):
 
 
 def test_the_alarm_of_init_counts_only_for_a_new_key(shop):
-    s = shop(Expiring, store=URL, idle_timeout=0.1, hosts="a")
+    s = shop(Expiring, store=URL, idle_timeout=0.1, hosts="ab")
     for items in ([], ["rung"], ["rung"]):
         assert s.call(A, "items") == items
         s.sim.let_pass(6.0)
 
 
 def test_a_key_that_cannot_be_woken_is_a_problem_and_holds_up_no_other(shop, caplog):
-    s = shop(Lot, store=URL, idle_timeout=0.1, hosts="a")
+    s = shop(Lot, store=URL, idle_timeout=0.1, hosts="ab")
     for key in ("ann", "bob"):
         s.call(A, ("alarm", 4.0), key)
     sql(s, "UPDATE otpy_keys SET state = x'c1' WHERE key_text = 'ann'")
@@ -170,7 +179,7 @@ def test_a_key_that_cannot_be_woken_is_a_problem_and_holds_up_no_other(shop, cap
 
 
 def test_a_running_key_gets_an_alarm_that_another_process_has_saved(shop):
-    s = shop(Lot, store=URL, hosts="a")
+    s = shop(Lot, store=URL)
     s.call(A, 1)
     sql(s, "UPDATE otpy_keys SET tag = 'f0', alarm = '1970-01-02 00:00:00.000000'")
     s.sim.let_pass(5.0)

@@ -461,13 +461,15 @@ OWN_WORK = {
     *("ra._system.SystemState.join", "ra._system.SystemState.start"),
     "ra._system.System.handle_info",
     *("ra._transfers.Transfers.send", "ra._worker.SimulatedWorker.start"),
+    *("horde._key_alarms.Waker.start", "horde._key_queue.StoreQueue._employ"),
+    "horde._key_locator.Locator.handle_call",
     *("testing._cluster_node._serve", "testing._drill_node.start"),
 }
 # The functions that have a thread of the pool work for a process. That is never interrupted.
 POOL_WORK = {
     *("aio._run.offloaded.awaitable", "cluster._dynamic.start", "cluster._dynamic.stop"),
     *(f"global_._lease_server.LeaseServerState.{name}" for name in ("disk", "load")),
-    *("horde._key_saving.Saving._run", "peer._program.Program.ask"),
+    *("horde._key_stores.CallbackSaving._run.run", "peer._program.Program.ask"),
     *("testing.case.Case.start_supervised", "testing.case.Case.stop_supervised"),
 }
 
