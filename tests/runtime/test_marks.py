@@ -160,9 +160,17 @@ def of_calls(kind: type[Server]) -> list[bool]:
     return [*gen_server.call(server, "which"), *gen_server.call(server, "wait")]
 
 
+class Saved(Server):
+    def load_state(self, key):
+        return None
+
+    def save_state(self, key, state, version):
+        return True
+
+
 def of_key() -> list[bool]:
     otpy.horde.dynamic_supervisor.start_link(name="rooms")
-    return [*otpy.horde.call("rooms", (Server, None), "which")]
+    return [x for cls in (Server, Saved) for x in otpy.horde.call("rooms", (cls, None), "which")]
 
 
 def of_entered(green: bool) -> list[bool]:
