@@ -168,7 +168,4 @@ __all__ = [
     "view",
     "wait_response",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -25,7 +25,4 @@ update = _wrap.awaited(_sync.update)
 """Set the state to ``fn(state, *args)``. Raises as ``get``. ``Agent.update``."""
 
 __all__ = ["cast", "get", "get_and_update", "start", "start_link", "stop", "update"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

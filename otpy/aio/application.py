@@ -18,7 +18,4 @@ stop = _wrap.awaited(_sync.stop)
 """Stop an application; return when it has ended. ``Application.stop/1``."""
 
 __all__ = ["ensure_all_started", "ensure_started", "start", "stop"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -67,7 +67,4 @@ __all__ = [
     "run_now",
     "runs",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

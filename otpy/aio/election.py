@@ -12,7 +12,4 @@ leader = _wrap.offloaded(_sync.leader)
 """Return the present leader, or None: a pid, or a string if another program leads."""
 
 __all__ = ["call", "leader"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -18,7 +18,4 @@ wait_response = _wrap.awaited(_sync.wait_response)
 """Wait as ``receive_response``; after the timeout the caller can wait again."""
 
 __all__ = ["call", "multicall", "receive_response", "wait_response"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

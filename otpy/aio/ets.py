@@ -14,7 +14,4 @@ class Table:
 
 
 __all__ = ["Table"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -25,7 +25,4 @@ sync_subscribe = _wrap.awaited(_sync.sync_subscribe)
 """Subscribe the consumer ``stage`` to the producer ``to``; return the subscription."""
 
 __all__ = ["call", "demand", "from_enumerable", "start", "start_link", "stop", "sync_subscribe"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

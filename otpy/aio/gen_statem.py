@@ -38,7 +38,4 @@ __all__ = [
     "stop",
     "wait_response",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -55,7 +55,4 @@ __all__ = [
     "trans",
     "unregister_name",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -43,7 +43,4 @@ __all__ = [
     "stop",
     "view",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -21,7 +21,4 @@ stop = _wrap.awaited(_sync.stop)
 """Stop the peer's node gracefully, and return when its OS process has ended."""
 
 __all__ = ["call", "os_pid", "start", "start_link", "stop"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

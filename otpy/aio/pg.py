@@ -18,7 +18,4 @@ start_link = _wrap.awaited(_sync.start_link, links=True)
 """Start a scope on this node, linked to the caller."""
 
 __all__ = ["join", "leave", "start", "start_link"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

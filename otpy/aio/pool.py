@@ -15,7 +15,4 @@ stop = _wrap.awaited(_sync.stop)
 """Stop a pool and its workers. Requests that wait fail; those under way may finish."""
 
 __all__ = ["start_link", "status", "stop"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -14,7 +14,4 @@ sleep = _wrap.awaited(_sync.sleep)
 """Wait ``seconds`` (``float("inf")`` forever); messages stay in the mailbox."""
 
 __all__ = ["await_coroutine", "blocking", "receive", "sleep"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -107,7 +107,4 @@ __all__ = [
     "transfer_leadership",
     "trigger_election",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -12,7 +12,4 @@ start_link = _wrap.on_node(_sync.start_link, links=True)
 """Start a registry linked to the caller; return its supervisor's pid."""
 
 __all__ = ["dispatch", "start_link"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -21,7 +21,4 @@ yield_ = _wrap.awaited(_sync.yield_)
 """Wait for the value, or a ``BadRpc``, of an ``async_call``."""
 
 __all__ = ["block_call", "call", "multicall", "nb_yield", "yield_"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

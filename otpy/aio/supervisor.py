@@ -47,7 +47,4 @@ __all__ = [
     "terminate_child",
     "which_children",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -63,7 +63,4 @@ __all__ = [
     "terminate",
     "trace",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

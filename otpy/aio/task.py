@@ -34,7 +34,4 @@ __all__ = [
     "yield_",
     "yield_many",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

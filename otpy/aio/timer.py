@@ -9,7 +9,4 @@ sleep = _wrap.awaited(_sync.sleep)
 """Wait ``seconds`` (``float("inf")`` forever); messages stay in the mailbox."""
 
 __all__ = ["sleep"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

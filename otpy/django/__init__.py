@@ -41,7 +41,4 @@ def children() -> Any:
 
 
 __all__ = ["DatabaseElection", "DatabaseLedger", "DatabaseStore", "children", "connected"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

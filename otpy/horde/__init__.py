@@ -25,7 +25,4 @@ __all__ = [
     "stop",
     "stored_keys",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -477,7 +477,4 @@ __all__ = [
     "wait_for_quorum",
     "which_children",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -481,7 +481,4 @@ __all__ = [
     "update_value",
     "whereis_name",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

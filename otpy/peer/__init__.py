@@ -180,7 +180,4 @@ __all__ = [
     "start_link",
     "stop",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

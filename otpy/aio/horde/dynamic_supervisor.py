@@ -39,7 +39,4 @@ __all__ = [
     "terminate_child",
     "wait_for_quorum",
 ]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -12,7 +12,4 @@ stop = _wrap.awaited(_sync.stop)
 """Stop this node's part of a registry. The processes stay registered on the other nodes."""
 
 __all__ = ["start_link", "stop"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

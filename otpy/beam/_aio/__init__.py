@@ -3,7 +3,4 @@
 from otpy.beam._aio import global_, pg
 
 __all__ = ["global_", "pg"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -24,7 +24,4 @@ whereis_name = _wrap.awaited(_sync.whereis_name)
 """Return the process that has a name in ``global``, or None."""
 
 __all__ = ["del_lock", "register_name", "send", "set_lock", "unregister_name", "whereis_name"]
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = __all__.copy  # ``dir()`` lists only the public names
