@@ -32,8 +32,10 @@ from otpy.terms.values import is_tuple, is_whole
 
 LOG = logger("otpy.horde")
 MAX_ATTEMPTS = 100  # failed saves that are remembered, because one of them may have succeeded
-TRIALS = 4  # in a row, in which a new state fails and the saved one is accepted
-TRIAL_PAUSE = 0.2  # seconds
+# The attempts in which a refused state fails. After those that are True, the saved state must be
+# accepted. They are many and irregular, so that random or periodic failures do not look like this.
+TRIALS = (False, True, True, False, False, True, False, True, True, True, True, True)
+TRIAL_PAUSE = 0.04  # seconds
 NEW_KEY_TIME = 10.0  # seconds for which all saves of a new key may fail while its loads succeed
 MEMBER_TIMEOUT = 2.0  # seconds in which the other nodes must show that they are within reach
 
@@ -178,7 +180,7 @@ class CallbackSaving(Saving):
         """Save a state. It counts as refused if it keeps failing while the saved one does not."""
         if not live and snapshot.data is None:
             raise Refused("the state cannot be sent, so it has no copy from before the crash")
-        state, trials = live[0] if live else decode(snapshot.data or b""), 0
+        state, trials = live[0] if live else decode(snapshot.data or b""), list(TRIALS)
         while True:
             try:
                 return self._write(state, snapshot.digest)
@@ -192,16 +194,14 @@ class CallbackSaving(Saving):
                 if (digest := self._claim(found)) is not None and digest == snapshot.digest:
                     return None
                 raise failure
-            is_repeated = self.pause > 0
-            self.failed()
-            self.rest(TRIAL_PAUSE)
-            if is_repeated and not self._accepts(found):
+            self.pause = self.pause or TRIAL_PAUSE
+            if trials.pop(0) and not self._accepts(found):
                 if not self._is_hopeless():
                     raise failure
-                trials = TRIALS
-            trials += is_repeated
-            if trials >= TRIALS:
+                trials.clear()
+            if not trials:
                 raise Refused(str(failure)) from failure.__cause__
+            self.rest(TRIAL_PAUSE)  # here, so that a rate limit does not favour the saved state
 
     def _accepts(self, found: tuple[Any, int] | None) -> bool:
         """Save the state again that the store has, or a new key's first one; return the success."""

@@ -2,6 +2,7 @@
 
 import logging
 import threading
+from itertools import chain, cycle
 
 import pytest
 
@@ -168,6 +169,26 @@ def test_a_store_that_only_reads_for_a_while_has_refused_nothing(shop, monkeypat
         s.sim.let_pass(15.0)
     s.sim.let_pass(3.0)
     assert stored(s) == {"ann": [1]}
+
+
+@pytest.mark.parametrize("failures", [".x", ".xx", ".x.x.x.x.xx", "after a success"])
+def test_a_store_that_fails_now_and_then_has_refused_nothing(shop, monkeypatch, failures):
+    s = shop(SavedCart, save_interval=0.1, hosts="a")
+    save, now, saved_at = Store.save_state, s.sim.nodes[A].clock.now, [-1.0]
+    pattern = chain("xx", cycle(failures))
+
+    def unreliable(*arguments):
+        if next(pattern) == "x" or (failures == "after a success" and now() < saved_at[-1] + 0.15):
+            raise ConnectionError("try again")
+        saved_at.append(now())
+        return save(*arguments)
+
+    monkeypatch.setattr(Store, "save_state", unreliable)
+    for item in range(5):
+        s.call(A, item)
+        s.sim.let_pass(0.11)
+    s.sim.let_pass(10.0)
+    assert stored(s) == {"ann": [0, 1, 2, 3, 4]}
 
 
 # Who has written a row.
