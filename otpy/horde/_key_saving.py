@@ -90,6 +90,7 @@ class Saving(ABC):
         self.since: float | None = None  # when the save began that is under way
         self.job: Job | None = None
         self.has_given_up = False
+        self.doubt: Any = None  # why callers cannot be told that the latest snapshot is saved
 
     @abstractmethod
     def load(self) -> Maybe:
@@ -134,7 +135,7 @@ class Saving(ABC):
 
     def record(self, state: Any, replies: Replies) -> None:
         """Take a snapshot if something has changed. Send the replies if nothing is unsaved."""
-        data, unsaved = self._encoded(state), self.unsaved
+        data, unsaved, self.doubt = self._encoded(state), self.unsaved, None
         new = Snapshot(data, digest_of(data), self.alarm, bool(replies))
         last = unsaved[-1] if unsaved else None
         before = self.saved if last is None else (last.digest, last.alarm)

@@ -255,9 +255,10 @@ class CallbackSaving(Saving):
             if digest is None or digest not in attempts:
                 raise Superseded(why)
             LOG.warning("%s may have lost a change: %s", self.title, why)
+            self.doubt = "maybe_saved", why
             for one in self.unsaved:
                 replies, one.replies, one.copied = one.replies, [], 0
-                send([(from_, ("maybe_saved", why)) for from_, _ in replies], ok=False)
+                send([(from_, self.doubt) for from_, _ in replies], ok=False)
         self.known, self.first = Known(found[1]), None
         return digest
 

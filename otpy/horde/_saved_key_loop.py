@@ -364,8 +364,10 @@ class SavedKeyLoop(KeyLoop):
             failure = "not_saved", str(outage)
             self._report_unsaved(reason, outage, deletes)
         if self.state_counts and failure is None:
-            send(replies)
             self._tell_winner()
+        failure = failure or saving.doubt
+        if self.state_counts and failure is None:
+            send(replies)
         elif self.state_counts:
             callers = [*(from_ for from_, _ in replies), self.proc.handling]
             send([(from_, failure) for from_ in callers if from_ is not None], ok=False)

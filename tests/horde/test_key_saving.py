@@ -216,7 +216,7 @@ def test_lost_answers_cost_nothing_while_all_nodes_are_within_reach(shop, cls, a
 
 
 @both
-@pytest.mark.parametrize("own", [2, 3], ids=["an equal state", "another state"])
+@pytest.mark.parametrize("own", [2, 3, ("last", 2)], ids=["equal", "different", "equal at a stop"])
 def test_the_write_of_a_second_process_is_never_taken_for_a_failed_one(shop, cls, own):
     s = shop(cls, store=URL, takeover_after=0.5)
     home, *others = s.places()
