@@ -26,6 +26,7 @@ from otpy.runtime.delivery import answer
 from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import From
 from otpy.terms.errors import NotSendable, OtpyError, StoreError
+from otpy.terms.values import is_hashable
 
 FIRST_PAUSE = 0.1  # seconds between a failed save and the next attempt
 LONGEST_PAUSE = 2.0  # seconds
@@ -58,6 +59,21 @@ class Known(NamedTuple):
 
     version: Any
     attempts: tuple[Any, ...] = ()
+
+
+class Copied(NamedTuple):
+    """A hashable reply that waits. It may be a constant that its caller compares by identity."""
+
+    original: Any
+    data: bytes
+    copy: Any
+
+    def value(self) -> Any:
+        """Return the original, unless it has changed."""
+        try:
+            return self.original if encode(self.original) == self.data else self.copy
+        except NotSendable:
+            return self.copy
 
 
 @dataclass(slots=True)
@@ -244,7 +260,7 @@ def send(replies: Replies, ok: bool = True) -> None:
     me = current()
     for from_, value in replies:
         try:
-            answer(me, from_, ok, value)
+            answer(me, from_, ok, value.value() if type(value) is Copied else value)
         except NotSendable as error:
             answer(me, from_, False, ("not_sendable", str(error)))
         if me.handling == from_:
@@ -254,11 +270,11 @@ def send(replies: Replies, ok: bool = True) -> None:
 
 def copy_of(reply: Any) -> Maybe:
     """Return a copy of a reply, which may be part of the state, if the reply can be sent."""
-    if type(reply) in IMMUTABLE:
+    if type(reply) in IMMUTABLE or type(reply) is Copied:
         return (reply,)
     try:
-        encode(reply)
-        return (deepcopy(reply),)
+        data, copy = encode(reply), deepcopy(reply)
+        return (Copied(reply, data, copy) if copy is not reply and is_hashable(reply) else copy,)
     except Exception:  # noqa: BLE001 - copying may run user code
         return ()
 

@@ -2,6 +2,7 @@
 
 import logging
 import threading
+from dataclasses import dataclass
 from itertools import chain, cycle
 
 import pytest
@@ -95,6 +96,27 @@ def test_replies_that_wait_through_an_outage_do_not_change_with_the_state(shop, 
     assert begun == [[], []]
     Store.is_away = False
     assert [s.outcome(one) for one in begun] == [[1], [1, 2]]
+
+
+@dataclass(eq=False)
+class Receipt:
+    number: int = 0
+
+
+THANKS, LATEST = Receipt(), Receipt()
+
+
+class Thanking(SavedBasket):
+    def handle_call(self, request, from_, items):
+        result = super().handle_call(request, from_, items)
+        LATEST.number = len(items)
+        return {"thanks": Reply(THANKS), "latest": Reply(LATEST)}.get(request, result)
+
+
+def test_a_constant_keeps_its_identity_in_a_shared_save_unless_it_changes(shop):
+    thanks, latest, _ = together(shop(Thanking), "thanks", "latest", 3)
+    assert thanks is THANKS
+    assert latest.number == 2
 
 
 class Diligent(Basket):
