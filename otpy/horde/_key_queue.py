@@ -61,10 +61,14 @@ class StoreQueue:
 
     def call(self, job: Job, callback: Callable[[], T]) -> T:
         """Run a callback when it is its turn. Raises ``StoreError`` if the job is cancelled."""
+        me = current()
+        was_busy, me.is_busy = me.is_busy, False  # the wait does not count towards ``stall_limit``
         try:
             self.ask(job)
+            me.timing, me.is_busy = None, was_busy
             return callback()
         finally:
+            me.is_busy = was_busy
             with self.lock:
                 self.running.pop(job, None)
             self._give_turns()

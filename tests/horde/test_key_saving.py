@@ -330,6 +330,15 @@ def test_callbacks_take_turns_and_the_time_of_a_key_starts_with_its_turn(shop):
     assert (stop_fully(s, A), len(Store.rows), Counted.most) == ([], 12, 2)
 
 
+class Limited(Counted, stall_limit=1.5):
+    pass
+
+
+def test_the_wait_for_a_turn_does_not_count_towards_the_stall_limit(shop):
+    s = shop(Limited, hosts="a", store_concurrency=1)
+    assert [s.outcome(x) for x in [s.begin(A, 1, key) for key in range(8)]] == [[1]] * 8
+
+
 def test_changes_for_which_the_deadline_leaves_no_turn_go_to_another_node(shop):
     s = shop(Counted, save_interval=60.0, hosts="ab", store_concurrency=1)
     for key in range(40):
