@@ -180,6 +180,9 @@ class Runner(InternalServer[Running]):
             process.spawn(_kill_after, pid, longest)
         for child, why in stop_children([state.child]):
             report(child, "shutdown_error", why, "shut down abnormally")
+            if saving is not None and saving.unsaved:
+                text = f"{saving.title} has ended before its save, so its unsaved changes are lost"
+                current().node.deadline.report_loss(LOG, text)
 
     def _end(self, state: Running, outcome: Outcome, value: Any = None) -> Any:
         state.report(outcome, value)

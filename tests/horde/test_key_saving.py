@@ -374,6 +374,15 @@ def test_changes_that_wait_for_a_restart_are_not_dropped_silently(shop, caplog):
     assert "is not restarted, so its unsaved changes are lost" in caplog.text
 
 
+def test_changes_that_are_lost_with_a_killed_horde_are_reported_for_each_key(shop, caplog):
+    s = shop(Counted, save_interval=60.0, hosts="a", store_concurrency=1)
+    for key in range(4):
+        s.call(A, 1, key)
+    s.sim.call(A, lambda: process.exit(process.whereis("carts"), "kill"))
+    s.sim.let_pass(5.0)
+    assert caplog.text.count("its unsaved changes are lost") >= 4 - len(Store.rows) > 0
+
+
 # Mistakes.
 
 
