@@ -141,7 +141,8 @@ class CallbackSaving(Saving):
     known = Known(0)
     known_at = float("-inf")  # when the store was last seen to have that version
     first: bytes | None = None  # the state after ``init``, while the key has no row
-    failing: tuple[float, float] | None = None  # the first and the latest failure of a new key
+    # When a new key first failed, and when any key had last saved before its latest failure.
+    failing: tuple[float, float] | None = None
 
     def load(self) -> Maybe:
         self.known_at, found = self.now(), self._read()
@@ -218,11 +219,11 @@ class CallbackSaving(Saving):
     def _is_hopeless(self) -> bool:
         """Return whether to give up a new key, for which the store has never accepted any state."""
         now = self.now()
-        first, latest = self.failing or (now, now)
-        self.failing = first, now
+        first, saved_at = self.failing or (now, now)
+        self.failing = first, self.queue.saved_at  # only a failure after that save proves anything
         if self.known.version or self.has_given_up or now - first < NEW_KEY_TIME:
             return False
-        return self.queue.saved_at > latest or all(one.is_awaited for one in self.unsaved)
+        return saved_at > first + NEW_KEY_TIME or all(one.is_awaited for one in self.unsaved)
 
     def _write(self, state: Any, digest: bytes | None) -> None:
         while True:

@@ -193,6 +193,27 @@ def test_a_store_that_only_reads_for_a_while_has_refused_nothing(shop, monkeypat
     assert stored(s) == {"ann": [1]}
 
 
+def test_the_first_save_after_an_outage_does_not_end_other_new_keys(shop, monkeypatch):
+    s = shop(SavedCart, save_interval=0.1, hosts="a")
+    with monkeypatch.context() as locked:
+        locked.setattr(Store, "save_state", lambda *_: process.sleep(1.0) or 1 / 0)
+        for key in range(12):
+            s.call(A, 1, key)
+            s.sim.let_pass(0.4)
+        s.sim.let_pass(15.0)
+    s.sim.let_pass(8.0)
+    assert len(stored(s)) == 12
+
+
+def test_a_key_whose_first_state_is_refused_gives_up_a_cast_while_others_save(shop, caplog):
+    s = shop(Unstorable, hosts="a")
+    s.cast(A, 1)
+    s.sim.let_pass(11.0)
+    s.call(A, 1, "bob")
+    s.sim.let_pass(6.0)
+    assert "cannot be saved" in caplog.text
+
+
 @pytest.mark.parametrize("failures", [".x", ".xx", ".x.x.x.x.xx", "after a success"])
 def test_a_store_that_fails_now_and_then_has_refused_nothing(shop, monkeypatch, failures):
     s = shop(SavedCart, save_interval=0.1, hosts="a")
