@@ -162,14 +162,15 @@ class CallbackSaving(Saving):
     def resume(self, knowledge: tuple[Any, ...]) -> bool:
         if knowledge[0] is None:
             return False
-        version, attempts, _, *was_alone = knowledge[0]  # otpy 0.3 sends the first three
+        version, attempts, _, *more = knowledge[0]  # otpy 0.3 sends the first three
+        was_alone, self.first = [*more, None, None][:2]
         self.known = Known(version, tuple(attempts))
-        if any(was_alone):
+        if was_alone:
             self.known_at = self.now()
         return True
 
     def _knowledge(self, known: Known, alarm: Alarm) -> tuple[Any, ...]:
-        return ((*known, True, self.horde.liveness.is_whole_since(self.known_at)),)
+        return ((*known, True, self.horde.liveness.is_whole_since(self.known_at), self.first),)
 
     def _encoded(self, state: Any) -> bytes | None:
         try:

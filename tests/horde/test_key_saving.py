@@ -171,6 +171,18 @@ def test_a_new_key_goes_on_after_a_refused_cast(shop, caplog, cls, interval):
     assert any("'ann'" in line and "cannot be saved" in line for line in errors(caplog))
 
 
+def test_a_new_key_goes_on_after_it_has_moved_with_a_refused_state(shop):
+    s = shop(SavedBasket)
+    home, other, _ = s.places()
+    Store.is_away = True
+    s.cast(other, b"")
+    s.sim.let_pass(0.5)
+    stop_fully(s, home)
+    Store.is_away = False
+    s.sim.let_pass(5.0)
+    assert s.call(other, 1) == [1]
+
+
 class Unstorable(SavedBasket):
     def init(self, key):
         return Ok([b""] if key == "ann" else [])
