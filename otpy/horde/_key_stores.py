@@ -36,6 +36,7 @@ MAX_ATTEMPTS = 100  # failed saves that are remembered, because one of them may 
 # accepted. They are many and irregular, so that random or periodic failures do not look like this.
 TRIALS = (False, True, True, False, False, True, False, True, True, True, True, True)
 TRIAL_PAUSE = 0.04  # seconds
+PLAIN_PAUSE = 0.3  # seconds to which the pause between plain retries grows before the trials begin
 NEW_KEY_TIME = 10.0  # seconds for which all saves of a new key may fail while its loads succeed
 MEMBER_TIMEOUT = 2.0  # seconds in which the other nodes must show that they are within reach
 
@@ -196,7 +197,10 @@ class CallbackSaving(Saving):
                 if (digest := self._claim(found)) is not None and digest == snapshot.digest:
                     return None
                 raise failure
-            self.pause = self.pause or TRIAL_PAUSE
+            if self.pause < PLAIN_PAUSE:
+                self.pause = 2 * self.pause or TRIAL_PAUSE
+                self.rest(self.pause)
+                continue
             if trials.pop(0) and not self._accepts(found):
                 if not self._is_hopeless():
                     raise failure

@@ -81,9 +81,8 @@ def test_further_changes_do_not_shorten_the_growing_pauses_between_failed_saves(
 
     monkeypatch.setattr(Store, "save_state", fail)
     s.cast(A, 1, 2, 3)
-    s.sim.wait(lambda: len(attempts) >= 10)
-    rounds = attempts[::3]  # each has two attempts with the new state, and one with the old
-    first, second, third = (after - before for before, after in pairwise(rounds))
+    s.sim.wait(lambda: len(attempts) >= 4)
+    first, second, third = (after - before for before, after in pairwise(attempts))
     assert 0.01 < first < second - 0.01 < third - 0.02
 
 
