@@ -32,6 +32,7 @@ from otpy.horde._key_saving import (
 )
 from otpy.horde._key_stores import TableSaving
 from otpy.horde._key_values import DELETED, LOAD_FAILED, UNREADABLE, Displaced, Posted
+from otpy.runtime._current import running_task
 from otpy.runtime.marks import handles_message
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From
@@ -188,8 +189,15 @@ class SavedKeyLoop(KeyLoop):
         """Keep a reply of ``gen_server.reply`` until the state is saved, or return False."""
         holds = self.has_table and self.interval is None and not self.is_ending
         if holds:
-            self.replies.append((from_, (copy_of(value) or (value,))[0]))
+            (value,) = copy_of(value) or (value,)
+            self.replies.append((from_, value))
+            self._note_change()
         return holds
+
+    def _note_change(self) -> None:
+        """Ask for a save if the caller is a task or thread that may have outlived its callback."""
+        if self.is_async and running_task() is not getattr(self.proc, "task", None):
+            self.proc.put(Step(self._changed))
 
     # Saving.
 
@@ -290,6 +298,7 @@ class SavedKeyLoop(KeyLoop):
         if self.starter is None or self.is_new:
             self.saving.alarm = Alarm(at)
             self._arm_alarm()
+            self._note_change()
 
     def _until_alarm(self) -> float:
         at = self.saving.alarm.at
