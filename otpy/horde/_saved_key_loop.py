@@ -187,7 +187,7 @@ class SavedKeyLoop(KeyLoop):
 
     def holds_reply(self, from_: From, value: Any) -> bool:
         """Keep a reply of ``gen_server.reply`` until the state is saved, or return False."""
-        holds = self.has_table and self.interval is None and not self.is_ending
+        holds = self.has_table and self.interval is None and self.handed_off is None
         if holds:
             (value,) = copy_of(value) or (value,)
             self.replies.append((from_, value))

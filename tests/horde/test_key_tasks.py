@@ -4,7 +4,8 @@ import asyncio
 
 import pytest
 
-from otpy import NoReply, aio, gen_server, horde
+from otpy import MaybeHandled, NoReply, aio, gen_server, horde, process
+from tests.horde.carts import Store
 from tests.horde.key_shop import A
 from tests.horde.key_shop import shop as shop
 from tests.horde.stored_shop import URL, Basket, sql, stored
@@ -48,3 +49,18 @@ def test_an_alarm_or_a_delete_of_a_task_reaches_the_table(shop, interval, errand
     s.begin(A, (errand,))
     s.sim.let_pass(2.0)
     assert sql(s, "SELECT alarm IS NOT NULL FROM otpy_keys") == rows
+
+
+def test_a_task_does_not_confirm_a_change_that_misses_the_last_save(shop):
+    s = shop(Errands, store=URL)
+    s.call(A, 1)
+    Store.is_away = True
+    errand = s.begin(A, ("tea",))
+    s.sim.let_pass(0.1)
+    s.begin(A, 2)
+    s.sim.let_pass(0.1)
+    s.sim.call(A, process.spawn, lambda: horde.stop("carts", (Errands, "ann")))
+    s.sim.let_pass(1.5)
+    Store.is_away = False
+    assert s.call(A, "items") == [1, 2]
+    assert isinstance(s.outcome(errand), MaybeHandled)
