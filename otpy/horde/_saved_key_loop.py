@@ -38,7 +38,7 @@ from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From
 from otpy.terms.awaitables import is_awaitable, is_coroutine_function
 from otpy.terms.backoff import Backoff
-from otpy.terms.errors import StoreError, StoreRefused
+from otpy.terms.errors import CallExit, StoreError, StoreRefused
 from otpy.terms.pid import Ref
 from otpy.terms.reasons import SHUTDOWN, is_shutdown, is_word
 from otpy.terms.texts import text_of
@@ -346,6 +346,9 @@ class SavedKeyLoop(KeyLoop):
     ) -> NoReturn:
         has_reply = then is not None
         self.state_counts = has_reply or (is_shutdown(reason) and reason is not SUPERSEDED)
+        if self.state_counts and isinstance(error, CallExit):  # only its callee was shut down
+            LOG.error("%s fails in a callback: %s", self._described(), error)
+            self.state_counts = False
         self.is_ending = True
         KeyLoop.stop(self, reason, item, then, error)
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from otpy import NoReply, Reply, StoreError, gen_server, horde, process, task
+from otpy import GenServer, NoReply, Reply, Stop, StoreError, gen_server, horde, process, task
 from otpy.distribution.codec import decode
 from otpy.horde._key_sqlite import twin_of
 from otpy.horde._key_table import Table
@@ -50,6 +50,11 @@ def stored(shop):
     return {key: decode(data) for key, data in sql(shop, "SELECT key_text, state FROM otpy_keys")}
 
 
+class Quitter(GenServer, green=True):
+    def handle_call(self, request, from_, state):
+        return Stop("shutdown")
+
+
 class Basket(Cart):
     """It replies with its state itself, and has more ways to fail."""
 
@@ -65,6 +70,9 @@ class Basket(Cart):
             case "linked":
                 items.append("half")
                 task.await_(task.async_(int, "x"))
+            case "callee stops":  # the exit reason is ("shutdown", call), as for a graceful end
+                items.append("half")
+                gen_server.call(gen_server.start(Quitter, None), "hello")
             case "huge":
                 items.append(bytes(5 * 2**20))
                 return Reply(None)

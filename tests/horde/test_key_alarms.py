@@ -220,3 +220,13 @@ def test_a_timer_keeps_a_key_from_the_idle_stop_unless_it_is_periodic(shop, how,
     s.call(A, how)
     s.sim.let_pass(4.0)
     assert (len(RUNG), processes(s.sim)) == (count, [])
+
+
+def test_a_handler_that_raises_because_its_callee_shuts_down_is_undone(shop, caplog):
+    s = shop(Lot, store=URL)
+    assert isinstance(s.outcome(s.begin(A, "callee stops")), MaybeHandled)
+    PLAN.append("callee stops")
+    s.call(A, ("alarm", 0.5))
+    s.sim.let_pass(5.0)
+    assert (len(RUNG), stored(s)) == (2, {"ann": ["rung"]})
+    assert len(errors(caplog)) == caplog.text.count("fails in a callback: shutdown") == 2
