@@ -12,6 +12,7 @@ for the table and for callbacks.
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field
 from hashlib import blake2b
@@ -210,6 +211,13 @@ class Saving(ABC):
             raise
         finally:
             self.since = self.job = None
+
+    def flush_after_kill(self) -> None:
+        """Try once, in another process, to save the snapshots of one that was killed."""
+        for last in self.unsaved[-1:]:
+            with suppress(StoreError, Refused, Superseded):  # the horde reports what stays unsaved
+                self._store(last, ())
+                self.unsaved.clear()
 
     def failed(self) -> None:
         """Make the pause longer."""

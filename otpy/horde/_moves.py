@@ -70,6 +70,7 @@ class Move:
     secured: bool = False  # True if the entry has the hand-off already
     save_secured: bool = False  # True once a key was asked for the state that it is saving
     killed: bool = False
+    saves_after_kill: bool = False  # True while a stored key without a successor is in a callback
     finished: bool = False  # True if the child has ended by itself, and is not restarted
 
     @property
@@ -161,6 +162,11 @@ class Moves:
                 self.suspended.append(move)
             return True
         if move.tenure.saving is not None and not move.has_finished:
+            if move.saves_after_kill:
+                move.saves_after_kill = False
+                _, ref = process.spawn_monitor(move.tenure.saving.flush_after_kill, green=True)
+                self.by_ref[ref], move.killed = move, True
+                return True
             move.collected = move.tenure.unsaved()
         if _has_ended_by_itself(move, message.reason):
             move.finished = not wants_restart(move.tenure.spec.restart, message.reason)
@@ -239,7 +245,10 @@ class Moves:
     def _check_saving(self, move: Move, now: float, limit: float, has_successor: bool) -> None:
         """Decide whether a key goes on waiting for its store."""
         saving = move.tenure.saving
+        move.saves_after_kill = False
         if saving is None or ((since := saving.since) is None and not saving.pause):
+            is_last = not has_successor and move.why != "no_quorum"
+            move.saves_after_kill = is_last and getattr(move.loop, "has_table", False)
             return
         if self.children.me in self.children.leaving:  # else other keys might save forever
             move.since = max(move.since, saving.queue.saved_at)

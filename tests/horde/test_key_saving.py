@@ -329,6 +329,17 @@ def test_unsaved_changes_travel_through_two_moves_during_an_outage(shop, cls):
     assert stored(s) == {"ann": [1, 2]}
 
 
+@pytest.mark.parametrize("is_away", [False, True])
+def test_the_last_node_saves_the_earlier_changes_of_a_key_that_it_kills(shop, is_away):
+    s = shop(Basket, store=URL, save_interval=60.0, hosts="a")
+    s.call(A, 1)
+    s.cast(A, ("slow", 99, 2))
+    s.sim.let_pass(0.1)
+    Store.is_away = is_away
+    assert any("without saving" in line for line in stop_fully(s, A)) == is_away
+    assert stored(s) == ({} if is_away else {"ann": [1]})
+
+
 @every_kind
 @pytest.mark.parametrize("outage", [0.0, 6.0, 60.0])
 def test_the_last_node_repeats_its_saves_until_its_deadline(shop, caplog, cls, outage):
