@@ -24,7 +24,7 @@ from otpy.horde._supervisor_server import Horde
 from otpy.runtime._current import current, current_or_none
 from otpy.runtime.problems import Problem
 from otpy.terms.backoff import Backoff
-from otpy.terms.errors import BadArgument, CallTimeout, OtpyError, ReceiveTimeout, StoreError
+from otpy.terms.errors import BadArgument, OtpyError, ReceiveTimeout, StoreError
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
@@ -139,7 +139,8 @@ class Waker:
             page: list[Due] = self.horde.store.ask(Job("query", query))
             due += page
             wanted = [one for one in page if self._is_wanted(one)]
-            task.await_many([task.async_(self._wake, x, green=True) for x in wanted], timeout=None)
+            tasks = [task.async_(self._wake, one, green=True) for one in wanted]
+            task.yield_many(tasks, START_TIME, on_timeout="kill_task")
             if len(page) < PAGE:
                 break
         self.seen = {one: self.seen[one] for one in due}
@@ -162,12 +163,12 @@ class Waker:
 
     def _wake(self, due: Due) -> None:
         attempts, failure, ran = self.seen[due][0] + 1, None, self._runs(due)
+        # This stays if the task is killed because the key is slow to start or move.
+        self.seen[due] = attempts, self.node.clock.now() + START_TIME + OTHERS_DELAY, None
         try:
-            pid = process_of(self.name, decode(due.identity), START_TIME)
+            pid = process_of(self.name, decode(due.identity))
             if ran:  # the clock may have jumped, or the other side of a split has set the alarm
                 process.send(pid, Displaced(0, None))
-        except CallTimeout:
-            attempts = 1  # the key starts or moves, and the horde reports it if that lasts
         except OtpyError as error:
             failure = f"cannot wake {due.text} for its alarm: {text_of(error)}"
         pause = PAUSES.pause(attempts, self.node.entropy.random())

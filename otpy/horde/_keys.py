@@ -181,10 +181,10 @@ def stored_keys(
     return [*map(decode, _ask_table(me, horde, check_timeout(timeout), "keys", cls, last, limit))]
 
 
-def process_of(horde: str, child: KeyedChild, timeout: float) -> Pid:
-    """Return the process of a key, which starts if there is none. Raises as ``call``."""
+def process_of(horde: str, child: KeyedChild) -> Pid:
+    """Wait for the process of a key, which starts if there is none. Raises as ``call``."""
     me = current()
-    target = _Request(me, "call", horde, child, (), timeout, me.node.clock.now()).find(None, True)
+    target = _Request(me, "call", horde, child, (), None, me.node.clock.now()).find(None, True)
     assert target is not None
     return target.pid
 

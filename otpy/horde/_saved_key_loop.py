@@ -137,11 +137,20 @@ class SavedKeyLoop(KeyLoop):
 
     def _begin(self) -> None:
         try:
-            self.saving.begin(self._kept(), self.is_unsaved)
+            kept = self._kept()
+            self.saving.begin(kept, self.is_unsaved)
         except Refused as error:
             self._init_failed(StoreRefused(f"{self._described()} cannot be saved: {error}"))
         except Exception as error:  # noqa: BLE001 - of ``hand_off``; the starter gets it
             self._init_failed(error)
+        checked = self.supervisor.checked_states
+        if type(kept) is not type(self.state) and not (self.init_asks or self.child[0] in checked):
+            checked[self.child[0]] = 0
+            LOG.warning(
+                "%s will start again with the result of hand_off as its whole state, because init "
+                "does not call horde.handed_over",
+                self._described(),
+            )
         self._arm_alarm()
 
     def _is_checked(self) -> bool:

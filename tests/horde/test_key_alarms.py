@@ -152,6 +152,19 @@ def test_an_alarm_may_delete_its_key(shop, outage):
     assert (stored(s), processes(s.sim)) == ({}, [])
 
 
+class Slow(Lot):
+    def init(self, key):
+        process.sleep(3.0)
+        return Ok([])
+
+
+def test_a_key_that_is_slow_to_start_gets_its_alarm_and_no_call_times_out(shop):
+    s = shop(Slow, store=URL, idle_timeout=0.1, hosts="a")
+    s.call(A, ("alarm", 4.0))
+    s.sim.let_pass(8.0)
+    assert (len(RUNG), s.sim.nodes[A].counts.call_timeouts) == (1, 0)
+
+
 class Expiring(Lot):
     def init(self, key):
         horde.set_alarm(5.0)

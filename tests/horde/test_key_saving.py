@@ -443,6 +443,19 @@ def test_a_state_that_cannot_move_gets_one_warning_before_any_move(shop, caplog,
     assert caplog.text.count("would lose its state in a move") == count
 
 
+class Careless(Unlocked):
+    def init(self, key):
+        return Ok((threading.Lock(), []))
+
+
+@pytest.mark.parametrize(("cls", "count"), [(Careless, 1), (Unlocked, 0)])
+def test_a_saved_part_that_init_does_not_take_back_gets_one_warning(shop, caplog, cls, count):
+    s = shop(cls, hosts="a", store=URL)
+    for key in range(3):
+        s.call(A, 1, key)
+    assert caplog.text.count("does not call horde.handed_over") == count
+
+
 def test_save_state_on_a_server_that_is_no_key_gets_one_warning(start_supervised, caplog):
     Store.reset()
     start_supervised(horde.child_spec(name="carts"))
