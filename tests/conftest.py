@@ -11,13 +11,14 @@ from hypothesis import settings
 
 from otpy.distribution import cookie
 from otpy.runtime.switch_interval import Lateness
+from tests import seeds
 from tests.tiers import Tier
 
 YOUNG_OBJECTS = 20_000  # between two garbage collections; Python's default costs a tenth of a run
 UNUSED_PLUGINS = ("django", "huggingface_hub", "hypothesispytest", "randomly", "xdist")
 
 # No deadline for one example: on a busy machine any of them may take long.
-settings.register_profile("otpy", deadline=None)
+settings.register_profile("otpy", deadline=None, derandomize=not seeds.ARE_FRESH)
 settings.load_profile("otpy")
 pytest.register_assert_rewrite("tests.cron.stored_suite", "tests.election.leader_suite")
 
@@ -32,7 +33,10 @@ def pytest_xdist_auto_num_workers(config):
     return {"first": 5, "second": 8}.get(config.getoption("tier"))
 
 
+@pytest.hookimpl(tryfirst=True)  # before the plugin that shuffles the tests and seeds ``random``
 def pytest_configure(config):
+    if config.getoption("randomly_seed", None) == "default" and not seeds.ARE_FRESH:
+        config.option.randomly_seed = seeds.USUAL
     if tier := config.getoption("tier", None):
         config.pluginmanager.register(Tier(tier))
     gc.set_threshold(YOUNG_OBJECTS)

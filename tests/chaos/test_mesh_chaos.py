@@ -4,24 +4,21 @@
 """
 
 import os
-import secrets
 from pathlib import Path
 
 import pytest
 
 from tests.chaos.driver import HARM, Chaos
+from tests.seeds import seed
 
 SECONDS = float(os.environ.get("OTPY_CHAOS_SECONDS", "7"))
 TRIES = 3  # seeds that a broken mesh may need to show it
 
 
-def seed() -> int:
-    return int(os.environ.get("OTPY_CHAOS_SEED") or secrets.randbits(32))
-
-
+@pytest.mark.search
 @pytest.mark.second_tier
 def test_sessions_hold_while_nodes_are_cut_stalled_and_killed(tmp_path: Path) -> None:
-    drawn = seed()
+    drawn = seed("OTPY_CHAOS_SEED")
     print(f"OTPY_CHAOS_SEED={drawn}")
     with Chaos(tmp_path, drawn) as chaos:
         chaos.play(SECONDS)
@@ -40,7 +37,7 @@ def test_sessions_hold_while_nodes_are_cut_stalled_and_killed(tmp_path: Path) ->
 )
 def test_a_mesh_without_its_rules_is_found_out(how: str, words: str, tmp_path: Path) -> None:
     for attempt in range(TRIES):
-        drawn = seed() + attempt
+        drawn = seed("OTPY_CHAOS_SEED") + attempt
         folder = tmp_path / str(attempt)
         folder.mkdir()
         with Chaos(folder, drawn, break_mesh=how) as chaos:

@@ -37,11 +37,12 @@ from otpy import (
     task,
 )
 from otpy.testing import eventually
+from tests.seeds import seed
 
 pytestmark = pytest.mark.search
 
 SECONDS = float(os.environ.get("OTPY_RACES_SECONDS", "0.5"))
-SEED = int(os.environ.get("OTPY_RACES_SEED", random.randrange(10**9)))
+SEED = seed("OTPY_RACES_SEED")
 WAIT = 10.0  # seconds after which somebody counts as waiting for ever
 PARTIES = 3  # operations at a time
 LONGEST = 0.0005  # seconds between two ends
