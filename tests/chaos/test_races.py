@@ -46,6 +46,7 @@ SEED = seed("OTPY_RACES_SEED")
 WAIT = 10.0  # seconds after which somebody counts as waiting for ever
 PARTIES = 3  # operations at a time
 LONGEST = 0.0005  # seconds between two ends
+OPERATING = "operating"  # the name of the asyncio tasks that do an operation, or a step of one
 
 
 class Server(GenServer):
@@ -170,7 +171,7 @@ async def cancelled(node, dice):
         lambda: aio.erpc.call(node.name, abs, -1, timeout=WAIT),
     ]
     for step in steps:
-        doing = asyncio.ensure_future(step())
+        doing = asyncio.create_task(step(), name=OPERATING)
         for _ in range(dice.randrange(8)):
             await asyncio.sleep(0)
         if dice.random() < 0.5:
@@ -199,6 +200,19 @@ OPERATIONS = [
 UNLINKED = (start_named, cancelled)  # a caller's death may leave a server, as in OTP
 
 
+async def operating_tasks_end():
+    """Wait for the tasks of operations. A plain task outlives the process that has created it."""
+    while left := [one for one in asyncio.all_tasks() if one.get_name() == OPERATING]:
+        await asyncio.wait(left)
+
+
+def kill_unlinked_server():
+    """Kill the server that an operation may have left, once nothing can start another."""
+    task.await_(task.async_(operating_tasks_end), 2 * WAIT)
+    if (left := process.whereis("x")) is not None:
+        process.exit(left, "kill")
+
+
 class Races:
     """Operations at work on a node, and the party that ends their processes."""
 
@@ -210,6 +224,10 @@ class Races:
         self.until = time.monotonic() + SECONDS
         self.wrong = []
         self.done = 0
+
+    def goes_on(self):
+        """Tell whether the parties go on. A stall may use up their time before they have begun."""
+        return not self.wrong and (time.monotonic() < self.until or self.done < PARTIES)
 
     def judge(self, error):
         """Keep an error that no death can explain."""
@@ -226,6 +244,7 @@ class Races:
         process.exit("shutdown")  # and what is linked to it ends, too
 
     async def body_later(self, dice):
+        asyncio.current_task().set_name(OPERATING)
         try:
             await self.operation(self.node, dice)
         except Exception as error:  # noqa: BLE001 - it is judged
@@ -235,7 +254,7 @@ class Races:
     def operate(self, dice):
         """Do the operation again and again, each time in a new process."""
         body = self.body_later if asyncio.iscoroutinefunction(self.operation) else self.body
-        while time.monotonic() < self.until and not self.wrong:
+        while self.goes_on():
             pid, ref = process.spawn_monitor(body, random.Random(dice.random()))
             try:
                 process.receive(Down, where=lambda down, ref=ref: down.ref == ref, timeout=2 * WAIT)
@@ -247,7 +266,7 @@ class Races:
         """End processes at random instants."""
         dice = self.dice
         with self.node.attached() as me:
-            while time.monotonic() < self.until and not self.wrong:
+            while self.goes_on():
                 then = time.perf_counter() + dice.random() * LONGEST
                 while time.perf_counter() < then:
                     pass
@@ -278,8 +297,7 @@ class Races:
             thread.join()
         if self.operation in UNLINKED:
             with self.node.attached():
-                while (left := process.whereis("x")) is not None:
-                    process.exit(left, "kill")
+                kill_unlinked_server()
 
 
 @pytest.fixture
@@ -305,10 +323,35 @@ def test_whatever_ends_nothing_waits_and_nothing_is_left(node, often, operation)
     assert races.done, told
 
     def nothing_is_left():
-        left = [node.procs[pid] for pid in set(node.procs) - before]
+        left = [proc for pid, proc in node.procs.copy().items() if pid not in before]
         assert not left, f"{told}: {[(proc, proc.name, proc.fn) for proc in left]}"
-        dead = {name: pid for name, pid in node.names.table.items() if pid not in node.procs}
+        names = node.names.table.copy()
+        dead = {name: pid for name, pid in names.items() if pid not in node.procs}
         assert not dead, f"{told}: {dead}"
         return True
 
     eventually(nothing_is_left, WAIT)
+
+
+def test_a_server_that_a_plain_task_starts_after_its_creators_death_is_not_overlooked(node):
+    killed, started = threading.Event(), []
+
+    async def step():
+        started.append(await aio.start(Server, 0, name="x"))
+
+    async def creator(test):
+        doing = asyncio.create_task(step(), name=OPERATING)
+        process.send(test, "created")
+        killed.wait()  # holds the event loop, as a busy machine may
+        while not doing.done():
+            await asyncio.sleep(0)
+
+    pid, _ = process.spawn_monitor(creator, self_pid())
+    process.receive(str, timeout=WAIT)
+    process.exit(pid, "kill")
+    process.receive(Down, timeout=WAIT)
+    assert process.whereis("x") is None
+    killed.set()
+    kill_unlinked_server()
+    (server,) = started
+    eventually(lambda: not process.alive(server))

@@ -433,13 +433,9 @@ def test_it_goes_on_when_no_thread_can_be_started(monkeypatch):
         refused.set()
         raise RuntimeError("can't start new thread")
 
-    def compute():
-        while True:
-            sum(range(100))
-
     with watched(0.3) as node, node.attached():
         monkeypatch.setattr(threading.Thread, "start", no_thread)
-        ref = process.monitor(process.spawn(compute, green=True))
+        ref = process.monitor(process.spawn(spin, green=True))
         assert refused.wait(10)
         assert process.receive(Down, timeout=10).ref == ref
         monkeypatch.setattr(threading.Thread, "start", start)
