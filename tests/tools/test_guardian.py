@@ -7,11 +7,13 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
+from types import SimpleNamespace
 
 import pytest
 
 from otpy.testing import eventually
-from otpy.tools.run.guardian import FAULTS, FORWARDED, StopRequests
+from otpy.tools.run.guardian import FAULTS, FORWARDED, QUIET_TIME, Guardian, StopRequests
 from otpy.tools.run.stacks import places
 
 UP = " runs shop:"  # the line of the log when a tree is up
@@ -190,6 +192,16 @@ Current thread 0x03 (most recent call first):
   File "/usr/bin/otpy", line 8 in <module>
 """
     assert places(stacks) == "/app/shop.py, line 12, in handle_info"
+
+
+def test_the_stacks_of_a_program_that_gets_the_processor_late_are_awaited(monkeypatch):
+    read, write = os.pipe()
+    late = threading.Timer(1.5 * QUIET_TIME, os.write, (write, b"stacks"))
+    with open(read), open(write, "w"), monkeypatch.context() as patch:
+        patch.setattr(os, "kill", lambda *_: late.start())
+        found = Guardian._stacks(None, SimpleNamespace(pid=None, stacks=read))
+        late.join()
+    assert found == "stacks"
 
 
 # Several nodes.

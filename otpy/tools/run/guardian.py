@@ -35,6 +35,7 @@ FORWARDED = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP, signal.SIG
 # no shell.
 JOB_CONTROL = (signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU, signal.SIGCONT)
 END_GRACE = 1.0  # seconds after its time in which a program must end, or ask for more time
+STACKS_TIMEOUT = 3.0  # seconds in which a program on a busy machine begins to write its stacks
 QUIET_TIME = 0.25  # seconds without output after which the stacks of a program are complete
 RESTART_PAUSE = 1.0  # seconds until a node that died is started again
 RECOVERY_TIME = 5.0  # seconds; a node whose tree was up for less has not recovered
@@ -362,7 +363,7 @@ class Guardian:
         """Return the stacks of a program's threads, as ``faulthandler`` writes them."""
         os.kill(member.pid, STACKS)
         found = b""
-        while select.select([member.stacks], [], [], QUIET_TIME)[0]:
+        while select.select([member.stacks], [], [], QUIET_TIME if found else STACKS_TIMEOUT)[0]:
             part = os.read(member.stacks, MAX_REPORT_BYTES)
             if not part:
                 break
