@@ -167,6 +167,7 @@ def disk(tmp_path, request):
 
 def copied(disk, folder, wal):
     """Return a copy of the store with another write-ahead log, as a crash would leave it."""
+    shutil.rmtree(folder, ignore_errors=True)  # the last copy; all of them would take gigabytes
     shutil.copytree(disk.folder, folder)
     (folder / f"{FILE}-wal").write_bytes(wal)
     return SqliteStore(folder, disk.round_bytes)
@@ -217,10 +218,10 @@ def test_rlog_04_05_damage_is_never_taken_for_the_end(disk, tmp_path, earlier):
     last = disk.folder / f"{FILE}-wal"
     acknowledged, dice, errors = last.read_bytes(), random.Random(2), []
     size = 32 + 4120 * read_wal(last).frames  # of this round
-    for case in range(100):
+    for _ in range(100):
         rotten = bytearray(acknowledged)
         rotten[dice.randrange(size * 3 // 4)] ^= 1 << dice.randrange(8)
-        copy = copied(disk, tmp_path / f"rot{case}", bytes(rotten))
+        copy = copied(disk, tmp_path / "copy", bytes(rotten))
         try:
             (found,) = copy.open("a@h")
         except DamagedData as error:
@@ -243,7 +244,7 @@ def test_rlog_05_a_damaged_head_of_the_log_is_not_taken_for_an_empty_one(disk, t
     for at in range(32):
         rotten = bytearray(log)
         rotten[at] ^= 16
-        copy = copied(disk, tmp_path / f"head{at}", bytes(rotten))
+        copy = copied(disk, tmp_path / "copy", bytes(rotten))
         with pytest.raises(DamagedData):
             copy.open("a@h")
         copy.close()

@@ -93,7 +93,9 @@ class Server:
             self.process.stdin.close()
             self.process.wait()
 
-    close = kill
+    def close(self):
+        self.kill()
+        shutil.rmtree(self.directory / self.name, ignore_errors=True)  # etcd reserves 120 MB
 
     def election(self, name, ttl):
         return Etcd(name, self.url, ttl=ttl)
