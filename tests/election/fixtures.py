@@ -18,7 +18,7 @@ def nodes(tmp_path):
 
 
 MAKERS = {
-    "memory": lambda: Memory("job", MemoryServer(), ttl=2.0),
+    "memory": lambda: Memory("job", MemoryServer(), ttl=5.0),
     "global": lambda: Global("job"),
     "quorum": lambda: Global("job", quorum=["a@127.0.0.1"]),
     "pg": lambda: Pg("job"),
@@ -51,7 +51,7 @@ def election(request, nodes, servers):
     if request.param in MAKERS:
         return MAKERS[request.param]()
     server = servers(request.param)
-    return server.election(f"job-{time.monotonic_ns()}", max(2.0, server.least_ttl))
+    return server.election(f"job-{time.monotonic_ns()}", max(5.0, server.least_ttl))
 
 
 class Recording(Leader):

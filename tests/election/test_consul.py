@@ -267,7 +267,7 @@ def test_cons_08_a_clean_hand_over_takes_milliseconds(server, name):
 
 
 def test_cons_08_the_lock_delay_of_another_maker_is_waited_for(server, name):
-    theirs = session(server, LockDelay="1s")
+    theirs = session(server, LockDelay="4s")
     assert server.ask("PUT", f"kv/{name}?acquire={theirs}", "theirs") == (200, True)
     store = server.election(name, 1).store("me", now)
     server.ask("PUT", f"session/destroy/{theirs}")

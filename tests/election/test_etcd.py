@@ -64,7 +64,7 @@ def name(request):
     return f"{request.node.name[5:12]}-{time.monotonic_ns()}"
 
 
-def elected(store, seconds=10.0, session=None):
+def elected(store, seconds=30.0, session=None):
     """Ask as the elector does until the candidate is elected."""
     until = now() + seconds
     while True:
@@ -81,7 +81,7 @@ def elected(store, seconds=10.0, session=None):
         time.sleep(min(0.05, answer.again))
 
 
-def renewed(store, session, seconds=10.0):
+def renewed(store, session, seconds=30.0):
     """Renew until there is an answer; return it."""
     until = now() + seconds
     while True:
@@ -106,7 +106,6 @@ class Waiting:
 
     def run(self, seconds):
         self.seen = self.watch.wait(seconds)
-        self.at = now()
 
     def result(self):
         self.thread.join(30)
@@ -157,10 +156,11 @@ def test_etcd_04_a_false_victory_is_noticed(server, name):
 
 
 def test_etcd_05_a_waiting_candidate_keeps_its_place(server, name):
-    one, two, three = (Etcd(name, server.url, ttl=1.0).store(c, now) for c in ("1", "2", "3"))
+    ttls = {"1": 60.0, "2": 5.0, "3": 1.0}
+    one, two, three = (Etcd(name, server.url, ttl=ttls[c]).store(c, now) for c in ttls)
     held = one.acquire(None, 5.0)
     second, third = two.acquire(None, 5.0), three.acquire(None, 5.0)
-    place, until = second.session, now() + 2.5
+    place, until = second.session, now() + ttls["2"] + 1.5
     while now() < until:  # three is silent
         time.sleep(second.again / 2)
         one.renew(held.session, 5.0)
@@ -184,7 +184,7 @@ def test_etcd_06_another_member_knows_the_place(cluster, name):
 
 def test_etcd_07_tokens_grow_over_a_kill_of_the_server(start, name):
     server = start()
-    one, two = (Etcd(name, server.url, ttl=1.0).store(c, now) for c in ("one", "two"))
+    one, two = (Etcd(name, server.url, ttl=5.0).store(c, now) for c in ("one", "two"))
     first = one.acquire(None, 5.0)
     assert int(server.keys(name)[0]["create_revision"]) == first.token
     server.kill()
@@ -220,23 +220,23 @@ def test_etcd_09_a_late_release_deletes_nothing_of_the_successor(server, name):
 def test_etcd_10_a_lease_has_its_whole_ttl_again_after_a_restart(start, name):
     server = start()
     alive, dead = f"{name}-alive", f"{name}-dead"
-    one = Etcd(alive, server.url, ttl=2.0).store("one", now)
+    one = Etcd(alive, server.url, ttl=5.0).store("one", now)
     held = one.acquire(None, 5.0)
-    Etcd(dead, server.url, ttl=2.0).store("one", now).acquire(None, 5.0)
+    Etcd(dead, server.url, ttl=5.0).store("one", now).acquire(None, 5.0)
     server.kill()
     killed = now()
     server.start()
-    two, answer = Etcd(dead, server.url, ttl=2.0).store("two", now), Taken(0.1)
+    two, answer = Etcd(dead, server.url, ttl=5.0).store("two", now), Taken(0.1)
     while not isinstance(answer, Acquired):
         assert renewed(one, held.session) > killed, "a living holder stays the leader"
         time.sleep(0.05)
         answer = two.acquire(answer.session, 5.0)
-    assert now() >= killed + 2.0, "a dead holder keeps the key for a whole ttl"
+    assert now() >= killed + 5.0, "a dead holder keeps the key for a whole ttl"
 
 
 def test_etcd_11_nothing_is_renewed_without_a_quorum(cluster, name):
     leader, *others = cluster.leader_first()
-    store = Etcd(name, leader.url).store("one", now)
+    store = Etcd(name, leader.url, ttl=60.0).store("one", now)
     held = elected(store)
     for other in others:
         other.pause()
@@ -271,7 +271,7 @@ def test_etcd_11_a_member_that_was_replaced_as_the_leader_renews_nothing(server,
 
 def test_etcd_12_a_member_without_a_quorum_names_no_holder(cluster, name):
     one, *others = cluster.servers
-    store = Etcd(name, one.url).store("one", now)
+    store = Etcd(name, one.url, ttl=60.0).store("one", now)
     elected(store)
     for other in others:
         other.pause()
@@ -288,7 +288,7 @@ def test_etcd_12_a_member_without_a_quorum_names_no_holder(cluster, name):
 def test_etcd_13_a_member_that_hangs_costs_one_deadline(cluster, name):
     *others, hangs = cluster.leader_first()
     urls = [hangs.url, *(server.url for server in others)]
-    store = Etcd(name, urls).store("one", now)
+    store = Etcd(name, urls, ttl=60.0).store("one", now)
     held = elected(store)
     hangs.pause()
     try:
@@ -302,13 +302,13 @@ def test_etcd_13_a_member_that_hangs_costs_one_deadline(cluster, name):
 
 def test_etcd_14_a_watch_tells_that_etcd_has_revoked_a_renewed_lease(cluster, name):
     paused, *others = cluster.leader_first()
-    election = Etcd(name, [server.url for server in others], ttl=2.0)
+    election = Etcd(name, [server.url for server in others], ttl=5.0)
     store = election.store("one", now)
     held = elected(store)
     waiting = Waiting(election)
     paused.pause()
     try:
-        until = now() + 3.0
+        until = now() + election.seconds + 1.0
         while now() < until:
             assert isinstance(renewed(store, held.session), float)
             time.sleep(0.2)
@@ -316,17 +316,16 @@ def test_etcd_14_a_watch_tells_that_etcd_has_revoked_a_renewed_lease(cluster, na
         paused.resume()
     # Versions before 3.4.31 and 3.5.13 revoke the lease now, or not; this does it in any case.
     others[0].post("/v3/lease/revoke", {"ID": held.session.lease})
-    revoked = now()
-    assert waiting.result() is True
-    assert waiting.at < revoked + 1.0
+    with within(1.0):
+        assert waiting.result() is True
     assert isinstance(renewed(store, held.session), Lost)
 
 
 @pytest.mark.parametrize("way", ["killed", "paused", "canceled"])
 def test_etcd_15_a_watch_that_ends_asks_for_a_fresh_read(start, name, way):
     server = start()
-    election = Etcd(name, server.url, ttl=1.0)
-    held = elected(election.store("one", now))
+    election = Etcd(name, server.url, ttl=5.0)
+    held = elected(Etcd(name, server.url, ttl=60.0).store("one", now))
     if way == "canceled":
         watch = election.watch("two", now)
         assert watch.wait(0.2) is False

@@ -62,6 +62,11 @@ class Clock:
     def __call__(self):
         return self.time
 
+    def sleep(self, seconds):
+        """Let real time pass, and count it without the stalls of the machine."""
+        time.sleep(seconds)
+        self.time += seconds
+
 
 def lease(name, version=None, uid=None, **spec):
     meta = {"name": name, "resourceVersion": version, "uid": uid}
@@ -463,24 +468,28 @@ def test_klease_04_a_watching_candidate_takes_over_one_duration_after_the_last_r
     fake, name, may_watch
 ):
     """Its own requests are one for each duration; without the watch it would see that too late."""
-    fake.allow("None", "get", "create", "update", *(["watch"] if may_watch else []))
+    fake.allow("None", "get", "create", "update", "delete", *(["watch"] if may_watch else []))
     fake.token = "None"
-    one, election = fake.election(name, 2).store("one", now), fake.election(name, 2)
+    ttl, clock = 10, Clock()
+    one, election = fake.election(name, ttl).store("one", now), fake.election(name, ttl)
     held = one.acquire(None, 5.0)
-    two, watch = election.store("two", now), election.watch("two", now)
+    two, watch = election.store("two", clock), election.watch("two", clock)
     asked = recorded(two)
     answer = two.acquire(None, 5.0)
-    thread = threading.Thread(target=watch.wait, args=(4.2,))
-    thread.start()
-    for _ in range(5):
-        time.sleep(0.3)
-        last = one.renew(held.session, 5.0)
-    while isinstance(answer, Taken):
-        time.sleep(answer.again)
-        answer = two.acquire(answer.session, 5.0)
-    assert 2 <= answer.sent - last < 2.6
+    due = clock.time + answer.again
+    result = waiting(watch, 30.0)
+    try:
+        clock.time = last = clock.time + 3
+        one.renew(held.session, 5.0)
+        eventually(lambda: election.seen.holder[1] > due)
+        clock.time = due
+        while isinstance(answer := two.acquire(answer.session, 5.0), Taken):
+            clock.time += answer.again
+    finally:
+        fake.delete_key(name)  # which ends the wait
+        result()
+    assert answer.sent == last + ttl
     assert len(asked) <= 4
-    thread.join()
 
 
 def test_a_candidate_without_the_watch_right_reads_at_intervals(fake, name):
@@ -502,8 +511,8 @@ def test_a_candidate_without_the_watch_right_reads_at_intervals(fake, name):
 class ClientGo:
     """The rules of client-go's ``leaderelection``, written from its source and without ours."""
 
-    def __init__(self, server, name, identity):
-        self.server, self.name, self.identity = server, name, identity
+    def __init__(self, server, name, identity, clock):
+        self.server, self.name, self.identity, self.clock = server, name, identity, clock
         self.observed, self.since = None, 0.0
 
     def try_acquire_or_renew(self):
@@ -516,10 +525,10 @@ class ClientGo:
         spec = old["spec"]
         seen = {**spec, "renewTime": spec["renewTime"][:19]}  # it compares whole seconds
         if seen != self.observed:
-            self.observed, self.since = seen, time.monotonic()
+            self.observed, self.since = seen, self.clock()
         duration = spec.get("leaseDurationSeconds", 1)
         holder = spec.get("holderIdentity")
-        if holder and holder != self.identity and time.monotonic() < self.since + duration:
+        if holder and holder != self.identity and self.clock() < self.since + duration:
             return False
         if holder == self.identity:
             record["acquireTime"] = spec["acquireTime"]
@@ -530,37 +539,39 @@ class ClientGo:
         return self.server.ask("PUT", f"/{self.name}", old)[0] == 200
 
 
-def until(action, seconds=10):
+def until(action, seconds=30, sleep=time.sleep):
     """Repeat an action until it has a true result; return that."""
     end = time.monotonic() + seconds
     while not (result := action()):
         assert time.monotonic() < end
-        time.sleep(0.05)
+        sleep(0.05)
     return result
 
 
 def test_klease_12_one_leader_beside_an_elector_of_another_make(server, name):
-    ours, theirs = server.election(name, 1).store("ours", now), ClientGo(server, name, "theirs")
+    clock = Clock()
+    ours = server.election(name, 1).store("ours", clock)
+    theirs = ClientGo(server, name, "theirs", clock)
     held = ours.acquire(None, 5.0)
     for _ in range(25):  # longer than the ttl
         assert isinstance(ours.renew(held.session, 5.0), float)
         assert not theirs.try_acquire_or_renew()
-        time.sleep(0.05)
-    until(theirs.try_acquire_or_renew)  # we are silent
+        clock.sleep(0.05)
+    until(theirs.try_acquire_or_renew, sleep=clock.sleep)  # we are silent
     assert ours.renew(held.session, 5.0) == Lost("other_holder")
     answer = ours.acquire(None, 5.0)
     for _ in range(25):
         assert theirs.try_acquire_or_renew()
         answer = ours.acquire(answer.session, 5.0)
         assert isinstance(answer, Taken)
-        time.sleep(0.05)
+        clock.sleep(0.05)
 
     def take():
         nonlocal answer
         answer = ours.acquire(answer.session, 5.0)
         return isinstance(answer, Acquired)
 
-    until(take)  # they are silent
+    until(take, sleep=clock.sleep)  # they are silent
     assert answer.token > held.token
     assert ours.holder(5.0).token == answer.token
     assert not theirs.try_acquire_or_renew()
@@ -604,16 +615,16 @@ def test_klease_12_kubernetes_own_controller_manager_takes_turns_with_us(server,
         "cert-dir": tmp_path,
         "leader-elect-resource-name": name,
         "leader-elect-resource-namespace": "default",
-        "leader-elect-lease-duration": "2s",
-        "leader-elect-renew-deadline": "1500ms",
+        "leader-elect-lease-duration": "5s",
+        "leader-elect-renew-deadline": "4500ms",
         "leader-elect-retry-period": "300ms",
     }
-    ours = server.election(name, 2).store("ours", now)
+    ours = server.election(name, 5).store("ours", now)
     command = [program, *(f"--{option}={value}" for option, value in options.items())]
     theirs = Program(command, tmp_path / "log", lambda: ours.holder(5.0) is not None)
     try:
         theirs_token = ours.holder(5.0).token
-        answer, end = ours.acquire(None, 5.0), now() + 3
+        answer, end = ours.acquire(None, 5.0), now() + 6
         while now() < end:
             assert isinstance(answer, Taken)
             time.sleep(0.1)
@@ -623,7 +634,7 @@ def test_klease_12_kubernetes_own_controller_manager_takes_turns_with_us(server,
         assert held.token > theirs_token
         theirs.answers = lambda: "leaderelection" in (tmp_path / "log").read_text()
         theirs.start()
-        end = now() + 4
+        end = now() + 7
         while now() < end:
             assert isinstance(ours.renew(held.session, 5.0), float)
             time.sleep(0.2)

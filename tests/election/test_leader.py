@@ -43,7 +43,7 @@ def test_elec_04_callbacks_never_run_beside_each_other(nodes, log, start):
 
     server = MemoryServer()
 
-    class Job(Recording, election=Memory("job", server, ttl=1.0)):
+    class Job(Recording, election=Memory("job", server, ttl=5.0)):
         def elected(self, who, lease):
             with lock_free(busy):
                 log.append(lease.valid())
@@ -123,7 +123,7 @@ def test_elec_10_an_observer_never_leads(nodes, leader_class, log, start):
 def test_elec_11_a_lease_ends_by_the_clock_alone(nodes, log, start):
     server = Silent()
 
-    class Job(Recording, election=Memory("job", server, ttl=0.5)):
+    class Job(Recording, election=Memory("job", server, ttl=5.0)):
         pass
 
     Job.log = log
@@ -144,7 +144,7 @@ def test_elec_26_the_first_act_of_a_term_has_the_token_of_that_term(nodes, log, 
     server = MemoryServer()
     acts = []
 
-    class Job(Recording, election=Memory("job", server, ttl=2.0)):
+    class Job(Recording, election=Memory("job", server, ttl=5.0)):
         def elected(self, who, lease):
             acts.append((lease, lease.token, lease.valid()))
 
@@ -176,7 +176,7 @@ class Silent(MemoryServer):
 @pytest.mark.parametrize("name", STORES)
 def test_elec_13_a_server_that_never_answers_ends_the_term(nodes, servers, name, log, start):
     server = servers(name)
-    election = server.election(f"silent-{time.monotonic_ns()}", max(1.0, server.least_ttl))
+    election = server.election(f"silent-{time.monotonic_ns()}", max(5.0, server.least_ttl))
     job = type("Job", (Recording,), {"log": log}, election=election)
     one = start(nodes[0], job, "one")
     assert eventually(lambda: leader_of(log) == "one")
@@ -309,7 +309,7 @@ def test_elec_16_a_restarted_process_is_a_new_candidate(nodes):
 
 
 def test_elec_17_a_leader_that_does_not_react_loses_its_term(nodes, log, start):
-    class Job(Recording, election=Memory("job", MemoryServer(), ttl=0.5), stall_limit=0.3):
+    class Job(Recording, election=Memory("job", MemoryServer(), ttl=5.0), stall_limit=0.3):
         pass
 
     Job.log = log
@@ -324,7 +324,7 @@ def test_elec_17_a_leader_that_does_not_react_loses_its_term(nodes, log, start):
 
 
 def test_elec_18_tokens_grow_from_leader_to_leader(nodes, log, start):
-    class Job(Recording, election=Memory("job", MemoryServer(), ttl=2.0)):
+    class Job(Recording, election=Memory("job", MemoryServer(), ttl=5.0)):
         pass
 
     Job.log = log
@@ -355,7 +355,7 @@ def test_elec_20_names_and_groups_have_no_token(nodes, leader_class, log, start)
 def test_elec_21_observers_see_every_leader_in_order(nodes, log, start):
     server, seen = MemoryServer(), []
 
-    class Job(Recording, election=Memory("job", server, ttl=0.5)):
+    class Job(Recording, election=Memory("job", server, ttl=5.0)):
         pass
 
     class Observer(Job, candidate=False):
@@ -395,7 +395,7 @@ def test_elec_23_a_store_that_is_down_is_no_failure(nodes, log, caplog, start):
 
     server = Down()
 
-    class Job(Recording, election=Memory("job", server, ttl=2.0)):
+    class Job(Recording, election=Memory("job", server, ttl=5.0)):
         pass
 
     Job.log = log
@@ -480,7 +480,7 @@ def test_the_wait_for_a_global_name_leaves_no_monitor_behind(nodes):
 
 
 def test_the_log_says_who_leads(nodes, log, start, caplog):
-    class Job(Recording, election=Memory("job", MemoryServer(), ttl=2.0)):
+    class Job(Recording, election=Memory("job", MemoryServer(), ttl=5.0)):
         pass
 
     Job.log = log
@@ -501,7 +501,7 @@ def test_the_log_says_who_leads(nodes, log, start, caplog):
 
 
 def test_elec_24_each_step_is_an_event(nodes, log, start):
-    class Job(Recording, election=Memory("job", MemoryServer(), ttl=2.0)):
+    class Job(Recording, election=Memory("job", MemoryServer(), ttl=5.0)):
         pass
 
     Job.log = log
@@ -520,7 +520,7 @@ def test_elec_24_each_step_is_an_event(nodes, log, start):
         "stopped",
     )
     assert began["token"] == ended["token"]
-    assert 0 < began["seconds_left"] <= 2.0
+    assert 0 < began["seconds_left"] <= 5.0
 
 
 def test_a_stopped_node_hands_over_before_it_disconnects(nodes, log, start):

@@ -87,7 +87,7 @@ def eventually(holds):
 
 
 def test_pgsql_01_an_expired_holder_is_replaced_though_the_server_was_paused(server, name):
-    one, two = stores(Postgres(name, server.url(), ttl=1.0), "one", "two")
+    one, two = stores(Postgres(name, server.url(), ttl=4.0), "one", "two")
     held = one.acquire(None, 5.0)
     taken = two.acquire(None, 5.0)
     server.pause()
@@ -139,14 +139,14 @@ def test_pgsql_03_time_zones_and_clients_clocks_do_not_matter(server, name):
 
 
 def test_pgsql_04_who_is_refused_learns_when_the_row_expires(server, name):
-    one, two = stores(Postgres(name, server.url(), ttl=1.0), "one", "two")
+    one, two = stores(Postgres(name, server.url(), ttl=4.0), "one", "two")
     held = one.acquire(None, 5.0)
     taken = two.acquire(None, 5.0)
-    assert 0.0 < taken.again <= 1.0
+    assert 0.0 < taken.again <= 4.0
     time.sleep(taken.again)
     successor = two.acquire(None, 5.0)
     assert isinstance(successor, Acquired)
-    assert successor.sent >= held.sent + 1.0
+    assert successor.sent >= held.sent + 4.0
 
 
 def test_pgsql_05_a_failover_does_not_set_the_token_back(server, standby, name):

@@ -84,7 +84,7 @@ def test_a_candidate_and_a_lookup_reach_the_only_server_that_works(store, hosts,
     how = election_at(store, f"job-{time.monotonic_ns()}", hosts)
     pid = start(nodes[0], type("Job", (Recording,), {"log": log}, election=how), "one")
     with nodes[1].attached():  # this node knows nothing about the servers yet
-        assert election.leader(how, timeout=4.5) in (None, pid)
+        assert election.leader(how, timeout=10.0) in (None, pid)
         eventually(lambda: election.leader(how) == pid, 30.0)
     eventually(lambda: not nodes[0].problems.current(), 30.0)
 

@@ -4,6 +4,7 @@ import secrets
 import threading
 import time
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -17,8 +18,9 @@ now = SystemClock.boottime
 TIMEOUT = 5.0  # seconds of one request
 SPARE_TIME = 20.0  # seconds that a busy machine may add to a wait
 RACERS, RACES = 4, 10
-# For a test in which no term may end by itself, even on a busy machine.
-lasting = pytest.mark.parametrize("ttl", [5.0])
+STEP = 0.05  # seconds between two checks of a wait
+LASTING_TTL = 5.0  # seconds of a term that must not end by itself, even on a busy machine
+lasting = pytest.mark.parametrize("ttl", [LASTING_TTL])
 
 
 class StoreServer(ABC):
@@ -67,7 +69,16 @@ def wait_until_held(store: Store[Any], seconds: float, session: Any = None) -> A
             return answer
         assert now() < until + 1.0, f"nobody was elected within {seconds + SPARE_TIME} s"
         session = answer.session
-        time.sleep(min(0.05, answer.again))
+        time.sleep(min(STEP, answer.again))
+
+
+def happens_within(seconds: float, has_happened: Callable[[], bool]) -> bool:
+    """Wait for a condition. The time is counted in steps, so that a stall costs only one."""
+    for _ in range(round(seconds / STEP)):
+        if has_happened():
+            return True
+        time.sleep(STEP)
+    return has_happened()
 
 
 def token_of(held: Acquired[Any] | Holder | None) -> int:
@@ -138,6 +149,7 @@ class ElectionSuite:
         two.release(successor.session, TIMEOUT)
         assert two.holder(TIMEOUT) is None
 
+    @lasting
     def test_a_silent_holder_is_replaced_after_its_ttl(
         self, election: StoreElection, one: Store[Any], two: Store[Any], expiry: float
     ) -> None:
@@ -149,18 +161,18 @@ class ElectionSuite:
         one.release(held.session, TIMEOUT)
         assert isinstance(two.renew(successor.session, TIMEOUT), float), "a late release took it"
 
-    @pytest.mark.parametrize("ttl", [2.0])
+    @lasting
     def test_a_renewed_key_is_kept(
-        self, election: StoreElection, one: Store[Any], two: Store[Any]
+        self, election: StoreElection, one: Store[Any], two: Store[Any], expiry: float
     ) -> None:
         held = wait_until_held(one, 0.0)
-        until, session = now() + 2.5 * election.seconds, None
+        until, session = now() + expiry + election.seconds / 2, None
         while now() < until:
             assert isinstance(one.renew(held.session, TIMEOUT), float)
             answer = two.acquire(session, TIMEOUT)
             assert isinstance(answer, Taken)
             session = answer.session
-            time.sleep(election.seconds / 5)
+            time.sleep(election.seconds / 10)
         assert token_of(one.holder(TIMEOUT)) == held.token
 
     def test_a_key_deleted_by_hand_is_lost_at_the_next_renewal(
@@ -176,6 +188,7 @@ class ElectionSuite:
         assert isinstance(one.renew(held.session, TIMEOUT), Lost)
         assert token_of(wait_until_held(two, expiry)) > token_of(held)
 
+    @lasting
     def test_a_repeated_request_does_no_harm(
         self, election: StoreElection, one: Store[Any], expiry: float
     ) -> None:
@@ -214,13 +227,11 @@ class ElectionSuite:
             pytest.skip("this store cannot notify anybody")
         held = wait_until_held(one, 0.0)
         with ThreadPoolExecutor(1) as thread:
-            seen = thread.submit(lambda: (watch.wait(10.0), now()))
-            time.sleep(0.3)  # no event says that it waits; an earlier release is seen as well
+            seen = thread.submit(watch.wait, SPARE_TIME)
+            happens_within(0.5, seen.done)  # no event says that it waits
             one.release(held.session, TIMEOUT)
-            released = now()
-            has_changed, at = seen.result()
-        assert has_changed is True
-        assert at - released < 1.0
+            assert happens_within(1.0, seen.done)
+        assert seen.result() is True
 
     def test_tokens_grow_over_a_crash_of_the_server(
         self, server: StoreServer, one: Store[Any], two: Store[Any], expiry: float
@@ -237,12 +248,14 @@ class ElectionSuite:
     def test_a_server_that_never_answers_costs_one_deadline(
         self, server: StoreServer, one: Store[Any]
     ) -> None:
-        held = wait_until_held(one, 0.0)
+        held, failed = wait_until_held(one, 0.0), threading.Event()
         server.pause()
         try:
-            before = now()
-            with pytest.raises(StoreError):
-                one.renew(held.session, 0.5)
-            assert now() - before < 2.0
+            with ThreadPoolExecutor(1) as thread:
+                in_time = thread.submit(happens_within, 2.0, failed.is_set)
+                with pytest.raises(StoreError):
+                    one.renew(held.session, 0.5)
+                failed.set()
+            assert in_time.result()
         finally:
             server.resume()
