@@ -15,6 +15,7 @@ from otpy import (
     supervisor,
 )
 from otpy.testing import eventually
+from tests.time_limits import within
 
 
 class Trapping(GenServer):
@@ -71,8 +72,6 @@ def test_the_tree_lives_on_when_a_supervisor_of_named_children_is_killed(node, c
 def test_a_child_whose_name_a_living_process_has_fails_at_once(node):
     holder = gen_server.start_link(Trapping, 0, name="taken")
     boss = dynamic_supervisor.start_link()
-    begun = node.clock.now()
-    with pytest.raises(Exception, match="already started") as taken:
+    with within(0.9), pytest.raises(Exception, match="already started") as taken:
         dynamic_supervisor.start_child(boss, child(Trapping, "taken"))
     assert taken.value.pid == holder
-    assert node.clock.now() - begun < 0.9

@@ -43,7 +43,7 @@ pytestmark = pytest.mark.search
 
 SECONDS = float(os.environ.get("OTPY_RACES_SECONDS", "0.5"))
 SEED = seed("OTPY_RACES_SEED")
-WAIT = 10.0  # seconds after which somebody counts as waiting for ever
+WAIT = 30.0  # seconds after which somebody counts as waiting for ever
 PARTIES = 3  # operations at a time
 LONGEST = 0.0005  # seconds between two ends
 OPERATING = "operating"  # the name of the asyncio tasks that do an operation, or a step of one

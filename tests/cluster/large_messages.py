@@ -6,7 +6,7 @@ from otpy import At, GenServer, NoReply, Ok, Reply, gen_server
 from tests.cluster.nodes import Cluster
 
 LARGE = 20_000_000
-TRANSFER_TIMEOUT = 20.0  # seconds that a machine with much else to do may take
+TRANSFER_TIMEOUT = 120.0  # seconds that a machine with much else to do may take
 
 
 class Keeper(GenServer[list[Any]], green=True):

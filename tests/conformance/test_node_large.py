@@ -24,7 +24,7 @@ def test_node_15_a_large_message_does_not_delay_small_ones(cluster: Cluster) -> 
                 gen_server.call(large, b"L" * LARGE, timeout=TRANSFER_TIMEOUT)
             process.send(done, "done")
 
-        process.spawn(body)
+        process.spawn_link(body)
         waits: list[float] = []
         while process.info(done, "message_queue_len") == {"message_queue_len": 0}:
             began = time.monotonic()

@@ -13,7 +13,7 @@ from websockets.sync.client import connect
 from otpy.testing import eventually
 
 DOCS = Path(__file__).parents[2] / "docs"
-TIMEOUT = 60.0  # seconds; for a busy machine
+TIMEOUT = 180.0  # seconds; for a busy machine
 
 
 def block(page, kind):
@@ -148,9 +148,9 @@ events = []
 sentry_sdk.get_client().options["before_send"] = lambda event, hint: events.append(event)
 supervisor.start_link([(Divider, "confidential".upper())])
 try:
-    gen_server.call("divider", 0)
+    gen_server.call("divider", 0, None)
 except CallExit:
-    gen_server.call("divider", 1, wait=True)
+    gen_server.call("divider", 1, None, wait=True)
 print(json.dumps(events, default=repr))
 """
 

@@ -470,5 +470,5 @@ def elected(name: str) -> int:
 
 def leader(kind: str, name: str, where: str) -> str | None:
     """The node of the leader, as the store names it."""
-    pid = election.leader(chosen(kind, name, where))
+    pid = election.leader(chosen(kind, name, where), timeout=TIMEOUT)
     return None if pid is None else pid.node

@@ -44,7 +44,7 @@ number, received = 0, []
 while len(received) < HANDLERS:
     number += 1
     assert gen_server.call(echo, number) == number
-    if number % 20 == 0:
+    if number % 20 == 0 or handled == HANDLERS:
         try:
             received.append(process.receive(int, timeout=0.0002))
         except ReceiveTimeout:
