@@ -80,12 +80,13 @@ def exit_later(*args, exit=process.exit):
 process.exit = exit_later  # the node's stop finds the tree that the main thread has killed
 children = [(Worker, "before"), (Busy, "it")]
 """
+SLOW_EXIT = "import atexit, time; atexit.register(time.sleep, 600)"  # the last line stays the last
 IN_TERMINAL = "import os, sys; os.login_tty(0); os.execv(sys.executable, sys.argv[1:])"
 RUN = "otpy run printing:children --shutdown 60"
 
 
 def test_a_holder_that_hangs_leaves_time_to_record_and_each_loss_is_named(run, tmp_path):
-    (tmp_path / "losing.py").write_text(LOSING)
+    (tmp_path / "losing.py").write_text(LOSING + SLOW_EXIT)
     program = run("losing:children", "--shutdown", "8")  # with the longest reserve
     program.until("reports", "exports", " runs losing:")
     assert program.end(signal.SIGTERM) == 4

@@ -324,7 +324,11 @@ class Guardian:
         elif self.has_hung_up and not self.stopping:
             self._stop(signal.SIGHUP)
         for member in running:
-            if member.deadline <= time.monotonic():
+            if member.deadline > time.monotonic():
+                continue
+            if member.reported_code == LATE:  # it exits, and its last line has named what is lost
+                member.end(LATE)
+            else:
                 where = places(self._stacks(member))
                 member.end(LATE)
                 member.last = (
