@@ -109,7 +109,7 @@ class Connection:
         self.backoff = Backoff()
         self.dialed = False  # true from the first attempt on
         self.retrying = False  # true while the next attempt is scheduled
-        self.complained = False  # true if a failure has been logged since the last session
+        self.complaints: set[str] = set()  # the kinds of failures logged since the last session
         self.listed = False  # true if the discovery had the node when the last session began
         self.mentioned_until = 0.0  # the end of the time for which ``mention`` has it dialed
 
@@ -386,7 +386,7 @@ class Connection:
         mesh, link = self.mesh, self.link
         assert link is not None
         self.backoff.reset()
-        self.complained = False
+        self.complaints.clear()
         self.listed = mesh.discovery.get(self.name) is not None
         mesh.turned_away.pop(self.name, None)
         level = logging.DEBUG if self.inspects else logging.INFO
@@ -454,8 +454,8 @@ class Connection:
         self.in_id = self.in_creation = None
 
     def _complain(self, why: str) -> None:
-        """Log the first failure since the last session, and notify the callers."""
-        if not self.complained:
-            self.complained = True
+        """Log the first failure of each kind since the last session, and notify the callers."""
+        if (kind := why.partition(":")[0]) not in self.complaints:
+            self.complaints.add(kind)
             LOG.warning("%s -> %s at %s: %s", self.node.name, self.name, self.address, why)
         self._notify(False)

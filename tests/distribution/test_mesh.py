@@ -11,16 +11,18 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, ClassVar
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 
 from otpy.distribution._machines.dialing import Entry
 from otpy.distribution._machines.session import PROTOCOL
+from otpy.distribution.connection import Connection
 from otpy.distribution.directory import Directory
 from otpy.distribution.start import MeshOptions, open_mesh
 from otpy.distribution.transport import Timings
-from otpy.distribution.zeromq import ZeroLink
+from otpy.distribution.zeromq import BUSY, SHUT_OUT, ZeroLink
 from otpy.terms.errors import AddressInUse, NodeNameTaken, NotSendable
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import DownSignal, ExitSignal, Signal, SpawnedSignal
@@ -215,6 +217,13 @@ def test_a_wrong_cookie_is_refused_and_said_once(
         assert not a.router.connect(B, 0.3)
     assert sum("wrong cookie?" in record.message for record in caplog.records) == 2
     assert a.log == b.log == []
+
+
+def test_a_late_handshake_does_not_hide_a_wrong_cookie(caplog: pytest.LogCaptureFixture) -> None:
+    connection = Mock(complaints=set())
+    for why in (BUSY.format(3), SHUT_OUT) * 2:
+        Connection._complain(connection, why)
+    assert ["wrong cookie?" in text for text in caplog.messages] == [False, True]
 
 
 def test_a_node_told_a_senseless_address_goes_on(join: Join) -> None:
