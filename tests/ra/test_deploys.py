@@ -315,6 +315,8 @@ def test_a_constant_in_the_state_stops_no_member_in_an_upgrade_from_the_last_rel
     def compare_under(leader):
         def rounds():
             programs.lead(leader)
+            # After a stall in one digest the leader would wait for a lull, which never comes here.
+            programs.ask(leader, f"setattr({applier}.checks, 'digest_cost', 0.0)")
             return programs.ask(leader, f"{applier}.checks.round")
 
         before = rounds()
