@@ -29,6 +29,7 @@ SETTINGS = {
     "max_connections": "120",  # a benchmark has 100 workers
     "wal_writer_delay": "10s",  # a crash then loses what nobody has waited for
 }
+DEFAULTS = {"listen_addresses": "127.0.0.1"}  # the settings for measurements
 
 
 def run(program, *args):
@@ -131,9 +132,9 @@ class Server(Program):
     least_ttl = 1.0
     silent = 1.0
 
-    def __init__(self, directory=None, source=None):
+    def __init__(self, directory=None, source=None, settings=SETTINGS):
         super().__init__()
-        self.data = self.directory / "data"
+        self.data, self.settings = self.directory / "data", settings
         if source is None:
             subprocess.run(["cp", "-a", empty_data(), self.data], check=True)
         else:
@@ -141,7 +142,7 @@ class Server(Program):
         self.start()
 
     def command(self):
-        settings = {**SETTINGS, "port": self.port, "unix_socket_directories": self.directory}
+        settings = {**self.settings, "port": self.port, "unix_socket_directories": self.directory}
         options = [part for name, value in settings.items() for part in ("-c", f"{name}={value}")]
         return [Path(INITDB).parent / "postgres", "-D", self.data, *options]
 

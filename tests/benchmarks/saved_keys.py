@@ -1,0 +1,58 @@
+"""Rows about keys that are saved before each reply, in a PostgreSQL with its default settings."""
+
+from contextlib import closing
+from functools import partial
+from importlib import import_module
+
+from tests.benchmarks.plan import Plan, alternate
+from tests.benchmarks.table import Figure, Reach, figures, judge
+from tests.benchmarks.worker import worker
+
+LOCKING, SINGLE = "SELECT FOR UPDATE, UPDATE", "one caller"
+KINDS = ("green", "async", "thread")  # of the keys and of their callers
+
+
+def _seconds(plan: Plan) -> float:
+    """Return the length of a round."""
+    return min(4.0, 10 * plan.share)
+
+
+def slow_saves(plan: Plan) -> list[Figure]:
+    """One key with 70 callers, where a trigger makes each save take 20 ms."""
+    postgres, made = import_module("tests.election.servers.postgres"), []
+    if postgres.MISSING:
+        return [Figure("slow saves", "otpy", "op", skipped=postgres.MISSING)]
+    with (
+        closing(postgres.Server(settings=postgres.DEFAULTS)) as server,
+        worker("saved_keys_ends:Keys", server.url()) as node,
+    ):
+        node.do("slow_down")
+        for row, kind in (("slow saves, store", "green"), ("slow saves, callbacks", "callbacks")):
+            measure = partial(node.do, "count", kind, 1, _seconds(plan))
+            candidates = {"otpy, 70 callers": partial(measure, 70), SINGLE: partial(measure, 1)}
+            found = figures(row, "op", alternate(candidates, plan.rounds))
+            judge(found, "otpy, 70 callers", Reach(">= 20 x its rate", 1 / 20, SINGLE))
+            made += found
+    return made
+
+
+def store(plan: Plan) -> list[Figure]:
+    """64 callers count up, through running keys or with a transaction for each request."""
+    postgres, made = import_module("tests.election.servers.postgres"), []
+    if postgres.MISSING:
+        return [Figure("store", "otpy", "op", skipped=postgres.MISSING)]
+    with (
+        closing(postgres.Server(settings=postgres.DEFAULTS)) as server,
+        worker("saved_keys_ends:Keys", server.url()) as node,
+        worker("saved_keys_ends:Rows", server.url()) as peer,
+    ):
+        many = min(1000, plan.crowd)
+        for row, keys, factor in (("store, one key", 1, 3), (f"store, {many:,} keys", many, 1)):
+            load = keys, _seconds(plan), 64
+            ours = {f"otpy {kind}": partial(node.do, "count", kind, *load) for kind in KINDS}
+            candidates = ours | {LOCKING: partial(peer.do, "count", *load)}
+            found = figures(row, "op", alternate(candidates, plan.rounds))
+            for name in ours:
+                judge(found, name, Reach(f">= {factor} x the rate of SQL", 1 / factor, LOCKING))
+            made += found
+    return made
