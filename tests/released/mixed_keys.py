@@ -2,6 +2,7 @@
 
 import json
 import sqlite3
+import threading
 import time
 from collections import defaultdict
 from contextlib import closing
@@ -13,6 +14,7 @@ from otpy.testing import eventually
 
 TIMEOUT = 30.0  # seconds
 DATABASE: list[str] = []
+OUTAGE = threading.Event()
 # The keys that JSON cannot express, under the names by which tests ask for them.
 ODD_KEYS = {"bytes": b"\xff", "uuid": UUID(int=7), "tuple": ("ann", (1, None))}
 BUSY_KEYS = ["ann", 7, None, *ODD_KEYS]
@@ -48,10 +50,14 @@ class Saved(Moving):
     """The same, saved as the manual shows."""
 
     def load_state(self, key):
+        if OUTAGE.is_set():
+            raise ConnectionError("the database is down")
         row = execute("SELECT items, version FROM lists WHERE key = ?", repr(key))
         return None if row is None else (json.loads(row[0]), row[1])
 
     def save_state(self, key, items, version):
+        if OUTAGE.is_set():
+            raise ConnectionError("the database is down")
         statement = """
             INSERT INTO lists VALUES (?, ?, ?)
             ON CONFLICT (key) DO UPDATE SET items = excluded.items, version = excluded.version
@@ -67,8 +73,16 @@ def horde_in(folder, **options):
     return horde.child_spec(name="lists", **options)
 
 
-def open_horde(folder):
-    supervisor.start_link([horde_in(folder, takeover_after=0.5)], name="tree")
+def open_horde(folder, options=None):
+    supervisor.start_link([horde_in(folder, takeover_after=0.5, **options or {})], name="tree")
+
+
+def begin_outage():
+    OUTAGE.set()
+
+
+def end_outage():
+    OUTAGE.clear()
 
 
 def close_horde():
@@ -98,6 +112,17 @@ def stop(kind, key):
 def saved(key):
     """The items and the version that the database has."""
     return Saved().load_state(child("Saved", key)[1])
+
+
+def has_saved(items):
+    """Wait until the database has these items for the busy keys, without a request to them."""
+    eventually(lambda: all(row and row[0] == items for row in map(saved, BUSY_KEYS)), TIMEOUT)
+
+
+def has_stored():
+    """Wait until the horde's own store has the busy keys."""
+    keys = {child("Moving", key) for key in BUSY_KEYS}
+    eventually(lambda: {*horde.stored_keys("lists", Moving)} == keys, TIMEOUT)
 
 
 def use_keys(item):

@@ -45,3 +45,48 @@ def test_the_other_version_starts_stops_inherits_and_takes_over_keys(start_membe
     assert answers(a, "append", "fifth", kinds=["Saved"]) == {5}
     assert a.ask("mixed_keys:saved", "ann") == [["first", "second", "third", "fourth", "fifth"], 5]
     a.kill()
+
+
+def hand_over(giver, taker, options):
+    """Move all keys to a node that starts its horde with these options."""
+    taker.ask("mixed_keys:open_horde", str(taker.folder), options)
+    ask_all([giver, taker], "mixed_keys:has_members", 2)
+    giver.ask("mixed_keys:close_horde")
+
+
+@pytest.fixture
+def old_and_new(start_members):
+    both = start_members()({"imports": "mixed_keys"}, a=LATEST, b="current")
+    ask_all(both, "sees", [one.name for one in both])
+    yield both
+    for member in both:
+        member.kill()
+
+
+def test_unsaved_changes_travel_in_both_directions_while_the_database_is_down(old_and_new):
+    (old, new), options, items = old_and_new, {"save_interval": 0.05}, ["first"]
+    old.ask("mixed_keys:open_horde", str(old.folder), options)
+    answers(old, "append", "first", kinds=["Saved"])
+    old.ask("mixed_keys:has_saved", items)
+    for giver, taker in ((old, new), (new, old)):
+        ask_all(old_and_new, "mixed_keys:begin_outage")
+        items += ["before the move", "after it"]
+        answers(giver, "append", items[-2], kinds=["Saved"])
+        hand_over(giver, taker, options)
+        assert answers(giver, "append", items[-1], kinds=["Saved"]) == {len(items)}
+        ask_all(old_and_new, "mixed_keys:end_outage")
+        taker.ask("mixed_keys:has_saved", items)
+
+
+def test_a_deploy_that_adds_a_store_keeps_the_states_and_stores_them(old_and_new):
+    old, new = old_and_new
+    options = {"store": f"sqlite:///{new.folder}/store.db"}
+    old.ask("mixed_keys:open_horde", str(old.folder))
+    assert answers(new, "append", "first") == {1}
+    hand_over(old, new, options)
+    new.ask("mixed_keys:has_stored")
+
+    new.ask("mixed_keys:close_horde")
+    new.ask("mixed_keys:open_horde", str(new.folder), options)
+    assert answers(old, "append", "second") == {2}
+    assert old.complaints() == new.complaints() == ""
