@@ -14,8 +14,8 @@ STREAMING = "SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'"
 class PostgresStore(DrillStore):
     """A server of its own; ``server.sql`` reaches the one that takes writes. Call ``close``."""
 
-    def __init__(self):
-        self.server = postgres.Server()
+    def __init__(self, **options):
+        self.server = postgres.Server(**options)
 
     def address(self):
         return "127.0.0.1", self.server.port

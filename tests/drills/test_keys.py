@@ -4,7 +4,6 @@ The long form has 1,000 keys and 50 clients that never pause.
 """
 
 import time
-from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -12,8 +11,8 @@ import pytest
 
 from otpy import NotHandled
 from otpy.testing import eventually
+from tests.drills.key_databases import DATABASES, database
 from tests.drills.key_shop.store import TABLE
-from tests.election.servers.postgres import MISSING
 
 RELEASES = [Path(__file__).parent / "key_shop" / f"release_{number}" for number in (1, 2)]
 PATIENT = 120.0  # seconds; for a busy machine
@@ -29,32 +28,44 @@ class Form:
     kills: str  # the hosts
 
 
-@pytest.fixture(
-    params=[
-        pytest.param(Form(60, 9, 0.05, 0.0, 1.0, "a"), id="short"),
-        pytest.param(Form(1000, 50, 0.0, 30.0, 5.0, "abc"), id="long", marks=pytest.mark.long),
+SHORT, LONG = Form(60, 9, 0.05, 0.0, 1.0, "a"), Form(1000, 50, 0.0, 30.0, 5.0, "abc")
+
+
+def in_each_store(usual):
+    """Run a drill with its usual way of saving, and on request also with each ``store=``."""
+    cases = [
+        pytest.param(
+            form,
+            saving,
+            id=f"{size}-{saving}",
+            marks=() if (form, saving) == (SHORT, usual) else pytest.mark.long,
+        )
+        for size, form in (("short", SHORT), ("long", LONG))
+        for saving in (usual, *DATABASES)
     ]
-)
-def form(request):
-    return request.param
+    return pytest.mark.parametrize(("form", "saving"), cases, indirect=["saving"])
 
 
 @pytest.fixture
-def store():
-    if MISSING is not None:
-        pytest.skip(str(MISSING))
-    from tests.drills.postgres import PostgresStore
+def saving(request, tmp_path):
+    """The drill's store, and the variables that tell the shop how to save."""
+    if request.param == "unsaved":
+        yield None, {}
+    elif request.param == "callbacks":
+        with database("postgres", tmp_path) as (store, url):
+            store.server.sql(TABLE)
+            yield store, {"URL": url}
+    else:
+        with database(request.param, tmp_path) as (store, url):
+            yield store, {"STORE": url}
 
-    with closing(PostgresStore()) as made:
-        made.server.sql(TABLE)
-        yield made
 
-
-def open_shop(drill, form, store=None):
+def open_shop(drill, form, saving, is_orderly=False):
     """Start the shop and its clients; return when every key has a process."""
-    env = {"KEYS": form.keys, "TAKEOVER": form.takeover_after}
-    if store is not None:
-        env["URL"] = "postgresql://postgres@{store}/postgres"
+    store, variables = saving
+    env = {"KEYS": form.keys, "TAKEOVER": form.takeover_after, **variables}
+    if is_orderly:  # a kill may lose a cast
+        env["CASTS"] = "yes"
     d = drill(
         "key_shop:children", releases=RELEASES, env=env, store=store, min_nodes=3, new_names=True
     )
@@ -63,7 +74,7 @@ def open_shop(drill, form, store=None):
         form.clients,
         interval=form.interval,
         timeout=PATIENT,
-        refusals=[NotHandled] if store is not None else [],
+        refusals=[] if is_orderly else [NotHandled],
     )
     clients.wait(form.keys, PATIENT)
     return d, clients
@@ -76,8 +87,9 @@ def count(d, clients):
     return tally
 
 
-def test_a_deploy_to_changed_classes_and_back_loses_nothing_and_fails_no_call(drill, form):
-    d, clients = open_shop(drill, form)
+@in_each_store("unsaved")
+def test_a_deploy_to_changed_classes_and_back_loses_nothing_and_fails_no_call(drill, form, saving):
+    d, clients = open_shop(drill, form, saving, is_orderly=True)
     d.deploy(2)
     d.settle()
     d.roll_back()
@@ -86,8 +98,9 @@ def test_a_deploy_to_changed_classes_and_back_loses_nothing_and_fails_no_call(dr
     assert not [one for one in d.notices() if "the horde carts" in one.text]
 
 
-def test_every_node_and_child_outlasts_an_outage_of_the_database(drill, form, store):
-    d, clients = open_shop(drill, form, store)
+@in_each_store("callbacks")
+def test_every_node_and_child_outlasts_an_outage_of_the_database(drill, form, saving):
+    d, clients = open_shop(drill, form, saving)
 
     def outage():
         eventually(lambda: any("the store fails" in one.text for one in d.notices()), PATIENT)
@@ -99,8 +112,9 @@ def test_every_node_and_child_outlasts_an_outage_of_the_database(drill, form, st
     count(d, clients).check(named="the store fails")
 
 
-def test_a_kill_loses_nothing_that_was_saved(drill, form, store):
-    d, clients = open_shop(drill, form, store)
+@in_each_store("callbacks")
+def test_a_kill_loses_nothing_that_was_saved(drill, form, saving):
+    d, clients = open_shop(drill, form, saving)
     for host in form.kills:
         d.kill(host, lambda: clients.wait(form.keys, PATIENT))
         d.settle()

@@ -1,4 +1,7 @@
-"""What both releases of the shop share: its tree, and saving to the PostgreSQL at ``URL``."""
+"""What both releases of the shop share: its tree, and the two ways to save a cart.
+
+Callbacks save to the PostgreSQL at ``URL``. ``STORE`` is the horde's ``store``.
+"""
 
 import os
 import threading
@@ -14,11 +17,16 @@ SAVE = """
 
 
 def children():
-    return [horde.child_spec(name="carts", takeover_after=float(os.environ["TAKEOVER"]))]
+    store, takeover = os.environ.get("STORE"), float(os.environ["TAKEOVER"])
+    return [horde.child_spec(name="carts", store=store, takeover_after=takeover)]
 
 
-def saves():
+def has_callbacks():
     return "URL" in os.environ
+
+
+def casts():
+    return "CASTS" in os.environ
 
 
 def running():

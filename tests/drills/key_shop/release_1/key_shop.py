@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from otpy import GenServer, MaybeHandled, Ok, Reply, horde
-from tests.drills.key_shop.store import KEYS, Saved, children, saves
+from tests.drills.key_shop.store import KEYS, Saved, casts, children, has_callbacks
 
 __all__ = ["children"]
 
@@ -41,8 +41,8 @@ class SavedCart(Saved, Cart):
 def request(number):
     """Add a number to a cart. Every third one goes by a cast, which the next call must see."""
     user = number % KEYS
-    cart = (SavedCart if saves() else Cart, user)
-    if number % 3 or saves():  # a kill may lose a cast
+    cart = (SavedCart if has_callbacks() else Cart, user)
+    if number % 3 or not casts():
         try:
             assert horde.call("carts", cart, Add(number, 1), 90.0) == user
         except MaybeHandled as error:  # the test has not loaded the class of the request
@@ -53,5 +53,5 @@ def request(number):
 
 
 def numbers():
-    cls = SavedCart if saves() else Cart
+    cls = SavedCart if has_callbacks() else Cart
     return [number for user in range(KEYS) for number in horde.call("carts", (cls, user), None)]
