@@ -73,6 +73,7 @@ def add(cls, keys):
 
 
 def obey():
+    print(os.getpid(), flush=True)
     for name, *numbers in map(str.split, sys.stdin):
         cls, (keys, callers) = globals()[name], map(int, numbers)
         shares = [range(first, keys, callers) for first in range(callers)]

@@ -41,7 +41,7 @@ def stored(server, kind):
 
 @contextmanager
 def running(server, kind, folder, interval=0):
-    """Run ``many_keys.py``, with its warnings and errors in the file "log"."""
+    """Run ``many_keys.py``, with its warnings in the file "log"; give it and its node's pid."""
     store = server.url() if table_of(kind) == "otpy_keys" else ""
     env = os.environ | {"URL": server.url(), "STORE": store, "INTERVAL": str(interval)}
     env |= {"OTPY_DIRECTORY": str(folder / "nodes"), "OTPY_LOG_LEVEL": "warning"}
@@ -52,7 +52,7 @@ def running(server, kind, folder, interval=0):
         subprocess.Popen(command, env=env, stderr=log, **pipes) as program,
     ):
         try:
-            yield program
+            yield program, answer(program)
         finally:
             program.kill()
             print((folder / "log").read_text()[-4000:], file=sys.stderr)
@@ -62,17 +62,17 @@ def change(program, kind, keys, callers=50):
     print(kind, keys, callers, file=program.stdin, flush=True)
 
 
-def total(program):
+def answer(program):
     return int(program.stdout.readline())
 
 
 @pytest.mark.parametrize("kind", ["Threaded", *KINDS])
 def test_the_last_node_saves_ten_thousand_changed_keys_when_it_stops(server, tmp_path, kind):
     keys, log = 10_000, tmp_path / "log"
-    with running(server, kind, tmp_path, interval=3600) as program:
+    with running(server, kind, tmp_path, interval=3600) as (program, _):
         change(program, kind, keys)
         program.stdin.close()
-        assert total(program) == keys
+        assert answer(program) == keys
         assert not stored(server, kind)
         logged, began = log.read_text(), time.monotonic()
         program.terminate()
@@ -111,20 +111,20 @@ def connections_to(server):
 def test_threads_and_connections_do_not_grow_with_the_keys_that_wait(server, tmp_path, kind, stall):
     """Half of the keys wait for a save, and the others for their first load."""
     expected, most_threads = 0, []
-    with running(server, kind, tmp_path) as program:
+    with running(server, kind, tmp_path) as (program, pid):
         for keys in (200, 2000):
             change(program, kind, keys // 2)
-            total(program)
+            answer(program)
             threads = connections = 0
             with stall(server, kind) as own:
                 change(program, kind, keys, callers=keys)
                 until = time.monotonic() + STALL
                 while time.monotonic() < until:
-                    threads = max(threads, len(os.listdir(f"/proc/{program.pid}/task")))
+                    threads = max(threads, len(os.listdir(f"/proc/{pid}/task")))
                     connections = max(connections, connections_to(server) - own)
                     time.sleep(0.1)
             expected += keys + keys // 2
-            assert total(program) == sum(stored(server, kind)) == expected
+            assert answer(program) == sum(stored(server, kind)) == expected
             print(
                 f"{kind}, {stall.__name__}, {keys} keys: {threads} threads, {connections} "
                 f"connections, all answered {time.monotonic() - until:.1f} s after the stall"
