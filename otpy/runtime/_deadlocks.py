@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 LOG = logger("otpy.supervisor")
 FIRST_PAUSE = 0.005  # seconds from the start of a shutdown until the first search
 PAUSE_SHARE = 0.2  # later pauses are this share of the time since the latest shutdown began
+PAUSE_PER_CHILD = 0.0002  # seconds, because each search visits all children that are stopping
 LAST_SEARCH = 86_400.0  # seconds after it; endless timers would hide that a simulation is stuck
 Waiter = tuple[Process, From | None]  # with the call in which it waits, if it is one
 
@@ -74,7 +75,10 @@ class Deadlocks:
         if child in self.node.procs:
             self._stoppers[child] = stopper
             self._latest = self.node.clock.now()
-            self._search_by(self._latest + FIRST_PAUSE)
+            self._search_by(self._latest + self._least_pause())
+
+    def _least_pause(self) -> float:
+        return max(FIRST_PAUSE, PAUSE_PER_CHILD * len(self._stoppers))
 
     def _search_by(self, when: float) -> None:
         if self._timer is not None:
@@ -89,7 +93,7 @@ class Deadlocks:
         self._timer = None
         self._stoppers = {child: by for child, by in self._stoppers.items() if child in procs}
         if self._stoppers and now - self._latest < LAST_SEARCH:
-            self._search_by(now + max(FIRST_PAUSE, PAUSE_SHARE * (now - self._latest)))
+            self._search_by(now + max(self._least_pause(), PAUSE_SHARE * (now - self._latest)))
         for pid in dict.fromkeys(self._stoppers.values()):
             if (stopper := procs.get(pid)) is not None and stopper.waiting >= ANY:
                 self._end_circles(stopper, None)
