@@ -18,7 +18,8 @@ A key with a saved state repeats its last save, and its time does not run while 
 its queue. If the store fails or stands still, the unsaved changes go to another node instead.
 
 Only ``AT_ONCE`` children move at a time, so that the first ones are done early and keep their state
-if the node runs out of time. Slow ones do not count, and get more collectors.
+if the node runs out of time. Slow ones do not count, and get more collectors. On the last node, the
+keys that wait for a working store do count, because more of them would only slow it down.
 """
 
 from collections import deque
@@ -112,6 +113,7 @@ class Moves:
         self.over: list[Move] = []
         self.spent: list[Pid] = []
         self.armed = False
+        self.queued = 0  # the slow children that count for ``AT_ONCE``
         self.until = FOREVER  # when children are killed, because the program stops
 
     def add(self, tenure: Tenure, why: Why) -> None:
@@ -182,7 +184,7 @@ class Moves:
         """Begin the next moves, and arm the timer for ``check``."""
         if not self.all:
             return
-        now, room = self.node.clock.now(), AT_ONCE
+        now, room = self.node.clock.now(), max(0, AT_ONCE - self.queued)
         for began in reversed(self.begun.values()):
             if now - began >= SLOW or not room:
                 break
@@ -207,6 +209,8 @@ class Moves:
         """Kill the children whose time is over, and send the hand-offs of slow ones ahead."""
         self.armed = False
         now, collecting = self.node.clock.now(), 0
+        slow = () if has_successor else (x for x, at in self.begun.items() if now - at >= SLOW)
+        self.queued = sum(_is_queued(move, now) for move in slow)
         for move in self.begun:
             tenure, waited = move.tenure, now - move.since
             limit = tenure.spec.shutdown_timeout
@@ -331,6 +335,14 @@ class Moves:
         for _ in range(number):
             pid, ref = process.spawn_monitor(_collect, self.suspended)
             self.collectors[ref] = pid
+
+
+def _is_queued(move: Move, now: float) -> bool:
+    """Return whether a key waits for its turn at a store that saves other keys."""
+    saving = move.tenure.saving
+    if saving is None or saving.pause or move.has_finished:
+        return False
+    return now - (move.since if saving.since is None else saving.queue.saved_at) < SLOW_SAVE
 
 
 def _has_ended_by_itself(move: Move, reason: Any) -> bool:
