@@ -4,6 +4,7 @@ The main thread imports the module, and then only waits for events, so a signal 
 The tree is started by a process with a thread of its own, which also notices its end.
 """
 
+import gc
 import logging
 import os
 import queue
@@ -20,6 +21,7 @@ from otpy.cluster.options import NodeOptions
 from otpy.cluster.ready import join_cluster
 from otpy.cluster.start import local_node, open_node
 from otpy.distribution.directory import NoDirectory
+from otpy.distribution.inbox import NO_FULL_COLLECTION
 from otpy.runtime._terminal import stop_on_hangup
 from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.node import Node
@@ -290,6 +292,7 @@ class Program:
             return 0
         if drain and self.up:
             self._drain(node)
+        gc.set_threshold(*gc.get_threshold()[:2], NO_FULL_COLLECTION)  # it would delay last saves
         node.deadline.begin(seconds)
         until = time.monotonic() + seconds
         done = threading.Event()
