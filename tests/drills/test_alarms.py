@@ -27,7 +27,7 @@ class Form:
     takeover_after: float
 
 
-SHORT, LONG = Form(60, 1.0, 2.0, 1.0), Form(10_000, 25.0, 16.0, 5.0)
+SHORT, LONG = Form(60, 1.0, 2.0, 1.0), Form(10_000, 60.0, 16.0, 5.0)
 
 
 def wait_for(timestamp):
