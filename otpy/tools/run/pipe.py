@@ -21,6 +21,9 @@ REPORTED = (*STOPS, signal.SIGQUIT, signal.SIGUSR1)  # signals that the program 
 # that, even while the interpreter is locked. macOS has no real-time signals.
 STACKS: int = getattr(signal, "SIGRTMAX", signal.SIGXCPU)
 PR_SET_PDEATHSIG = 1
+# Recent Linux kernels keep the waiting threads of a process in a hash table with as few as 16
+# slots, which makes every lock slow beside thousands of threads. Older ones refuse the request.
+PR_FUTEX_HASH, SET_SLOTS, FUTEX_SLOTS = 78, 1, 4096
 # Seconds between checks for the guardian, where the kernel does not report its end.
 POLL_INTERVAL = 1.0
 
@@ -53,6 +56,8 @@ class Pipe:
         faulthandler.register(STACKS, file=stacks, all_threads=True)
         _fork_with_usual_handlers()
         _end_with(guardian)
+        if sys.platform == "linux":
+            ctypes.CDLL(None).prctl(PR_FUTEX_HASH, SET_SLOTS, FUTEX_SLOTS, 0, 0)
 
     def listen(self, handler: Callable[[int, FrameType | None], None]) -> None:
         """Call ``handler`` on each signal for the program. The guardian receives them first."""
