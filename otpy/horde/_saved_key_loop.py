@@ -33,6 +33,7 @@ from otpy.horde._key_saving import (
 from otpy.horde._key_stores import TableSaving
 from otpy.horde._key_values import DELETED, LOAD_FAILED, UNREADABLE, Displaced, Posted
 from otpy.runtime._current import running_task
+from otpy.runtime.mailbox import unread
 from otpy.runtime.marks import handles_message
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From
@@ -166,7 +167,7 @@ class SavedKeyLoop(KeyLoop):
         if self.saving.unsaved:
             self.batch -= 1
         elif self.interval is None:
-            self.batch = min(len(self.proc.mailbox), MAX_SNAPSHOTS - 1)
+            self.batch = min(unread(self.proc), MAX_SNAPSHOTS - 1)
             self.batch_ends = self.now() + BATCH_TIME
         kind, outcome = type_of(item), KeyLoop.handle(self, item)
         is_own = kind is Step or kind is Displaced or (kind is Posted and item.body is None)
@@ -236,7 +237,7 @@ class SavedKeyLoop(KeyLoop):
         saving, live = self.saving, self._record()
         if not saving.unsaved:
             return
-        is_shared = self.batch > 0 and self.proc.mailbox and self.now() < self.batch_ends
+        is_shared = self.batch > 0 and unread(self.proc) and self.now() < self.batch_ends
         if not at_once and (is_shared or self.pause_runs) and (saving.detach() or self.pause_runs):
             return
         if self._attempt(partial(saving.flush, live)) is not None:

@@ -40,6 +40,11 @@ def queue_length(proc: Process) -> int:
     return len(proc.mailbox) + (len(held) if held else 0)
 
 
+def unread(proc: Process) -> int:
+    """Return the number of messages that the process has neither handled nor held back."""
+    return len(proc.mailbox)
+
+
 def end_position(proc: Process) -> int:
     """Return the position at which a search finds only the messages that arrive from now on."""
     return proc.dropped + len(proc.mailbox)  # in this order a drop in between makes it too small
