@@ -54,13 +54,14 @@ def set_alarm(when: datetime | Seconds | None) -> None:
 
     Raises ``BadArgument``.
     """
+    at = None if when is None else min(max(0.0, _timestamp(when)), LATEST)
     loop = _loop("set_alarm")
     if loop.is_ending:
         raise BadArgument("horde.set_alarm comes too late in terminate: the last save is over")
     if when is not None and not hasattr(loop.module, "handle_alarm"):
         name = type(loop.module).__qualname__
         raise BadArgument(f"horde.set_alarm: {name} has no handle_alarm(self, state)")
-    loop.set_alarm(None if when is None else min(max(0.0, _timestamp(when)), LATEST))
+    loop.set_alarm(at)
 
 
 def get_alarm() -> datetime | None:

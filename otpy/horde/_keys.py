@@ -173,12 +173,13 @@ def stored_keys(
     Raises ``StoreError``, ``BadArgument`` and ``NotRegistered``.
     """
     me = current_for_blocking("horde.stored_keys")
+    timeout = check_timeout(timeout)
     _key(me, horde, (cls, None))
     _check_stored("stored_keys", cls)
     if not is_whole(limit, 1):
         raise BadArgument(f"limit={shown(limit)}; expected an int above 0")
     last = None if after is None else identity(after)
-    return [*map(decode, _ask_table(me, horde, check_timeout(timeout), "keys", cls, last, limit))]
+    return [*map(decode, _ask_table(me, horde, timeout, "keys", cls, last, limit))]
 
 
 def process_of(horde: str, child: KeyedChild) -> Pid:

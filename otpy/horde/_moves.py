@@ -71,8 +71,8 @@ class Move:
     secured: bool = False  # True if the entry has the hand-off already
     save_secured: bool = False  # True once a key was asked for the state that it is saving
     killed: bool = False
-    saves_after_kill: bool = False  # True while a stored key without a successor is in a callback
     finished: bool = False  # True if the child has ended by itself, and is not restarted
+    saves_after_kill: bool = False  # True while a stored key without a successor is in a callback
 
     @property
     def has_finished(self) -> bool:

@@ -332,6 +332,9 @@ class GreenRunner(Runner):
 
     _otpy_kind = "green"
 
+    def _otpy_callback_class(self) -> type:
+        return Runner
+
 
 def runner_for(tenure: Tenure) -> type[Runner]:
     """Return the class of a runner. The start of a key may wait long for its store."""
