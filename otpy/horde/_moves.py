@@ -72,7 +72,6 @@ class Move:
     save_secured: bool = False  # True once a key was asked for the state that it is saving
     killed: bool = False
     finished: bool = False  # True if the child has ended by itself, and is not restarted
-    saves_after_kill: bool = False  # True while a stored key without a successor is in a callback
 
     @property
     def has_finished(self) -> bool:
@@ -110,6 +109,8 @@ class Moves:
         self.by_ref: dict[Ref, Move] = {}  # by the monitor of the child, or the request to it
         self.suspended: deque[Move] = deque()  # the collectors take them
         self.collectors: dict[Ref, Pid] = {}
+        # True while a stored key without a successor is in a callback.
+        self.saves_after_kill: dict[Move, bool] = {}
         self.over: list[Move] = []
         self.spent: list[Pid] = []
         self.armed = False
@@ -130,6 +131,7 @@ class Moves:
         move = self.all.pop(key, None)
         if move is not None:
             self.begun.pop(move, None)
+            self.saves_after_kill.pop(move, None)
         return move
 
     def answered(self, key: Key, may_move: bool) -> bool:
@@ -164,8 +166,7 @@ class Moves:
                 self.suspended.append(move)
             return True
         if move.tenure.saving is not None and not move.has_finished:
-            if move.saves_after_kill:
-                move.saves_after_kill = False
+            if self.saves_after_kill.pop(move, False):
                 _, ref = process.spawn_monitor(move.tenure.saving.flush_after_kill, green=True)
                 self.by_ref[ref], move.killed = move, True
                 return True
@@ -249,10 +250,10 @@ class Moves:
     def _check_saving(self, move: Move, now: float, limit: float, has_successor: bool) -> None:
         """Decide whether a key goes on waiting for its store."""
         saving = move.tenure.saving
-        move.saves_after_kill = False
+        self.saves_after_kill.pop(move, None)
         if saving is None or ((since := saving.since) is None and not saving.pause):
             is_last = not has_successor and move.why != "no_quorum"
-            move.saves_after_kill = is_last and getattr(move.loop, "has_table", False)
+            self.saves_after_kill[move] = is_last and getattr(move.loop, "has_table", False)
             return
         if self.children.me in self.children.leaving:  # else other keys might save forever
             move.since = max(move.since, saving.queue.saved_at)
