@@ -118,7 +118,7 @@ def processes(
             parts.append(sorted(part, key=rank, reverse=greatest))
         elif part:
             if fits is None:
-                part = [x for x in part if not _is_idle_runner(x, interval)]
+                part = [x for x in part if not (x.trap_exit and _is_idle_runner(x, interval))]
             best = choose(most, [*best, *part], key=rank)
     chosen = best if most is not None else heapq.merge(*parts, key=rank, reverse=greatest)
     items: list[dict[str, Any]] = []
