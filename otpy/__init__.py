@@ -60,6 +60,7 @@ _HOMES: dict[str, str] = {
     "PartitionSupervisor": "otpy.partition_supervisor",
     **dict.fromkeys(("self_pid", "make_ref", "actor_ref"), "otpy.process"),
     "phash2": "otpy.terms.hashing",
+    "register_type": "otpy.distribution.codec.former",
     "formerly": "otpy.distribution.codec.former",
     "pykka_child": "otpy._pykka",
     **dict.fromkeys(("Dns", "Gossip", "LocalDirectory", "Static"), "otpy.discovery"),
@@ -142,6 +143,7 @@ if TYPE_CHECKING:
     from otpy.discovery import LocalDirectory as LocalDirectory
     from otpy.discovery import Static as Static
     from otpy.distribution.codec.former import formerly as formerly
+    from otpy.distribution.codec.former import register_type as register_type
     from otpy.dynamic_supervisor import DynamicSupervisor as DynamicSupervisor
     from otpy.election import Consul as Consul
     from otpy.election import Etcd as Etcd
@@ -406,6 +408,7 @@ __all__ = [
     "pubsub",
     "pykka_child",
     "ra",
+    "register_type",
     "registry",
     "rpc",
     "seconds",

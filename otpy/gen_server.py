@@ -505,7 +505,10 @@ def _traced_cast(
 
 
 def reply(from_: From, value: Any) -> None:
-    """Answer a call whose ``handle_call`` returned ``NoReply``; any process may do it, once."""
+    """Answer a call whose ``handle_call`` returned ``NoReply``; any process may do it, once.
+
+    If the value cannot be sent, the call fails with ``("not_sendable", why)``.
+    """
     if not isinstance(from_, From):
         raise BadArgument(f"reply({shown(from_)}): expected the from_ of a handle_call")
     me = current()

@@ -77,6 +77,7 @@ peer pg pool
     presence process pubsub pykka_child ra registry rpc seconds self_pid start_mesh start_node
 supervisor sys task task_supervisor telemetry timer wsgi
 ConsumerSupervisor GenStage NoTable beam consumer_supervisor counters ets formerly gen_stage phash2
+register_type
 Backoff MaybeHandled NotHandled
 MySQL Redis
 """

@@ -12,8 +12,9 @@ from typing import Any
 
 from otpy import gen_server, process
 from otpy.application._spec import Application, ApplicationSpec, Tables
-from otpy.behaviours._internal_server import InternalServer, as_request, reply
+from otpy.behaviours._internal_server import InternalServer, as_request
 from otpy.behaviours.results import NoReply, Ok, Reply, Stop
+from otpy.gen_server import reply
 from otpy.runtime._current import current, ends_caller
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node

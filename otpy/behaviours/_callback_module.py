@@ -220,7 +220,7 @@ class CallbackModule(ChildClass):
     _otpy_kind: ClassVar[str] = "thread"
     _otpy_is_async: ClassVar[bool] = False
     _otpy_isolation: ClassVar[Isolation | None] = None  # only a plain GenServer can have it
-    survives_bad_reply: ClassVar[bool] = False  # a reply that cannot be sent fails only the call
+    survives_bad_reply: ClassVar[bool] = True  # has no effect; programs for 0.3 may read it
     _otpy_ends_in_order: ClassVar[bool] = False  # its parent's exit signal runs ``terminate``
     _otpy_interrupt: ClassVar[Interrupt] = "once"  # for a thread that outlives its process
     _otpy_own_options: ClassVar[tuple[str, ...]] = ("interrupt", "stall_limit")

@@ -10,7 +10,6 @@ server.
 from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar, TypeVar
 
-from otpy import gen_server
 from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours.results import NoReply
 from otpy.gen_server import GenServer
@@ -18,7 +17,6 @@ from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import LOG_THREAD, Logger, logger
 from otpy.runtime.process_state import From
-from otpy.terms.errors import NotSendable
 from otpy.terms.patterns import guarded
 from otpy.terms.values import is_tuple, type_of
 
@@ -29,7 +27,6 @@ V = TypeVar("V")
 class InternalServer(GenServer[S], kernel=True):
     """A server on whose state other processes depend."""
 
-    survives_bad_reply = True
     log: ClassVar[Logger] = logger("otpy.gen_server")
     title: ClassVar[str]
     is_stopping = False  # True while a supervisor stops all its children, because it ends
@@ -65,17 +62,6 @@ def refuse(from_: From, reason: Any) -> NoReply[Any]:
     answer(me, from_, False, reason)
     me.handling = None  # the call is answered, so the server's end must not answer it again
     return NoReply()
-
-
-def reply(from_: From, value: Any) -> None:
-    """Reply as ``gen_server.reply`` does; if the value cannot be sent, refuse the call."""
-    try:
-        gen_server.reply(from_, value)
-    except NotSendable as error:
-        me = current()
-        if me.deferred is not None:
-            me.deferred.pop(from_.ref, None)
-        answer(me, from_, False, ("not_sendable", str(error)))
 
 
 def as_request(request: Any) -> tuple[Any, ...]:

@@ -51,7 +51,7 @@ from otpy.runtime.reports import (
 )
 from otpy.runtime.scheduler import TimedOut
 from otpy.terms.awaitables import is_awaitable
-from otpy.terms.errors import CallExit, NotSendable, ProcessExit
+from otpy.terms.errors import CallExit, ProcessExit
 from otpy.terms.messages import Exit, TypedEvent
 from otpy.terms.names import Global
 from otpy.terms.pid import Pid
@@ -523,9 +523,5 @@ class BehaviourLoop:
             if error is not None:
                 pass_on_cause(self.proc, reason, error)
         if then is not None:
-            try:
-                then()
-            except NotSendable as failed:
-                reason = reason_of(failed)
-                report_termination(self, reason, failed, item)
+            then()
         raise ProcessExit(reason) from None

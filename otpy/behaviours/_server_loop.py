@@ -37,7 +37,6 @@ from otpy.runtime.process_state import (
 from otpy.runtime.scheduler import TimedOut
 from otpy.runtime.traces import handled
 from otpy.terms.awaitables import is_awaitable
-from otpy.terms.errors import NotSendable
 from otpy.terms.messages import Exit, Timeout
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL
@@ -205,10 +204,7 @@ class Loop(BehaviourLoop):
             self.idle_timeout = None
             if self.debug is not None:
                 self.debug.answered(from_, result.reply)
-            try:
-                answer(proc, from_, True, result.reply)
-            except NotSendable as error:
-                self._unanswered(error, item)
+            answer(proc, from_, True, result.reply)
             proc.handling = None
             if result.continue_ is not UNSET:
                 return self.go_on(result.continue_)
@@ -227,10 +223,7 @@ class Loop(BehaviourLoop):
         if isinstance(result, Reply):
             if self.debug is not None:
                 self.debug.answered(from_, result.reply)
-            try:
-                answer(proc, from_, True, result.reply)
-            except NotSendable as error:
-                self._unanswered(error, item)
+            answer(proc, from_, True, result.reply)
             proc.handling = None
         elif isinstance(result, NoReply):
             if proc.handling is from_:  # else the callback itself called ``reply``
@@ -253,17 +246,6 @@ class Loop(BehaviourLoop):
             self.debug.answered(from_, value)
         answer(self.proc, from_, True, value)
         self.proc.handling = None
-
-    def _unanswered(self, error: NotSendable, item: Call) -> None:
-        """Fail the call, because its reply cannot be sent to the caller's node.
-
-        That is the server's mistake, so it crashes too, unless its class sets
-        ``survives_bad_reply``.
-        """
-        if self.module.survives_bad_reply:
-            answer(self.proc, item.from_, False, ("not_sendable", str(error)))
-            return
-        self.crash(error, item)
 
     def _run(self, callback: Callable[[Any, Any], Any], message: Any, item: Any) -> Any:
         self.proc.timing = None  # one item may lead to many callbacks

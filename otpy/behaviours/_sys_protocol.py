@@ -20,7 +20,7 @@ from otpy.runtime.marks import may_use_files
 from otpy.runtime.process_state import LEAVE, Call, Cast, From, System, Timed
 from otpy.runtime.reports import reason_of
 from otpy.runtime.scheduler import TimedOut
-from otpy.terms.errors import NotSendable, ProcessExit
+from otpy.terms.errors import ProcessExit
 from otpy.terms.messages import Timeout
 from otpy.terms.secrets import HIDDEN_STATE, redacted
 from otpy.terms.texts import text_of
@@ -206,10 +206,7 @@ def handle(loop: "BehaviourLoop", item: System) -> None:
     if item.kind == "terminate":
         loop.stop(item.request, None)  # the caller gets the exit reason as its answer
     ok, value = _ask(loop, item.kind, item.request)
-    try:
-        answer(proc, item.from_, ok, value)
-    except NotSendable as error:
-        answer(proc, item.from_, False, ("not_sendable", str(error)))
+    answer(proc, item.from_, ok, value)
     proc.handling = None
 
 

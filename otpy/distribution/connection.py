@@ -396,7 +396,8 @@ class Connection:
         if not self.hidden:  # a command that inspects the node is no peer in its metrics
             self.traffic = self.node.counts.traffic.setdefault(self.name, self.traffic)
         link.outbox.traffic = self.traffic
-        form = Form.MESSAGE if handshake.NAMED_FIELDS in self.understood else Form.RELEASED
+        form = Form.MESSAGE if handshake.WHOLE_VALUES in self.understood else Form.MESSAGE_03
+        form = form if handshake.NAMED_FIELDS in self.understood else Form.RELEASED
         mesh.routing.began(self.name, link, form, self._take_waiting())
         mesh.connected[self.name] = self
         self.node.connections.peer_up(creation, self.hidden, self.inspects)

@@ -36,6 +36,7 @@ from otpy.terms.pid import Creation
 
 T = TypeVar("T")
 NAMED_FIELDS = "values 2"  # it reads version 2 of the encoding: ``codec/format.py``
+WHOLE_VALUES = "attributes"  # it reads attributes, exceptions and converted values
 DIGESTS = "digests"  # it reads the frames N, S and L
 UNDERSTOOD = (
     "zones",  # times with their fold and the key or name of their zone
@@ -45,6 +46,7 @@ UNDERSTOOD = (
     DRAINS,
     DIGESTS,
     LIMITS,
+    WHOLE_VALUES,
 )
 INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
 Members = list[tuple[str, str]]

@@ -78,10 +78,11 @@ class Routing:
         With a ``session`` number (``Sessions``) the signal is sent in that session or lost. Without
         a number it belongs to the session that is up for its sender when this is called.
         """
-        sender = getattr(signal, "sender", None)
+        sender, form = getattr(signal, "sender", None), self.forms.get(node)
+        if form is Form.MESSAGE_03 and session is not None and type(signal) is Message:
+            form = Form.MESSAGE  # the servers of the cluster read around an unknown value
         if session is None and sender is not None:
             session = self._session_of(node, sender)
-        form = self.forms.get(node)
         # Other processes may run while the signal is encoded, and sessions end.
         buffers = self._in_both_forms(signal) if form is None else self.encode(signal, form)
         if len(buffers) > 1 or len(buffers[0]) > PIECE_BYTES:
@@ -244,6 +245,8 @@ class Routing:
             if form is None:
                 self.route(dest.node, _message(sender, dest, cast, body), session)
                 return
+            if form is Form.MESSAGE_03 and body.__class__.__module__.startswith("otpy."):
+                form = Form.MESSAGE  # a stage, for example, reads around an unknown event
             buffers = encode_apart(body, form)  # other processes may run, and sessions end
             data = bytes(buffers[0])
             if len(buffers) > 1 or len(data) > PIECE_BYTES:

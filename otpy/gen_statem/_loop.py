@@ -41,7 +41,7 @@ from otpy.runtime.process_state import (
     TracedCast,
 )
 from otpy.runtime.traces import handled
-from otpy.terms.errors import BadArgument, NotSendable
+from otpy.terms.errors import BadArgument
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NORMAL, is_word
@@ -240,7 +240,9 @@ class StatemLoop(BehaviourLoop):
             if isinstance(effect, Invoke):
                 return effect.event
             if isinstance(effect, Answer):
-                self._answer(effect.reply, cause)
+                if self.debug is not None:
+                    self.debug.answered(effect.reply.from_, effect.reply.value)
+                gen_server.reply(effect.reply.from_, effect.reply.value)
             elif isinstance(effect, StartTimer):
                 now = self._now() if now is None else now
                 self._start_timer(effect, now)
@@ -266,14 +268,6 @@ class StatemLoop(BehaviourLoop):
             return self.module._otpy_state_function(state)(event.type, event.content, data)
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
             self.crash(error, event)
-
-    def _answer(self, reply: types.Reply, cause: Event | None) -> None:
-        if self.debug is not None:
-            self.debug.answered(reply.from_, reply.value)
-        try:
-            gen_server.reply(reply.from_, reply.value)
-        except NotSendable as error:
-            self.crash(error, cause)
 
     def _start_timer(self, timer: StartTimer, now: float) -> None:
         node, pid = self.proc.node, self.proc.pid

@@ -9,7 +9,7 @@ from enum import Enum
 from typing import Any, Final, Literal, Protocol
 
 from otpy import gen_server
-from otpy.distribution.codec import encode
+from otpy.distribution.codec import encode_released
 from otpy.global_._lease_candidates import SERVER, Candidacy
 from otpy.global_._lease_server import LeaseRestarter
 from otpy.global_._lease_store import Folder, LeaseStore, StoredLeases, UnusableStateDir
@@ -239,7 +239,7 @@ class LeasedNames:
         here = self.leases.node.name
         if not self.leases.node.is_here(pid):
             raise BadArgument(f"{pid!r} cannot hold a lease of {here}; expected a process of it")
-        encode(name, "name")
+        encode_released(name, "name")  # the form of the files of leases
         request = ("register", name, pid, self.quorum, ref)
         return bool(self.leases.ask(here, request))
 

@@ -20,12 +20,13 @@ from typing import Any
 
 from otpy import gen_server, process
 from otpy.behaviours._departure import Departures
-from otpy.behaviours._internal_server import InternalServer, as_request, reply
+from otpy.behaviours._internal_server import InternalServer, as_request
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import child_spec
 from otpy.behaviours.results import NoReply, Ok, Reply
 from otpy.crdt.replica import yield_between_steps
 from otpy.distribution.codec import DecodeError, decode
+from otpy.gen_server import reply
 from otpy.horde._key_loop import KeyLoop, start_key
 from otpy.horde._key_queue import Job
 from otpy.horde._key_values import LOAD_FAILED, KeyedChild

@@ -267,10 +267,7 @@ def send(replies: Replies, ok: bool = True) -> None:
     """Send replies that have waited, or with ``ok=False`` the reasons why their calls fail."""
     me = current()
     for from_, value in replies:
-        try:
-            answer(me, from_, ok, value.value() if type(value) is Copied else value)
-        except NotSendable as error:
-            answer(me, from_, False, ("not_sendable", str(error)))
+        answer(me, from_, ok, value.value() if type(value) is Copied else value)
         if me.handling == from_:
             me.handling = None
         (me.deferred or {}).pop(from_.ref, None)

@@ -20,7 +20,7 @@ from weakref import WeakValueDictionary
 from otpy import gen_server, process
 from otpy.behaviours import results
 from otpy.behaviours._children import Trees
-from otpy.behaviours._internal_server import InternalServer, as_request, reply
+from otpy.behaviours._internal_server import InternalServer, as_request
 from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import NoReply, Ok, Reply
@@ -28,6 +28,7 @@ from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT
 from otpy.crdt._machines.replicated_map import Key
 from otpy.crdt.replica import TICK_MESSAGE
 from otpy.distribution.codec import DecodeError, decode, decode_exact, encode
+from otpy.gen_server import reply
 from otpy.horde import _events, _listing, _moves
 from otpy.horde._child_names import ChildNames
 from otpy.horde._choosing import Choosing, Function, Question

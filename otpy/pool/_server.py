@@ -14,11 +14,12 @@ import msgspec
 from otpy import gen_server, process
 from otpy.behaviours import isolation
 from otpy.behaviours._children import KEPT_ENDS, ChildCount, child_info
-from otpy.behaviours._internal_server import InternalServer, as_request, refuse, reply
+from otpy.behaviours._internal_server import InternalServer, as_request, refuse
 from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours._start import begin_start
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
+from otpy.gen_server import reply
 from otpy.pool._machine import Dispatcher, Effects, Give, Retire
 from otpy.runtime._current import current
 from otpy.runtime._deadline import WORK

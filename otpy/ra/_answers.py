@@ -148,14 +148,7 @@ class Answering:
 
     def reply(self, caller: From, answer: Any) -> None:
         """Answer a call, without waiting for a busy node."""
-        self.backlog.send(caller.pid.node, self.reply_now, caller, answer)
-
-    def reply_now(self, caller: From, answer: Any) -> None:
-        """Answer a call, with an error if the answer cannot be sent."""
-        try:
-            gen_server.reply(caller, answer)
-        except NotSendable as error:
-            gen_server.reply(caller, ("failed", str(error), self.leader))
+        self.backlog.send(caller.pid.node, gen_server.reply, caller, answer)
 
     def notify(self, pid: Pid, message: Applied) -> None:
         """Send the results of pipelined commands."""

@@ -14,6 +14,7 @@ from otpy.distribution.codec import (
     DecodeError,
     decode,
     decode_exact,
+    encode_for_03,
     encode_released,
     encode_stored,
 )
@@ -77,7 +78,7 @@ def read_origin(data: bytes) -> Origin:
     return Origin(decode(bytes(machine)), bytes(config), version, 1 if content is None else 2)
 
 
-def admitted(body: bytes, by_name: bool, named: bool) -> bytes:
+def admitted(body: bytes, by_name: bool, named: bool, for_03: bool = False) -> bytes:
     """Return a command as it enters a log with fields ``by_name``; ``named``: it has them so.
 
     Raises ``Unfit``, because a command in the log that no member can read would stop them all.
@@ -87,6 +88,8 @@ def admitted(body: bytes, by_name: bool, named: bool) -> bytes:
     try:
         if not by_name:
             return _converted(body, encode_released)
+        if for_03:  # a member has that release, and all must apply the same command
+            return _converted(body, encode_for_03)
         if not named:
             return _converted(body, encode_stored)
         if len(body) <= MAX_CHECKED_BYTES and _NEEDS_CODE.search(body):

@@ -27,6 +27,8 @@ from otpy import gen_server, process
 from otpy.behaviours.results import NoReply, Ok, Stop
 from otpy.distribution._outdated import is_outdated
 from otpy.distribution.codec import DecodeError, decode, encode_released
+from otpy.distribution.codec.format import ATTRIBUTES, NEWER
+from otpy.distribution.handshake import WHOLE_VALUES
 from otpy.gen_server import GenServer
 from otpy.ra import _events, _health
 from otpy.ra._activity import Activity
@@ -776,7 +778,9 @@ class MemberState:
 
     def admit(self, body: bytes, named: bool = True) -> bytes:
         """Return a command as it enters the log. Raises ``Unfit``."""
-        return admitted(body, self.activity.settled >= 0, named)
+        router = self.node.router if ATTRIBUTES.encode() in body or NEWER.encode() in body else None
+        for_03 = router is not None and any(router.lacks(one, WHOLE_VALUES) for one in self.nodes)
+        return admitted(body, self.activity.settled >= 0, named, for_03)
 
     def takes_over(self, client: str, number: int, from_: From, reply_from: str) -> bool:
         """Return whether a call repeats a command that is not committed, and now waits for it."""

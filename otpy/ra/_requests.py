@@ -203,6 +203,8 @@ class _Attempts:
         except DecodeError as error:
             raise MaybeDone(f"the reply cannot be read here: {error}") from None
         except CallExit as gone:
+            if is_tuple(gone.reason) and gone.reason[:1] == ("not_sendable",):
+                return "failed", gone.reason[1], None
             # A member that ends, or whose node does, may have passed the command on before.
             self.unsure |= gone.reason not in ("noproc", "nodedown")
             self.errors[target.node] = gone.reason

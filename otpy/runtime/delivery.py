@@ -53,7 +53,7 @@ class Together:
 
 
 def answer(me: Process, from_: From, ok: bool, value: Any) -> None:
-    """Send an answer to a caller on this node or another."""
+    """Send an answer to a caller on any node. If it cannot be sent, the call fails."""
     node = me.node
     pid = from_.pid
     caller = node.procs.get(pid)
@@ -375,7 +375,7 @@ class Delivery:
             sendable = with_reason(signal, ("not_sendable", str(error)))
             if sendable is None:
                 raise
-            router.route(peer, sendable, session)  # the death itself must be reported
+            router.route(peer, sendable, session)  # the receiver still waits for the outcome
 
     def unreachable(self, signal: Signal) -> None:
         """Answer a signal to a node that cannot be reached with "noconnection"."""

@@ -155,12 +155,12 @@ def absent(signal: Any, reason: Any) -> list[Signal] | None:
 
 
 def with_reason(signal: Signal, reason: Any) -> Signal | None:
-    """Copy a signal that reports a termination, with another reason; None for other signals."""
+    """Copy a reply or the report of an end as a failure with a reason; None for other signals."""
     match signal:
         case DownSignal() | ExitSignal(link=True):
             return msgspec.structs.replace(signal, reason=reason)
-        case ReplySignal(ok=False):
-            return msgspec.structs.replace(signal, value=reason)
+        case ReplySignal():
+            return msgspec.structs.replace(signal, ok=False, value=reason)
         case _:
             return None
 

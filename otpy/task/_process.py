@@ -30,11 +30,11 @@ from otpy.runtime.reports import (
 )
 from otpy.runtime.spawning import kind_of, launch
 from otpy.runtime.tasks import run_sync
-from otpy.terms.errors import BadArgument, ProcessExit, ReceiveTimeout
+from otpy.terms.errors import BadArgument, NotSendable, ProcessExit, ReceiveTimeout
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL, SHUTDOWN, Crash, is_shutdown
-from otpy.terms.signals import ExitSignal
+from otpy.terms.signals import DownSignal, ExitSignal
 from otpy.terms.texts import shown
 
 T = TypeVar("T")
@@ -208,7 +208,12 @@ class Body:
 
     def _reply(self, result: Any) -> None:
         if self.ref is not None:
-            process.send(self.ref, (self.ref, result))
+            try:
+                process.send(self.ref, (self.ref, result))
+            except NotSendable as error:  # only the wait fails, as for an unreadable result
+                assert self.owner is not None  # a task on another node has one
+                me, reason = current(), ("not_sendable", str(error))
+                me.node.delivery.send_signal(me, DownSignal(self.owner, self.ref, reason))
 
     def _fail(self, error: BaseException) -> NoReturn:
         me = current()  # raises if the process was ended from outside, which is no failure

@@ -373,9 +373,9 @@ class NotSendable(OtpyError, TypeError):
 
     Nothing has been sent. These rules apply to the values that can be:
 
-    - A ``msgspec.Struct`` is rebuilt by its constructor, so its ``__post_init__`` runs again and
-      must give the same result. Other instances are rebuilt from their fields alone, and a pydantic
-      model also keeps its private attributes and extras.
+    - A ``msgspec.Struct`` is rebuilt by its constructor, so its ``__post_init__`` runs again. The
+      fields then get the sent values back. A setter runs again if it stores outside the instance.
+    - An exception leaves its traceback and cause behind. ``register_type`` adds further types.
     - Reading a value may also run your descriptors, ``__hash__``, ``__eq__``, default factories and
       conversions. If these wait, only this message and later ones to the same process are late.
     - A ``datetime`` or ``time`` keeps its ``fold`` and zone. A ``ZoneInfo`` is sent by its key, so
@@ -391,7 +391,7 @@ class NotSendable(OtpyError, TypeError):
     - Nodes before otpy 0.3 cannot receive ``deque``, ``Counter``, ``OrderedDict``, ``defaultdict``,
       ``frozendict``, attrs classes, pydantic models, NumPy values or otpy's exceptions.
 
-    An exit reason that cannot be sent arrives as ``("not_sendable", why)``.
+    An exit reason or reply that cannot be sent becomes the reason ``("not_sendable", why)``.
     """
 
     def __init__(self, path: str, message: str) -> None:

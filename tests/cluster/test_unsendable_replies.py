@@ -1,51 +1,61 @@
-"""A reply that cannot leave the node: the server ends with it, and the caller hears why at once."""
-
-from collections.abc import Callable, Iterator
-from pathlib import Path
-from typing import Any
+"""A reply that cannot be sent or read fails its call with the cause, and the server lives on."""
 
 import pytest
 
 from otpy import (
     CallExit,
-    Crash,
     GenServer,
+    GenStage,
     GenStatem,
-    Node,
     NoReply,
-    Ok,
-    Pid,
+    OtpyError,
     Reply,
     Stop,
+    agent,
+    aio,
+    erpc,
     gen_server,
+    gen_stage,
     gen_statem,
+    node,
+    pool,
+    process,
+    register_type,
+    start_node,
+    task,
+    task_supervisor,
 )
-from otpy.cluster.start import start_node
-from otpy.distribution.mesh import Mesh
-from otpy.testing.plugin import Reports
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
-ENDED: list[Any] = []
+pytestmark = pytest.mark.parametrize("cause", ["not_sendable", "unreadable"])
 
 
-class Server(GenServer[None]):
-    def init(self, arg: Any) -> Any:
-        return Ok(None)
+class Unreadable:
+    pass
 
-    def handle_call(self, request: Any, from_: Any, state: None) -> Any:
-        match request:
+
+register_type(Unreadable, lambda _: 0, lambda number: 1 / number)
+
+
+def value_for(cause):
+    return {"not_sendable": object(), "unreadable": Unreadable()}.get(cause, cause)
+
+
+class Server(GenServer):
+    def handle_call(self, request, from_, state):
+        how, value = request[0], value_for(request[1])
+        match how:
             case "reply":
-                return Reply(object())
-            case "reply with a timeout":
-                return Reply(object(), timeout=5.0)
-            case "reply by hand":
-                gen_server.reply(from_, object())
-                return NoReply()
-            case _:
-                return Stop("normal", reply=object())
-
-    def terminate(self, reason: Any, state: None) -> None:
-        ENDED.append(reason)
+                return Reply(value)
+            case "with a timeout":
+                return Reply(value, timeout=500.0)
+            case "stop":
+                return Stop("normal", reply=value)
+            case "by hand":
+                gen_server.reply(from_, value)
+            case "by another":
+                process.spawn_link(gen_server.reply, from_, value)
+        return NoReply()
 
 
 class GreenServer(Server, green=True):
@@ -53,60 +63,98 @@ class GreenServer(Server, green=True):
 
 
 class AsyncServer(Server):
-    async def handle_cast(self, request: Any, state: None) -> None:
-        pass
+    async def handle_call(self, request, from_, state):
+        return super().handle_call(request, from_, state)
 
 
-class Machine(GenStatem[str, None], callback_mode="handle_event_function"):
-    def init(self, arg: Any) -> Any:
+class Machine(GenStatem, callback_mode="handle_event_function"):
+    def init(self, arg):
         return gen_statem.Ok("open", None)
 
-    def handle_event(self, event_type: Any, content: Any, state: str, data: None) -> Any:
-        reply = gen_statem.Reply(event_type.from_, object())
-        if content == "stop":
+    def handle_event(self, event_type, content, state, data):
+        reply = gen_statem.Reply(event_type.from_, value_for(content[1]))
+        if content[0] == "stop":
             return gen_statem.StopAndReply("normal", reply)
         return gen_statem.NextState("closed", None, reply)
 
-    def terminate(self, reason: Any, state: str, data: None) -> None:
-        ENDED.append(reason)
+
+class Stage(GenStage):
+    def init(self, arg):
+        return gen_stage.Producer(None)
+
+    def handle_call(self, request, from_, state):
+        return Reply(value_for(request[1]))
 
 
 @pytest.fixture
-def nodes(tmp_path: Path) -> Iterator[tuple[Node, Node]]:
-    options: dict[str, Any] = {"cookie": "cookie of the tests", "directory": tmp_path}
-    with start_node(A, **options) as a, start_node(B, **options) as b:
-        assert isinstance(a.router, Mesh)
-        assert a.router.connect(B)
-        yield a, b
+def start(tmp_path):
+    """Attach the test to one node, and return a function that calls another on a second node."""
+    options = {"cookie": "cookie of the tests", "directory": tmp_path}
+    with start_node(A, **options) as a, start_node(B, **options), a.attached():
+        assert node.connect(B)
+        yield lambda function, *args: erpc.call(B, unlinked, function, args, timeout=30)
 
 
-@pytest.mark.parametrize("kind", [Server, GreenServer, AsyncServer])
-@pytest.mark.parametrize("how", ["reply", "reply with a timeout", "reply by hand", "stop"])
-@pytest.mark.timeout(30)
-def test_the_caller_of_a_server_whose_reply_cannot_be_sent_hears_why(
-    nodes: tuple[Node, Node], kind: type[Server], how: str, capture_reports: Reports
-) -> None:
-    ends_with_the_reply(nodes, lambda: gen_server.start(kind, None), how, capture_reports)
+def unlinked(function, args):
+    pid = function(*args)
+    process.unlink(pid)
+    return pid
 
 
-@pytest.mark.parametrize("how", ["reply", "stop"])
-@pytest.mark.timeout(30)
-def test_a_machine_whose_reply_cannot_be_sent_ends_like_a_server(
-    nodes: tuple[Node, Node], how: str, capture_reports: Reports
-) -> None:
-    ends_with_the_reply(nodes, lambda: gen_statem.start(Machine, None), how, capture_reports)
+def start_pool():
+    return pool.start_link(Server, None, size=1)
 
 
-def ends_with_the_reply(
-    nodes: tuple[Node, Node], start: Callable[[], Pid], how: str, capture_reports: Reports
-) -> None:
-    a, b = nodes
-    ENDED.clear()
-    with b.attached():
-        server = start()
-    with a.attached(), pytest.raises(CallExit) as ended:
-        gen_server.call(server, how, timeout=None)
-    assert isinstance(ended.value.reason, Crash)
-    assert ended.value.reason.type == "otpy.terms.errors.NotSendable"
-    assert len(ENDED) == 1
-    assert any("cannot be sent to another node" in text for text in capture_reports.texts)
+def fails(cause, function, *args):
+    with pytest.raises(CallExit) as failed:
+        function(*args, timeout=30)
+    assert failed.value.reason[0] == cause
+
+
+@pytest.mark.parametrize("kind", [Server, GreenServer, AsyncServer, Machine])
+def test_a_server_lives_on_unless_it_wanted_to_stop(start, kind, cause):
+    server = start((gen_statem if kind is Machine else gen_server).start, kind, None)
+    watch = process.monitor(server)
+    for how in ("reply", "with a timeout", "by hand", "by another", "stop"):
+        fails(cause, gen_server.call, server, (how, cause))
+    down = process.receive(timeout=30)
+    assert (down.ref, down.reason) == (watch, "normal")
+
+
+@pytest.mark.parametrize("how", [(gen_stage.start, Stage, None), (start_pool,)])
+def test_a_stage_and_a_pool_live_on(start, how, cause):
+    server = start(*how)
+    fails(cause, gen_server.call, server, ("reply", cause))
+    assert gen_server.call(server, ("reply", KeyError(1)), 30).args == (1,)
+
+
+def test_an_agent_lives_on(start, cause):
+    server = start(agent.start, str, cause)
+    fails(cause, agent.get, server, value_for)
+    assert agent.get(server, str, timeout=30) == cause
+
+
+def test_a_request_that_is_collected_later_has_the_cause(start, cause):
+    asked = gen_server.send_request(start(gen_server.start, Server, None), ("reply", cause))
+    assert cause in str(gen_server.wait_response(asked, 30))
+
+
+def test_a_coroutine_gets_the_cause(start, cause):
+    async def call(server):
+        with pytest.raises(CallExit) as failed:
+            await aio.gen_server.call(server, ("reply", cause), 30)
+        return failed.value.reason[0]
+
+    assert task.await_(task.async_(call, start(gen_server.start, Server, None)), 60) == cause
+
+
+def test_the_owner_of_a_linked_task_lives_on(start, cause):
+    tasks = start(task_supervisor.start_link)
+    fails(cause, task.await_, task_supervisor.async_(tasks, value_for, cause))
+    assert task.await_(task_supervisor.async_(tasks, value_for, 1), 30) == 1
+
+
+def test_a_remote_function_fails_with_the_cause(start, cause):
+    with pytest.raises(OtpyError) as failed:
+        erpc.call(B, value_for, cause, timeout=30)
+    assert cause in str(failed.value.reason)

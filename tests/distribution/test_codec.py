@@ -19,7 +19,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from otpy import Node, Request, global_, process
-from otpy.distribution.codec import DecodeError, decode, encode, function_of
+from otpy.distribution.codec import DecodeError, decode, encode, encode_key, function_of
 from otpy.distribution.frames import encode_signal, frame, unframe
 from otpy.terms.errors import NotSendable
 from otpy.terms.messages import Down, NodeUp
@@ -245,7 +245,7 @@ def test_what_cannot_be_sent_is_named_with_the_path_to_it() -> None:
     ("value", "path"),
     [
         (Late(1), r"message\.later: the field has no value"),
-        ([Failure(2)], r"message\[0\]: a .*Failure cannot be sent"),
+        ([KeyError(Unshown())], r"message\[0\].args\[0\]: a .*register_type"),
         ({Unshown(): 1}, r"message key a Unshown: .*Unshown cannot be sent"),
         ({"k": {Unshown(): 1}}, r"message\['k'\] key a Unshown"),
         ({10**5000: Unshown()}, r"message\[<int of 16610 bits>\]: .*Unshown cannot be sent"),
@@ -376,6 +376,10 @@ class AskOf(Request[int]):
         self.what = what
 
 
+def test_an_exception_that_is_a_dataclass_arrives() -> None:
+    assert repr(decode(encode(Failure(2)))) == repr(Failure(2))
+
+
 def test_a_request_without_parts_needs_no_decoration() -> None:
     assert type(decode(encode(Ask()))) is Ask
 
@@ -384,8 +388,9 @@ def test_a_request_without_parts_needs_no_decoration() -> None:
     ("value", "where"), [(AskOf("it"), "message.what"), (UrgentOrder(1, 2), "message.urgency")]
 )
 def test_an_attribute_that_is_no_field_is_not_lost_without_a_word(value: Any, where: str) -> None:
-    with pytest.raises(NotSendable, match=f"{where}.*make that a dataclass"):
-        encode(value)
+    assert vars(decode(encode(value))) == vars(value)
+    with pytest.raises(NotSendable, match=f"{where}.*only fields"):
+        encode_key(value, "message")
 
 
 def test_a_green_process_lets_others_run_while_it_packs_a_large_value() -> None:

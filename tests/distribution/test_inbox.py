@@ -228,11 +228,11 @@ class Colour(enum.Flag):
 
 class Setting:
     def __get__(self, instance: Any, owner: Any) -> Any:
+        if threading.current_thread() is not threading.main_thread():
+            wait()
         return instance.__dict__["number"]
 
     def __set__(self, instance: Any, value: Any) -> None:
-        if threading.current_thread() is not threading.main_thread():
-            wait()
         instance.__dict__["number"] = value
 
 

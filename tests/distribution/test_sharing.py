@@ -139,7 +139,7 @@ def test_changed_bytes_of_a_graph_raise_only_a_decode_error():
             continue
 
 
-def test_an_attribute_that_is_no_field_is_warned_of_once(caplog):
+def test_an_attribute_that_is_no_field_is_stored_unless_it_is_a_cache(caplog):
     shop = release("""
         import functools
         @dataclass
@@ -151,9 +151,8 @@ def test_an_attribute_that_is_no_field_is_warned_of_once(caplog):
             def size(self):
                 return len(self.lines)
     """)
-    again([again(shop.Order([])), shop.Order([])])
-    (warning,) = caplog.messages
-    assert "Order loses its attributes index," in warning
+    assert vars(again(shop.Order([]))) == {"lines": [], "index": 0}
+    assert not caplog.messages
 
 
 def test_only_mutable_objects_count_as_shared():

@@ -12,7 +12,7 @@ import pytest
 from otpy import NotSendable, Pid
 from otpy.distribution.codec import decode, encode, encode_key, encode_stored
 from tests.distribution.reading import read
-from tests.distribution.values import Colour, Item, Late, Order, Point, UrgentOrder
+from tests.distribution.values import Colour, Item, Late, Order, Point
 from tests.work import counted
 
 
@@ -105,7 +105,6 @@ def test_plain_rows_take_a_few_lines_of_python_at_most(row):
         (Order(1, [1, socket.socket]), None),
         (Order(1, [1, object()]), r"\.lines\[1\]: a builtins.object cannot be sent"),
         (Order(1, ["\udcff"]), "not valid Unicode"),
-        (UrgentOrder(1, 2), r"\.urgency"),
         (Late(1), r"\.later: the field has no value"),
     ],
 )

@@ -14,6 +14,7 @@ SAMPLES = {
     "the checksum of a lease | 1 | 0.3": "otpy-lease-checksum-1 */leases",
     "the directory of nodes | none | 0.2": "otpy-nodes */nodes",
     "values with named fields | 2 | 0.3": "otpy-values-2 */values",
+    "attributes, exceptions and converted types in values | 2 | 0.4": "otpy-values-2-attributes",
     "Raft's log and snapshots in `raft.db` | 2 | 0.2": "otpy-raft-[12]* */raft.zip",
     "Raft's checkpoints | 1 | 0.2": "otpy-raft-checkpoint-1 */raft.zip",
     "the encoding of Raft's commands and states | 2 | 0.3": "otpy-raft-state-2 */raft.zip",

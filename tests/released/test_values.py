@@ -1,5 +1,7 @@
 """Released nodes get values in the form that they know, and keys keep their bytes."""
 
+import re
+
 import pytest
 
 from otpy.testing import eventually
@@ -60,3 +62,41 @@ def test_a_message_that_waits_for_the_session_gets_the_form_of_its_node(
     when, why = new.ask("mixed_values:refusal", old.name, what)
     assert when == "later"
     assert reason in why
+
+
+@pytest.fixture
+def with_03(pair):
+    if pair[0].version in (FIRST, SECOND):
+        pytest.skip("this release does not read fields by name")
+    ask_all(pair, "mixed_invoices:same", None)
+    return pair
+
+
+def test_the_release_reads_the_fields_of_an_instance_with_attributes(with_03):
+    old, new = with_03
+    for write, read in (("encode", "decode"), ("encode_stored", "decode_exact")):
+        data = new.ask("mixed_invoices:encoded_invoices", write)
+        assert [*old.ask("mixed_invoices:decoded_invoices", data, read)] == [True, False]
+        assert [*new.ask("mixed_invoices:decoded_invoices", data, read)] == [True, True]
+    assert len({one.ask("mixed_invoices:encoded_invoices", "encode_key") for one in with_03}) == 1
+
+
+def test_a_released_node_gets_the_fields_and_a_new_kind_of_value_is_refused(with_03):
+    old, new = with_03
+    assert new.ask("mixed_invoices:outcome", "send invoice", old.name) == "False"
+    assert "upgrade that node" in new.ask("mixed_invoices:outcome", "send path", old.name)
+    assert "upgrade that node" in old.ask("mixed_invoices:outcome", "fetch error", new.name)
+
+
+def test_a_raft_log_gets_only_what_every_member_reads(with_03):
+    old, new = with_03
+    for one in with_03:
+        one.ask("mixed_invoices:start_invoices", str(one.folder / one.name), [old.name, new.name])
+
+    def is_refused_by_the_new_leader():
+        new.ask("mixed_invoices:outcome", "lead", new.name)
+        why = new.ask("mixed_invoices:outcome", "apply path", None)
+        return re.search("until all members are upgraded.*Path", why)
+
+    eventually(is_refused_by_the_new_leader, timeout=60)
+    assert new.ask("mixed_invoices:outcome", "apply invoice", None) == "False"

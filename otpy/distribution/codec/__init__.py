@@ -1,7 +1,7 @@
 """The encoding of values for other nodes and for storage: MessagePack with a closed table of tags.
 
 There is no pickle. The encoder raises an error that names the value that cannot be sent and the
-path to it. The decoder imports nothing and creates only instances of data classes whose modules
+path to it. The decoder creates only data classes, exceptions and registered types whose modules
 are already loaded. ``format.py`` has the tags.
 
 | function | fields | for |
@@ -30,6 +30,7 @@ from otpy.distribution.codec.format import (
     Unfit,
     array_head,
     read,
+    why_unreadable,
     write,
 )
 from otpy.distribution.codec.naming import (
@@ -95,8 +96,8 @@ def _encode(value: Any, what: str, form: Form) -> bytes:
         except (OverflowError, UnicodeEncodeError):
             pass  # an int of more than 64 bits, or text that cannot be sent
     try:
-        if form is Form.STORED and not _is_flat(value):
-            return pack_shared(value)
+        if (form is Form.STORED or form is Form.STORED_03) and not _is_flat(value):
+            return pack_shared(value, form)
         out = Packing(form)
         out.put(value)
         return out.get()
@@ -119,6 +120,11 @@ def encode(value: Any, what: str = "message") -> bytes:
 def encode_stored(value: Any, what: str = "state") -> bytes:
     """The bytes of a value in which shared objects stay shared. Raises ``NotSendable``."""
     return _encode(value, what, Form.STORED)
+
+
+def encode_for_03(value: Any, what: str) -> bytes:
+    """Do as ``encode_stored`` of otpy 0.3, which leaves attributes out. Raises ``NotSendable``."""
+    return _encode(value, what, Form.STORED_03)
 
 
 def encode_released(value: Any, what: str = "message") -> bytes:
@@ -225,15 +231,6 @@ def open_payload(packed: Any, shared: bool = False) -> Any:
         return Unreadable(why_unreadable(error), partial(salvaged, packed))
 
 
-def why_unreadable(error: BaseException) -> str:
-    """The reason why bytes cannot be read, as text."""
-    if isinstance(error, DecodeError):
-        return str(error)
-    if isinstance(error, MemoryError):
-        return "no memory for it"
-    return f"malformed message: {type(error).__name__}: {text_of(error)}"
-
-
 __all__ = [
     "ITEMS_PER_STEP",
     "MIN_SEPARATE_BYTES",
@@ -253,6 +250,7 @@ __all__ = [
     "decoding",
     "encode",
     "encode_apart",
+    "encode_for_03",
     "encode_key",
     "encode_released",
     "encode_stored",

@@ -32,6 +32,12 @@ Version 2 of the encoding adds these tags. otpy 0.1 and 0.2 know only those abov
 
 A shape names a class and its fields (``layouts.py``). It is written out with the first instance
 that is complete. Later instances have its number, which counts the shapes in that order.
+
+otpy 0.4 adds no tags, so that 0.3 can read around what it does not know:
+
+- Attributes beside the fields are a last field, ``ATTRIBUTES``, with the default None. Its value is
+  ``[NATIVE, NIL, name, value, ...]``, which 0.3 reads as None.
+- An exception or a converted value is a record whose class has ``NEWER`` before its name.
 """
 
 import enum
@@ -39,11 +45,14 @@ import enum
 import msgspec
 
 from otpy.terms.errors import OtpyError
+from otpy.terms.texts import text_of
 
 TUPLE, LIST, DICT, SET, FROZENSET, PID, REF, BIG, NAMED, DATA, ENUM, TEXT = range(12)
 BYTEARRAY, PART = 12, 13
 RECORD, ROWS, NATIVE, PAIRS, JOINED, COLLECTION, ARRAY, MODULE, ERROR = range(14, 23)
 GRAPH, SAME, BLANK = 23, 24, 25
+ATTRIBUTES, NEWER, NIL = "$attributes", "newer_otpy.", b"\xc0"
+WHOLE = -1  # among the blanks of a graph without attributes: the bytes of the graph with them
 
 MAX_DEPTH = 200
 # From this length on, bytes objects can be sent beside their container.
@@ -61,6 +70,8 @@ class Form(enum.Enum):
 
     MESSAGE = "fields by name"
     STORED = "fields by name, with their defaults"
+    MESSAGE_03 = "as MESSAGE, with only what otpy 0.3 reads"
+    STORED_03 = "as STORED, with only what otpy 0.3 reads"
     RELEASED = "fields by position, and only the tags of version 1"
     KEY = "fields by position, so that a value has the same bytes in every version"
 
@@ -80,6 +91,15 @@ class Unfit(Exception):
         super().__init__(why)
         self.why = why
         self.path = [*path]
+
+
+def why_unreadable(error: BaseException) -> str:
+    """The reason why bytes cannot be read, as text."""
+    if isinstance(error, DecodeError):
+        return str(error)
+    if isinstance(error, MemoryError):
+        return "no memory for it"
+    return f"malformed message: {type(error).__name__}: {text_of(error)}"
 
 
 def array_head(count: int) -> bytes:

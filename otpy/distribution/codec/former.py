@@ -1,8 +1,10 @@
-"""``formerly``, by which a class declares what it was called and which fields it had."""
+"""The declarations by which a program tells the codec of its classes."""
 
+import enum
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
+from otpy.distribution.codec import SIMPLE, layouts, matching, packing
 from otpy.distribution.codec.layouts import CHANGES, Changes, Conversion, new_layout
 from otpy.distribution.codec.naming import add_former_names, module_name
 from otpy.terms.errors import BadArgument
@@ -10,6 +12,7 @@ from otpy.terms.texts import shown
 from otpy.terms.values import is_list, is_tuple
 
 T = TypeVar("T", bound=Callable[..., Any])
+V = TypeVar("V")
 
 
 def formerly(
@@ -79,6 +82,22 @@ def formerly(
         return target
 
     return declare
+
+
+def register_type(cls: type[V], dump: Callable[[V], Any], load: Callable[[Any], V]) -> None:
+    """Let the instances of a class be sent and stored. Raises ``BadArgument``.
+
+    ``dump`` turns an instance into a value that can be sent, and ``load`` turns that back. Call
+    this on every node, at import, and for each subclass separately. ``dump`` may run several times,
+    and must give equal results for equal instances. ``load`` also gets what earlier releases of
+    your program have stored. If either function raises, only that value fails.
+    """
+    if not (isinstance(cls, type) and callable(dump) and callable(load)):
+        raise BadArgument(f"register_type({shown(cls)}, ...): expected a class and two functions")
+    if cls in SIMPLE | packing.OWN_TYPES or enum.Enum in cls.__mro__:
+        raise BadArgument(f"register_type: the encoding of {shown(cls)} cannot be changed")
+    layouts.LAYOUTS[cls] = layouts.ConvertedLayout(cls, dump, load)
+    matching.PLANS.clear()
 
 
 def _strings(option: str, given: Any) -> tuple[str, ...]:

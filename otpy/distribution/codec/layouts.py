@@ -3,6 +3,7 @@
 Data classes are dataclasses, msgspec Structs, NamedTuples, attrs classes and pydantic models. An
 instance is made from its fields without ``__init__`` and without validation, because both have run
 where the value was made. Only a Struct cannot be made like that, and runs ``__post_init__`` again.
+Exceptions and converted values are described as if they had fields, too.
 """
 
 import builtins
@@ -11,14 +12,17 @@ import sys
 from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
 from operator import attrgetter
-from types import CodeType, FunctionType, SimpleNamespace
+from types import BuiltinFunctionType, CodeType, FunctionType
 from typing import Any, Literal
 
 import msgspec
 
 from otpy.behaviours._requests import Request
-from otpy.distribution.codec.format import Unfit
+from otpy.distribution.codec._attributes import Attributes
+from otpy.distribution.codec._conversions import conversions_of
+from otpy.distribution.codec.format import NEWER, Unfit
 from otpy.distribution.codec.naming import names_of
+from otpy.terms.errors import OtpyError, ProcessExit
 
 CHANGES = "__otpy_changes__"  # the attribute that ``formerly`` sets
 # A pydantic model holds these beside its fields. They travel as further fields.
@@ -101,6 +105,7 @@ class Layout:
     """The fields of a class whose instances keep them as attributes, such as a dataclass."""
 
     released = True  # whether otpy 0.1 and 0.2 read such classes
+    newer = False  # true if otpy 0.3 does not read them either
     can_be_blank = True  # whether an instance can exist before the values of its fields
 
     def __init__(
@@ -113,10 +118,10 @@ class Layout:
         self.changes = changes_of(kind)
         # A class of otpy that has gained fields says how many of them released nodes know.
         self.released_fields: int | None = getattr(kind, "__released_fields__", None)
-        self.open = False  # true if instances may have attributes beside the fields
-        self.shapes: dict[bool, bytes] = {}  # by whether they have the defaults
+        self.open = False  # true if an instance is refused where its attributes cannot go
+        self.shapes: dict[tuple[bool, bool], bytes] = {}  # by the options of ``shape_of``
         self.warned = False  # true once an unknown field has been logged
-        self.examined = False  # true once a stored instance was searched for other attributes
+        self.attributes = Attributes(kind, self.names)
         self.values = self.reader()
 
     def reader(self) -> Callable[[Any], Sequence[Any]]:
@@ -129,7 +134,8 @@ class Layout:
     @cached_property
     def text(self) -> str:
         """The name of the class, with its former names. Raises ``Unfit``."""
-        return names_of(self.kind)
+        names = names_of(self.kind)  # only Python 3.13 has paths in a private module
+        return NEWER + names.replace("pathlib._local:", "pathlib:") if self.newer else names
 
     def hashed(self) -> Literal["fields", "identity", "never"]:
         """Return what the hash of an instance depends on."""
@@ -139,12 +145,7 @@ class Layout:
         )
 
     def checked_values(self, value: Any) -> Sequence[Any]:
-        """Do as ``values``, but raise ``Unfit`` for a missing field or a further attribute."""
-        for name in getattr(value, "__dict__", ()) if self.open else ():
-            if name not in self.names:
-                kind = self.kind
-                text = f"no field of {kind.__module__}.{kind.__qualname__}; make that a dataclass"
-                raise Unfit(text, f".{name}")
+        """Do as ``values``, but raise ``Unfit`` for a missing field."""
         try:
             return self.values(value)
         except (AttributeError, KeyError):
@@ -178,6 +179,44 @@ class Layout:
         """Set the fields of an instance from ``blank``."""
         for name, value in zip(self.names, values, strict=True):
             object.__setattr__(blank, name, value)
+
+
+class ConvertedLayout(Layout):
+    """A class whose instances travel as another value, which stands for all of their state."""
+
+    released, newer, can_be_blank = False, True, False
+
+    def __init__(self, kind: Any, dump: Callable[[Any], Any], load: Callable[[Any], Any]) -> None:
+        super().__init__(kind, ["value"], {}, kind.__hash__ is not None)
+        self.attributes, self.dump = Attributes(object, ()), dump
+        vars(self).update(make=load, values=self._dumped)
+
+    def _dumped(self, value: Any) -> Sequence[Any]:
+        try:
+            dumped = self.dump(value)
+        except Exception as error:  # noqa: BLE001 - the user's function may raise anything
+            raise Unfit(f"converting a {self.kind.__qualname__} raised {error!r}") from None
+        if type(dumped) is self.kind:
+            raise Unfit(f"the conversion of a {self.kind.__qualname__} returns another one")
+        return [dumped]
+
+
+class ErrorLayout(Layout):
+    """An exception, which its built-in ``base`` makes from ``args``, without ``__init__``."""
+
+    released, newer, can_be_blank = False, True, False
+
+    def __init__(self, kind: type[Any], base: Any) -> None:
+        group = ("message", "exceptions") if BaseExceptionGroup in kind.__mro__ else ()
+        super().__init__(kind, ("args", *group), {}, False)
+        self.open = True
+
+        def make(args: Any, *parts: Any) -> Any:
+            error = base.__new__(kind, *parts)
+            vars(BaseException)["args"].__set__(error, args)
+            return error
+
+        vars(self).update(make=make)
 
 
 class TupleLayout(Layout):
@@ -247,7 +286,9 @@ class AttrsLayout(Layout):
     def __init__(self, kind: type[Any]) -> None:
         fields = kind.__attrs_attrs__
         nothing = sys.modules["attr"].NOTHING
-        defaults = {one.name: _attrs_default(one) for one in fields if one.default is not nothing}
+        defaults = {
+            one.name: _attrs_default(kind, one) for one in fields if one.default is not nothing
+        }
         frozen = kind.__setattr__.__name__ == "_frozen_setattrs"
         super().__init__(kind, (one.name for one in fields), defaults, frozen)
 
@@ -264,17 +305,27 @@ class AttrsLayout(Layout):
         return new
 
 
-def _attrs_default(field: Any) -> Default:
+def _attrs_default(kind: type, field: Any) -> Default:
+    def begun(known: dict[str, Any]) -> Any:
+        instance = _new(kind)
+        for name, value in known.items():
+            object.__setattr__(instance, name, value)
+        return instance
+
+    def converted(known: dict[str, Any]) -> Any:
+        if not hasattr(convert, "takes_field"):  # which an ``attrs.Converter`` has
+            return convert(plain.make(known))
+        more = [begun(known)] * convert.takes_self + [field] * convert.takes_field
+        return convert.converter(plain.make(known), *more)
+
     default, convert = field.default, field.converter
     if not isinstance(default, sys.modules["attr"].Factory):
         plain = _constant(default)
     elif default.takes_self:
-        plain = Default(lambda known: default.factory(SimpleNamespace(**known)), False)
+        plain = Default(lambda known: default.factory(begun(known)), False)
     else:
         plain = _made_by(default.factory)
-    if convert is None or not callable(convert):
-        return plain
-    return Default(lambda known: convert(plain.make(known)), False)
+    return plain if convert is None else Default(converted, False)
 
 
 class ModelLayout(Layout):
@@ -346,12 +397,12 @@ class ModelLayout(Layout):
                 unset = tuple(other for other in unset if other != name)
         object.__setattr__(blank, "__dict__", state)
         object.__setattr__(blank, "__pydantic_fields_set__", {*state, *(extra or ())} - {*unset})
-        if self.kind.__pydantic_root_model__:
-            return
         if private is not None:
             _with_private_defaults(self.kind, private)
-        object.__setattr__(blank, "__pydantic_extra__", extra)
-        object.__setattr__(blank, "__pydantic_private__", private)
+        if private is not None or not self.kind.__pydantic_root_model__:
+            object.__setattr__(blank, "__pydantic_private__", private)
+        if not self.kind.__pydantic_root_model__:
+            object.__setattr__(blank, "__pydantic_extra__", extra)
 
 
 def _with_private_defaults(kind: Any, private: dict[str, Any]) -> dict[str, Any]:
@@ -374,12 +425,35 @@ def _model_default(field: Any) -> Default:
     return _made_by(factory)
 
 
+def validated_default(kind: Any, name: str) -> Default | None:
+    """Return the default of a field as pydantic validates it; None without ``validate_default``."""
+    schema: Any = getattr(kind, "__pydantic_core_schema__", {})
+    shared, config = schema.get("definitions", []), dict[str, Any]()
+    while "schema" in schema or "schema_ref" in schema:  # down to the fields
+        config, wanted = schema.get("config", config), schema.get("schema_ref")
+        schema = next((one for one in shared if one["ref"] == wanted), schema.get("schema", {}))
+    fields = schema.get("fields", {})
+    by_name: Any = fields if isinstance(fields, dict) else {one["name"]: one for one in fields}
+    own = by_name.get(name, {}).get("schema", {})
+    if own.get("type") != "default" or not (config | own).get("validate_default"):
+        return None
+    core = sys.modules["pydantic_core"]
+    build = core.core_schema
+    earlier = dict.fromkeys(by_name, build.typed_dict_field(build.any_schema(), required=False))
+    whole = build.typed_dict_schema(earlier | {name: build.typed_dict_field(own)}, config=config)
+    validator = core.SchemaValidator(build.definitions_schema(whole, shared))
+    return Default(lambda known: validator.validate_python(known)[name], False)
+
+
 def _dataclass_layout(kind: type[Any]) -> Layout:
     from dataclasses import MISSING, fields  # takes long to import; here the program has done it
 
     defaults: dict[str, Default] = {}
     for field in fields(kind):
-        if field.default is not MISSING:
+        if (info := getattr(kind, "__pydantic_fields__", {}).get(field.name)) is not None:
+            if not info.is_required():
+                defaults[field.name] = _model_default(info)
+        elif field.default is not MISSING:
             defaults[field.name] = _constant(field.default)
         elif field.default_factory is not MISSING:
             defaults[field.name] = _made_by(field.default_factory)
@@ -420,12 +494,24 @@ def _layout_of_object(kind: type[Any]) -> Layout | None:
     return layout
 
 
+def _newer_layout(kind: Any) -> Layout | None:
+    if (pair := conversions_of(kind)) is not None:
+        return ConvertedLayout(kind, *pair)
+    if BaseException not in kind.__mro__ or {OtpyError, ProcessExit} & {*kind.__mro__}:
+        return None
+    base = kind
+    while not isinstance(vars(base).get("__new__"), BuiltinFunctionType):
+        base = base.__base__
+    # An extension's own constructor may keep state that no attribute shows.
+    return ErrorLayout(kind, base) if base.__module__ == "builtins" else None
+
+
 LAYOUTS: dict[type, Layout] = {}
 
 
 def layout_of(kind: type[Any]) -> Layout | None:
-    """Do as ``new_layout``, once for each class."""
+    """Return the one layout of a data class, an exception or a converted class; else None."""
     layout = LAYOUTS.get(kind)
-    if layout is None and (layout := new_layout(kind)) is not None:
+    if layout is None and (layout := new_layout(kind) or _newer_layout(kind)) is not None:
         layout = LAYOUTS.setdefault(kind, layout)
     return layout

@@ -4,21 +4,30 @@ Each field of the class takes, in this order:
 
 1. the written field of the same name, or one with which it has a former name in common;
 2. the result of its conversion, if all the fields that the function needs were written;
-3. its default.
+3. its default, unless the writer had an attribute of that name.
 
 A field that gets none of these makes the value unreadable. A written field that nothing takes, and
 that the class has not declared as removed, is *unknown*.
 """
 
+import importlib
 import sys
 from collections.abc import Callable, Sequence
 from typing import Any
 
 import msgspec
 
+from otpy.distribution.codec._conversions import STANDARD_MODULES
 from otpy.distribution.codec.class_code import runs_code
-from otpy.distribution.codec.format import DecodeError
-from otpy.distribution.codec.layouts import UNSET, Layout, layout_of
+from otpy.distribution.codec.format import ATTRIBUTES, NEWER, DecodeError
+from otpy.distribution.codec.layouts import (
+    UNSET,
+    ConvertedLayout,
+    Layout,
+    layout_of,
+    new_layout,
+    validated_default,
+)
 from otpy.distribution.codec.naming import loaded, newest
 from otpy.runtime._current import ends_caller
 from otpy.runtime.logger import logger
@@ -45,7 +54,9 @@ class Plan:
         self.layout = layout
         self.count = len(written)
         kind: Any = layout.kind
-        self.runs_code = runs_code(kind, layout.names)
+        self.runs_code = isinstance(layout, ConvertedLayout) or runs_code(kind, layout.names)
+        self.has_attributes = ATTRIBUTES in written
+        written = written[:-1] if self.has_attributes else written
         self.converts = False
         self.used: set[int] = set()  # positions of the written values that reach the instance
         self._written = [field.split("|") for field in written]
@@ -61,6 +72,8 @@ class Plan:
         ]
         same = not self.converts and tuple(self._positions) == layout.names
         self.make: Callable[..., Any] = layout.make if same else self._adapted
+        self.refills = same and issubclass(kind, msgspec.Struct) and not layout.can_be_blank
+        self.is_plain = not (self.has_attributes or self.refills or self.converts or layout.newer)
         # A module may be loaded again, with a new class under the old name.
         self.module_name, top = layout.kind.__module__, layout.kind.__qualname__.partition(".")[0]
         self.module = sys.modules.get(self.module_name)
@@ -98,14 +111,19 @@ class Plan:
         if position is not None:
             self.used.add(position)
             return lambda values, _: values[position]
-        default = self.layout.defaults.get(name)
+        default = validated_default(self.layout.kind, name) or self.layout.defaults.get(name)
         if default is None:
             raise DecodeError(
                 f"the value of {self.name} lacks the field {name!r}, which has no default here; "
                 "give the field a default, or declare its former name with @formerly"
             )
         self.runs_code = self.runs_code or not default.fixed
-        return lambda _, known: default.make(known)
+
+        def attribute_or_default(values: Sequence[Any], known: dict[str, Any]) -> Any:
+            was_attribute = self.has_attributes and name in values[-1]
+            return values[-1][name] if was_attribute else default.make(known)
+
+        return attribute_or_default
 
     def _position_of(self, name: str) -> int | None:
         """Return the position of a written field, by any name that it has or had."""
@@ -151,7 +169,7 @@ class Plan:
         return self.layout.make(*self.arranged(values))
 
 
-_plans: dict[Any, Plan] = {}
+PLANS: dict[Any, Plan] = {}
 
 
 def plan_for(shape: Any) -> Plan:
@@ -159,7 +177,7 @@ def plan_for(shape: Any) -> Plan:
 
     Raises ``DecodeError``. A failure is not kept, because the module may be imported later.
     """
-    plan = _plans.get(shape)
+    plan = PLANS.get(shape)
     if (
         plan is not None
         and plan.scope.get(plan.top) is plan.found
@@ -171,17 +189,27 @@ def plan_for(shape: Any) -> Plan:
         plan = Plan(_layout(names), fields, defaults)
     else:
         plan = _by_position(*shape)
-    if len(_plans) >= MAX_PLANS:
-        _plans.clear()
-    _plans[shape] = plan
+    if len(PLANS) >= MAX_PLANS:
+        PLANS.clear()
+    PLANS[shape] = plan
     return plan
 
 
 def _layout(names: Any) -> Layout:
+    newer = isinstance(names, str) and names.startswith(NEWER)
+    if newer:
+        names = names.removeprefix(NEWER)
+        module = names.partition(":")[0]
+        is_lazy = module == "pydantic.networks" and "pydantic" in sys.modules
+        if module in STANDARD_MODULES or is_lazy:
+            importlib.import_module(module)
     kind = loaded(names)
     layout = layout_of(kind) if isinstance(kind, type) else None
+    if layout is not None and layout.newer != newer:  # only one side has registered a data class
+        layout = None if newer else new_layout(kind)
     if layout is None:
-        raise DecodeError(f"{newest(names)} is not a data class")
+        what = "registered on this node; call otpy.register_type here" if newer else "a data class"
+        raise DecodeError(f"{newest(names)} is not {what}")
     return layout
 
 

@@ -8,7 +8,7 @@ import sys
 import types
 from typing import Any
 
-from otpy.distribution.codec.format import DecodeError, Unfit
+from otpy.distribution.codec.format import NEWER, DecodeError, Unfit
 from otpy.terms.names import module_of_program
 from otpy.terms.released_names import PRESENT, current_name, released_name, stable_module
 from otpy.terms.texts import shown
@@ -59,7 +59,8 @@ def names_of(value: Any) -> str:
 
 def oldest(names: str) -> str:
     """The oldest of some names, for the forms that have room for only one."""
-    return names.rpartition("|")[2]
+    mark = NEWER if names.startswith(NEWER) and "|" in names else ""
+    return mark + names.rpartition("|")[2]
 
 
 def newest(names: str) -> str:

@@ -44,6 +44,7 @@ from otpy.runtime.scheduler import yield_if_user_green
 from otpy.terms.atom import Atom
 from otpy.terms.errors import OtpyError, ProcessExit
 from otpy.terms.pid import Pid, Ref
+from otpy.terms.plain import class_name
 from otpy.terms.released_names import stable_module
 from otpy.terms.texts import shown
 from otpy.terms.values import type_of
@@ -54,11 +55,13 @@ SLICE = 512  # items of a slice
 MAX_SLICED_DEPTH = 24  # deeper containers are packed item by item, which needs less of the stack
 MAX_NATIVE_LENGTH = 1 << 15  # items and characters of all that one slice holds
 MAX_DEFAULT_BYTES = 200  # a longer default is not recorded in a shape
+MAX_COPIES = 16  # of an attribute that lies within three others; a mesh has countless paths to it
 _SMALL = 2**63
 _LENGTHY = (str, bytes)
 _SHORT = (bool, float, type(None))
 _NATIVE = PLAIN | {list, dict}
 _MESSAGE, _STORED, _RELEASED = Form.MESSAGE, Form.STORED, Form.RELEASED
+_OF_03, _WITH_DEFAULTS = (Form.MESSAGE_03, Form.STORED_03), (Form.STORED, Form.STORED_03)
 Packer = Callable[["Packing", Any, int], None]
 
 
@@ -91,11 +94,16 @@ class Packing:
     reason = False  # true for an exit reason, which may name a registry that cannot be sent
     sliced = 0  # items of the slices since the last step
     shared: frozenset[int] | set[int] = frozenset()  # ids of objects that ``put`` must see
+    with_attributes = True
+    has_attributes = False  # true once one has been met
+    owners: tuple[int, ...] = ()  # ids of the instances whose attributes lead here
+    copies: dict[tuple[str, int], tuple[int, Any]] | None = None  # of attributes, by name and id
 
     def __init__(self, form: Form, apart: bool = False) -> None:
         self.items: list[Any] = []
         self.form = form
-        self.by_name = form is _MESSAGE or form is _STORED
+        self.is_latest = form is _MESSAGE or form is _STORED
+        self.by_name = self.is_latest or form in _OF_03
         self.apart = apart
 
     def put(self, value: Any, depth: int = 0) -> None:
@@ -145,15 +153,31 @@ class Packing:
         head = (b"\xdb" if isinstance(value, str) else b"\xc6") + len(data).to_bytes(4, "big")
         self.chunks += (head, data)
 
+    def put_attribute(self, owner: Any, name: str, value: Any, depth: int) -> None:
+        """Append the name and value of an attribute, or raise and append nothing."""
+        copies = self.copies = self.copies or {}
+        key = name, id(value)
+        count, _ = copies.get(key, (0, None))  # the value is kept, so that its id is not reused
+        if count >= MAX_COPIES:
+            raise Unfit("it cannot be sent, or too many other attributes lead to it")
+        inner = Packing(self.form, self.apart)
+        inner.outward, inner.owners, inner.copies = self.outward, (*self.owners, id(owner)), copies
+        inner.parts, inner.shapes = self.parts and [*self.parts], {**(self.shapes or {})}
+        copies[key] = MAX_COPIES, value  # this remains after a failure, which is not repeated
+        _put_items(inner, (name, value), depth)
+        self.items.append(msgspec.Raw(inner.get()))
+        self.parts, self.shapes = inner.parts, inner.shapes
+        copies[key] = count + (len(self.owners) >= 3 and inner.has_attributes), value
+
     def name(self, value: Any) -> str:
         """The name of a class or function, with its former names if the form has room for them."""
         names = names_of(value)
         return names if self.by_name else oldest(names)
 
-    def shape(self, layout: Layout) -> bytes | int:
+    def shape(self, layout: Layout, attributes: bool = False) -> bytes | int:
         """The shape of a class, or its number if it has been written out."""
-        stored = self.form is _STORED
-        shape = layout.shapes.get(stored) or shape_of(layout, stored)
+        options = self.form in _WITH_DEFAULTS, attributes
+        shape = layout.shapes.get(options) or shape_of(layout, *options)
         return shape if self.shapes is None else self.shapes.get(shape, shape)
 
     def written(self, shape: bytes | int) -> None:
@@ -167,6 +191,7 @@ class Packing:
         """The bytes of a value by position, whatever has been packed before it."""
         inner = Packing(Form.KEY if self.by_name else self.form, self.apart and not self.by_name)
         inner.outward, inner.parts, inner.reason = self.outward, self.parts, self.reason
+        inner.is_latest = self.is_latest
         inner.put(value, depth)
         self.parts = inner.parts
         return inner.get()
@@ -208,10 +233,10 @@ def _own(buffer: Buffer) -> bytes:
     return buffer if isinstance(buffer, bytes) else copied(buffer)
 
 
-def _too_new(value: Any) -> Unfit:
+def _too_new(value: Any, release: str = "0.2") -> Unfit:
     kind = type_of(value)
     return Unfit(
-        f"a {kind.__module__}.{kind.__qualname__} cannot be sent to a node with otpy 0.2 or "
+        f"a {kind.__module__}.{kind.__qualname__} cannot be sent to a node with otpy {release} or "
         "earlier; upgrade that node first"
     )
 
@@ -334,7 +359,7 @@ def _of_type(kind: type, values: list[Any], kinds: set[type]) -> list[Any]:
 
 
 def _put_rows(out: Packing, items: list[Any], depth: int) -> bool:
-    """Append instances of one class field by field; return False if the class has no fields."""
+    """Append instances of one class field by field; return False if fields do not suffice."""
     kind = type_of(items[0])
     if out.shared and not out.shared.isdisjoint(map(id, items)):
         return False
@@ -347,9 +372,11 @@ def _put_rows(out: Packing, items: list[Any], depth: int) -> bool:
         layout = None if kind is Pid or kind is Ref else layout_of(kind)
         if layout is None or issubclass(kind, enum.Enum) or not layout.names:
             return False
+        if layout.newer or layout.attributes.in_any(items):
+            return False
         shape = out.shape(layout)
         try:
-            rows = [*map(layout.checked_values if layout.open else layout.values, items)]
+            rows = [*map(layout.values, items)]
         except (AttributeError, KeyError):
             return False  # packing one by one names the field
     columns = [*zip(*rows, strict=True)]
@@ -457,7 +484,7 @@ def _put_collection(out: Packing, value: Any, depth: int) -> None:
 # Instances of data classes.
 
 
-def shape_of(layout: Layout, with_defaults: bool) -> bytes:
+def shape_of(layout: Layout, with_defaults: bool, attributes: bool) -> bytes:
     """The bytes that name a class and its fields. Raises ``Unfit``.
 
     With the defaults, a reader that lacks a field can tell whether dropping it loses anything.
@@ -469,7 +496,10 @@ def shape_of(layout: Layout, with_defaults: bool) -> bytes:
         for name in (layout.names if with_defaults else ())
         if (data := _default_key(layout, name)) is not None and len(data) <= MAX_DEFAULT_BYTES
     }
-    shape = layout.shapes[with_defaults] = write((layout.text, fields, defaults))
+    if attributes:
+        fields.append(tags.ATTRIBUTES)
+        defaults |= {tags.ATTRIBUTES: tags.NIL} if with_defaults and not layout.open else {}
+    shape = layout.shapes[with_defaults, attributes] = write((layout.text, fields, defaults))
     return shape
 
 
@@ -489,17 +519,51 @@ def _default_key(layout: Layout, name: str) -> bytes | None:
 def _put_record(out: Packing, value: Any, depth: int) -> None:
     layout = LAYOUTS[type_of(value)]
     try:
-        values = layout.checked_values(value) if layout.open else layout.values(value)
+        values = layout.values(value)
     except (AttributeError, KeyError):
         values = layout.checked_values(value)  # names the field
+    attributes = layout.attributes.of(value)
+    if not out.is_latest:
+        _check_for_older(out.form, layout, value, attributes)
     if not out.by_name:
         _put_by_position(out, layout, value, values, depth)
         return
-    shape, count = out.shape(layout), 1 + len(values)
+    more = bool(attributes) and out.is_latest and out.with_attributes
+    if more and id(value) in out.owners:
+        raise Unfit("it leads back to its instance")
+    shape, count = out.shape(layout, more), 1 + len(values) + more
     out.items += (_RECORDS[count] if count < 15 else _opening(RECORD, count), shape)
     _put_items(out, values, depth, layout.names)
+    if more:
+        _put_attributes(out, layout, value, attributes, depth + 1)
     if depth > 1:  # else nothing follows
         out.written(shape)
+
+
+def _put_attributes(
+    out: Packing, layout: Layout, owner: Any, attributes: dict[str, Any], depth: int
+) -> None:
+    out.open(tags.NATIVE, 1 + 2 * len(attributes))
+    out.items.append(tags.NIL)
+    out.has_attributes = True
+    for name, value in attributes.items():
+        try:
+            out.put_attribute(owner, name, value, depth)
+        except Exception as error:  # noqa: BLE001 - the value's code may raise anything
+            layout.attributes.leave(name, error)
+            out.items += (None, None)
+
+
+def _check_for_older(form: Form, layout: Layout, value: Any, attributes: Iterable[str]) -> None:
+    """Raise ``Unfit`` if an instance needs more than a key or an earlier release has room for."""
+    if layout.newer and form is not Form.KEY:
+        raise _too_new(value, "0.3")
+    for name in attributes:
+        if layout.open and name in getattr(value, "__dict__", ()):
+            why = "keys and nodes with otpy 0.3 or earlier get only fields"
+            raise Unfit(f"no field of {class_name(layout.kind)}, and {why}", f".{name}")
+        if form in _OF_03:
+            layout.attributes.leave(name, "a node with otpy 0.3 has to read it")
 
 
 def _put_by_position(
@@ -563,7 +627,7 @@ def _put_other(out: Packing, value: Any, depth: int) -> None:
 def _unsendable(kind: type) -> Unfit:
     return Unfit(
         f"a {kind.__module__}.{kind.__qualname__} cannot be sent to another node or OS process; "
-        "send plain values, or data classes such as dataclasses and pydantic models"
+        "send plain values or data classes, or give its conversions to otpy.register_type"
     )
 
 
@@ -636,3 +700,4 @@ _PACKERS: dict[type, Packer] = {
     **dict.fromkeys(COLLECTIONS.values(), _put_collection),
     **dict.fromkeys(TEXTS, _put_text),
 }
+OWN_TYPES = frozenset(_PACKERS)

@@ -6,6 +6,8 @@ class and its members, with tokens in place of all members but short scalars.
 Containers that lead to a cycle all begin with one token, and are hashed again until that tells no
 more of them apart. The set of their tokens goes into the digest. So every scalar counts, but the
 number and order of long stretches of equal containers in a cycle may not.
+
+Attributes beside the fields do not count, because a copy may lack them.
 """
 
 from collections import defaultdict, deque
@@ -51,7 +53,9 @@ class Projection(Packing):
 
     def name(self, value: Any) -> str:
         """Return the name that counts for a class or function; "" if it is left out."""
-        name = oldest(names_of(value))
+        return self._counted(oldest(names_of(value)))
+
+    def _counted(self, name: str) -> str:
         if name in self.leave_out:
             return ""
         self.used.add(name)
@@ -137,7 +141,7 @@ class Projection(Packing):
         if kind in SEQUENCES:
             return kind.__name__, tuple
         if kind_of(kind) is not None and (layout := layout_of(kind)) is not None:
-            return self.name(kind), self._fields(layout)
+            return self._counted(oldest(layout.text)), self._fields(layout)
         if issubclass(kind, (OtpyError, ProcessExit)):
             return self.name(kind), attrgetter("args", "__dict__")
         return "", None
@@ -153,10 +157,9 @@ class Projection(Packing):
             if (field := f"{owner}.{changes.renamed.get(name, (name,))[0]}") not in self.leave_out
         )
         self.used.update(field for field, _ in kept)
-        read = whole.checked_values if whole.open else whole.values
 
         def values(instance: Any) -> Sequence[Any]:
-            all_values = read(instance)
+            all_values = whole.values(instance)
             return [all_values[at] for _, at in kept]
 
         return values

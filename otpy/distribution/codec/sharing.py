@@ -12,6 +12,9 @@ that a long chain needs no recursion.
 
 A tuple cannot be blank, and an instance that is hashed by its fields cannot be a key while it is.
 Such *rigid* objects are made first, and the containers in them become blanks instead.
+
+A reader cannot drop a part of a cycle. So a value with both cycles and attributes is written twice,
+and a reader that fails on the ``WHOLE`` one takes the one without attributes, as otpy 0.3 does.
 """
 
 import enum
@@ -22,6 +25,7 @@ from typing import Any
 
 import msgspec
 
+from otpy.distribution.codec._attributes import LOG
 from otpy.distribution.codec.arrays import is_array
 from otpy.distribution.codec.format import (
     BLANK,
@@ -29,6 +33,7 @@ from otpy.distribution.codec.format import (
     ITEMS_PER_STEP,
     PLAIN,
     SAME,
+    WHOLE,
     Form,
     Unfit,
     array_head,
@@ -37,13 +42,10 @@ from otpy.distribution.codec.format import (
 from otpy.distribution.codec.layouts import Layout, layout_of
 from otpy.distribution.codec.packing import COLLECTIONS, Packing
 from otpy.distribution.fragments import join
-from otpy.runtime.logger import logger
 from otpy.runtime.scheduler import yield_if_user_green
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.plain import class_name
 from otpy.terms.values import type_of
 
-LOG = logger("otpy.mesh")
 MAX_INLINE_DEPTH = 32  # objects that are nested deeper get a number
 SEQUENCES = (list, tuple, set, frozenset, deque)
 MAPPINGS = (dict, *(kind for kind in COLLECTIONS.values() if kind is not deque))
@@ -64,35 +66,20 @@ def _keys_and_values(mappings: list[Any]) -> Iterable[Any]:
     return chain.from_iterable(chain(mappings, map(values, mappings)))
 
 
-def _fields(layout: Layout) -> Callable[[list[Any]], Iterable[Any]]:
+def _fields(layout: Layout, attributes: bool) -> Callable[[list[Any]], Iterable[Any]]:
     def children(instances: list[Any]) -> Iterable[Any]:
-        if not layout.examined:
-            _warn_of_attributes(layout, instances[0])
+        rows: Iterable[Iterable[Any]] = map(layout.values, instances)
+        if attributes and layout.attributes.in_any(instances):
+            rows = chain(rows, (layout.attributes.of(one).values() for one in instances))
         try:
-            return [*chain.from_iterable(map(layout.values, instances))]
-        except (AttributeError, KeyError):
+            return [*chain.from_iterable(rows)]
+        except (AttributeError, KeyError, Unfit):
             return ()  # packing names the field that has no value
 
     return children
 
 
-def _warn_of_attributes(layout: Layout, instance: Any) -> None:
-    """Log the attributes that a stored instance will lack, such as those of ``__post_init__``."""
-    layout.examined = True
-    kind = layout.kind
-    others = [
-        name
-        for name in getattr(instance, "__dict__", ())
-        if name not in layout.names
-        and not name.startswith(("__", "_attrs_"))
-        and not hasattr(kind, name)
-    ]
-    if others and not layout.open:  # an open class is refused
-        text = "a stored %s loses its attributes %s, because they are not fields"
-        LOG.warning(text, class_name(kind), ", ".join(others))
-
-
-def kind_of(kind: type[Any]) -> Kind | None:
+def kind_of(kind: type[Any], attributes: bool = False) -> Kind | None:
     """Describe a class; None if its instances are plain values, whose identity does not count."""
     if kind in SEQUENCES or kind in MAPPINGS:
         mutable = vars(kind).get("__hash__") is None
@@ -106,7 +93,7 @@ def kind_of(kind: type[Any]) -> Kind | None:
     hashed = layout.hashed()
     mutable = not layout.frozen or hashed == "identity"
     rigid = hashed == "fields" or not layout.can_be_blank
-    return Kind(_fields(layout), mutable, rigid, layout.can_be_blank)
+    return Kind(_fields(layout, attributes), mutable, rigid, layout.can_be_blank)
 
 
 class Search:
@@ -115,8 +102,8 @@ class Search:
     Without ``immutable``, equal values give equal results, whichever tuples they share.
     """
 
-    def __init__(self, value: Any, immutable: bool) -> None:
-        self.immutable = immutable
+    def __init__(self, value: Any, immutable: bool, attributes: bool = False) -> None:
+        self.immutable, self.attributes = immutable, attributes
         self.kinds: dict[type, Kind | None] = {}
         self.seen: set[int] = set()
         self.kept: list[list[Any]] = []  # so that no id is used again
@@ -129,7 +116,7 @@ class Search:
     def kind(self, kind: type) -> Kind | None:
         """Do as ``kind_of``, once for each class."""
         if kind not in self.kinds:
-            self.kinds[kind] = kind_of(kind)
+            self.kinds[kind] = kind_of(kind, self.attributes)
         return self.kinds[kind]
 
     def _groups(self, values: list[Any]) -> Iterator[tuple[Kind, list[Any]]]:
@@ -212,7 +199,7 @@ class _Sorting(Packing):
 
 def _sorting_key(outer: Packing, value: Any, depth: int) -> bytes:
     inner = _Sorting(Form.KEY)
-    inner.shared = outer.shared
+    inner.shared, inner.is_latest = outer.shared, outer.is_latest
     Packing.put(inner, value, depth)  # the member itself may have a number
     return inner.get()
 
@@ -220,8 +207,11 @@ def _sorting_key(outer: Packing, value: Any, depth: int) -> bytes:
 class GraphPacking(Packing):
     """Packs a value whose numbered objects a ``Search`` has found."""
 
-    def __init__(self, value: Any, search: Search) -> None:
-        super().__init__(Form.STORED)
+    def __init__(self, value: Any, search: Search, form: Form, attributes: bool) -> None:
+        super().__init__(form)
+        self.with_attributes, self.has_cycles = attributes, False
+        self.rigid: dict[int, tuple[set[int], Any]] = {}  # by the id of an attribute's value
+        self.fit: set[int] = set()  # ids of numbered objects whose fields can all be packed
         self.search = search
         self.shared = search.numbered
         self.table: dict[bytes, int] = {}  # the numbers of the shapes
@@ -241,9 +231,33 @@ class GraphPacking(Packing):
         self.open(SAME, 1)
         self.items.append(number)
 
-    def shape(self, layout: Layout) -> int:
+    def put_attribute(self, owner: Any, name: str, value: Any, depth: int) -> None:
+        """Append an attribute, after a trial with all the objects that its fields lead to."""
+        trial = GraphPacking((name, value), self.search, self.form, False)
+        trial.holds.append([])
+        for one in trial.objects:  # the list grows meanwhile
+            if id(one) not in self.fit:
+                Packing.put(trial, one, depth)
+                trial.take()
+        if id(owner) in self._rigid_parts(value):
+            raise Unfit("it leads back to its instance")
+        self.fit.update(map(id, trial.objects[1:]))
+        self.items.append(name)
+        self.put(value, depth)
+
+    def _rigid_parts(self, value: Any) -> set[int]:
+        """Return the ids of the rigid objects that must exist before a value."""
+        seen, _ = self.rigid.setdefault(id(value), (set(), value))
+        found = [value]
+        for one in found:  # the list grows meanwhile
+            if id(one) not in seen and (kind := kind_of(type_of(one))) and kind.rigid:
+                seen.add(id(one))
+                found += kind.children([one])
+        return seen
+
+    def shape(self, layout: Layout, attributes: bool = False) -> int:
         """The number of a shape. All shapes stand at the beginning of a graph."""
-        shape = super().shape(layout)
+        shape = super().shape(layout, attributes)
         assert isinstance(shape, bytes)
         return self.table.setdefault(shape, len(self.table))
 
@@ -251,8 +265,8 @@ class GraphPacking(Packing):
         """The key by which a member of a set is sorted."""
         return _sorting_key(self, value, depth)
 
-    def graph(self) -> bytes:
-        """The bytes of the value."""
+    def graph(self, whole: bytes = b"") -> bytes:
+        """The bytes of the value. ``whole`` are those with its attributes."""
         packed: list[bytes] = []
         for number, one in enumerate(self.objects):  # the list grows meanwhile
             self.holds.append([])
@@ -265,11 +279,13 @@ class GraphPacking(Packing):
             if not number % ITEMS_PER_STEP:
                 yield_if_user_green()
         order, blanks = self._order()
+        self.has_cycles = bool(blanks)
+        self.items += (WHOLE, whole) if whole else ()
         for number in blanks:
             self.items.append(number)
             self._put_blank(self.objects[number])
         head = array_head(3 + 2 * len(order)) + bytes((GRAPH,)) + write([*self.table])
-        chunks = [head, array_head(2 * len(blanks)), self.take()]
+        chunks = [head, array_head(2 * (len(blanks) + bool(whole))), self.take()]
         for first in range(0, len(order), ITEMS_PER_STEP):
             some = order[first : first + ITEMS_PER_STEP]
             chunks.append(b"".join([write(number) + packed[number] for number in some]))
@@ -337,11 +353,21 @@ def post_order(first: int, holds: Callable[[int], list[int]], begun: set[int]) -
             path.append((held, iter(holds(held))))
 
 
-def pack_shared(value: Any) -> bytes:
+def pack_shared(value: Any, form: Form = Form.STORED) -> bytes:
     """The bytes of a value with its shared objects. Raises what ``Packing.put`` raises."""
-    search = Search(value, immutable=True)
-    if search.numbered:
-        return GraphPacking(value, search).graph()
-    tree = Packing(Form.STORED)
-    tree.put(value)
-    return tree.get()
+    search = Search(value, immutable=True, attributes=form is Form.STORED)
+    if not search.numbered:
+        tree = Packing(form)
+        tree.put(value)
+        return tree.get()
+    packing = GraphPacking(value, search, form, True)
+    try:
+        whole = packing.graph()
+    except Unfit as error:
+        if not (packing.has_attributes and packing.has_cycles):
+            raise
+        LOG.warning("a value with a cycle is stored with its fields only: %s", error)
+        whole = b""
+    if packing.has_attributes and packing.has_cycles:
+        return GraphPacking(value, Search(value, immutable=True), form, False).graph(whole)
+    return whole

@@ -8,9 +8,11 @@ that this node does not know can be dropped, although its class is unknown, too.
 import enum
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from typing import Any
 
 from otpy.distribution.codec import format as tags
+from otpy.distribution.codec._attributes import TYPES
 from otpy.distribution.codec.arrays import made_array
 from otpy.distribution.codec.class_code import runs_code
 from otpy.distribution.codec.format import (
@@ -23,7 +25,7 @@ from otpy.distribution.codec.format import (
     read,
     write,
 )
-from otpy.distribution.codec.layouts import LAYOUTS
+from otpy.distribution.codec.layouts import Layout, layout_of
 from otpy.distribution.codec.matching import Plan, plan_for
 from otpy.distribution.codec.naming import (
     LateModule,
@@ -115,13 +117,31 @@ class Unpacking:
                 return Missing(DecodeError(missing.why))  # without the key of a part
             if plan.unknown:
                 self._drop_unknown(plan, values)
+            if plan.is_plain:
+                return plan.make(*values)
+            if plan.has_attributes:
+                values = [*values[:-1], self._readable(plan.layout, values[-1])]
             if plan.converts and self.unfilled and plan.layout.can_be_blank:
                 blank = plan.layout.blank()
                 self.postponed.append((plan, blank, values))
                 return blank
-            return plan.make(*values)
-        except DecodeError as error:
-            return self.miss(error)
+            return _completed(plan, None, values)
+        except (RunsCode, MemoryError):
+            raise
+        except Exception as error:  # noqa: BLE001 - the code of the class may raise anything
+            return self.miss(DecodeError(tags.why_unreadable(error)))
+
+    def _readable(self, layout: Layout, written: list[Any]) -> dict[str, Any]:
+        """Return those of the written attributes that could be made here."""
+        found: dict[str, Any] = {}
+        for name, value in zip(written[::2], written[1::2], strict=True):
+            if self.shared and name in TYPES:
+                raise RunsCode
+            if self.missing and (missing := missing_in([value])) is not None:
+                layout.attributes.leave(name, missing.why)
+            elif name is not None and name not in layout.changes.removed:
+                found[name] = value
+        return found
 
     def _drop_unknown(self, plan: Plan, values: Sequence[Any]) -> None:
         """Warn of fields that the class lacks. An exact reader raises ``DecodeError`` instead."""
@@ -151,6 +171,13 @@ class Unpacking:
         objects = self.objects = {}
         self.postponed = []
         self.blanks = dict(zip(blanks[::2], blanks[1::2], strict=True))
+        if tags.WHOLE in self.blanks:
+            reader = Unpacking()
+            reader.exact = self.exact
+            try:
+                return reader.whole(reader.graph(read(self.blanks[tags.WHOLE])))
+            except Exception as error:  # noqa: BLE001 - the code of a class may raise anything
+                LOG.warning("a value with a cycle is read with its fields only: %s", error)
         for number, entry in zip(entries[::2], entries[1::2], strict=True):
             made = self.unpack(entry)
             if self.missing and (missing := missing_in([made])) is not None:
@@ -163,7 +190,7 @@ class Unpacking:
             else:
                 objects[number] = made
         for plan, blank, values in self.postponed:
-            plan.layout.fill(blank, plan.arranged(values))
+            _completed(plan, blank, values)
         return objects[0]
 
     def same(self, number: int) -> Any:
@@ -180,8 +207,8 @@ class Unpacking:
         if self.postponed and self.postponed[-1][1] is made:
             plan, _, values = self.postponed[-1]
             self.postponed[-1] = (plan, blank, values)
-        elif kind in LAYOUTS:
-            LAYOUTS[kind].fill(blank, LAYOUTS[kind].values(made))
+        elif (layout := layout_of(type_of(made))) is not None:
+            _built(layout, blank, layout.values(made), layout.attributes.of(made))
         elif kind is list or kind is deque:
             blank.extend(made)
         elif kind is set:
@@ -189,6 +216,41 @@ class Unpacking:
         else:
             for key, value in made.items():  # ``update`` of a Counter adds
                 blank[key] = value
+
+
+def _completed(plan: Plan, blank: Any, values: Sequence[Any]) -> Any:
+    """Return the instance for some written values, which is ``blank`` unless that is None."""
+    fields = plan.arranged(values)
+    if plan.refills:  # the ``__post_init__`` of a Struct cannot be skipped, only undone
+        blank = plan.layout.make(*fields)
+    return _built(plan.layout, blank, fields, values[-1] if plan.has_attributes else {})
+
+
+def _built(layout: Layout, made: Any, fields: Sequence[Any], attributes: dict[str, Any]) -> Any:
+    """Make or fill an instance. A setter runs only if the attributes lack what it has stored."""
+    beside = layout.attributes
+    attributes = {name: one for name, one in attributes.items() if name not in beside.skipped}
+    if beside.setters and attributes and layout.can_be_blank:
+        made = layout.blank() if made is None else made
+        beside.restore(made, attributes)
+        by_name = dict(zip(layout.names, fields, strict=True))
+        for name in sorted(by_name, key=beside.setters.__contains__):  # getters may read the others
+            if name not in beside.setters or not _has(made, name, by_name[name]):
+                object.__setattr__(made, name, by_name[name])
+        return made
+    if made is None:
+        made = layout.make(*fields)
+    else:
+        layout.fill(made, fields)
+    beside.restore(made, attributes)
+    return made
+
+
+def _has(instance: Any, name: str, value: Any) -> bool:
+    with suppress(Exception):  # a getter may raise anything before its setter has run
+        found = getattr(instance, name)
+        return found is value or key_or_none(found) == key_or_none(value)
+    return False
 
 
 def missing_in(values: Iterable[Any]) -> Missing | None:
@@ -225,7 +287,7 @@ def _made_rows(reader: Unpacking, items: list[Any]) -> list[Any]:
         plan = plan_for(shape)
     except DecodeError as error:
         return [reader.miss(error)] * len(columns[0])
-    if plan.unknown or plan.converts or reader.missing or len(columns) != plan.count:
+    if plan.unknown or not plan.is_plain or reader.missing or len(columns) != plan.count:
         return [reader.instance(shape, row) for row in zip(*columns, strict=True)]
     if reader.shared and plan.runs_code:
         raise RunsCode
@@ -366,7 +428,7 @@ BUILDERS: dict[int, Callable[[Unpacking, list[Any]], Any]] = {
     tags.PART: _made_part,
     tags.RECORD: _made_record,
     tags.ROWS: _made_rows,
-    tags.NATIVE: lambda _, items: read(items[0]),
+    tags.NATIVE: lambda _, items: items[1:] or read(items[0]),
     tags.PAIRS: lambda _, items: dict(zip(items[0], items[1], strict=True)),
     tags.JOINED: lambda _, items: joined(None, items),
     tags.COLLECTION: _made_collection,

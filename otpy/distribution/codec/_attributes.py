@@ -1,0 +1,78 @@
+"""The attributes of an instance beside its fields, read and set without code of its class."""
+
+from contextlib import suppress
+from types import MemberDescriptorType
+from typing import Any
+
+from otpy.distribution.codec._conversions import described_type, made_type
+from otpy.runtime.logger import logger
+from otpy.terms.plain import class_name
+
+LOG = logger("otpy.mesh")
+TYPES = ("__class__", "__orig_class__")  # these hold the arguments of a generic class
+_OF_LIBRARIES = (
+    *("__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__"),
+    *("_attrs_cached_hash", "__suppress_context__", "__weakref__", "__dict__"),
+)
+
+
+class Attributes:
+    """The places where the instances of a class keep what is not in ``fields``."""
+
+    def __init__(self, kind: type[Any], fields: tuple[str, ...]) -> None:
+        members = {name: one for base in kind.__mro__[::-1] for name, one in vars(base).items()}
+        slots = {name: one for name, one in members.items() if type(one) is MemberDescriptorType}
+        caches = [name for name, one in members.items() if type(one).__name__ == "cached_property"]
+        self.kind = kind
+        # What the setters of these fields have stored counts as attributes, under any name.
+        self.setters = {name for name in fields if hasattr(members.get(name), "__set__")} - {*slots}
+        if issubclass(kind, (tuple, BaseException)) or hasattr(kind, "__pydantic_root_model__"):
+            self.setters.clear()  # their fields are not set by assignment
+        self.skipped = {*fields, *caches, *_OF_LIBRARIES} - self.setters
+        if issubclass(kind, AttributeError):
+            self.skipped.add("obj")  # like a traceback, it leads to anything
+        self.slots: dict[str, Any] = {n: one for n, one in slots.items() if n not in self.skipped}
+        self.has_dict = bool(kind.__dictoffset__)
+        self.origin = getattr(kind, "__pydantic_generic_metadata__", {}).get("origin")
+        self.warned: set[str] = set()
+
+    def of(self, instance: Any) -> dict[str, Any]:
+        """Return the attributes of an instance."""
+        found: dict[str, Any] = {"__class__": described_type(self.kind)} if self.origin else {}
+        if self.has_dict and not self.skipped.issuperset(instance.__dict__):
+            for name, value in instance.__dict__.copy().items():
+                if name not in self.skipped:
+                    found[name] = described_type(value) if name in TYPES else value
+        for name, slot in self.slots.items():
+            with suppress(AttributeError):
+                value = slot.__get__(instance)
+                # An empty slot of a built-in exception reads as None, but is printed differently.
+                if value is not None or slot.__objclass__.__module__ != "builtins":
+                    found[name] = value
+        return found
+
+    def in_any(self, instances: list[Any]) -> bool:
+        """Return whether any of many instances has attributes."""
+        if self.slots or self.origin:
+            return any(map(self.of, instances))
+        return self.has_dict and set[str]().union(*map(vars, instances)) - self.skipped != set()
+
+    def restore(self, instance: Any, attributes: dict[str, Any]) -> None:
+        """Give an instance the attributes that its class has room for on this node."""
+        for name, value in attributes.items():
+            try:
+                if name in TYPES:
+                    object.__setattr__(instance, name, made_type(value))
+                elif name in self.slots:
+                    self.slots[name].__set__(instance, value)
+                else:
+                    instance.__dict__[name] = value
+            except Exception as error:  # noqa: BLE001 - subscripting a class may raise anything
+                self.leave(name, error)
+
+    def leave(self, name: str, why: object) -> None:
+        """Warn once that an attribute is left behind."""
+        if name not in self.warned:
+            self.warned.add(name)
+            what = "type arguments" if name in TYPES else f"attribute {name}"
+            LOG.warning("a %s is copied without its %s: %s", class_name(self.kind), what, why)
