@@ -10,6 +10,7 @@ from otpy.terms.plain import class_name
 
 LOG = logger("otpy.mesh")
 TYPES = ("__class__", "__orig_class__")  # these hold the arguments of a generic class
+_NONE: frozenset[str] = frozenset()
 _OF_LIBRARIES = (
     *("__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__"),
     *("_attrs_cached_hash", "__suppress_context__", "__weakref__", "__dict__"),
@@ -19,17 +20,17 @@ _OF_LIBRARIES = (
 class Attributes:
     """The places where the instances of a class keep what is not in ``fields``."""
 
-    def __init__(self, kind: type[Any], fields: tuple[str, ...]) -> None:
+    def __init__(self, kind: Any, fields: tuple[str, ...]) -> None:
         members = {name: one for base in kind.__mro__[::-1] for name, one in vars(base).items()}
         slots = {name: one for name, one in members.items() if type(one) is MemberDescriptorType}
         caches = [name for name, one in members.items() if type(one).__name__ == "cached_property"]
         self.kind = kind
         # What the setters of these fields have stored counts as attributes, under any name.
         self.setters = {name for name in fields if hasattr(members.get(name), "__set__")} - {*slots}
-        if issubclass(kind, (tuple, BaseException)) or hasattr(kind, "__pydantic_root_model__"):
+        if {tuple, BaseException} & {*kind.__mro__} or hasattr(kind, "__pydantic_root_model__"):
             self.setters.clear()  # their fields are not set by assignment
         self.skipped = {*fields, *caches, *_OF_LIBRARIES} - self.setters
-        if issubclass(kind, AttributeError):
+        if AttributeError in kind.__mro__:
             self.skipped.add("obj")  # like a traceback, it leads to anything
         self.slots: dict[str, Any] = {n: one for n, one in slots.items() if n not in self.skipped}
         self.has_dict = bool(kind.__dictoffset__)
@@ -55,7 +56,7 @@ class Attributes:
         """Return whether any of many instances has attributes."""
         if self.slots or self.origin:
             return any(map(self.of, instances))
-        return self.has_dict and set[str]().union(*map(vars, instances)) - self.skipped != set()
+        return self.has_dict and not self.skipped >= _NONE.union(*[x.__dict__ for x in instances])
 
     def restore(self, instance: Any, attributes: dict[str, Any]) -> None:
         """Give an instance the attributes that its class has room for on this node."""

@@ -5,7 +5,6 @@ import types
 import typing
 from collections.abc import Callable
 from functools import partial, reduce
-from operator import or_
 from typing import Any
 
 from otpy.distribution.codec.naming import loaded, module_name
@@ -67,5 +66,5 @@ def made_type(description: Any) -> Any:
         return loaded(description[0])
     origin, *arguments = map(made_type, description)
     if origin is types.UnionType:
-        return reduce(or_, arguments)
+        return reduce(lambda left, right: left | right, arguments)
     return origin[arguments[0] if len(arguments) == 1 else tuple(arguments)]

@@ -433,7 +433,7 @@ def validated_default(kind: Any, name: str) -> Default | None:
         config, wanted = schema.get("config", config), schema.get("schema_ref")
         schema = next((one for one in shared if one["ref"] == wanted), schema.get("schema", {}))
     fields = schema.get("fields", {})
-    by_name: Any = fields if isinstance(fields, dict) else {one["name"]: one for one in fields}
+    by_name: Any = fields if hasattr(fields, "keys") else {one["name"]: one for one in fields}
     own = by_name.get(name, {}).get("schema", {})
     if own.get("type") != "default" or not (config | own).get("validate_default"):
         return None
@@ -499,8 +499,8 @@ def _newer_layout(kind: Any) -> Layout | None:
         return ConvertedLayout(kind, *pair)
     if BaseException not in kind.__mro__ or {OtpyError, ProcessExit} & {*kind.__mro__}:
         return None
-    base = kind
-    while not isinstance(vars(base).get("__new__"), BuiltinFunctionType):
+    base: Any = kind
+    while not isinstance(base.__dict__.get("__new__"), BuiltinFunctionType):
         base = base.__base__
     # An extension's own constructor may keep state that no attribute shows.
     return ErrorLayout(kind, base) if base.__module__ == "builtins" else None

@@ -70,7 +70,7 @@ class Plan:
             and layout.changes.removed.isdisjoint(names)
             and names[0] != UNSET
         ]
-        same = not self.converts and tuple(self._positions) == layout.names
+        same = self.same = not self.converts and tuple(self._positions) == layout.names
         self.make: Callable[..., Any] = layout.make if same else self._adapted
         self.refills = same and issubclass(kind, msgspec.Struct) and not layout.can_be_blank
         self.is_plain = not (self.has_attributes or self.refills or self.converts or layout.newer)

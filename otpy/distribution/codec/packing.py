@@ -15,8 +15,9 @@ import heapq
 import types
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
+from functools import reduce
 from itertools import chain
-from operator import length_hint
+from operator import iadd, length_hint
 from typing import Any
 
 import msgspec
@@ -325,7 +326,7 @@ def _put_native(out: Packing, items: list[Any], kinds: set[type]) -> bool:
             return False
         count += len(level)
         if not kinds.isdisjoint(_HAVE_LENGTH):
-            length += sum(map(length_hint, level))
+            length += sum(map(len if kinds <= _HAVE_LENGTH else length_hint, level))
         if length > MAX_NATIVE_LENGTH:
             return False
         if kinds <= PLAIN:
@@ -335,7 +336,7 @@ def _put_native(out: Packing, items: list[Any], kinds: set[type]) -> bool:
             return False
         if not PLAIN.issuperset(map(type_of, chain.from_iterable(dicts))):
             return False
-        level = [*chain.from_iterable(chain(lists, map(_values_of, dicts)))]
+        level = reduce(iadd, chain(lists, map(_values_of, dicts)), [])
         kinds = set(map(type_of, level))
     else:
         return False
@@ -547,6 +548,9 @@ def _put_attributes(
     out.items.append(tags.NIL)
     out.has_attributes = True
     for name, value in attributes.items():
+        if type(value) in PLAIN and (type(value) is not str or value.isascii()):
+            _put_items(out, (name, value), depth)  # this cannot fail
+            continue
         try:
             out.put_attribute(owner, name, value, depth)
         except Exception as error:  # noqa: BLE001 - the value's code may raise anything

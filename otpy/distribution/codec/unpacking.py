@@ -220,7 +220,7 @@ class Unpacking:
 
 def _completed(plan: Plan, blank: Any, values: Sequence[Any]) -> Any:
     """Return the instance for some written values, which is ``blank`` unless that is None."""
-    fields = plan.arranged(values)
+    fields = values[: len(plan.layout.names)] if plan.same else plan.arranged(values)
     if plan.refills:  # the ``__post_init__`` of a Struct cannot be skipped, only undone
         blank = plan.layout.make(*fields)
     return _built(plan.layout, blank, fields, values[-1] if plan.has_attributes else {})
