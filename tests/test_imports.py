@@ -12,7 +12,16 @@ IMPORT = re.compile(rf"^ *(?:from|import) (tests(?:\.\w+)*\.{TEST_FILE})\b", re.
 LOADED = r"(?:sys\.modules|\bMODULES)"
 BY_NAME = re.compile(rf'{LOADED}(?:\.get\(|\[)f?"([\w.]+)|"([\w.]+)" (?:not )?in {LOADED}')
 # Optional packages: while one is not loaded, no value or event loop of it can exist.
-OPTIONAL = {"attr", "django", "ipykernel", "numpy", "psycopg_", "pydantic_core", "pytest"}
+OPTIONAL = {
+    "attr",
+    "django",
+    "ipykernel",
+    "numpy",
+    "psycopg_",
+    "pydantic",
+    "pydantic_core",
+    "pytest",
+}
 
 
 def sources(folder):

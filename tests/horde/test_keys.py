@@ -10,6 +10,7 @@ from otpy import (
     CallExit,
     CallTimeout,
     ChildError,
+    GenServer,
     GenStatem,
     Global,
     MaybeHandled,
@@ -17,6 +18,7 @@ from otpy import (
     NotRegistered,
     NotSendable,
     Ok,
+    Reply,
     StartError,
     Via,
     aio,
@@ -67,6 +69,20 @@ def test_keys_differ_by_class_and_value(shop):
     assert [s.call(A, 7, key) for key in keys] == [[7]] * len(keys)
     assert [s.call(B, 8, key) for key in keys] == [[7, 8]] * len(keys)
     assert s.sim.call(C, horde.call, "carts", (ThreadCart, "1"), "items") == []
+
+
+class Careless(GenServer):
+    def handle_call(self, request, from_, state):
+        self.calls = getattr(self, "calls", 0) + 1
+        return Reply(object() if request == "object" else (self.calls, process.self_pid().node))
+
+
+def test_a_reply_that_cannot_be_sent_fails_its_call_once_and_the_key_lives_on(shop):
+    sim, key = shop().sim, (Careless, 1)
+    _, home = sim.call(A, horde.call, "carts", key, "calls")
+    with pytest.raises(CallExit, match="register_type"):
+        sim.call(B if home == A else A, horde.call, "carts", key, "object")
+    assert sim.call(A, horde.call, "carts", key, "calls") == (3, home)
 
 
 def test_the_bytes_of_a_key_stay_the_same_in_every_version():

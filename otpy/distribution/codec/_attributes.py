@@ -20,7 +20,7 @@ _OF_LIBRARIES = (
 class Attributes:
     """The places where the instances of a class keep what is not in ``fields``."""
 
-    def __init__(self, kind: Any, fields: tuple[str, ...]) -> None:
+    def __init__(self, kind: type[Any], fields: tuple[str, ...]) -> None:
         members = {name: one for base in kind.__mro__[::-1] for name, one in vars(base).items()}
         slots = {name: one for name, one in members.items() if type(one) is MemberDescriptorType}
         caches = [name for name, one in members.items() if type(one).__name__ == "cached_property"]

@@ -51,7 +51,7 @@ TUPLE, LIST, DICT, SET, FROZENSET, PID, REF, BIG, NAMED, DATA, ENUM, TEXT = rang
 BYTEARRAY, PART = 12, 13
 RECORD, ROWS, NATIVE, PAIRS, JOINED, COLLECTION, ARRAY, MODULE, ERROR = range(14, 23)
 GRAPH, SAME, BLANK = 23, 24, 25
-ATTRIBUTES, NEWER, NIL = "$attributes", "newer_otpy.", b"\xc0"
+ATTRIBUTES, NEWER, NIL = "$attributes", "otpy-0.4/", b"\xc0"
 WHOLE = -1  # among the blanks of a graph without attributes: the bytes of the graph with them
 
 MAX_DEPTH = 200

@@ -132,6 +132,14 @@ class Layout:
         return lambda value: [getattr(value, name) for name in names]
 
     @cached_property
+    def columns(self) -> Callable[[list[Any]], list[list[Any]]]:
+        """The function that reads each field of many instances, written out like ``make``."""
+        if type(self) is not Layout:
+            return lambda rows: [[*one] for one in zip(*map(self.values, rows), strict=True)]
+        lists = ", ".join(f"[row.{name} for row in rows]" for name in self.names)
+        return eval(f"lambda rows: [{lists}]")  # type: ignore[no-any-return]
+
+    @cached_property
     def text(self) -> str:
         """The name of the class, with its former names. Raises ``Unfit``."""
         names = names_of(self.kind)  # only Python 3.13 has paths in a private module

@@ -15,9 +15,8 @@ import heapq
 import types
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
-from functools import reduce
 from itertools import chain
-from operator import iadd, length_hint
+from operator import length_hint
 from typing import Any
 
 import msgspec
@@ -336,7 +335,7 @@ def _put_native(out: Packing, items: list[Any], kinds: set[type]) -> bool:
             return False
         if not PLAIN.issuperset(map(type_of, chain.from_iterable(dicts))):
             return False
-        level = reduce(iadd, chain(lists, map(_values_of, dicts)), [])
+        level = [*chain.from_iterable(chain(lists, map(_values_of, dicts)))]
         kinds = set(map(type_of, level))
     else:
         return False
@@ -364,11 +363,11 @@ def _put_rows(out: Packing, items: list[Any], depth: int) -> bool:
     kind = type_of(items[0])
     if out.shared and not out.shared.isdisjoint(map(id, items)):
         return False
-    rows: Iterable[Sequence[Any]] = items
     shape = None
     if kind is tuple:
         if not 0 < len(items[0]) <= len(items) or len(set(map(len, items))) > 1:
             return False
+        columns = [[*one] for one in zip(*items, strict=True)]
     else:
         layout = None if kind is Pid or kind is Ref else layout_of(kind)
         if layout is None or issubclass(kind, enum.Enum) or not layout.names:
@@ -377,14 +376,13 @@ def _put_rows(out: Packing, items: list[Any], depth: int) -> bool:
             return False
         shape = out.shape(layout)
         try:
-            rows = [*map(layout.values, items)]
+            columns = layout.columns(items)
         except (AttributeError, KeyError):
             return False  # packing one by one names the field
-    columns = [*zip(*rows, strict=True)]
     out.open(tags.ROWS, 1 + len(columns))
     out.items.append(shape)
     for column in columns:
-        _put_slice(out, [*column], depth + 1)
+        _put_slice(out, column, depth + 1)
     if shape is not None:
         out.written(shape)
     return True
