@@ -35,7 +35,7 @@ from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, is_tuple
+from otpy.terms.values import CalledBack, Seconds, in_seconds, is_tuple
 
 LOG = logger("otpy.gen_server")
 T = TypeVar("T")
@@ -183,7 +183,7 @@ def _plan(
 
 
 def start_link(
-    fn: Callable[..., Any],
+    fn: CalledBack[Callable[..., Any]],
     *args: Any,
     name: Name = None,
     timeout: Seconds | None = None,
@@ -206,7 +206,7 @@ def start_link(
 
 
 def start(
-    fn: Callable[..., Any],
+    fn: CalledBack[Callable[..., Any]],
     *args: Any,
     name: Name = None,
     timeout: Seconds | None = None,
@@ -223,7 +223,9 @@ def start(
     )
 
 
-def get(agent: Dest, fn: Callable[..., T], *args: Any, timeout: Seconds | None = 5.0) -> T:
+def get(
+    agent: Dest, fn: CalledBack[Callable[..., T]], *args: Any, timeout: Seconds | None = 5.0
+) -> T:
     """Return ``fn(state, *args)``.
 
     ``timeout`` is in seconds, None forever. Raises ``CallTimeout`` (the agent goes on), or
@@ -236,7 +238,9 @@ def get(agent: Dest, fn: Callable[..., T], *args: Any, timeout: Seconds | None =
     return result
 
 
-def update(agent: Dest, fn: Callable[..., Any], *args: Any, timeout: Seconds | None = 5.0) -> None:
+def update(
+    agent: Dest, fn: CalledBack[Callable[..., Any]], *args: Any, timeout: Seconds | None = 5.0
+) -> None:
     """Set the state to ``fn(state, *args)``. Raises as ``get``. ``Agent.update``."""
     timeout = in_seconds(timeout)
     current_for_blocking("agent.update")
@@ -244,7 +248,10 @@ def update(agent: Dest, fn: Callable[..., Any], *args: Any, timeout: Seconds | N
 
 
 def get_and_update(
-    agent: Dest, fn: Callable[..., tuple[T, Any]], *args: Any, timeout: Seconds | None = 5.0
+    agent: Dest,
+    fn: CalledBack[Callable[..., tuple[T, Any]]],
+    *args: Any,
+    timeout: Seconds | None = 5.0,
 ) -> T:
     """Call ``fn(state, *args)``, which returns ``(result, new state)``, and return the result.
 
@@ -257,7 +264,7 @@ def get_and_update(
     return result
 
 
-def cast(agent: Dest, fn: Callable[..., Any], *args: Any) -> None:
+def cast(agent: Dest, fn: CalledBack[Callable[..., Any]], *args: Any) -> None:
     """Update the state without waiting; a missing agent is not an error. ``Agent.cast``."""
     gen_server.cast(agent, request("cast", fn, args))
 

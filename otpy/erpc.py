@@ -53,7 +53,7 @@ from otpy.terms.messages import Down, SpawnReply
 from otpy.terms.pid import Ref
 from otpy.terms.reasons import NOCONNECTION, Crash, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import in_seconds, is_tuple, same
+from otpy.terms.values import ByName, in_seconds, is_tuple, same
 
 # Running a function in a process of another node, and receiving its outcome.
 #
@@ -66,7 +66,7 @@ TIMEOUT = ("erpc", "timeout")
 LOST = ("erpc", NOCONNECTION)
 Outcome = tuple[str, Any]  # "ok" and a value, or "exit" or "error" and a reason
 T = TypeVar("T")
-Function = Callable[..., Any] | ExternalFun | str  # a str names a function of a BEAM
+Function = ByName[Callable[..., Any] | ExternalFun | str]  # a str names a function of a BEAM
 Async = Callable[..., Coroutine[Any, Any, T]]
 Labelled = tuple[Any, Any, RequestIds]
 

@@ -33,7 +33,7 @@ from otpy.terms.hashing import partition_of
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, is_tuple, is_whole
+from otpy.terms.values import CalledBack, Seconds, in_seconds, is_tuple, is_whole
 
 Name = str | type | Global | Via
 WithArguments = Callable[[list[Any], int], Any]
@@ -140,7 +140,7 @@ def start_link(
     child_spec: Any,
     name: Name,
     partitions: int | None = None,
-    with_arguments: WithArguments | None = None,
+    with_arguments: CalledBack[WithArguments | None] = None,
     strategy: Strategy = "one_for_one",
     max_restarts: int = MAX_RESTARTS,
     max_seconds: Seconds = MAX_SECONDS,

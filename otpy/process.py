@@ -99,7 +99,7 @@ from otpy.terms.signals import (
     UnlinkSignal,
 )
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, same
+from otpy.terms.values import CalledBack, Seconds, in_seconds, same
 
 T = TypeVar("T")
 Dest = Pid | Ref | str | type | Global | Via | At
@@ -355,7 +355,7 @@ def _send_if(me: Process, dest: Dest, message: Any, nosuspend: bool, noconnect: 
 @expects_exit
 def receive(
     *types: type,
-    where: Callable[[Any], bool] | None = None,
+    where: CalledBack[Callable[[Any], bool] | None] = None,
     timeout: Seconds | None = None,
 ) -> Any:
     """Take the first message that is of one of ``types`` and satisfies ``where``.

@@ -23,7 +23,7 @@ from otpy.terms.awaitables import is_coroutine
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import AlreadyStarted
 from otpy.terms.reasons import Crash
-from otpy.terms.values import in_seconds, is_tuple
+from otpy.terms.values import ByName, in_seconds, is_tuple
 
 
 class BadRpc(DataClass, frozen=True):
@@ -98,7 +98,9 @@ def call(node: str, fn: Function, *args: Any, timeout: Within = None, green: boo
     return _as_rpc(_wait_call("rpc.call", node, fn, args, in_seconds(timeout), green))
 
 
-def block_call(node: str, fn: Callable[..., Any], *args: Any, timeout: Within = None) -> Any:
+def block_call(
+    node: str, fn: ByName[Callable[..., Any]], *args: Any, timeout: Within = None
+) -> Any:
     """Run ``fn(*args)`` on a node, one ``block_call`` at a time: ``rpc:block_call/4,5``.
 
     Returns and raises as ``call``.

@@ -15,7 +15,7 @@ from otpy.process import Dest
 from otpy.runtime.arguments import check_flag, check_function
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, is_tuple
+from otpy.terms.values import ByName, Seconds, in_seconds, is_tuple
 
 
 def _called(what: str, server: Dest, *args: Any) -> tuple[str, str, Any]:
@@ -36,7 +36,9 @@ def get_state(server: Dest, timeout: Seconds | None = 5.0) -> Any:
     return _ask(server, "get_state", in_seconds(timeout))
 
 
-def replace_state(server: Dest, change: Callable[[Any], Any], timeout: Seconds | None = 5.0) -> Any:
+def replace_state(
+    server: Dest, change: ByName[Callable[[Any], Any]], timeout: Seconds | None = 5.0
+) -> Any:
     """Replace the state with ``change(state)``; return the new state.
 
     If ``change`` raises, the state stays and ``CallExit(("callback_failed", why))`` is raised.
@@ -113,7 +115,7 @@ def log_to_file(server: Dest, path: str | Literal[False], timeout: Seconds | Non
     _ask_with(server, "log_to_file", path, timeout)
 
 
-def install(server: Dest, function: Any, timeout: Seconds | None = 5.0) -> None:
+def install(server: Dest, function: ByName[Any], timeout: Seconds | None = 5.0) -> None:
     """Call a function with every event: ``(fn, state)`` or ``(id, fn, state)``.
 
     ``fn(state, event, server's name or pid)`` runs in the server and returns its next state, or
@@ -129,7 +131,7 @@ def install(server: Dest, function: Any, timeout: Seconds | None = 5.0) -> None:
     system(server, "install", parts, timeout, _called("install", server, function, timeout))
 
 
-def remove(server: Dest, function: Any, timeout: Seconds | None = 5.0) -> None:
+def remove(server: Dest, function: ByName[Any], timeout: Seconds | None = 5.0) -> None:
     """Remove a debug function, given itself or its id; it is no error if it is not installed."""
     _ask_with(server, "remove", function, in_seconds(timeout))
 

@@ -30,7 +30,16 @@ from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, all_in_seconds, in_seconds, is_list
+from otpy.terms.values import (
+    ByName,
+    CalledBack,
+    CalledForEffect,
+    Iterated,
+    Seconds,
+    all_in_seconds,
+    in_seconds,
+    is_list,
+)
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -199,7 +208,7 @@ def async_(
 ) -> Task[T]: ...
 def async_(
     supervisor: Dest,
-    fn: Callable[..., Any],
+    fn: CalledBack[Callable[..., Any]],
     *args: Any,
     shutdown: Shutdown = SHUTDOWN_TIMEOUT,
     green: bool = False,
@@ -239,7 +248,7 @@ def async_nolink(
 ) -> Task[T]: ...
 def async_nolink(
     supervisor: Dest,
-    fn: Callable[..., Any],
+    fn: CalledBack[Callable[..., Any]],
     *args: Any,
     shutdown: Shutdown = SHUTDOWN_TIMEOUT,
     green: bool = False,
@@ -257,14 +266,14 @@ def async_nolink(
 
 def start_child(
     supervisor: Dest,
-    fn: Callable[..., Any],
+    fn: CalledForEffect[Callable[..., Any]],
     *args: Any,
     restart: Restart = "temporary",
     shutdown: Shutdown = SHUTDOWN_TIMEOUT,
     green: bool = False,
     isolated: bool = False,
     max_memory: int | None = None,
-    backoff: BackoffOption = None,
+    backoff: ByName[BackoffOption] = None,
 ) -> Pid:
     """Start ``fn(*args)`` as a child that sends no reply; return its pid.
 
@@ -320,8 +329,8 @@ def _stream(
 @options_of(task.async_stream)
 def async_stream(
     supervisor: Dest,
-    enumerable: Iterable[A],
-    fn: Callable[..., T],
+    enumerable: Iterated[Iterable[A]],
+    fn: CalledBack[Callable[..., T]],
     *args: Any,
     shutdown: Shutdown = SHUTDOWN_TIMEOUT,
     **options: Unpack[StreamOptions],
@@ -340,8 +349,8 @@ def async_stream(
 @options_of(task.async_stream)
 def async_stream_nolink(
     supervisor: Dest,
-    enumerable: Iterable[A],
-    fn: Callable[..., T],
+    enumerable: Iterated[Iterable[A]],
+    fn: CalledBack[Callable[..., T]],
     *args: Any,
     shutdown: Shutdown = SHUTDOWN_TIMEOUT,
     **options: Unpack[StreamOptions],

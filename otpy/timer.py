@@ -27,7 +27,7 @@ from otpy.terms.messages import Down
 from otpy.terms.names import At, Global, Via, check_via, local_key
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds
+from otpy.terms.values import CalledForEffect, Seconds, in_seconds
 
 T = TypeVar("T")
 
@@ -84,7 +84,7 @@ def send_interval(time: Seconds, *rest: Any) -> TRef:
     return TRef(node.new_ref(), proc.pid)
 
 
-def apply_after(time: Seconds, fn: Callable[..., Any], *args: Any) -> TRef:
+def apply_after(time: Seconds, fn: CalledForEffect[Callable[..., Any]], *args: Any) -> TRef:
     """Run ``fn(*args)`` in ``time`` seconds, in a process of its own: ``timer:apply_after/4``.
 
     Raises ``BadArgument``.
@@ -96,7 +96,7 @@ def apply_after(time: Seconds, fn: Callable[..., Any], *args: Any) -> TRef:
     )
 
 
-def apply_interval(time: Seconds, fn: Callable[..., Any], *args: Any) -> TRef:
+def apply_interval(time: Seconds, fn: CalledForEffect[Callable[..., Any]], *args: Any) -> TRef:
     """Run ``fn(*args)`` every ``time`` seconds, more than 0: ``timer:apply_interval/4``.
 
     Each call has a process of its own and does not wait for the previous call. The interval ends

@@ -39,7 +39,7 @@ from otpy.runtime.arguments import check_flag, check_timeout
 from otpy.runtime.reports import reason_of
 from otpy.terms.errors import ApplicationError, BadArgument
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, is_mapping, is_tuple, same
+from otpy.terms.values import ByName, Seconds, is_mapping, is_tuple, same
 
 Type = Literal["temporary", "transient", "permanent"]
 
@@ -383,7 +383,7 @@ def get_key(app: str, key: str) -> Any:
     return spec(app, key)
 
 
-def get_application(module: str | ModuleType | type | Callable[..., Any]) -> str | None:
+def get_application(module: ByName[str | ModuleType | type | Callable[..., Any]]) -> str | None:
     """Return the loaded application that a module, class or function belongs to, or None.
 
     An application consists of its ``modules`` and the module of its callback class.

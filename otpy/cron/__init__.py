@@ -79,7 +79,7 @@ from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument, CallExit
 from otpy.terms.reasons import NOPROC, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, all_in_seconds
+from otpy.terms.values import ByName, Seconds, all_in_seconds
 
 CALL_TIMEOUT = 30.0  # seconds; the ledger may be slow
 
@@ -108,7 +108,7 @@ def _ask(cron: Any, ledger: Any, *request: Any) -> Any:
 
 def add(
     name: str,
-    job: Any,
+    job: ByName[Any],
     expression: str | None = None,
     *,
     every: Seconds | None = None,

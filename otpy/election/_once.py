@@ -20,11 +20,12 @@ from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL, SHUTDOWN, is_word, start_failure
 from otpy.terms.texts import shown
+from otpy.terms.values import ByName
 
 CALL_OFF = "$call_off"
 
 
-def once(election: Election, fn: Callable[..., Any], *args: Any) -> ChildSpec:
+def once(election: Election, fn: ByName[Callable[..., Any]], *args: Any) -> ChildSpec:
     """Return a child that runs ``fn(*args)`` before the later children start, such as a migration.
 
     Every node runs the function when its supervisor starts, but only one at a time, so it must skip

@@ -46,13 +46,13 @@ from otpy.terms.errors import BadArgument, NoTable
 from otpy.terms.names import local_key
 from otpy.terms.patterns import ANY, PLAIN, Clause, Var, clauses, narrowed, row_test, selected
 from otpy.terms.texts import shown
-from otpy.terms.values import UNSET, is_list, is_tuple, is_whole
+from otpy.terms.values import UNSET, CalledBack, Pattern, is_list, is_tuple, is_whole
 
 T = TypeVar("T")
 AnyTable = Table | Name
 Type = Literal["set", "ordered_set", "bag", "duplicate_bag"]
 Access = Literal["public", "protected", "private"]
-Guards = Sequence[Callable[..., Any]]
+Guards = Sequence[CalledBack[Callable[..., Any]]]
 Counting = int | tuple[int, int] | tuple[int, int, int, int]
 INFO = ("name", "owner", "size", "type", "protection", "keypos", "named_table")
 
@@ -332,7 +332,9 @@ def delete_all_objects(table: AnyTable) -> None:
 # Changing rows.
 
 
-def update(table: AnyTable, key: Any, fn: Callable[[Any], Row], default: Row | None = None) -> Row:
+def update(
+    table: AnyTable, key: Any, fn: CalledBack[Callable[[Any], Row]], default: Row | None = None
+) -> Row:
     """Replace the row with a key by ``fn(row)``, and return the new row. ETS has no such function.
 
     No write of another process is lost: if the row changes while ``fn`` runs, ``fn`` is called
@@ -507,7 +509,7 @@ def _is_int(value: object) -> bool:
 # Searching.
 
 
-def match_object(table: AnyTable, pattern: Any, guards: Guards = ()) -> list[Row]:
+def match_object(table: AnyTable, pattern: Pattern, guards: Guards = ()) -> list[Row]:
     """Return the rows that match: ``ets:match_object/2``.
 
     ``pattern`` is a tuple of patterns, as in ``registry.match``, or a function of the row.
@@ -520,7 +522,7 @@ def match_object(table: AnyTable, pattern: Any, guards: Guards = ()) -> list[Row
     return list(filter(row_test([clause]), _candidates(found, [clause])))
 
 
-def match(table: AnyTable, pattern: Any, guards: Guards = ()) -> list[list[Any]]:
+def match(table: AnyTable, pattern: Pattern, guards: Guards = ()) -> list[list[Any]]:
     """Return the values of the pattern's variables for each row that matches: ``ets:match/2``.
 
     The values are in the order in which the variables occur. Arguments as in ``match_object``.
@@ -535,12 +537,12 @@ def match(table: AnyTable, pattern: Any, guards: Guards = ()) -> list[list[Any]]
     return results
 
 
-def match_delete(table: AnyTable, pattern: Any, guards: Guards = ()) -> None:
+def match_delete(table: AnyTable, pattern: Pattern, guards: Guards = ()) -> None:
     """Delete the rows that match: ``ets:match_delete/2``. Arguments as in ``match_object``."""
     _delete("match_delete", table, [_clause("match_delete", pattern, guards)])
 
 
-def select(table: AnyTable, spec: Sequence[tuple[Any, Guards, Any]]) -> list[Any]:
+def select(table: AnyTable, spec: Sequence[tuple[Pattern, Guards, CalledBack[Any]]]) -> list[Any]:
     """Apply the clauses of ``spec`` to all rows and return the results: ``ets:select/2``.
 
     A clause is ``(pattern, guards, body)``; pattern and guards are those of ``match_object``. The
@@ -552,14 +554,14 @@ def select(table: AnyTable, spec: Sequence[tuple[Any, Guards, Any]]) -> list[Any
     return [result for row in _candidates(found, made) for result in selected(made, row)]
 
 
-def select_count(table: AnyTable, spec: Sequence[tuple[Any, Guards]]) -> int:
+def select_count(table: AnyTable, spec: Sequence[tuple[Pattern, Guards]]) -> int:
     """Return the number of rows that match a clause ``(pattern, guards)``: ``ets:select_count``."""
     made = clauses("ets.select_count", spec, 2, None)
     found = readable(table, "select_count")
     return sum(map(row_test(made), _candidates(found, made)))
 
 
-def select_delete(table: AnyTable, spec: Sequence[tuple[Any, Guards]]) -> int:
+def select_delete(table: AnyTable, spec: Sequence[tuple[Pattern, Guards]]) -> int:
     """Delete the rows that match a clause ``(pattern, guards)``; return their number.
 
     A row that another process replaces meanwhile is examined again. ``ets:select_delete/2``.
@@ -567,7 +569,7 @@ def select_delete(table: AnyTable, spec: Sequence[tuple[Any, Guards]]) -> int:
     return _delete("select_delete", table, clauses("ets.select_delete", spec, 2, None))
 
 
-def select_replace(table: AnyTable, spec: Sequence[tuple[Any, Guards, Any]]) -> int:
+def select_replace(table: AnyTable, spec: Sequence[tuple[Pattern, Guards, CalledBack[Any]]]) -> int:
     """Replace the rows that match by the results of ``select``; return their number.
 
     A new row must have the same key. A row that another process replaces meanwhile is examined
@@ -639,7 +641,7 @@ def tab2list(table: AnyTable) -> list[Row]:
         return found.data.all()
 
 
-def foldl(fn: Callable[[Row, T], T], first: T, table: AnyTable) -> T:
+def foldl(fn: CalledBack[Callable[[Row, T], T]], first: T, table: AnyTable) -> T:
     """Fold all rows into one value with ``fn(row, result)``: ``ets:foldl/3``.
 
     ``result`` is ``first`` for the first row, and then what the previous call returned.
@@ -651,7 +653,7 @@ def foldl(fn: Callable[[Row, T], T], first: T, table: AnyTable) -> T:
     return result
 
 
-def foldr(fn: Callable[[Row, T], T], first: T, table: AnyTable) -> T:
+def foldr(fn: CalledBack[Callable[[Row, T], T]], first: T, table: AnyTable) -> T:
     """Fold like ``foldl``, in an ordered table from the last key to the first: ``ets:foldr/3``."""
     check_function("ets.foldr", fn)
     found = readable(table, "foldr")

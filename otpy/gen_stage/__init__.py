@@ -45,7 +45,7 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 from otpy.terms.plain import pid_text
 from otpy.terms.texts import shown, text_of
-from otpy.terms.values import Seconds, in_seconds, is_whole
+from otpy.terms.values import ByName, Seconds, in_seconds, is_whole
 
 S = TypeVar("S")
 T = TypeVar("T")
@@ -394,7 +394,7 @@ class _GreenFromEnumerable(_FromEnumerable, green=True):
 
 
 def from_enumerable(
-    events: Iterable[Any],
+    events: ByName[Iterable[Any]],
     *,
     name: Any = None,
     green: bool = False,

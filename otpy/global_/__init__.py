@@ -72,7 +72,7 @@ from otpy.terms.messages import Down
 from otpy.terms.names import At, Global, Quorum, quorum_of
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, is_whole
+from otpy.terms.values import ByName, Seconds, in_seconds, is_whole
 
 # A node that stops first ends its processes that hold cluster-wide names, so that another process
 # gets such a name only after the holder's code has stopped.
@@ -84,7 +84,7 @@ LOG = logger("otpy.global")
 random_exit_name = RANDOM_EXIT
 random_notify_name = RANDOM_NOTIFY
 notify_all_name = NOTIFY_ALL
-Resolver = str | Callable[[Any, Pid, Pid], Pid | None]
+Resolver = ByName[str | Callable[[Any, Pid, Pid], Pid | None]]
 
 
 def _end_holders(holders: list[Pid], seconds: float) -> None:

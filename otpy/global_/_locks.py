@@ -28,7 +28,7 @@ from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import BadArgument, CallExit, NotSendable
 from otpy.terms.names import At
 from otpy.terms.texts import shown
-from otpy.terms.values import is_hashable, is_seconds, is_tuple
+from otpy.terms.values import CalledBack, is_hashable, is_seconds, is_tuple
 
 LockId = tuple[Any, Any]
 T = TypeVar("T")
@@ -110,7 +110,7 @@ def del_lock(lock: LockId, nodes: list[str] | None = None) -> None:
 
 def trans(
     lock: LockId,
-    fun: Callable[[], T],
+    fun: CalledBack[Callable[[], T]],
     nodes: list[str] | None = None,
     retries: float = float("inf"),
 ) -> Any:

@@ -61,7 +61,7 @@ from otpy.terms.errors import BadArgument, ChildError
 from otpy.terms.names import Via, local_key, quorum_of
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, all_in_seconds, in_seconds, is_seconds, is_whole
+from otpy.terms.values import ByName, Seconds, all_in_seconds, in_seconds, is_seconds, is_whole
 
 CALL_TIMEOUT = 30.0  # seconds
 Store = Url | PurePath
@@ -118,16 +118,16 @@ def start_link(
     max_children: int | None = None,
     takeover_after: Seconds = 5.0,
     process_redistribution: Literal["passive", "active"] = "passive",
-    distribution: Literal["hash", "least_loaded"] | Choose = "hash",
+    distribution: ByName[Literal["hash", "least_loaded"] | Choose] = "hash",
     quorum: list[str] | tuple[str, ...] | None = None,
     net_ticktime: Seconds = NET_TICKTIME,
-    backoff: BackoffOption = None,
+    backoff: ByName[BackoffOption] = None,
     idle_timeout: Seconds | None = None,
     save_interval: Seconds | None = None,
     limit_moves: bool = True,
     distribute_moves: bool = True,
     hand_off_timeout: Seconds | None = None,
-    store: Store | None = None,
+    store: ByName[Store | None] = None,
     store_concurrency: int = STORE_CONCURRENCY,
 ) -> Pid:
     """Start this node's part of a dynamic supervisor, linked to the caller.

@@ -54,11 +54,20 @@ from otpy.terms.names import Via, local_key
 from otpy.terms.patterns import ANY, Clause, Var, clauses, selected, value_test
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, is_mapping, is_tuple
+from otpy.terms.values import (
+    ByName,
+    CalledBack,
+    CalledForEffect,
+    Pattern,
+    Seconds,
+    in_seconds,
+    is_mapping,
+    is_tuple,
+)
 
 Entry = tuple[Pid, Any]
-Guards = Sequence[Callable[[Any], Any]]
-RowGuards = Sequence[Callable[[Any, Pid, Any], Any]]
+Guards = Sequence[CalledBack[Callable[[Any], Any]]]
+RowGuards = Sequence[CalledBack[Callable[[Any, Pid, Any], Any]]]
 MISSING: Any = object()
 
 # Attributes that ``Via`` reads from a name service.
@@ -94,7 +103,7 @@ def start_link(
     keys: Literal["unique"] = "unique",
     listeners: list[Name] | tuple[Name, ...] = (),
     meta: Mapping[Any, Any] | list[tuple[Any, Any]] | tuple[tuple[Any, Any], ...] = (),
-    resolve: Resolve | None = None,
+    resolve: ByName[Resolve | None] = None,
 ) -> Pid:
     """Start this node's part of a registry, linked to the caller.
 
@@ -227,7 +236,7 @@ def unregister(registry: Name, key: Any) -> None:
     _release_name((registry, key), current().pid)
 
 
-def unregister_match(registry: Name, key: Any, pattern: Any, guards: Guards = ()) -> None:
+def unregister_match(registry: Name, key: Any, pattern: Pattern, guards: Guards = ()) -> None:
     """Remove ``key`` if the current process has it with a value that matches, as in ``match``.
 
     ``Horde.Registry.unregister_match/4``.
@@ -238,7 +247,9 @@ def unregister_match(registry: Name, key: Any, pattern: Any, guards: Guards = ()
         unregister(registry, key)
 
 
-def update_value(registry: Name, key: Any, callback: Callable[[Any], Any]) -> tuple[Any, Any]:
+def update_value(
+    registry: Name, key: Any, callback: CalledBack[Callable[[Any], Any]]
+) -> tuple[Any, Any]:
     """Replace the current process's value of ``key`` by ``callback(value)``; return (new, old).
 
     Raises ``NotRegistered`` if the process does not have the key.
@@ -303,7 +314,7 @@ def _readable(found: _Table, key: Any, part: Any) -> Any:
         return MISSING
 
 
-def match(registry: Name, key: Any, pattern: Any, guards: Guards = ()) -> list[Entry]:
+def match(registry: Name, key: Any, pattern: Pattern, guards: Guards = ()) -> list[Entry]:
     """Return ``[(pid, value)]`` if the value of ``key`` matches: ``Horde.Registry.match/4``.
 
     Patterns and guards are those of ``registry.match``.
@@ -312,7 +323,7 @@ def match(registry: Name, key: Any, pattern: Any, guards: Guards = ()) -> list[E
     return [entry for entry in lookup(registry, key) if test(entry[1])]
 
 
-def count_match(registry: Name, key: Any, pattern: Any, guards: Guards = ()) -> int:
+def count_match(registry: Name, key: Any, pattern: Pattern, guards: Guards = ()) -> int:
     """Return the number of entries that ``match`` would return."""
     return len(match(registry, key, pattern, guards))
 
@@ -322,7 +333,7 @@ def count(registry: Name) -> int:
     return sum(1 for _ in _rows(registry))
 
 
-def select(registry: Name, spec: Sequence[tuple[Any, RowGuards, Any]]) -> list[Any]:
+def select(registry: Name, spec: Sequence[tuple[Pattern, RowGuards, CalledBack[Any]]]) -> list[Any]:
     """Apply the clauses of ``spec`` to all entries and return the results.
 
     Clauses are those of ``registry.select``. An entry whose key or value cannot be read here is
@@ -357,7 +368,7 @@ def _rows(registry: Name) -> Iterator[tuple[Any, Pid, Any]]:
             yield key, pid, value
 
 
-def dispatch(registry: Name, key: Any, fn: Callable[[list[Entry]], Any]) -> None:
+def dispatch(registry: Name, key: Any, fn: CalledForEffect[Callable[[list[Entry]], Any]]) -> None:
     """Call ``fn([(pid, value)])`` in the caller if a process has the key.
 
     ``Horde.Registry.dispatch/4``.

@@ -19,7 +19,7 @@ from otpy.runtime.arguments import check_function, check_seconds
 from otpy.terms.errors import BadArgument, CallExit, CallTimeout, RemoteError, RemoteTimeout
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, all_in_seconds, in_seconds
+from otpy.terms.values import ByName, Seconds, all_in_seconds, in_seconds
 
 T = TypeVar("T")
 BOOT_TIMEOUT = 60.0  # seconds for the start of a peer, with its imports
@@ -114,7 +114,7 @@ def call(
     peer: process.Dest, fn: Callable[..., T], *args: Any, timeout: Seconds | None = 5.0
 ) -> T: ...
 def call(
-    peer: process.Dest, fn: Callable[..., Any], *args: Any, timeout: Seconds | None = 5.0
+    peer: process.Dest, fn: ByName[Callable[..., Any]], *args: Any, timeout: Seconds | None = 5.0
 ) -> Any:
     """Run ``fn(*args)`` in a new process of the peer and return its result: ``peer:call``.
 
@@ -124,7 +124,7 @@ def call(
     """
     current_for_blocking("peer.call")
     try:
-        ok, value = gen_server.call(peer, _request("call", fn, args), in_seconds(timeout))
+        ok, value = gen_server.call(peer, _request(peer, "call", fn, args), in_seconds(timeout))
     except CallTimeout:
         raise RemoteTimeout(("peer", "timeout")) from None
     except CallExit as ended:
@@ -134,21 +134,22 @@ def call(
     return value
 
 
-def cast(peer: process.Dest, fn: Callable[..., Any], *args: Any) -> None:
+def cast(peer: process.Dest, fn: ByName[Callable[..., Any]], *args: Any) -> None:
     """Run ``fn(*args)`` as ``call`` does, without waiting. A failure is logged: ``peer:cast``."""
-    gen_server.cast(peer, _request("cast", fn, args))
+    gen_server.cast(peer, _request(peer, "cast", fn, args))
 
 
 def send(peer: process.Dest, dest: process.Dest, message: Any) -> None:
     """Send a message to a process of the peer: ``peer:send``. Messages keep their order."""
-    gen_server.cast(peer, _request("send", process.send, (dest, message)))
+    gen_server.cast(peer, _request(peer, "send", process.send, (dest, message)))
 
 
-def _request(how: str, fn: Callable[..., Any], args: tuple[Any, ...]) -> tuple[str, Any]:
+def _request(peer: Any, how: str, fn: Callable[..., Any], args: tuple[Any, ...]) -> tuple[str, Any]:
     from otpy.peer._controller import request
 
     check_function(f"peer.{how}", fn)
-    return how, request(fn, args)
+    found = gen_server.whereis(peer)
+    return how, request(fn, args, found is None or current().node.is_here(found))
 
 
 def os_pid(peer: process.Dest) -> int:

@@ -34,11 +34,13 @@ class Callbacks:
         self.module: Any = None
         self.state: Any = None
         self.continue_: Any = UNSET
+        self.then = NOTHING
         self.is_async = False
         served: list[Handler] = [self.init, self.call, self.message, self.tick, self.go_on]
         served += [self.terminate, self.get_state, self.set_state]
         served += [self.format_status, self.change_code, self.hand_off]
         self.handlers = {one.__name__: one for one in served}
+        self.handlers["then"] = lambda _talk, _value: ((), self.then)
 
     def _run(self, callback: Callable[..., Any], *args: Any) -> Any:
         try:
@@ -107,14 +109,20 @@ class Callbacks:
         if isinstance(result, Stop):
             if valid.reply is UNSET:
                 return (STOP,), _reason(valid.reason)
-            return (STOP_AND_REPLY,), pack((_reason(valid.reason).open(), valid.reply), "value")
+            return self._with_reply(STOP_AND_REPLY, None, _reason(valid.reason), valid.reply)
         self.continue_ = valid.continue_
         kind = REPLY if isinstance(result, Reply) else OK if isinstance(result, Ok) else NO_REPLY
-        shown = None
-        if valid.continue_ is not UNSET:
-            shown = pack(or_text(valid.continue_, MAX_SHOWN_BYTES)).data
-        head = (kind, None if timeout is None else float(timeout), shown)
-        return head, pack(valid.reply, "value") if kind == REPLY else NOTHING
+        then = None if valid.continue_ is UNSET else pack(or_text(valid.continue_, MAX_SHOWN_BYTES))
+        timeout = None if timeout is None else float(timeout)
+        return self._with_reply(kind, timeout, then, valid.reply if kind == REPLY else None)
+
+    def _with_reply(self, kind: int, timeout: Any, then: Packed | None, reply: Any) -> Result:
+        """Keep ``then``, an exit reason or the argument of ``continue_``, apart from the reply."""
+        self.then = then or NOTHING
+        try:
+            return (kind, timeout, then is not None, None), pack(reply, "value")
+        except NotSendable as error:
+            return (kind, timeout, then is not None, str(error)), NOTHING
 
     def terminate(self, talk: Conversation, value: Packed) -> Result:
         """Call ``terminate``."""

@@ -18,7 +18,7 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from otpy.peer import _callbacks, _forwarding, _loading, _output, _system
+from otpy.peer import _callbacks, _context, _forwarding, _loading, _output, _system
 from otpy.peer._conversation import NOTE, Conversation, Gone, Result, Side
 from otpy.peer._fork_server import DUMP_SIGNAL
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
@@ -127,8 +127,8 @@ class Child(Side):
         self.here.talk = None
         talk.wire.close()
 
-    def open(self, talk: Conversation, value: Packed) -> Any:
-        return self._modules.open(talk, value)
+    def find(self, talk: Conversation, module: str, name: str) -> Any:
+        return self._modules.find(talk, module, name)
 
     def run(self, function: Callable[..., Any], *args: Any) -> Any:
         """Call code of the user, and wait for its result if it is a coroutine function."""
@@ -153,12 +153,10 @@ class Child(Side):
         self, talk: Conversation, value: Packed, pid: list[Any], wanted: bool, timed: bool
     ) -> Result:
         talk.pid = Pid(*pid[1:])
-        function, args, keywords = self.open(talk, value)
-        if not callable(function):
-            function = self._modules.find(talk, *function)
+        function, args, variables = self.open(talk, value)
         if timed:
             self.notify(("began",))
-        result = self.run(partial(function, **keywords) if keywords else function, *args)
+        result = _context.with_variables(variables, self.run, function, *args)
         _output.flush()
         return (), pack(result, "result") if wanted else NOTHING
 

@@ -7,7 +7,7 @@ from typing import Any
 from otpy import gen_server, process
 from otpy.behaviours._internal_server import InternalServer, as_request
 from otpy.behaviours.results import NoReply, Ok, Reply, Stop
-from otpy.distribution.codec import DecodeError
+from otpy.distribution.codec import DecodeError, encode
 from otpy.peer._program import LOG, Program
 from otpy.peer._wire import Packed, pack
 from otpy.runtime._current import current
@@ -83,14 +83,16 @@ class Controller(InternalServer[None], green=False):
         program.close()
 
 
-def request(fn: Callable[..., Any], args: tuple[Any, ...]) -> Packed:
-    """Pack a function and its arguments for the peer. Raises ``NotSendable``."""
+def request(fn: Callable[..., Any], args: tuple[Any, ...], here: bool = True) -> Packed:
+    """Pack a call for a peer of this node, or else of another. Raises ``NotSendable``."""
+    write = pack if here else encode
     try:
-        return pack((_as_process, (fn, args), {}))
+        written = write((_as_process, (fn, args), {}))
     except NotSendable:
-        pack(fn, "function")
-        pack(args, "args")
+        write(fn, "function")
+        write(args, "args")
         raise
+    return Packed(written) if isinstance(written, bytes) else written
 
 
 def _run(program: Program, packed: Packed) -> Any:
@@ -99,6 +101,8 @@ def _run(program: Program, packed: Packed) -> Any:
 
 def _outcome(program: Program, packed: Packed) -> tuple[bool, Any]:
     try:
+        if isinstance(packed.data, bytes):  # another node has sent it
+            packed = pack(packed.open())
         outcome: tuple[bool, Any] = _run(program, packed)
     except NotSendable as error:
         return False, ("not_sendable", str(error))

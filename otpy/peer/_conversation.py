@@ -12,10 +12,15 @@ import itertools
 import socket
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
+from traceback import walk_tb
+from types import FunctionType, TracebackType
 from typing import Any, Self
 
 import msgspec
 
+from otpy.peer._context import in_trace, trace
+from otpy.peer._pickling import imported
 from otpy.peer._wire import NOTHING, Frame, Packed, Wire, pack
 from otpy.runtime.reports import function_name
 from otpy.terms.errors import NotSendable, OtpyError, ProcessExit
@@ -24,6 +29,7 @@ from otpy.terms.reasons import Crash
 
 ASK, RETURN, RAISE, NOTE = range(4)
 MAIN_IN_CHILD = "__mp_main__"  # the ``__name__`` of the program's script, as in ``multiprocessing``
+Place = tuple[str, str, str, int]  # a frame's module, file, function and line
 Result = tuple[Sequence[Any], Packed]  # the plain fields of an answer, and its value
 Handler = Callable[..., Result]  # gets the conversation, the request's value and its plain fields
 
@@ -47,7 +53,16 @@ class Side:
 
     def open(self, talk: "Conversation", value: Packed) -> Any:
         """Return a value of the other side. Raises ``DecodeError``."""
-        return value.open()
+
+        def find(module: str, name: str) -> Any:
+            found = self.find(talk, module, name)
+            return self._received if found is Lent else found
+
+        return value.open(find)
+
+    def find(self, talk: "Conversation", module: str, name: str) -> Any:
+        """Return a class or function that the other side has named."""
+        return imported(module, name)
 
     def ask(self, what: str, fields: Sequence[Any], value: Packed) -> Any:
         """Ask the other side as the current process, and return the value of its answer."""
@@ -65,10 +80,9 @@ class Side:
         self.lent[number] = value
         return Lent(number, function_name(named_as), id(value))
 
-    def received(self, value: Any) -> Any:
-        """Return a proxy for a lent value, or the original if it comes back; else the value."""
-        if type(value) is not Lent:
-            return value
+    def _received(self, *fields: Any) -> Any:
+        """Return a proxy for the fields of a ``Lent``, or the original if it comes back."""
+        value = Lent(*fields)
         if value.identity is None:
             return self.lent[value.number]
         is_lease = value.name.startswith("otpy.") and value.name.endswith(".Lease")
@@ -162,7 +176,7 @@ class Conversation:
         try:
             if dropped:
                 self.wire.send((NOTE, "dropped", _take_all(dropped)))
-            self.wire.send((ASK, what, *fields), value)
+            self.wire.send((ASK, what, trace(), *fields), value)
         except ConnectionError:
             raise Gone(unsent=True) from None
         frame = self.serve()
@@ -171,7 +185,7 @@ class Conversation:
             return frame
         if frame.head[1] and raised is not None:
             raise raised
-        raise _rebuilt(*self.side.open(self, frame.value))
+        raise rebuilt(*self.side.open(self, frame.value))
 
     def value(self, what: str, fields: Sequence[Any] = (), value: Packed = NOTHING) -> Any:
         """Do as ``ask``, and return the value of the answer."""
@@ -195,9 +209,12 @@ class Conversation:
 
     def _answer(self, request: Frame) -> None:
         self.served += 1
-        _, what, *fields = request.head
+        _, what, headers, *fields = request.head
         try:
-            head, value = self.side.handlers[what](self, request.value, *fields)
+            handler = self.side.handlers[what]
+            if headers and headers != trace():
+                handler = partial(in_trace, headers, handler)
+            head, value = handler(self, request.value, *fields)
         except Gone:
             raise
         except BaseException as error:  # noqa: BLE001 - raised again on the other side
@@ -216,7 +233,7 @@ def _take_all(numbers: deque[int]) -> list[int]:
         return taken
 
 
-# Exceptions. Those of otpy travel as they are. Any other is rebuilt with its name and its text.
+# Exceptions. otpy's travel as they are. Any other is rebuilt with its name, text and frames.
 
 
 class Rebuilt(Exception):
@@ -227,7 +244,7 @@ class Rebuilt(Exception):
 
 
 class RemoteTraceback(Exception):
-    """The cause of a rebuilt exception, so that its traceback shows that of the original."""
+    """The cause of a rebuilt exception, if the original has more to show than its frames."""
 
     def __str__(self) -> str:
         return f"in the other OS process:\n{self.args[0].rstrip()}"
@@ -239,18 +256,29 @@ def _packed_error(error: BaseException) -> Packed:
             return pack((ProcessExit(error.reason), None), "reason")
         except NotSendable as refused:
             return pack((ProcessExit(("not_sendable", str(refused))), None))
-    crash = Crash.of(error)
-    texts = (crash.type.replace(MAIN_IN_CHILD, "__main__"), crash.message, crash.traceback_text)
-    crash = Crash(*(text.encode(errors="backslashreplace").decode() for text in texts))
     if isinstance(error, OtpyError) and type(error).__module__.startswith("otpy."):
         try:
-            return pack((error, crash))
+            return pack((error, *described(error)))
         except NotSendable:
             pass  # it has a value that cannot be sent, so only its text goes
-    return pack((None, crash))
+    return pack((None, *described(error)))
 
 
-def _rebuilt(error: BaseException | None, crash: Crash | None) -> BaseException:
+def described(error: BaseException) -> tuple[Crash, list[Place]]:
+    """Return the texts and the frames of an exception, for ``rebuilt``."""
+    crash = Crash.of(error)
+    more = error.__cause__ or error.__context__ or hasattr(error, "__notes__")
+    text = crash.traceback_text if more or isinstance(error, (ExceptionGroup, SyntaxError)) else ""
+    texts = (crash.type.replace(MAIN_IN_CHILD, "__main__"), crash.message, text)
+    return Crash(*(text.encode(errors="backslashreplace").decode() for text in texts)), [
+        (str(frame.f_globals.get("__name__")), frame.f_code.co_filename, frame.f_code.co_name, line)
+        for frame, line in walk_tb(error.__traceback__)
+    ]
+
+
+def rebuilt(
+    error: BaseException | None, crash: Crash | None, places: Sequence[Place] = ()
+) -> BaseException:
     """Return an exception whose ``Crash`` equals this one, and whose traceback includes its own."""
     if crash is None:
         assert error is not None
@@ -264,5 +292,9 @@ def _rebuilt(error: BaseException | None, crash: Crash | None) -> BaseException:
         made.args = (crash.message,)
         error = made
     if crash.traceback_text:
-        error.__cause__ = RemoteTraceback(crash.traceback_text)
+        object.__setattr__(error, "__cause__", RemoteTraceback(crash.traceback_text))  # if frozen
+    for module, file, name, line in reversed(places):  # a generator has a frame before it runs
+        code = (lambda: (yield)).__code__.replace(co_filename=file, co_name=name, co_qualname=name)
+        frame = FunctionType(code, {"__name__": module})().gi_frame
+        error.with_traceback(TracebackType(error.__traceback__, frame, -1, line or 0))
     return error

@@ -3,48 +3,50 @@
 An isolated process has its record in the parent, like any other: its mailbox, links, monitors and
 names. The child has no node. So the child replaces the functions of otpy's public modules by stubs
 before it loads code of the user. A stub sends its arguments to the parent, where the process's own
-thread calls the real function. Functions and iterators among the arguments are lent, so all code of
-the user runs in the child.
+thread calls the real function. The annotation of a parameter says whether its function is lent,
+so that it runs in the child (``terms/values.py``).
 """
 
 import atexit
 import importlib
 import sys
 from collections.abc import Callable, Sequence
-from functools import partial, wraps
+from contextvars import copy_context
+from functools import cache, partial, wraps
 from importlib.machinery import ModuleSpec, PathFinder
+from itertools import cycle
 from types import FunctionType, ModuleType
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn, get_args
 
 import otpy
+from otpy.distribution.codec import DecodeError
 from otpy.peer._conversation import Conversation, Handler, Lent, Proxy, Result, Side
 from otpy.peer._loading import IMPORTING, Unguarded
+from otpy.peer._pickling import is_handle
 from otpy.peer._wire import NOTHING, Packed, pack
 from otpy.runtime import _default
 from otpy.runtime._current import current, current_or_none
 from otpy.runtime.mailbox import end_position
 from otpy.runtime.process_state import RECEIVE, Call, Cast, System
-from otpy.runtime.signatures import signature
+from otpy.runtime.signatures import annotations, signature
 from otpy.terms.errors import BadArgument, NodeError, NotSendable
+from otpy.terms.patterns import is_constant
 from otpy.terms.texts import shown
+from otpy.terms.values import is_tuple, type_of
 
 if TYPE_CHECKING:
     from otpy.peer._child import Child
 
-# The modules whose functions are forwarded. Those of the first group call the functions that they
-# get on this node. The others send them to other nodes, so they need their names.
-LENDING = "agent ets global_ horde.registry presence process registry task task_supervisor timer"
-SENDING = """application consumer_supervisor cron dynamic_supervisor election erpc gen_server
-    gen_stage gen_statem horde horde.dynamic_supervisor node partition_supervisor peer pg pool
-    pubsub ra rpc supervisor sys"""
-MODULES = {f"otpy.{name}": name in LENDING.split() for name in f"{LENDING} {SENDING}".split()}
+FORWARDED = """agent application consumer_supervisor cron dynamic_supervisor election erpc ets
+    gen_server gen_stage gen_statem global_ horde horde.dynamic_supervisor horde.registry node
+    partition_supervisor peer pg pool presence process pubsub ra registry rpc supervisor sys task
+    task_supervisor timer"""
+MODULES = {f"otpy.{name}" for name in FORWARDED.split()}
 # Functions that need no node, and those that cannot work in a child.
 LOCAL = ("child_spec", "enter_loop", "hms", "hours", "init", "minutes", "seconds", "tc", "try_out")
 AT_IMPORT = frozenset(("get_env", "fetch_env", "fetch_env_", "get_all_env"))  # a module may call
-FUNCTIONS = ("fn", "callback", "where")  # the parameters that are lent
-NO_RESULT = ("spawn", "start", "apply", "dispatch")  # these ignore what ``fn`` returns
-LENT_CLASSES = ("Lease", "RequestIds", "Stream", "Table")  # of otpy: they stay in the parent
 INTERNAL = {"otpy.gen_server": ("_me",)}  # what the default callbacks need
+_signature = cache(signature)
 
 
 # In the parent.
@@ -52,10 +54,11 @@ INTERNAL = {"otpy.gen_server": ("_me",)}  # what the default callbacks need
 
 def _call(talk: Conversation, value: Packed, module: str, name: str) -> Result:
     side = talk.side
-    args, kwargs = value.open()
-    args = [side.received(one) for one in args]
-    kwargs = {key: side.received(one) for key, one in kwargs.items()}
-    if kwargs.get("where") is not None:
+    try:
+        args, kwargs = side.open(talk, value)
+    except DecodeError as error:
+        raise NotSendable("message", str(error)) from None
+    if name == "receive" and kwargs.get("where") is not None:
         kwargs["where"] = partial(_matches, kwargs["where"])
     result = getattr(importlib.import_module(module), name)(*args, **kwargs)
     if module == "otpy.process" and name == "send" and not kwargs:
@@ -74,10 +77,7 @@ def _matches(where: Callable[[Any], bool], message: Any) -> bool:
 
 
 def _outward(side: Side, value: object) -> Any:
-    kind = type(value)
-    if kind.__name__ in LENT_CLASSES and kind.__module__.startswith("otpy."):
-        return side.lend(value, kind)
-    return value
+    return side.lend(value, type(value)) if is_handle(type(value)) else value
 
 
 def _await_mail(_talk: Conversation, _value: Packed, seen: int, seconds: float) -> Result:
@@ -173,7 +173,7 @@ def forward(
 ) -> Any:
     """Call a function in the parent."""
     given: Sequence[Any] = args
-    if MODULES[module] and any(map(callable, (*args, *kwargs.values()))):
+    if _lending(original):
         given, kwargs = _lend_functions(child, original, args, kwargs)
     given = [_handed_back(one) for one in given]
     named = {key: _handed_back(one) for key, one in kwargs.items()}
@@ -186,13 +186,22 @@ def forward(
     result = child.ask("otpy", (module, name), request)
     if module == "otpy.process" and name == "send" and not kwargs:
         return args[1]
-    if type(result) is tuple:
-        return tuple(map(child.received, result))  # pyright: ignore[reportUnknownArgumentType]
-    return child.received(result)
+    return result
 
 
 def _handed_back(value: Any) -> Any:
     return Lent(value.lent.number, "", None) if type(value) is Proxy else value
+
+
+@cache
+def _lending(function: Callable[..., Any]) -> dict[str, Any]:
+    """Return the annotations of the parameters that have something to lend."""
+    return {name: hint for name, hint in annotations(function).items() if _lends(hint)}
+
+
+def _lends(hint: Any) -> bool:
+    use = getattr(hint, "__metadata__", None)
+    return any(map(_lends, get_args(hint))) if use is None else use != ("by name",)
 
 
 def _lend_functions(
@@ -200,26 +209,32 @@ def _lend_functions(
 ) -> tuple[Sequence[Any], dict[str, Any]]:
     if kwargs.get("isolated") or kwargs.get("node"):  # the function runs in a third OS process
         return args, kwargs
-    bound = signature(original).bind(*args, **kwargs)
+    bound = _signature(original).bind(*args, **kwargs)
     arguments = bound.arguments
-    wanted = original.__module__ == "otpy.agent" or not original.__name__.startswith(NO_RESULT)
-    for name in FUNCTIONS:
-        if callable(function := arguments.get(name)):
-            # The function's own arguments stay here, so they may be anything.
-            body = partial(_run, child, function, arguments.pop("args", ()), wanted)
-            arguments[name] = child.lend(body, function)
-    if "enumerable" in arguments:
-        items = iter(arguments["enumerable"])
-        arguments["enumerable"] = child.lend(items, type(items))
+    last = arguments.pop("args", ())  # the function's own stay here, so they may be anything
+    context = copy_context() if original.__module__.startswith("otpy.task") else None
+
+    def run(function: Callable[..., Any], use: str, *first: Any) -> Any:
+        call = partial(child.run, function, *first, *last)
+        result = call() if context is None else context.copy().run(call)
+        return None if use == "called for effect" else result
+
+    def lent(hint: Any, value: Any) -> Any:
+        (use,) = getattr(hint, "__metadata__", ("",))
+        if use == "iterated":
+            return child.lend(iter(value), type_of(value))
+        if use == "pattern" and is_tuple(value) and not is_constant(value):
+            return tuple(lent(hint, part) for part in value)
+        if use and callable(value) and not (use == "pattern" and isinstance(value, type)):
+            return child.lend(partial(run, value, use), value)
+        if not use and _lends(hint) and issubclass(type_of(value), (list, tuple)):
+            return (tuple if is_tuple(value) else list)(map(lent, cycle(get_args(hint)), value))
+        return value
+
+    for name in _lending(original).keys() & arguments.keys():
+        arguments[name] = lent(_lending(original)[name], arguments[name])
     arguments.pop("green", None)  # each process whose code runs here has a thread
     return bound.args, bound.kwargs
-
-
-def _run(
-    child: "Child", function: Callable[..., Any], last: tuple[Any, ...], wanted: bool, *first: Any
-) -> Any:
-    result = child.run(function, *first, *last)
-    return result if wanted else None
 
 
 def _process_functions(child: "Child") -> dict[str, Callable[..., Any]]:

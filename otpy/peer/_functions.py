@@ -2,14 +2,15 @@
 
 import threading
 from collections.abc import Callable
+from contextlib import suppress
+from contextvars import Context
 from functools import partial
 from typing import Any
 
 from otpy import process
 from otpy.behaviours.isolation import TimeLimit
-from otpy.distribution.codec import Form, encode, encode_apart
-from otpy.distribution.codec.naming import is_named
-from otpy.peer._loading import loaded
+from otpy.peer._context import variables
+from otpy.peer._pickling import Made, dump, imported, loaded
 from otpy.peer._program import Program, StartLimit
 from otpy.peer._wire import Packed, pack
 from otpy.runtime._current import current
@@ -53,26 +54,18 @@ class Workers:
 
 def check(fn: Callable[..., Any], args: tuple[Any, ...] = ()) -> None:
     """Raise ``NotSendable`` unless a child could get the function and its arguments."""
-    function, args, keywords = _parts(fn, args)
-    encode(function, "function")
-    encode_apart(args, Form.MESSAGE)
-    encode_apart(keywords, Form.MESSAGE)
+    dump(_by_name(fn), "function")
+    dump(args)
 
 
-def _parts(fn: Any, args: tuple[Any, ...]) -> tuple[Any, tuple[Any, ...], dict[str, Any]]:
-    """Return the function, the arguments and the keywords of a call, as the child gets them.
-
-    A callable that is no Python function, as those of NumPy, Cython and ``functools.cache`` are,
-    is replaced by its module and name if it is found there.
-    """
-    keywords: dict[str, Any] = {}
-    while type_of(fn) is partial:
-        fn, args, keywords = fn.func, (*fn.args, *args), fn.keywords | keywords
-    if not is_named(fn):
-        module, name = getattr(fn, "__module__", None), getattr(fn, "__qualname__", None)
-        if isinstance(module, str) and isinstance(name, str) and loaded(module, name) is fn:
-            fn = module, name
-    return fn, args, keywords
+def _by_name(fn: Any) -> Any:
+    """Name a callable that its module has. Pickle would copy one that a decorator has made."""
+    if type_of(fn) is partial:
+        return Made(partial(partial, **fn.keywords), _by_name(fn.func), *fn.args)
+    with suppress(KeyError, AttributeError):
+        if loaded(fn.__module__, fn.__qualname__) is fn:
+            return Made(imported, fn.__module__, fn.__qualname__)
+    return fn
 
 
 class Call:
@@ -91,9 +84,10 @@ class Call:
         workers: Workers | None = None,
         named: Any = None,
         limit: TimeLimit | None = None,
+        context: Context | None = None,
     ) -> None:
         try:
-            self._packed: Packed | None = pack(_parts(fn, args))
+            self._packed: Packed | None = pack((_by_name(fn), args, variables(context)))
         except NotSendable:
             check(fn, args)  # raises with the path from the function or the arguments
             raise
@@ -119,7 +113,7 @@ class Call:
         program.doing = lambda: f"Function: {self._name}"
         reused = False
         try:
-            result = program.request("function", (me.pid, self._wanted, timed), packed)[1]
+            result = program.request("function", (me.pid, self._wanted, timed), packed).value.open()
             reused = workers is not None and not program.guests and workers.keep(program)
         finally:
             if not reused:

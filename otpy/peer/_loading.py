@@ -1,7 +1,6 @@
-"""The modules of a child: it imports one when a value needs it, if its parent has loaded it too.
+"""The modules of a child: it imports one when a value needs it, from the same file as its parent.
 
-So a message can make a child import nothing but code that its program already runs. The program's
-script is loaded under the name ``__mp_main__``, so that its ``if __name__ == "__main__"`` is false.
+The program's script is loaded as ``__mp_main__``, so its ``if __name__ == "__main__"`` is false.
 """
 
 import ast
@@ -20,12 +19,10 @@ from typing import Any
 from otpy.distribution.codec import DecodeError
 from otpy.peer import _output
 from otpy.peer._conversation import MAIN_IN_CHILD, Conversation, Gone, Result
+from otpy.peer._pickling import loaded
 from otpy.peer._wire import Packed, pack
-from otpy.terms.names import module_of_program
 from otpy.terms.reasons import Crash
-from otpy.terms.released_names import current_name
 
-NOT_LOADED = re.compile(r"([\w.-]+)(?::(\S+))? is not loaded on this node")
 GUARD = 'put the code that starts the program under `if __name__ == "__main__":`'
 
 
@@ -41,14 +38,6 @@ class _Importing(threading.local):
 
 
 IMPORTING = _Importing()
-
-
-def loaded(module: str, name: str) -> Any:
-    """Return what a loaded module has under a qualified name, or None."""
-    found: Any = sys.modules.get(module)
-    for part in name.split("."):
-        found = getattr(found, part, None)
-    return found
 
 
 # In the parent.
@@ -80,14 +69,10 @@ def _command() -> bytes | None:
 
 
 def locate(_talk: Conversation, _value: Packed, name: str) -> Result:
-    """Return the modules that may have the classes of ``name``: the name, file and spec of each."""
-    names = [name, "__main__"] if name == module_of_program() else [name]
-    found: list[tuple[str, bytes | None, str | None]] = []
-    for one in names:
-        if (module := sys.modules.get(one)) is not None:
-            file, spec = getattr(module, "__file__", None), getattr(module, "__spec__", None)
-            found.append((one, file and os.fsencode(file), spec and spec.name))
-    return (), pack(found)
+    """Return the file of a module and the name in its spec, as far as it has them."""
+    module = sys.modules.get(name)
+    file, spec = getattr(module, "__file__", None), getattr(module, "__spec__", None)
+    return (), pack((file, spec and spec.name))
 
 
 # In the child.
@@ -111,43 +96,22 @@ class Modules:
         self._command: bytes | None = plan["command"]
         self._django: bool = plan["django"]  # True until it is set up; its models need that
         self._lock = threading.RLock()
-        self._loaded: set[str] = set()
-
-    def open(self, talk: Conversation, value: Packed) -> Any:
-        """Return a value of the parent. Raises ``DecodeError`` if a module cannot be loaded."""
-        while True:
-            before = len(self._loaded)
-            try:
-                return value.open()
-            except DecodeError as error:
-                missing = NOT_LOADED.match(str(error))
-                if missing is None:
-                    raise
-                module = current_name(missing[1], missing[2] or "")[0]
-                with self._lock:
-                    if len(self._loaded) == before and not self._load_next(talk, module):
-                        raise _missing(str(error).split()[0]) from None
+        self._loaded = sys.modules.keys() - {"__main__"}
 
     def find(self, talk: Conversation, module: str, name: str) -> Any:
         """Return what a module of the parent has under a name. Raises ``DecodeError``."""
-        with self._lock:
-            if module not in self._loaded:
-                self._load_next(talk, module)
-        found = loaded(module, name)
-        if found is None:
-            raise _missing(f"{module}:{name}")
-        return found
-
-    def _load_next(self, talk: Conversation, wanted: str) -> bool:
-        for name, file, spec in talk.ask("module", (wanted,)).value.open():
-            if name not in self._loaded:
-                self._load(name, file and os.fsdecode(file), spec)
-                self._loaded.add(name)
-                return True
-        return False
+        if module not in self._loaded:
+            with self._lock:
+                if module not in self._loaded:
+                    self._load(module, *talk.value("module", (module,)))
+                    self._loaded.add(module)
+        try:
+            return loaded(module, name)
+        except AttributeError:
+            raise _missing(f"{module}:{name}") from None
 
     def _load(self, name: str, file: str | None, spec: str | None) -> None:
-        IMPORTING.active = True
+        before, IMPORTING.active = IMPORTING.active, True
         try:
             with _output.without_new_handlers():
                 if self._django:
@@ -166,7 +130,7 @@ class Modules:
             what = file if name == "__main__" and file else name
             raise DecodeError(f"{what} cannot be imported in the new OS process: {why}") from None
         finally:
-            IMPORTING.active = False
+            IMPORTING.active = before
 
 
 def _missing(name: str) -> DecodeError:

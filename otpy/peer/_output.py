@@ -12,13 +12,15 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
-from otpy.distribution.codec import PLAIN, DecodeError, decode, encode
-from otpy.peer._conversation import MAIN_IN_CHILD
+from otpy.distribution.codec import PLAIN
+from otpy.peer._conversation import MAIN_IN_CHILD, described, rebuilt
+from otpy.peer._pickling import Made, or_else
 from otpy.peer._wire import Packed, pack
-from otpy.terms.errors import NotSendable
 from otpy.terms.texts import shown
+from otpy.terms.values import is_tuple, type_of
 
 Notify = Callable[[Sequence[Any], Packed], bool]  # returns False if there is no way to the parent
+MAX_DEPTH = 4  # levels of a record's dicts in which each value is copied by itself
 _FORMATTER = logging.Formatter()
 
 
@@ -48,13 +50,7 @@ def levels() -> dict[str, int]:
 
 def log(value: Packed) -> None:
     """Hand a record of a child to the logger of its name."""
-    fields, extras = value.open()
-    for key, (data, text) in extras.items():
-        try:
-            fields[key] = text if data is None else decode(data)
-        except DecodeError:  # only the child has loaded its class
-            fields[key] = text
-    record = logging.makeLogRecord(fields)
+    record = logging.makeLogRecord(value.open())
     logger = logging.getLogger(record.name)
     if logger.isEnabledFor(record.levelno):
         try:
@@ -139,29 +135,36 @@ class _Handler(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         try:
-            fields = {**vars(record), "msg": record.getMessage(), "args": None, "exc_info": None}
+            fields, text, args = {**vars(record)}, record.getMessage(), record.args
+            if isinstance(record.msg, dict) and not args:
+                if fields["msg"].get("exc_info") is True:  # structlog's formatter would look it up
+                    fields["msg"] = {**fields["msg"], "exc_info": sys.exc_info()}
+            elif not is_tuple(args) or not PLAIN.issuperset(map(type_of, (fields["msg"], *args))):
+                fields |= {"msg": text, "args": None}
             fields["name"] = record.name.replace(MAIN_IN_CHILD, "__main__")
             if record.exc_info and not record.exc_text:
                 fields["exc_text"] = _FORMATTER.formatException(record.exc_info)
-            extras = {
-                key: _extra(fields.pop(key)) for key in list(fields) if _is_extra(fields[key])
-            }
-            if not self._notify(("log",), pack((fields, extras))):
+            if not self._notify(("log",), pack(_field(fields))):
                 print(_FORMATTER.format(record), file=sys.stderr)
         except Exception:  # noqa: BLE001 - as the handlers of ``logging`` do
             self.handleError(record)
 
 
-def _is_extra(value: Any) -> bool:
-    """Return whether the parent may be unable to read a field of a record."""
-    return not value.isascii() if type(value) is str else type(value) not in PLAIN
+def _field(value: Any, depth: int = 0) -> Any:
+    """Return what arrives as a copy, or as text if the parent would have to import a module."""
+    if type(value) is str:
+        return value.encode(errors="backslashreplace").decode()
+    if type(value) in PLAIN:
+        return value
+    if type_of(value) is dict and depth < MAX_DEPTH:
+        return {_field(key): _field(item, depth + 1) for key, item in value.items()}
+    if isinstance(value, BaseException):
+        return Made(rebuilt, or_else(value, None), *described(value))
+    match value:
+        case tuple((type(), BaseException() as error, _)):
+            return Made(_exc_info, _field(error))
+    return or_else(value, _field(shown(value)))
 
 
-def _extra(value: Any) -> tuple[bytes | None, str]:
-    """Return a field's bytes, if it can be sent, and the text that replaces them otherwise."""
-    text = value if type(value) is str else shown(value)
-    try:
-        data = encode(value)
-    except NotSendable:
-        data = None
-    return data, text.encode(errors="backslashreplace").decode()
+def _exc_info(error: BaseException) -> tuple[Any, ...]:
+    return type(error), error, error.__traceback__

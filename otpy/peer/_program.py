@@ -219,22 +219,19 @@ class Program(Side):
 
     # Conversations.
 
-    def request(
-        self, what: str, fields: Sequence[Any] = (), value: Packed = NOTHING
-    ) -> tuple[list[Any], Any]:
-        """Ask the child's main thread, as the owner; return the answer's head and its value."""
+    def request(self, what: str, fields: Sequence[Any] = (), value: Packed = NOTHING) -> Frame:
+        """Ask the child's main thread, as the owner; return the answer."""
         self._requests += 1  # before the check, so that the socket is not closed under this thread
         try:
             if self._waiters is None:
                 raise Gone(unsent=True)
-            frame = self.main.ask(what, fields, value)
+            return self.main.ask(what, fields, value)
         except Gone as gone:
             raise self._lost(gone) from None
         finally:
             self._requests -= 1
             if self._waiters is None:
                 self._close_main()
-        return frame.head, frame.value.open()
 
     def _close_main(self) -> None:
         """Close the socket of a child that has ended, unless the owner still reads it."""
@@ -245,7 +242,7 @@ class Program(Side):
     def ask(self, what: str, fields: Sequence[Any], value: Packed) -> Any:
         me = current()
         if me is self.owner:
-            return self.request(what, fields, value)[1]
+            return self.request(what, fields, value).value.open()
         if not isinstance(me, ThreadProcess):  # it shares its thread, so it must not wait here
             return offload(me, as_own_process(me.node, partial(self.ask, what, fields, value)))
         try:

@@ -51,7 +51,10 @@ def seal(item: Any) -> Any:
         if type_of(item.request) not in IMMUTABLE and type_of(item.request) is not Sealed:
             item.request = Sealed(item.request, pack(item.request))
         return item
-    return item if kind in IMMUTABLE else pack(item).open()
+    try:
+        return item if kind in IMMUTABLE else pack(item).open()
+    except DecodeError as error:
+        raise NotSendable("message", str(error)) from None
 
 
 class IsolatedLoop(Loop):
@@ -164,7 +167,7 @@ class IsolatedLoop(Loop):
         if self.program is None or not self.program.runs or self.starter is not None:
             return {"state": None}  # ``init`` has not returned one
         sendable = {key: or_text(value) for key, value in status.items()}
-        changed: dict[str, Any] = self._request("format_status", (why,), pack(sendable))[1]
+        changed: dict[str, Any] = self._request("format_status", (why,), pack(sendable))
         return changed
 
     def _hand_off(self, _state: Any) -> Any:
@@ -194,25 +197,35 @@ class IsolatedLoop(Loop):
             return self._unread(str(error))
         return self._result(what, fields, packed)
 
-    def _request(self, what: str, fields: tuple[Any, ...], value: Packed) -> tuple[list[Any], Any]:
+    def _request(self, what: str, fields: tuple[Any, ...] = (), value: Packed = NOTHING) -> Any:
         assert self.program is not None
-        return self.program.request(what, fields, value)
+        return self.program.request(what, fields, value).value.open()
 
     def _result(self, what: str, fields: tuple[Any, ...], packed: Packed) -> Any:
         """Run a callback in the child, and return its result without the state."""
-        head, value = self._request(what, fields, packed)
-        kind = head[1]
+        assert self.program is not None
+        frame = self.program.request(what, fields, packed)
+        kind = frame.head[1]
         if kind == results.OTHER:
-            return value
+            return frame.value.open()
         if kind == results.STOP:
-            return Stop(value)
-        if kind == results.STOP_AND_REPLY:
-            return Stop(value[0], reply=value[1])
+            return Stop(frame.value.open())
         if kind == results.UNREADABLE:
-            return self._unread(value)
-        timeout, then = head[2], UNSET if head[3] is None else _opened(head[3])
-        if kind == results.REPLY:
-            return Reply(value, UNSET, timeout, then)
+            return self._unread(frame.value.open())
+        timeout, has_then, why = frame.head[2:]
+        then = self._request("then") if has_then else UNSET
+        try:
+            reply = frame.value.open()
+        except DecodeError as error:
+            reply, why = None, f"the reply cannot be read: {error}"
+        if why is not None:
+            LOG.error("%s has failed a call because of its reply: %s", called(self.proc), why)
+            answer(self.proc, self.item.from_, False, ("not_sendable", why))
+            self.proc.handling, reply = None, UNSET
+        if kind == results.STOP_AND_REPLY:
+            return Stop(then, reply=reply)
+        if kind == results.REPLY and why is None:
+            return Reply(reply, UNSET, timeout, then)
         return (Ok if kind == results.OK else NoReply)(IN_CHILD, timeout, then)
 
     def _unread(self, why: str) -> NoReply[Any]:
@@ -254,7 +267,7 @@ class IsolatedLoop(Loop):
             return None  # it is a standby
         if self.changing or current() is not self.proc:
             return IN_CHILD  # the callback that is to get it has it already
-        return self._request("get_state", (), NOTHING)[1]
+        return self._request("get_state", (), NOTHING)
 
     def replace_state(self, state: Any) -> None:
         if state is not IN_CHILD and self.program is not None:
@@ -315,14 +328,6 @@ def _as_method(function: Callable[..., Any], like: Any, instance: Any) -> Method
         return function(*args)
 
     return MethodType(method, instance)
-
-
-def _opened(data: bytes) -> Any:
-    """Return the argument of ``continue_``, which only reports show."""
-    try:
-        return Packed(data).open()
-    except DecodeError:
-        return IN_CHILD
 
 
 def seal_mailbox(proc: Process) -> None:

@@ -12,24 +12,14 @@ import sys
 import tempfile
 from array import array
 from collections.abc import Sequence
-from typing import Any
+from functools import partial
+from typing import Any, cast
 
 import msgspec
 
-from otpy.distribution.codec import (
-    PLAIN,
-    Form,
-    Packing,
-    Unpacking,
-    decoding,
-    encode,
-    encode_apart,
-    refusal,
-    write,
-)
+from otpy.distribution.codec import decoding, write
 from otpy.distribution.codec.format import read
-from otpy.runtime._current import ends_caller
-from otpy.terms.errors import NotSendable
+from otpy.peer._pickling import Find, Pickle, decoded, dump, imported, loaded, or_else
 from otpy.terms.texts import is_heavy, shown
 from otpy.terms.values import type_of
 
@@ -110,22 +100,14 @@ Part = bytes | bytearray | Shared  # an array has one of the last two
 class Packed(msgspec.Struct, gc=False):
     """An encoded value with its long buffers. It shares no mutable memory with the original."""
 
-    data: bytes
+    data: Pickle | bytes  # bytes are the codec's: a number, or another node's request to a peer
     parts: Sequence[Part] = ()
 
-    def open(self) -> Any:
-        """Return the value, once. Raises ``DecodeError``."""
-        return decoding(_unpack, self)
-
-
-def _unpack(packed: Packed) -> Any:
-    value = read(packed.data)
-    if type_of(value) in PLAIN:
-        return value
-    reader = Unpacking()
-    if packed.parts:
-        reader.parts = [_memory(part) for part in packed.parts]
-    return reader.whole(reader.unpack(value))
+    def open(self, find: Find = imported) -> Any:
+        """Return the value, once. It may import modules. Raises ``DecodeError``."""
+        data = self.data
+        load = partial(data.load, find) if isinstance(data, Pickle) else partial(decoded, data)
+        return decoding(lambda parts: load([*map(_memory, parts)]), self.parts)
 
 
 def _memory(part: Part) -> Any:
@@ -137,26 +119,13 @@ def _memory(part: Part) -> Any:
 def pack(value: Any, what: str = "message") -> Packed:
     """Encode a value. Raises ``NotSendable``, which calls the value ``what``."""
     kind = type_of(value)
-    if kind in _NUMBERS:
+    if kind in _NUMBERS or (kind is int and value.bit_length() < 64):
         return Packed(write(value))
-    if kind is int or kind is str:
-        return Packed(encode(value, what))
-    out = Packing(Form.MESSAGE, True)
-    try:
-        out.put(value)
-        data = out.get()
-    except BaseException as error:
-        if ends_caller(error):
-            raise
-        raise refusal(what, error) from None
-    if out.parts is None:
-        return Packed(data)
-    return Packed(data, [_copied(part, number) for number, part in enumerate(out.parts)])
+    data, buffers = dump(value, what)
+    return Packed(data, [_copied(part, number) for number, part in enumerate(buffers)])
 
 
-def _copied(part: bytes | memoryview, number: int) -> Part:
-    if isinstance(part, bytes):
-        return part
+def _copied(part: memoryview, number: int) -> Part:
     if len(part) >= MIN_SHARED_BYTES and number < MAX_SHARED:
         try:
             return Shared.copy_of(part)
@@ -175,18 +144,15 @@ class Text(msgspec.Struct, frozen=True):
 
 
 def or_text(value: Any, max_bytes: int | None = None) -> Any:
-    """Return the value if it can be sent in ``max_bytes``, else its ``Text``.
+    """Return what arrives as the value if that can be sent and read, else as its ``Text``.
 
-    A large value is not copied to measure it, because that could exceed ``max_memory``.
+    With ``max_bytes`` it is for a report: a larger value is not copied, because that could exceed
+    ``max_memory``, and the reader imports nothing for it.
     """
-    try:
-        if max_bytes is None or not is_heavy(value):
-            parts = encode_apart(value, Form.MESSAGE)
-            if max_bytes is None or sum(map(len, parts)) <= max_bytes:
-                return value
-    except NotSendable:
-        pass
-    return Text(shown(value, MAX_SHOWN).encode(errors="replace").decode())
+    text = Text(shown(value, MAX_SHOWN).encode(errors="replace").decode())
+    if max_bytes is None:
+        return or_else(value, text, imported)
+    return text if is_heavy(value) else or_else(value, text, loaded, max_bytes)
 
 
 class Frame(msgspec.Struct, gc=False):
@@ -212,9 +178,13 @@ class Wire:
 
     def send(self, head: Sequence[Any], value: Packed = NOTHING, fds: Sequence[int] = ()) -> None:
         """Send a frame. Raises ``OSError`` if the other end has closed."""
-        parts = value.parts
+        parts, body = value.parts, cast("Any", value.data)
         layout = [_layout(part) for part in parts] if parts else ()
-        data = write((head, value.data, layout, len(fds)))
+        if type(body) is Pickle:  # a short one is in the frame, and a long one is the last part
+            body = body.chunks
+            if len(body) > 1:
+                parts, layout, body = [*parts, *body], [*layout, ("bytes", sum(map(len, body)))], ()
+        data = write((head, body, layout, len(fds)))
         data = len(data).to_bytes(HEAD_BYTES, "big") + data
         self.sending = True
         try:
@@ -250,17 +220,21 @@ class Wire:
         else:
             data = self._take(end)[HEAD_BYTES:]
         head, value, layout, count = read(data)
+        if type(value) is not bytes:
+            value = Pickle(*value)
         if not layout and not count:
             return Frame(head, Packed(value))
         sent = [None if kind == "shared" else self._take(size) for kind, size in layout]
         fds = self._take_fds(count + sent.count(None))
         shared = iter(fds[count:])
-        parts: list[Part] = []
+        parts: list[Any] = []
         for (kind, size), part in zip(layout, sent, strict=True):
             if part is None:
                 parts.append(Shared(next(shared), size))
             else:
                 parts.append(bytearray(part) if kind == "array" else part)
+        if isinstance(value, Pickle) and not value.chunks:
+            value = Pickle(parts.pop())
         return Frame(head, Packed(value, parts), fds[:count])
 
     def _read(self, size: int, flags: int = 0) -> bytes:

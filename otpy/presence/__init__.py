@@ -37,7 +37,7 @@ from otpy.terms.errors import AlreadyRegistered, BadArgument, NotRegistered
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import type_of
+from otpy.terms.values import CalledBack, type_of
 
 S = TypeVar("S")
 Name = str | type
@@ -250,7 +250,7 @@ def track(presence: Name, pid: Pid, topic: str, key: Key, meta: Any) -> None:
     tracker.changed()
 
 
-def update(presence: Name, pid: Pid, topic: str, key: Key, meta: Any) -> None:
+def update(presence: Name, pid: Pid, topic: str, key: Key, meta: CalledBack[Any]) -> None:
     """Replace the metadata of an entry by ``meta``, or by ``meta(old)`` if it is a function.
 
     If another process changes the metadata meanwhile, the function is called again.

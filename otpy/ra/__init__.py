@@ -96,7 +96,7 @@ from otpy.terms.errors import BadArgument, CallExit, CallTimeout
 from otpy.terms.names import At, is_node_name
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, is_list, is_mapping, is_tuple, is_whole
+from otpy.terms.values import ByName, Seconds, in_seconds, is_list, is_mapping, is_tuple, is_whole
 
 
 class Replied(NamedTuple):
@@ -395,7 +395,11 @@ def fail_command(server: Server, index: int, *, timeout: Seconds = 5.0) -> None:
 
 
 def local_query(
-    server: Server, function: Callable[[Any], Any], *, index: int = 0, timeout: Seconds = 5.0
+    server: Server,
+    function: ByName[Callable[[Any], Any]],
+    *,
+    index: int = 0,
+    timeout: Seconds = 5.0,
 ) -> Answer:
     """Call a function with the state of the member that is asked, which may be old.
 
@@ -410,7 +414,7 @@ def local_query(
 
 
 def leader_query(
-    server: Server, function: Callable[[Any], Any], *, timeout: Seconds = 5.0
+    server: Server, function: ByName[Callable[[Any], Any]], *, timeout: Seconds = 5.0
 ) -> Answer:
     """Call a function with the state of the leader. It may be old if there is a newer leader."""
     timeout = in_seconds(timeout)
@@ -419,7 +423,7 @@ def leader_query(
 
 
 def consistent_query(
-    server: Server, function: Callable[[Any], Any], *, timeout: Seconds = 5.0
+    server: Server, function: ByName[Callable[[Any], Any]], *, timeout: Seconds = 5.0
 ) -> Answer:
     """Call a function with a state that has every command answered before this call.
 

@@ -52,11 +52,11 @@ from otpy.terms.patterns import ANY, Var, clauses, exact, row_test, selected, va
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NORMAL, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import is_tuple
+from otpy.terms.values import CalledBack, CalledForEffect, Pattern, is_tuple
 
 MISSING = object()
-Guards = Sequence[Callable[[Any], Any]]
-RowGuards = Sequence[Callable[[Any, Pid, Any], Any]]
+Guards = Sequence[CalledBack[Callable[[Any], Any]]]
+RowGuards = Sequence[CalledBack[Callable[[Any, Pid, Any], Any]]]
 
 # Attributes that ``Via`` reads from a name service.
 scope = "node"
@@ -171,7 +171,7 @@ def unregister(registry: Name, key: Any) -> None:
     _unregister(registry, key, None)
 
 
-def unregister_match(registry: Name, key: Any, pattern: Any, guards: Guards = ()) -> None:
+def unregister_match(registry: Name, key: Any, pattern: Pattern, guards: Guards = ()) -> None:
     """Remove the current process's entries of ``key`` whose values match.
 
     Patterns and guards are those of ``match``. ``Registry.unregister_match/4``.
@@ -200,7 +200,9 @@ def _unregister(registry: Name, key: Any, test: Callable[[Any], bool] | None) ->
         _notify_listeners(me, table, ("unregister", table.name, key, pid))
 
 
-def update_value(registry: Name, key: Any, callback: Callable[[Any], Any]) -> tuple[Any, Any]:
+def update_value(
+    registry: Name, key: Any, callback: CalledBack[Callable[[Any], Any]]
+) -> tuple[Any, Any]:
     """Replace the current process's value of ``key`` by ``callback(value)``.
 
     Returns ``(new, old)``. Raises ``NotRegistered`` if the process does not have the key, and
@@ -257,7 +259,7 @@ def _pid(what: str, value: object) -> Pid:
     return value
 
 
-def match(registry: Name, key: Any, pattern: Any, guards: Guards = ()) -> list[Entry]:
+def match(registry: Name, key: Any, pattern: Pattern, guards: Guards = ()) -> list[Entry]:
     """Return ``(pid, value)`` for each entry of ``key`` whose value matches: ``Registry.match/4``.
 
     ``pattern`` is ``ANY``; ``Var(name)``, which stands for the same value wherever the name
@@ -269,7 +271,7 @@ def match(registry: Name, key: Any, pattern: Any, guards: Guards = ()) -> list[E
     return [entry for entry in lookup(registry, key) if test(entry[1])]
 
 
-def count_match(registry: Name, key: Any, pattern: Any, guards: Guards = ()) -> int:
+def count_match(registry: Name, key: Any, pattern: Pattern, guards: Guards = ()) -> int:
     """Return the number of entries that ``match`` would return: ``Registry.count_match/4``."""
     return len(match(registry, key, pattern, guards))
 
@@ -282,7 +284,7 @@ def count(registry: Name) -> int:
     return sum(part.entries.size() for part in here(registry)[1].readable())
 
 
-def select(registry: Name, spec: Sequence[tuple[Any, RowGuards, Any]]) -> list[Any]:
+def select(registry: Name, spec: Sequence[tuple[Pattern, RowGuards, CalledBack[Any]]]) -> list[Any]:
     """Apply the clauses of ``spec`` to all entries and return the results: ``Registry.select/2``.
 
     A clause is ``(pattern, guards, body)``. The pattern is ``ANY`` or ``(key, pid, value)``, each
@@ -294,7 +296,7 @@ def select(registry: Name, spec: Sequence[tuple[Any, RowGuards, Any]]) -> list[A
     return [result for row in _rows(registry) for result in selected(made, row)]
 
 
-def count_select(registry: Name, spec: Sequence[tuple[Any, RowGuards]]) -> int:
+def count_select(registry: Name, spec: Sequence[tuple[Pattern, RowGuards]]) -> int:
     """Return the number of entries that match a clause of ``spec``: ``Registry.count_select/2``.
 
     A clause is ``(pattern, guards)``, as in ``select``.
@@ -313,7 +315,11 @@ def _rows(registry: Name) -> Iterator[Row]:
 
 
 def dispatch(
-    registry: Name, key: Any, fn: Callable[[list[Entry]], Any], *, parallel: bool = False
+    registry: Name,
+    key: Any,
+    fn: CalledForEffect[Callable[[list[Entry]], Any]],
+    *,
+    parallel: bool = False,
 ) -> None:
     """Call ``fn([(pid, value), ...])`` in the caller for each partition that has ``key``.
 

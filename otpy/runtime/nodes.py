@@ -27,7 +27,7 @@ from otpy.terms.names import NODE_EXPECTED, At, is_node_name
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NOPROC
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds
+from otpy.terms.values import ByName, Seconds
 
 LOG = logger("otpy.process")
 NODE_TYPES = ("visible", "hidden", "all")
@@ -219,7 +219,7 @@ def monitor_nodes(flag: bool, *, node_type: NodeType = "visible") -> None:
 # Starting processes.
 
 
-def spawn(name: str, fn: Callable[..., Any], *args: Any, green: bool = False) -> Pid:
+def spawn(name: str, fn: ByName[Callable[..., Any]], *args: Any, green: bool = False) -> Pid:
     """Start a process that runs ``fn(*args)`` on a node; return its pid: ``Node.spawn/2,4``.
 
     ``fn`` must belong to a module that is loaded there, else the process ends at once with
@@ -229,13 +229,13 @@ def spawn(name: str, fn: Callable[..., Any], *args: Any, green: bool = False) ->
     return _spawn("spawn", name, fn, args, green)[0]
 
 
-def spawn_link(name: str, fn: Callable[..., Any], *args: Any, green: bool = False) -> Pid:
+def spawn_link(name: str, fn: ByName[Callable[..., Any]], *args: Any, green: bool = False) -> Pid:
     """Start a process as ``spawn`` does, and link to it atomically: ``Node.spawn_link/2,4``."""
     return _spawn("spawn_link", name, fn, args, green)[0]
 
 
 def spawn_monitor(
-    name: str, fn: Callable[..., Any], *args: Any, green: bool = False
+    name: str, fn: ByName[Callable[..., Any]], *args: Any, green: bool = False
 ) -> tuple[Pid, Ref]:
     """Start a process as ``spawn`` does, and monitor it atomically: ``Node.spawn_monitor/2,4``.
 

@@ -15,6 +15,7 @@ from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import BadArgument
 from otpy.terms.signals import ReplySignal
 from otpy.terms.texts import shown
+from otpy.terms.values import CalledBack
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
@@ -93,7 +94,7 @@ class Pool:
             self._jobs.put(None)
 
 
-def blocking(fn: Callable[..., T], *args: Any, **kwargs: Any) -> T:
+def blocking(fn: CalledBack[Callable[..., T]], *args: Any, **kwargs: Any) -> T:
     """Run ``fn`` on a pool thread while the process waits; return its result, or raise its error.
 
     A process with a thread of its own runs it there. Raises ``WouldBlockLoop`` in a coroutine.

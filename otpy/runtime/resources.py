@@ -30,6 +30,7 @@ from otpy.terms.awaitables import is_awaitable, is_coroutine, is_coroutine_funct
 from otpy.terms.errors import BadArgument, NoProcess
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
+from otpy.terms.values import CalledBack
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
@@ -447,7 +448,7 @@ def _check_can(close: Callable[[], Any], proc: "Process", what: str) -> None:
         raise BadArgument(f"{what}: {shown(close)} is a coroutine function; expected a function")
 
 
-def own(resource: T, close: Callable[[], Any] | None = None) -> T:
+def own(resource: T, close: CalledBack[Callable[[], Any] | None] = None) -> T:
     """Close ``resource`` when the current process ends; return it.
 
     It is closed whatever the exit reason, "kill" included: by ``close()`` or, without that

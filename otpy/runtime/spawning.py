@@ -15,6 +15,7 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL
 from otpy.terms.signals import ExitSignal, SpawnedSignal, SpawnSignal
 from otpy.terms.texts import shown
+from otpy.terms.values import CalledForEffect
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
@@ -59,7 +60,7 @@ def spawn(
     overflow: Overflow | None = ...,
 ) -> tuple[Pid, Ref]: ...
 def spawn(
-    fn: Callable[..., Any],
+    fn: CalledForEffect[Callable[..., Any]],
     *args: Any,
     link: bool = False,
     monitor: bool = False,
@@ -170,7 +171,7 @@ def _end_unstarted(proc: Process, reason: Any) -> None:
 
 
 def spawn_link(
-    fn: Callable[..., Any],
+    fn: CalledForEffect[Callable[..., Any]],
     *args: Any,
     green: bool = False,
     max_queue: int | None = None,
@@ -181,7 +182,7 @@ def spawn_link(
 
 
 def spawn_monitor(
-    fn: Callable[..., Any],
+    fn: CalledForEffect[Callable[..., Any]],
     *args: Any,
     green: bool = False,
     max_queue: int | None = None,
@@ -192,7 +193,7 @@ def spawn_monitor(
 
 
 def spawn_request(
-    fn: Callable[..., Any],
+    fn: CalledForEffect[Callable[..., Any]],
     *args: Any,
     node: str | None = None,
     link: bool = False,

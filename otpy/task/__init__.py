@@ -41,7 +41,15 @@ from otpy.terms.messages import Down
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL, KILLED, NOCONNECTION, NOPROC, SHUTDOWN, is_word, same_reason
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, is_tuple, is_whole
+from otpy.terms.values import (
+    CalledBack,
+    CalledForEffect,
+    Iterated,
+    Seconds,
+    in_seconds,
+    is_tuple,
+    is_whole,
+)
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -67,7 +75,7 @@ def async_(
     max_memory: int | None = ...,
 ) -> Task[T]: ...
 def async_(
-    fn: Callable[..., Any],
+    fn: CalledBack[Callable[..., Any]],
     *args: Any,
     green: bool = False,
     isolated: bool = False,
@@ -90,7 +98,7 @@ def async_(
 
 
 def start(
-    fn: Callable[..., Any],
+    fn: CalledForEffect[Callable[..., Any]],
     *args: Any,
     green: bool = False,
     max_queue: int | None = None,
@@ -104,7 +112,7 @@ def start(
 
 
 def start_link(
-    fn: Callable[..., Any],
+    fn: CalledForEffect[Callable[..., Any]],
     *args: Any,
     green: bool = False,
     max_queue: int | None = None,
@@ -294,8 +302,8 @@ def completed(result: T) -> Task[T]:
 
 
 def async_stream(
-    enumerable: Iterable[A],
-    fn: Callable[..., T],
+    enumerable: Iterated[Iterable[A]],
+    fn: CalledBack[Callable[..., T]],
     *args: Any,
     max_concurrency: int | None = None,
     ordered: bool = True,

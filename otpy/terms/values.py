@@ -2,13 +2,20 @@
 
 import enum
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
-from typing import Any, Final, Protocol, TypeGuard, TypeVar
+from typing import Annotated, Any, Final, Protocol, TypeGuard, TypeVar
 
 T = TypeVar("T")
 E = TypeVar("E", bound=enum.Enum)
 LARGEST_FLOAT = 1.7976931348623157e308  # the largest finite float
 INFINITE = float("inf")
 type_of: Callable[[object], Any] = type  # type checkers report ``type(value)`` as unknown
+
+# A public parameter that takes a function declares where that runs if the caller is isolated.
+CalledBack = Annotated[T, "called back"]  # in the caller's OS process
+CalledForEffect = Annotated[T, "called for effect"]  # there too, and its result is not needed
+Iterated = Annotated[T, "iterated"]  # an iterable, which is read there
+Pattern = Annotated[Any, "pattern"]  # its functions are called back, but its classes are not
+ByName = Annotated[T, "by name"]  # it is sent, and another process runs it
 
 
 def loads_old_pickles(kind: type[E]) -> type[E]:

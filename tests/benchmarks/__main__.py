@@ -66,6 +66,7 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "isolated_call": isolated.call,
     "isolated_cores": isolated.cores,
     "isolated_array": isolated.array,
+    "isolated_frame": isolated.frame,
     "remote_call": remote.remote_call,
     "remote_cast": remote.remote_cast,
     "remote_beside": remote.remote_beside,

@@ -43,3 +43,8 @@ def cores(plan: Plan) -> list[Figure]:
 def array(plan: Plan) -> list[Figure]:
     """A NumPy array of 100 MB, there and back."""
     return _row("array", plan.few, plan.count(12_500_000), 0.5)
+
+
+def frame(plan: Plan) -> list[Figure]:
+    """A DataFrame of 100 MB with floats, integers and times, there and back."""
+    return _row("frame", plan.few, plan.count(3_125_000), 0.5)

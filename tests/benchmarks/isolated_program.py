@@ -116,6 +116,19 @@ def array(kind, count):
     return made, time.perf_counter() - began
 
 
+def frame(kind, count):
+    import numpy
+    import pandas
+
+    ids = numpy.arange(count)
+    sent = pandas.DataFrame({"id": ids, "at": ids.astype("M8[s]"), "price": 1.0, "tax": 0.2})
+    made = kind()
+    made.ask("same", sent.head(1))  # the child imports pandas
+    began = time.perf_counter()
+    assert made.ask("same", sent).max()["id"] == count - 1  # reads every page that came back
+    return made, time.perf_counter() - began
+
+
 def main(measure, rounds, count):
     import json
     import logging

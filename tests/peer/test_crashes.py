@@ -42,7 +42,6 @@ from tests.peer.servers import (
     os_pid,
     segfault,
     start_programs,
-    unsendable,
 )
 
 SIGNAL = "the OS process was ended by a signal: "
@@ -76,11 +75,6 @@ def test_the_exit_reason_says_what_happened(forks, caplog, order, reason, place)
     (report,) = [one for one in caplog.records if one.levelname == "ERROR"]
     assert reason.message in report.getMessage()
     assert order[0].__name__ in report.getMessage()
-
-
-def test_a_reply_that_cannot_be_sent_is_the_servers_mistake(forks):
-    with pytest.raises(CallExit, match="NotSendable"):
-        ask(gen_server.start(Server, None), unsendable)
 
 
 @pytest.mark.parametrize("state", ["idle", "suspended", "waiting in otpy"])

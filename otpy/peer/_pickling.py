@@ -1,0 +1,245 @@
+"""Pickle, for the values between a program and its own children, and for nothing else.
+
+Where pickle refuses a value, the codec takes its outer layers, and pickle what it can of the rest.
+"""
+
+import enum
+import io
+import pickle
+import sys
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import reduce
+from importlib import import_module
+from operator import getitem
+from types import FunctionType, MappingProxyType
+from typing import Any
+
+from otpy.distribution.codec import MIN_SEPARATE_BYTES, Form, Packing, Unpacking, refusal
+from otpy.distribution.codec.format import PART, Unfit, read
+from otpy.distribution.codec.layouts import Layout, layout_of
+from otpy.runtime._current import ends_caller
+from otpy.runtime.scheduler import yield_if_user_green
+from otpy.terms.texts import text_of
+from otpy.terms.values import INFINITE, is_tuple, type_of
+
+Find = Callable[[str, str], Any]  # returns what a module has under a qualified name
+HANDLES = ("Lease", "Proxy", "LeaseProxy", "RequestIds", "Stream", "Table")  # classes of otpy
+_OWN_WAYS = ("__reduce__", "__reduce_ex__", "__setstate__")
+
+
+def loaded(module: str, name: str) -> Any:
+    """Return what a loaded module has under a name. Raises ``KeyError`` and ``AttributeError``."""
+    return reduce(getattr, name.split("."), sys.modules[module])
+
+
+def imported(module: str, name: str) -> Any:
+    """Do as ``loaded``, after an import. In a pickle it stands for the reader's own ``Find``."""
+    return reduce(getattr, name.split("."), import_module(module))
+
+
+def is_handle(kind: type) -> bool:
+    """Return whether a class stands for something that must stay in its OS process."""
+    return kind.__name__ in HANDLES and kind.__module__.startswith("otpy.")
+
+
+class Pickle:
+    """The bytes of a pickle. It is no data class, so no message or stored value can become one."""
+
+    def __init__(self, *chunks: bytes, room: float = INFINITE) -> None:
+        self.chunks = [*chunks]
+        self.room = room
+
+    def write(self, chunk: Any) -> None:
+        """Take the next 64 KiB or so from a pickler, and let other processes run."""
+        self.room -= memoryview(chunk).nbytes
+        if self.room < 0:
+            raise OverflowError("the value is too large")
+        if self.chunks:
+            yield_if_user_green()
+        self.chunks.append(bytes(chunk))
+
+    def load(self, find: Find, buffers: Iterable[Any] = ()) -> Any:
+        """Return the value. Raises whatever its classes raise."""
+        reader = _Unpickler(_File(b"".join(self.chunks)), buffers=buffers)
+        reader.find = find
+        return reader.load()
+
+
+class _File(io.BytesIO):
+    def read(self, size: int | None = -1, /) -> bytes:
+        return super().read(size)  # a call of Python code lets other threads run
+
+
+class _Unpickler(pickle.Unpickler):
+    find: Find
+
+    def find_class(self, module: str, name: str, /) -> Any:
+        found = self.find(module, name)
+        return self.find if found is imported else found
+
+
+def dump(value: Any, what: str = "message") -> tuple[Pickle, list[memoryview]]:
+    """Return a value's pickle, and its long buffers without a copy. Raises ``NotSendable``."""
+    try:
+        with suppress(Exception):  # the second attempt finds the path to the cause
+            return _dump(value)
+        outer = _Outer(Form.MESSAGE)
+        outer.put(value)
+        return _dump(Made(_decoded, imported, outer.modules, outer.get(), outer.inner))
+    except BaseException as error:
+        if ends_caller(error):
+            raise
+        raise refusal(what, error) from None
+
+
+def _dump(value: Any) -> tuple[Pickle, list[memoryview]]:
+    made, buffers = Pickle(), list[memoryview]()
+
+    def is_short(buffer: pickle.PickleBuffer) -> bool:
+        if buffer.raw().nbytes < MIN_SEPARATE_BYTES:
+            return True
+        buffers.append(buffer.raw())
+        return False
+
+    _Pickler(made, 5, buffer_callback=is_short).dump(value)
+    return made, buffers
+
+
+class Made:
+    """Arrives as the result of a call, which the reader makes."""
+
+    def __init__(self, function: Callable[..., Any], *args: Any) -> None:
+        self.call = function, args
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return self.call
+
+
+def or_else(value: Any, other: Any, find: Find = loaded, max_bytes: float = INFINITE) -> Any:
+    """Return what arrives as the value, or as ``other`` if that cannot be sent or read."""
+    with suppress(Exception):
+        _Pickler(made := Pickle(room=max_bytes), 5).dump(value)
+        return Made(_load_or, made.chunks, find, other)
+    return other
+
+
+def _load_or(chunks: list[bytes], find: Find, other: Any) -> Any:
+    with suppress(Exception):
+        return Pickle(*chunks).load(find)
+    return other
+
+
+class _Pickler(pickle.Pickler):
+    def reducer_override(self, value: Any, /) -> Any:
+        """Take over the values that pickle would change, or could write but not read."""
+        kind = type_of(value)
+        if isinstance(value, type):
+            generic = vars(value).get("__pydantic_generic_metadata__")
+            if generic and generic["origin"]:
+                return getitem, (generic["origin"], generic["args"])
+        elif kind is MappingProxyType:
+            return _read_only, (dict(value),)
+        elif isinstance(value, enum.Enum) and value._name_ in kind.__members__:
+            return getitem, (kind, value._name_)
+        elif kind.__name__ == "ndarray" and kind.__module__ == "numpy":
+            return _reduced_array(value)
+        elif isinstance(value, BaseException) or layout_of(kind) is not None:
+            return _reduced_instance(value, kind)
+        elif is_handle(kind) or hasattr(kind, "whereis_name"):  # or the registry of a ``Via``
+            raise TypeError(f"a copy of a {kind.__name__} would not follow the original")
+        return NotImplemented
+
+
+def _read_only(items: dict[Any, Any]) -> Any:
+    return MappingProxyType(items)
+
+
+def _reduced_array(array: Any) -> Any:
+    """Send an array as one writable buffer, even if it has gaps or dates, or is read-only."""
+    if array.dtype.hasobject or not array.nbytes:
+        return array.__reduce__()
+    order = "F" if array.flags.f_contiguous else "C"
+    flat = array.ravel(order) if array.flags.writeable else array.flatten(order)
+    memory = pickle.PickleBuffer(flat.view("u1"))
+    return type_of(array), (array.shape, array.dtype, memory, 0, None, order)
+
+
+def _reduced_instance(value: Any, kind: Any) -> Any:
+    """Send an exception or a data class so that no constructor or setter runs again."""
+    if any(type(getattr(kind, name, None)) is FunctionType for name in _OWN_WAYS):
+        return NotImplemented
+    make, args, state = (*value.__reduce_ex__(5), None)[:3]
+    if isinstance(value, tuple):
+        make, args = vars(tuple)["__new__"], (kind, (*value,))
+    elif isinstance(value, BaseException) and make is kind:
+        make, args = _error, (kind, args)
+        slots = object.__getstate__(value)
+        state = None, {**(state or {}), **(slots[1] if is_tuple(slots) else {})}
+    elif hasattr(kind, "__struct_fields__"):
+        state = getattr(value, "__dict__", None)
+    return make, args, state, None, None, _set_state
+
+
+def _error(kind: Any, args: tuple[Any, ...]) -> Any:
+    error = kind.__new__(kind, *args)
+    built_in = next(one for one in kind.__mro__ if type(one.__init__) is not FunctionType)
+    built_in.__init__(error, *args)
+    return error
+
+
+def _set_state(instance: Any, state: Any) -> None:
+    attributes, slots = state if is_tuple(state) else (state, dict[str, Any]())
+    if attributes:
+        vars(instance).update(attributes)
+    for name, value in slots.items():
+        object.__setattr__(instance, name, value)
+
+
+class _Outer(Packing):
+    """Encodes what pickle refuses. The values inside of it that pickle takes go to ``inner``."""
+
+    def __init__(self, form: Form) -> None:
+        super().__init__(form)
+        self.inner: list[Any] = []
+        self.modules: set[str] = set()
+
+    def put(self, value: Any, depth: int = 0) -> None:
+        try:
+            _dump(value)
+        except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
+            try:
+                return super().put(value, depth)
+            except Unfit as unfit:
+                if not unfit.path and not isinstance(value, (type, FunctionType)):
+                    name = f"{type_of(value).__module__}.{type_of(value).__qualname__}"
+                    unfit.why = f"a {name} cannot be sent to another OS process: {text_of(error)}"
+                raise
+        self.open(PART, 1)
+        self.items.append(len(self.inner))
+        self.inner.append(value)
+
+    def key_of(self, value: Any, depth: int) -> bytes:
+        _Outer(Form.KEY).put(value, depth)
+        return b""  # the order of a set's members does not matter here
+
+    def name(self, value: Any) -> str:
+        self.modules.add(value.__module__)
+        return super().name(value)
+
+    def shape(self, layout: Layout) -> bytes | int:
+        self.modules.add(layout.kind.__module__)
+        return super().shape(layout)
+
+
+def _decoded(find: Find, modules: set[str], data: bytes, inner: list[Any]) -> Any:
+    for module in modules:
+        find(module, "__name__")
+    return decoded(data, inner)
+
+
+def decoded(data: bytes, parts: list[Any]) -> Any:
+    """Return a value that the codec has encoded with these parts."""
+    reader = Unpacking()
+    reader.parts = parts
+    return reader.whole(reader.unpack(read(data)))
