@@ -34,6 +34,7 @@ from otpy.terms.released_names import stable_module
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown, unredacted
 from otpy.terms.values import (
+    ByName,
     Seconds,
     in_seconds,
     is_list,
@@ -65,7 +66,7 @@ class RunOptions(TypedDict, total=False):
     overlap: Overlap
     jitter: Seconds
     max_attempts: int
-    backoff: Backoff
+    backoff: ByName[Backoff]
     timeout: Seconds | None
     queue: str
     isolated: bool

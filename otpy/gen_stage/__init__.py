@@ -66,7 +66,7 @@ class SubscriptionOptions(TypedDict, total=False):
     batch: tuple[int, Seconds] | None
     rate: tuple[int, Seconds] | None
     partition: Any
-    selector: Any
+    selector: ByName[Any]
     extra: dict[str, Any]
 
 

@@ -44,9 +44,10 @@ def _propagator() -> Any:
 
 def variables(context: Context | None) -> list[Any]:
     """Return the named variables of a context, or of the present one, for ``with_variables``."""
+    context = copy_context() if context is None else context
     found: list[Any] = []
-    for variable, value in (copy_context() if context is None else context).items():
-        if variable.name == "current_context" and type(value) is decimal.Context:
+    for variable, value in context.items():
+        if type(value) is decimal.Context and value is context.copy().run(decimal.getcontext):
             found.append((decimal.setcontext, value))
         elif not variable.name.startswith("otpy_") and (place := _place(variable)):
             # A child does not import a whole library only for the sake of its variables.

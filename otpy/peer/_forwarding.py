@@ -26,11 +26,13 @@ from otpy.peer._pickling import is_handle
 from otpy.peer._wire import NOTHING, Packed, pack
 from otpy.runtime import _default
 from otpy.runtime._current import current, current_or_none
+from otpy.runtime.delivery import answer
 from otpy.runtime.mailbox import end_position
 from otpy.runtime.process_state import RECEIVE, Call, Cast, System
 from otpy.runtime.signatures import annotations, signature
 from otpy.terms.errors import BadArgument, NodeError, NotSendable
 from otpy.terms.patterns import is_constant
+from otpy.terms.signals import CancelCallSignal, From
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 
@@ -78,6 +80,14 @@ def _matches(where: Callable[[Any], bool], message: Any) -> bool:
 
 def _outward(side: Side, value: object) -> Any:
     return side.lend(value, type(value)) if is_handle(type(value)) else value
+
+
+def fail_call(from_: From, why: str) -> None:
+    """Fail a call whose reply cannot be sent or read. Its server continues."""
+    me = current()
+    answer(me, from_, False, ("not_sendable", why))
+    me.handling = None if me.handling == from_ else me.handling
+    me.node.delivery.send_signal(me, CancelCallSignal(from_.pid, from_.server, from_.ref))
 
 
 def _await_mail(_talk: Conversation, _value: Packed, seen: int, seconds: float) -> Result:
@@ -145,6 +155,8 @@ class _Finder:
 
 def _replace(child: "Child", module: ModuleType) -> None:
     own = _process_functions(child) if module.__name__ == "otpy.process" else {}
+    if module.__name__ == "otpy.gen_server":
+        own["reply"] = partial(_reply, child, module.reply)
     for name in (*module.__all__, *INTERNAL.get(module.__name__, ())):
         original = vars(module).get(name)  # ``getattr`` would import the classes that load lazily
         if isinstance(original, FunctionType) and name not in LOCAL:
@@ -187,6 +199,13 @@ def forward(
     if module == "otpy.process" and name == "send" and not kwargs:
         return args[1]
     return result
+
+
+def _reply(child: "Child", original: Any, from_: From, value: Any) -> None:
+    try:
+        forward(child, "otpy.gen_server", "reply", original, from_, value)
+    except NotSendable as error:
+        forward(child, __name__, "fail_call", fail_call, from_, str(error))
 
 
 def _handed_back(value: Any) -> Any:

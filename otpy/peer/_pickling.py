@@ -157,7 +157,7 @@ def _read_only(items: dict[Any, Any]) -> Any:
 
 def _reduced_array(array: Any) -> Any:
     """Send an array as one writable buffer, even if it has gaps or dates, or is read-only."""
-    if array.dtype.hasobject or not array.nbytes:
+    if array.dtype.hasobject or not array.itemsize:
         return array.__reduce__()
     order = "F" if array.flags.f_contiguous else "C"
     flat = array.ravel(order) if array.flags.writeable else array.flatten(order)
@@ -227,9 +227,9 @@ class _Outer(Packing):
         self.modules.add(value.__module__)
         return super().name(value)
 
-    def shape(self, layout: Layout) -> bytes | int:
+    def shape(self, layout: Layout, *options: Any) -> bytes | int:
         self.modules.add(layout.kind.__module__)
-        return super().shape(layout)
+        return super().shape(layout, *options)
 
 
 def _decoded(find: Find, modules: set[str], data: bytes, inner: list[Any]) -> Any:

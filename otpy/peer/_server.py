@@ -14,6 +14,7 @@ import msgspec
 
 from otpy.behaviours._callback_module import CodeChangeRefused
 from otpy.behaviours._handover import decline
+from otpy.behaviours._internal_server import refuse
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
 from otpy.distribution.codec import DecodeError
@@ -219,11 +220,9 @@ class IsolatedLoop(Loop):
         except DecodeError as error:
             reply, why = None, f"the reply cannot be read: {error}"
         if why is not None:
-            LOG.error("%s has failed a call because of its reply: %s", called(self.proc), why)
-            answer(self.proc, self.item.from_, False, ("not_sendable", why))
-            self.proc.handling, reply = None, UNSET
+            refuse(self.item.from_, ("not_sendable", why))
         if kind == results.STOP_AND_REPLY:
-            return Stop(then, reply=reply)
+            return Stop(then, reply=reply if why is None else UNSET)
         if kind == results.REPLY and why is None:
             return Reply(reply, UNSET, timeout, then)
         return (Ok if kind == results.OK else NoReply)(IN_CHILD, timeout, then)

@@ -11,7 +11,8 @@ raise ``WouldBlockLoop`` in a coroutine; use ``await aio.task.await_(...)`` ther
 
 - A task is linked and monitored before it runs. It begins with a copy of its starter's context
   variables, unless it runs on another node. To run a plain function without them, start it as
-  ``task.async_(contextvars.Context().run, fn, *args)``.
+  ``task.async_(contextvars.Context().run, fn, *args)``. An isolated task gets only those that can
+  be named and copied.
 - Nothing from a task arrives after ``await_`` has timed out, or after ``shutdown`` or ``ignore``.
 - If the owner ends, its tasks end. Those of ``task_supervisor.async_nolink`` and
   ``task_supervisor.async_stream_nolink`` are not linked, and go on.

@@ -183,7 +183,8 @@ class Where:
 
 def use_callbacks():
     """Return what functions of otpy give if each callback runs in this OS process."""
-    from otpy import ANY, ets, registry
+    from otpy import ets, registry
+    from otpy.ets import ANY
 
     me = os.getpid()
 

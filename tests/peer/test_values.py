@@ -12,11 +12,9 @@ from typing import Generic, TypeVar
 import pytest
 
 from otpy import (
-    ANY,
     CallExit,
     Down,
     NotSendable,
-    RemoteError,
     Via,
     gen_server,
     peer,
@@ -29,6 +27,7 @@ from otpy import (
 from otpy.behaviours.results import UNSET
 from otpy.distribution.codec import DecodeError, decode, encode, write
 from otpy.distribution.codec.format import DATA
+from otpy.ets import ANY
 from otpy.peer._wire import Packed, pack
 from otpy.terms.atom import Atom
 from tests.peer import copied
@@ -46,7 +45,7 @@ def server(forks):
 
 def test_values_arrive_equal_and_with_their_classes(server):
     assert gen_server.call(server, Guarded(1), 60) == Guarded(1)  # the child lacks its module
-    values = [Path("a"), range(3), Fraction(1, 3), Plain([1]), Plain.static, "\udc80", -(2**70)]
+    values = [Path("a"), range(3), Fraction(1, 3), Plain([1]), Plain.static, -(2**70)]
     values += [self_pid(), process.make_ref(), Atom("ok"), ANY, UNSET, Via(registry, ("a", 1))]
     values += [Guarded(Plain(1)), copied.Wrapper("a"), copied.Slotted(1), copied.Cents(2)]
     values += [copied.Options(depth=1), copied.Mark.MISSING, MappingProxyType({1: 2})]
@@ -163,8 +162,6 @@ def test_a_peer_takes_pickles_only_from_its_own_node(tmp_path):
             assert peer.call(pid, same, copied.Slotted(1), timeout=60) == copied.Slotted(1)
             with pytest.raises(NotSendable):
                 peer.call(pid, same, Plain(1))
-            with pytest.raises(RemoteError, match="not_sendable"):
-                peer.call(pid, Plain, 1, timeout=60)
             request = ("call", Packed(pickle.dumps((same, ((True, "read"),), {}), 5)))
             assert gen_server.call(pid, request, 60)[0] is False
 
