@@ -38,9 +38,8 @@ class Callbacks:
         self.is_async = False
         served: list[Handler] = [self.init, self.call, self.message, self.tick, self.go_on]
         served += [self.terminate, self.get_state, self.set_state]
-        served += [self.format_status, self.change_code, self.hand_off]
+        served += [self.format_status, self.change_code, self.hand_off, self.get_then]
         self.handlers = {one.__name__: one for one in served}
-        self.handlers["then"] = lambda _talk, _value: ((), self.then)
 
     def _run(self, callback: Callable[..., Any], *args: Any) -> Any:
         try:
@@ -123,6 +122,10 @@ class Callbacks:
             return (kind, timeout, then is not None, None), pack(reply, "value")
         except NotSendable as error:
             return (kind, timeout, then is not None, str(error)), NOTHING
+
+    def get_then(self, _talk: Conversation, _value: Packed) -> Result:
+        """Return the exit reason or the argument of ``continue_`` of the latest result."""
+        return (), self.then
 
     def terminate(self, talk: Conversation, value: Packed) -> Result:
         """Call ``terminate``."""

@@ -81,7 +81,7 @@ def _place(variable: ContextVar[Any]) -> tuple[str, str] | None:
     """Return the first module that has a variable, itself or in a class, and the name there."""
     for module, holder in sorted(sys.modules.copy().items(), key=lambda one: "main__" in one[0]):
         for name, value in dict[str, Any](getattr(holder, "__dict__", {})).items():
-            members = vars(value).copy().items() if issubclass(type_of(value), type) else ()
+            members: Any = [*value.__dict__.items()] if issubclass(type_of(value), type) else ()
             for key, member in (("", value), *members):
                 if member is variable:
                     return module, f"{name}.{key}".rstrip(".")

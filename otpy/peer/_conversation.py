@@ -276,6 +276,10 @@ def described(error: BaseException) -> tuple[Crash, list[Place]]:
     ]
 
 
+def _generator() -> Any:
+    yield
+
+
 def rebuilt(
     error: BaseException | None, crash: Crash | None, places: Sequence[Place] = ()
 ) -> BaseException:
@@ -294,7 +298,7 @@ def rebuilt(
     if crash.traceback_text:
         object.__setattr__(error, "__cause__", RemoteTraceback(crash.traceback_text))  # if frozen
     for module, file, name, line in reversed(places):  # a generator has a frame before it runs
-        code = (lambda: (yield)).__code__.replace(co_filename=file, co_name=name, co_qualname=name)
+        code = _generator.__code__.replace(co_filename=file, co_name=name, co_qualname=name)
         frame = FunctionType(code, {"__name__": module})().gi_frame
         error.with_traceback(TracebackType(error.__traceback__, frame, -1, line or 0))
     return error

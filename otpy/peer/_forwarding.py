@@ -16,7 +16,7 @@ from functools import cache, partial, wraps
 from importlib.machinery import ModuleSpec, PathFinder
 from itertools import cycle
 from types import FunctionType, ModuleType
-from typing import TYPE_CHECKING, Any, NoReturn, get_args
+from typing import TYPE_CHECKING, Any, NoReturn, cast, get_args
 
 import otpy
 from otpy.distribution.codec import DecodeError
@@ -240,14 +240,16 @@ def _lend_functions(
 
     def lent(hint: Any, value: Any) -> Any:
         (use,) = getattr(hint, "__metadata__", ("",))
+        kind = type_of(value)
         if use == "iterated":
-            return child.lend(iter(value), type_of(value))
+            return child.lend(iter(value), kind)
         if use == "pattern" and is_tuple(value) and not is_constant(value):
             return tuple(lent(hint, part) for part in value)
-        if use and callable(value) and not (use == "pattern" and isinstance(value, type)):
+        if use and callable(value) and not (use == "pattern" and issubclass(kind, type)):
             return child.lend(partial(run, value, use), value)
-        if not use and _lends(hint) and issubclass(type_of(value), (list, tuple)):
-            return (tuple if is_tuple(value) else list)(map(lent, cycle(get_args(hint)), value))
+        if not use and _lends(hint) and issubclass(kind, (list, tuple)):
+            parts = map(lent, cycle(get_args(hint)), cast("Any", value))
+            return tuple(parts) if is_tuple(value) else list(parts)
         return value
 
     for name in _lending(original).keys() & arguments.keys():

@@ -161,7 +161,7 @@ def _field(value: Any, depth: int = 0) -> Any:
     if isinstance(value, BaseException):
         return Made(rebuilt, or_else(value, None), *described(value))
     match value:
-        case tuple((type(), BaseException() as error, _)):
+        case tuple((type(), BaseException() as error, object())):
             return Made(_exc_info, _field(error))
     return or_else(value, _field(shown(value)))
 

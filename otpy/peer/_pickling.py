@@ -170,12 +170,12 @@ def _reduced_instance(value: Any, kind: Any) -> Any:
     if any(type(getattr(kind, name, None)) is FunctionType for name in _OWN_WAYS):
         return NotImplemented
     make, args, state = (*value.__reduce_ex__(5), None)[:3]
-    if isinstance(value, tuple):
+    if is_tuple(value):
         make, args = vars(tuple)["__new__"], (kind, (*value,))
     elif isinstance(value, BaseException) and make is kind:
         make, args = _error, (kind, args)
         slots = object.__getstate__(value)
-        state = None, {**(state or {}), **(slots[1] if is_tuple(slots) else {})}
+        state = None, dict[str, Any](state or (), **(slots[1] if is_tuple(slots) else {}))
     elif hasattr(kind, "__struct_fields__"):
         state = getattr(value, "__dict__", None)
     return make, args, state, None, None, _set_state
@@ -191,7 +191,7 @@ def _error(kind: Any, args: tuple[Any, ...]) -> Any:
 def _set_state(instance: Any, state: Any) -> None:
     attributes, slots = state if is_tuple(state) else (state, dict[str, Any]())
     if attributes:
-        vars(instance).update(attributes)
+        instance.__dict__.update(attributes)
     for name, value in slots.items():
         object.__setattr__(instance, name, value)
 

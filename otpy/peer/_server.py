@@ -22,12 +22,13 @@ from otpy.gen_server import GenServer
 from otpy.peer import _callbacks as results
 from otpy.peer._program import Program, StartLimit
 from otpy.peer._wire import NOTHING, Packed, Text, or_text, pack
-from otpy.runtime._current import current
+from otpy.runtime._current import current, may_wait
 from otpy.runtime.delivery import answer
 from otpy.runtime.limits import limit_of
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import Sealed
 from otpy.runtime.marks import handles_message
+from otpy.runtime.offload import blocking
 from otpy.runtime.process_state import Call, Cast, From, Process, System, Timed
 from otpy.runtime.reports import MAX_TEXT, called
 from otpy.runtime.threads import ThreadProcess
@@ -52,8 +53,11 @@ def seal(item: Any) -> Any:
         if type_of(item.request) not in IMMUTABLE and type_of(item.request) is not Sealed:
             item.request = Sealed(item.request, pack(item.request))
         return item
+    if kind in IMMUTABLE:
+        return item
     try:
-        return item if kind in IMMUTABLE else pack(item).open()
+        copy = pack(item).open  # a slow ``__setstate__`` must not hold a scheduler
+        return blocking(copy) if current().kind == "green" and may_wait() else copy()
     except DecodeError as error:
         raise NotSendable("message", str(error)) from None
 
@@ -214,7 +218,7 @@ class IsolatedLoop(Loop):
         if kind == results.UNREADABLE:
             return self._unread(frame.value.open())
         timeout, has_then, why = frame.head[2:]
-        then = self._request("then") if has_then else UNSET
+        then = self._request("get_then") if has_then else UNSET
         try:
             reply = frame.value.open()
         except DecodeError as error:

@@ -73,6 +73,7 @@ def run(node, closure_forks, monkeypatch):
         isolate(kind)
     for kind, packer in {**PACKERS, Door: put_gate}.items():
         monkeypatch.setitem(packing._PACKERS, kind, packer)
+    monkeypatch.setattr(Door, "__reduce_ex__", None)  # pickle leaves it to the codec
     use(node, closure_forks)
     return IsolatedRunner("thread", node)
 

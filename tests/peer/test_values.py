@@ -131,9 +131,20 @@ def test_the_parent_imports_the_module_of_a_reply(server, tmp_path, monkeypatch)
     assert type(thing) is sys.modules.pop("only_in_the_child").Thing
 
 
-def test_a_reply_that_is_slow_to_read_delays_no_other_process():
+@pytest.mark.parametrize("what", ["reply", "message"])
+def test_a_value_that_is_slow_to_read_delays_no_other_process(what):
     workers, me = pool.start_link(Server, size=2), self_pid()
-    process.spawn_link(lambda: process.send(me, ask(workers, copied.Slow)), green=True)
+    copied.READING.clear()
+    copied.MAY_READ.clear()
+
+    def slow():
+        if what == "reply":
+            ask(workers, copied.Slow)
+        else:
+            process.send(pool.status(workers)["workers"][0], copied.Slow())
+        process.send(me, True)
+
+    process.spawn_link(slow, green=True)
     assert copied.READING.wait(60)
     process.spawn_link(lambda: process.send(me, ask(workers, same, "other")), green=True)
     assert process.receive(timeout=60) == "other"
