@@ -53,12 +53,11 @@ class Side:
 
     def open(self, talk: "Conversation", value: Packed) -> Any:
         """Return a value of the other side. Raises ``DecodeError``."""
+        return value.open(partial(self._find_or_receive, talk))
 
-        def find(module: str, name: str) -> Any:
-            found = self.find(talk, module, name)
-            return self._received if found is Lent else found
-
-        return value.open(find)
+    def _find_or_receive(self, talk: "Conversation", module: str, name: str) -> Any:
+        found = self.find(talk, module, name)
+        return self._received if found is Lent else found
 
     def find(self, talk: "Conversation", module: str, name: str) -> Any:
         """Return a class or function that the other side has named."""

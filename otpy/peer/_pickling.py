@@ -9,7 +9,7 @@ import pickle
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from functools import reduce
+from functools import lru_cache, reduce
 from importlib import import_module
 from operator import getitem
 from types import FunctionType, MappingProxyType
@@ -61,7 +61,9 @@ class Pickle:
 
     def load(self, find: Find, buffers: Iterable[Any] = ()) -> Any:
         """Return the value. Raises whatever its classes raise."""
-        reader = _Unpickler(_File(b"".join(self.chunks)), buffers=buffers)
+        data = b"".join(self.chunks)
+        file = io.BytesIO(data) if len(data) < MIN_SEPARATE_BYTES else _File(data)
+        reader = _Unpickler(file, buffers=buffers)
         reader.find = find
         return reader.load()
 
@@ -132,23 +134,41 @@ def _load_or(chunks: list[bytes], find: Find, other: Any) -> Any:
 
 class _Pickler(pickle.Pickler):
     def reducer_override(self, value: Any, /) -> Any:
-        """Take over the values that pickle would change, or could write but not read."""
-        kind = type_of(value)
-        if isinstance(value, type):
-            generic = vars(value).get("__pydantic_generic_metadata__")
-            if generic and generic["origin"]:
-                return getitem, (generic["origin"], generic["args"])
-        elif kind is MappingProxyType:
-            return _read_only, (dict(value),)
-        elif isinstance(value, enum.Enum) and value._name_ in kind.__members__:
-            return getitem, (kind, value._name_)
-        elif kind.__name__ == "ndarray" and kind.__module__ == "numpy":
-            return _reduced_array(value)
-        elif isinstance(value, BaseException) or layout_of(kind) is not None:
-            return _reduced_instance(value, kind)
-        elif is_handle(kind) or hasattr(kind, "whereis_name"):  # or the registry of a ``Via``
-            raise TypeError(f"a copy of a {kind.__name__} would not follow the original")
-        return NotImplemented
+        reducer = _reducer(type_of(value))
+        return NotImplemented if reducer is None else reducer(value)
+
+
+@lru_cache(maxsize=1024)
+def _reducer(kind: Any) -> Callable[[Any], Any] | None:
+    """Return the function for values that pickle would change, or could write but not read."""
+    bases = kind.__mro__
+    if type in bases:
+        return _reduced_class
+    if kind is MappingProxyType:
+        return lambda value: (_read_only, ({**value},))
+    if enum.Enum in bases:
+        return _reduced_member
+    if kind.__name__ == "ndarray" and kind.__module__ == "numpy":
+        return _reduced_array
+    if BaseException in bases or layout_of(kind) is not None:
+        own = any(type(getattr(kind, name, None)) is FunctionType for name in _OWN_WAYS)
+        usual = hasattr(kind, "__dataclass_fields__") and BaseException not in bases
+        usual = usual and not hasattr(kind, "__slots__") and not hasattr(kind, "__getattr__")
+        return None if own or usual else _reduced_instance
+    if is_handle(kind) or hasattr(kind, "whereis_name"):  # or the registry of a ``Via``
+        raise TypeError(f"a copy of a {kind.__name__} would not follow the original")
+    return None
+
+
+def _reduced_class(kind: Any) -> Any:
+    generic = kind.__dict__.get("__pydantic_generic_metadata__")
+    is_generic = generic and generic["origin"]
+    return (getitem, (generic["origin"], generic["args"])) if is_generic else NotImplemented
+
+
+def _reduced_member(member: enum.Enum) -> Any:
+    kind, name = type(member), member._name_
+    return (getitem, (kind, name)) if name in kind.__members__ else NotImplemented
 
 
 def _read_only(items: dict[Any, Any]) -> Any:
@@ -165,10 +185,9 @@ def _reduced_array(array: Any) -> Any:
     return type_of(array), (array.shape, array.dtype, memory, 0, None, order)
 
 
-def _reduced_instance(value: Any, kind: Any) -> Any:
+def _reduced_instance(value: Any) -> Any:
     """Send an exception or a data class so that no constructor or setter runs again."""
-    if any(type(getattr(kind, name, None)) is FunctionType for name in _OWN_WAYS):
-        return NotImplemented
+    kind = type_of(value)
     make, args, state = (*value.__reduce_ex__(5), None)[:3]
     if is_tuple(value):
         make, args = vars(tuple)["__new__"], (kind, (*value,))
@@ -235,11 +254,11 @@ class _Outer(Packing):
 def _decoded(find: Find, modules: set[str], data: bytes, inner: list[Any]) -> Any:
     for module in modules:
         find(module, "__name__")
-    return decoded(data, inner)
+    return unpacked(read(data), inner)
 
 
-def decoded(data: bytes, parts: list[Any]) -> Any:
+def unpacked(value: Any, parts: Iterable[Any]) -> Any:
     """Return a value that the codec has encoded with these parts."""
     reader = Unpacking()
-    reader.parts = parts
-    return reader.whole(reader.unpack(read(data)))
+    reader.parts = [*parts]
+    return reader.whole(reader.unpack(value))

@@ -17,9 +17,10 @@ from typing import Any, cast
 
 import msgspec
 
-from otpy.distribution.codec import decoding, write
+from otpy.distribution.codec import PLAIN, SIMPLE, Form, decoding, encode_apart, write
 from otpy.distribution.codec.format import read
-from otpy.peer._pickling import Find, Pickle, decoded, dump, imported, loaded, or_else
+from otpy.peer._pickling import Find, Pickle, dump, imported, loaded, or_else, unpacked
+from otpy.terms.errors import NotSendable
 from otpy.terms.texts import is_heavy, shown
 from otpy.terms.values import type_of
 
@@ -100,14 +101,16 @@ Part = bytes | bytearray | Shared  # an array has one of the last two
 class Packed(msgspec.Struct, gc=False):
     """An encoded value with its long buffers. It shares no mutable memory with the original."""
 
-    data: Pickle | bytes  # bytes are the codec's: a number, or another node's request to a peer
+    data: Pickle | bytes  # bytes are the codec's: scalars, or another node's request to a peer
     parts: Sequence[Part] = ()
 
     def open(self, find: Find = imported) -> Any:
         """Return the value, once. It may import modules. Raises ``DecodeError``."""
-        data = self.data
-        load = partial(data.load, find) if isinstance(data, Pickle) else partial(decoded, data)
-        return decoding(lambda parts: load([*map(_memory, parts)]), self.parts)
+        data, parts = self.data, map(_memory, self.parts)
+        if isinstance(data, Pickle):
+            return decoding(partial(data.load, find), parts)
+        value = decoding(read, data)
+        return value if type_of(value) in PLAIN else decoding(partial(unpacked, value), parts)
 
 
 def _memory(part: Part) -> Any:
@@ -121,6 +124,12 @@ def pack(value: Any, what: str = "message") -> Packed:
     kind = type_of(value)
     if kind in _NUMBERS or (kind is int and value.bit_length() < 64):
         return Packed(write(value))
+    if kind in SIMPLE or (kind is tuple and SIMPLE.issuperset(map(type_of, value))):
+        try:  # the codec is faster for these, and does not copy long bytes
+            first, *parts = map(bytes, encode_apart(value, Form.MESSAGE))
+            return Packed(first, parts)
+        except NotSendable:
+            pass  # a str that is not valid Unicode
     data, buffers = dump(value, what)
     return Packed(data, [_copied(part, number) for number, part in enumerate(buffers)])
 
