@@ -17,7 +17,7 @@ from typing import Any
 
 from otpy.distribution.codec import MIN_SEPARATE_BYTES, Form, Packing, Unpacking, refusal
 from otpy.distribution.codec.format import PART, Unfit, read
-from otpy.distribution.codec.layouts import Layout, layout_of
+from otpy.distribution.codec.layouts import Layout
 from otpy.runtime._current import ends_caller
 from otpy.runtime.scheduler import yield_if_user_green
 from otpy.terms.texts import text_of
@@ -25,6 +25,7 @@ from otpy.terms.values import INFINITE, is_tuple, type_of
 
 Find = Callable[[str, str], Any]  # returns what a module has under a qualified name
 HANDLES = ("Lease", "Proxy", "LeaseProxy", "RequestIds", "Stream", "Table")  # classes of otpy
+_DATA_CLASSES = ("__dataclass_fields__", "__attrs_attrs__", "__struct_fields__", "_field_defaults")
 _OWN_WAYS = ("__reduce__", "__reduce_ex__", "__setstate__")
 
 
@@ -150,7 +151,7 @@ def _reducer(kind: Any) -> Callable[[Any], Any] | None:
         return _reduced_member
     if kind.__name__ == "ndarray" and kind.__module__ == "numpy":
         return _reduced_array
-    if BaseException in bases or layout_of(kind) is not None:
+    if BaseException in bases or any(hasattr(kind, mark) for mark in _DATA_CLASSES):
         own = any(type(getattr(kind, name, None)) is FunctionType for name in _OWN_WAYS)
         usual = hasattr(kind, "__dataclass_fields__") and BaseException not in bases
         usual = usual and not hasattr(kind, "__slots__") and not hasattr(kind, "__getattr__")
@@ -188,7 +189,7 @@ def _reduced_array(array: Any) -> Any:
 def _reduced_instance(value: Any) -> Any:
     """Send an exception or a data class so that no constructor or setter runs again."""
     kind = type_of(value)
-    make, args, state = (*value.__reduce_ex__(5), None)[:3]
+    make, args, state, items, pairs = (*value.__reduce_ex__(5), None, None, None)[:5]
     if is_tuple(value):
         make, args = vars(tuple)["__new__"], (kind, (*value,))
     elif isinstance(value, BaseException) and make is kind:
@@ -197,7 +198,7 @@ def _reduced_instance(value: Any) -> Any:
         state = None, dict[str, Any](state or (), **(slots[1] if is_tuple(slots) else {}))
     elif hasattr(kind, "__struct_fields__"):
         state = getattr(value, "__dict__", None)
-    return make, args, state, None, None, _set_state
+    return make, args, state, items, pairs, _set_state
 
 
 def _error(kind: Any, args: tuple[Any, ...]) -> Any:
