@@ -239,6 +239,16 @@ class _Outer(Packing):
         self.items.append(len(self.inner))
         self.inner.append(value)
 
+    def put_attribute(self, owner: Any, name: str, value: Any, depth: int) -> None:
+        try:
+            _dump(value)
+        except Exception:  # noqa: BLE001 - the codec sends it, or leaves it behind
+            super().put_attribute(owner, name, value, depth)
+            self.modules.add(type_of(value).__module__)
+        else:
+            self.items.append(name)
+            self.put(value, depth)
+
     def key_of(self, value: Any, depth: int) -> bytes:
         _Outer(Form.KEY).put(value, depth)
         return b""  # the order of a set's members does not matter here
@@ -247,9 +257,9 @@ class _Outer(Packing):
         self.modules.add(value.__module__)
         return super().name(value)
 
-    def shape(self, layout: Layout, *options: Any) -> bytes | int:
+    def shape(self, layout: Layout, attributes: bool = False) -> bytes | int:
         self.modules.add(layout.kind.__module__)
-        return super().shape(layout, *options)
+        return super().shape(layout, attributes)
 
 
 def _decoded(find: Find, modules: set[str], data: bytes, inner: list[Any]) -> Any:

@@ -15,6 +15,7 @@ from otpy import (
     CallExit,
     Down,
     NotSendable,
+    RemoteError,
     Via,
     gen_server,
     peer,
@@ -53,6 +54,13 @@ def test_values_arrive_equal_and_with_their_classes(server):
     for value in (*values, values):
         back = ask(server, same, value)
         assert (back, type(back)) == (value, type(value))
+
+
+def test_a_lock_is_left_behind_and_the_other_attributes_arrive(server):
+    for value in (Guarded(1), copied.TooLow(1, best=2)):
+        value.lock, value.model, value.inner = threading.Lock(), Plain(1), Guarded(2)
+        back = ask(server, same, value)
+        assert (back.model, back.inner, hasattr(back, "lock")) == (Plain(1), Guarded(2), False)
 
 
 def test_shared_objects_and_circles_are_kept(server):
@@ -173,6 +181,8 @@ def test_a_peer_takes_pickles_only_from_its_own_node(tmp_path):
             assert peer.call(pid, same, copied.Slotted(1), timeout=60) == copied.Slotted(1)
             with pytest.raises(NotSendable):
                 peer.call(pid, same, Plain(1))
+            with pytest.raises(RemoteError, match="not_sendable"):
+                peer.call(pid, Plain, 1, timeout=60)
             request = ("call", Packed(pickle.dumps((same, ((True, "read"),), {}), 5)))
             assert gen_server.call(pid, request, 60)[0] is False
 
