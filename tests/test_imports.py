@@ -43,7 +43,7 @@ def test_otpy_looks_up_only_foreign_modules_in_sys_modules():
         for groups in BY_NAME.findall(text)
     }
     assert ("otpy.distribution.codec.arrays", "numpy") in found
-    foreign = {"__main__", *sys.stdlib_module_names, *OPTIONAL}
+    foreign = {"__main__", "opentelemetry", *sys.stdlib_module_names, *OPTIONAL}
     own = {(name, module) for name, module in found if module.partition(".")[0] not in foreign}
     # The plugin loads in every run of pytest, and waits for no log records if otpy is not used.
     assert own == {("otpy.testing.plugin", "otpy.runtime.logger")}
@@ -67,6 +67,7 @@ def test_only_these_modules_read_the_path_of_a_file():
         "otpy.cron.entry",
         "otpy.distribution.zeromq",
         "otpy._stores.libpq",
+        "otpy.peer._context",
         "otpy.runtime.frames",
         "otpy.peer._loading",
         "otpy.ra._code_digest",

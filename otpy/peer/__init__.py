@@ -122,9 +122,10 @@ def call(
     ``NotSendable``, and ``RemoteError`` as ``erpc.call`` does. If the peer has ended, the reason of
     that is ``("peer", exit_reason)``. After a ``RemoteTimeout`` the function keeps running.
     """
+    timeout = in_seconds(timeout)
     current_for_blocking("peer.call")
     try:
-        ok, value = gen_server.call(peer, _request(peer, "call", fn, args), in_seconds(timeout))
+        ok, value = gen_server.call(peer, _request(peer, "call", fn, args), timeout)
     except CallTimeout:
         raise RemoteTimeout(("peer", "timeout")) from None
     except CallExit as ended:

@@ -477,7 +477,11 @@ OWN_WORK = {
 POOL_WORK = {
     *("aio._run.offloaded.awaitable", "cluster._dynamic.start", "cluster._dynamic.stop"),
     *(f"global_._lease_server.LeaseServerState.{name}" for name in ("disk", "load")),
-    *("horde._key_stores.CallbackSaving._run.run", "peer._program.Program.ask"),
+    *(
+        "horde._key_stores.CallbackSaving._run.run",
+        "peer._program.Program.ask",
+        "peer._server.seal",
+    ),
     *("testing.case.Case.start_supervised", "testing.case.Case.stop_supervised"),
 }
 
