@@ -84,7 +84,7 @@ def test_a_generic_model_keeps_its_arguments(monkeypatch):
         items: list[T]
 
     monkeypatch.setitem(globals(), "Page", Page)
-    assert type(pack(Page[int](items=[1])).open()) is Page[int]
+    assert type(pack(Plain(Page[int](items=[1]))).open().held) is Page[int]
 
 
 @pytest.mark.parametrize("size", [0, 4, 600_000])
