@@ -18,7 +18,7 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from otpy.peer import _callbacks, _forwarding, _loading, _output, _system
+from otpy.peer import _callbacks, _forwarding, _loading, _output, _surroundings, _system
 from otpy.peer._conversation import NOTE, Conversation, Gone, Result, Side
 from otpy.peer._fork_server import DUMP_SIGNAL
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
@@ -48,7 +48,7 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
     faulthandler.enable(faults)
     faulthandler.register(DUMP_SIGNAL, faults, chain=True)
     _system.prefer_for_oom_kill()
-    _loading.adopt(plan)
+    _surroundings.adopt(plan)
     child = Child(Wire(socket.socket(fileno=control)), plan)
     _output.redirect(child.notify, streams, plan["levels"])
     if plan["forwards"]:

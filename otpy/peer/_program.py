@@ -25,7 +25,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import Any, NamedTuple
 
-from otpy.peer import _forwarding, _loading, _output, _system
+from otpy.peer import _forwarding, _loading, _output, _surroundings, _system
 from otpy.peer._conversation import MAIN_IN_CHILD, Conversation, Gone, Side
 from otpy.peer._fork_client import Ending, Forked, ForkServer
 from otpy.peer._fork_server import DUMP_SIGNAL, DUMP_TIMEOUT
@@ -155,7 +155,7 @@ class Program(Side):
             ours.callback(os.close, self._faults)
             fds = [main[1].fileno(), control[1].fileno(), self._faults, *_output.streams(theirs)]
             plan = {
-                **_loading.surroundings(),
+                **_surroundings.surroundings(),
                 "levels": _output.levels(),
                 "max_memory": self.max_memory,
                 "forwards": forwards,
