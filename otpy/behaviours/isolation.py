@@ -15,6 +15,7 @@ from otpy.terms.texts import shown
 from otpy.terms.values import UNSET, in_seconds, is_seconds, is_whole
 
 MIN_MEMORY = 10_000_000  # bytes; less than Python itself needs, so the unit must be wrong
+SHUTDOWN_TIMEOUT = 5.0  # seconds for a worker to stop, unless its class says otherwise
 START_TIMEOUT = 60.0  # seconds for the imports of a new OS process, and for a server's ``init``
 
 
@@ -109,6 +110,14 @@ def isolation_of(
     if seconds is not UNSET:
         chosen = chosen._replace(start_timeout=seconds)
     return chosen
+
+
+def shutdown_of(module: Any) -> float:
+    """Return the seconds that the class option ``shutdown`` gives a worker."""
+    shutdown = in_seconds(module._otpy_child_options.get("shutdown"))
+    if is_seconds(shutdown):
+        return float(shutdown)
+    return {"brutal_kill": 0.0, "infinity": float("inf")}.get(str(shutdown), SHUTDOWN_TIMEOUT)
 
 
 def servers() -> Any:

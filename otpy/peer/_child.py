@@ -4,7 +4,6 @@ Its main thread has the conversation with the owner, and the child exits when th
 A further thread waits for the conversations of guests, and starts a thread for each.
 """
 
-import atexit
 import faulthandler
 import gc
 import importlib
@@ -18,9 +17,9 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from otpy.peer import _callbacks, _forwarding, _loading, _output, _surroundings, _system
+from otpy.peer import _callbacks, _forwarding, _loading, _output, _surroundings, _system, _way_out
 from otpy.peer._conversation import NOTE, Conversation, Gone, Result, Side
-from otpy.peer._fork_server import DUMP_SIGNAL
+from otpy.peer._fork_server import DUMP_SIGNAL, INTERRUPT_SIGNAL
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
 from otpy.runtime import _current
 from otpy.runtime.frames import frames_of_task, user_places
@@ -29,6 +28,7 @@ from otpy.runtime.interrupt import frames_of
 from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import NodeForked, ProcessExit
 from otpy.terms.pid import Pid
+from otpy.terms.reasons import SHUTDOWN
 
 if TYPE_CHECKING:
     from otpy.peer._coroutines import Coroutines
@@ -48,6 +48,7 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
     faulthandler.enable(faults)
     faulthandler.register(DUMP_SIGNAL, faults, chain=True)
     _system.prefer_for_oom_kill()
+    _way_out.leave_stops_to_parent()
     _surroundings.adopt(plan)
     child = Child(Wire(socket.socket(fileno=control)), plan)
     _output.redirect(child.notify, streams, plan["levels"])
@@ -57,8 +58,18 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
         threading.Thread(target=child.accept, name="otpy-guests", daemon=True).start()
     except RuntimeError as error:
         child.handlers = dict.fromkeys(child.handlers, partial(_refuse, str(error)))
-    child.serve(socket.socket(fileno=first))
-    vars(atexit)["_run_exitfuncs"]()
+    with suppress(ProcessExit):
+        signal.signal(INTERRUPT_SIGNAL, _interrupt)
+        child.serve(socket.socket(fileno=first))
+        signal.signal(INTERRUPT_SIGNAL, signal.SIG_DFL)
+    child.here.talk = None
+    closes = list(reversed(child.owned.values()))
+    _way_out.leave(closes, child.callbacks)
+
+
+def _interrupt(*_: object) -> NoReturn:
+    signal.signal(INTERRUPT_SIGNAL, signal.SIG_DFL)
+    raise ProcessExit(SHUTDOWN)
 
 
 def _refuse(why: str, *_: object) -> NoReturn:
@@ -82,7 +93,9 @@ class Child(Side):
         self._max_memory: int | None = plan["max_memory"]
         self._modules = _loading.Modules(plan)
         self._is_fork = False  # True in a process that code of the user has forked
-        self.handlers |= {"function": self._function, **_callbacks.Callbacks(self).handlers}
+        self.owned: dict[int, Callable[[], Any]] = {}  # what closes each resource, by its ``id``
+        self.callbacks = _callbacks.Callbacks(self)
+        self.handlers |= {"function": self._function, **self.callbacks.handlers}
         os.register_at_fork(after_in_child=self._forked)
 
     def _forked(self) -> None:

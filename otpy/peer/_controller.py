@@ -43,7 +43,7 @@ class Controller(InternalServer[None], green=False):
         try:
             _run(self.program, boot)
         except BaseException:
-            self.program.close(graceful=False)
+            self.program.close()
             raise
         return Ok(None)
 
@@ -70,11 +70,7 @@ class Controller(InternalServer[None], green=False):
         me = current()
         node, program = me.node, self.program
         when = node.clock.now() + self.shutdown + STOP_MARGIN
-
-        def kill() -> None:
-            program.kill()
-
-        node.timers.arm(when, node.new_ref(), me.pid, action=kill)
+        node.timers.arm(when, node.new_ref(), me.pid, action=program.kill)
         try:
             _run(program, pack((_stop, (self.shutdown,), {})))
         except ProcessExit:

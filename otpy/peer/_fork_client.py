@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, Literal, NamedTuple
 
 from otpy.peer._wire import Wire, pack
@@ -115,6 +116,11 @@ class Forked:
     def kill(self) -> None:
         """Have the child killed, without waiting. This never hits a process that got its pid."""
         self.status.shut_down(socket.SHUT_WR)
+
+    def signal_after(self, *alarms: tuple[float, int]) -> None:
+        """Have the child get each signal after so many seconds, if it still runs then."""
+        with suppress(OSError):  # it has ended, or is being killed
+            self.status.send([(seconds, int(number)) for seconds, number in alarms])
 
     def wait(self, timeout: float | None = None) -> Ending:
         """Wait until the child has ended. Raises ``OSError`` if the server has ended first."""

@@ -3,11 +3,11 @@
 It has a single thread and loads no code of the user, so it may fork; a program with a node may not.
 It also watches its children from outside, whatever they or the program do:
 
-- Each child has a status socket. The server kills the child when the program shuts that socket
-  down, and writes to it how the child has ended.
+- Each child has a status socket, on which the program orders signals for it. The server kills the
+  child when the program shuts that socket down, and writes to it how the child has ended.
 - The server kills all children and ends when the program ends, for any reason.
 - A contained child leads a process group, which is killed when the child ends. On Linux the server
-  also inherits and kills the descendants that have left the group.
+  also adopts its orphans, reaps them, and kills them with it even if they have left the group.
 """
 
 import gc
@@ -32,6 +32,8 @@ OOM_WINDOW = 5.0  # seconds for which a kill by the kernel may explain the end o
 STRAY_TIMEOUT = 2.0  # seconds for the descendants of a child to end
 STRAY_INTERVAL = 0.001  # seconds between two checks whether they have
 DUMP_SIGNAL = signal.SIGVTALRM  # a child writes its traceback and ends; programs rarely use it
+INTERRUPT_SIGNAL = signal.SIGURG  # a child's callback gets ``ProcessExit``; ignored by default
+LAST_SIGNAL = signal.SIGWINCH  # a child stops waiting for its threads; ignored by default
 IGNORED = (signal.SIGINT, signal.SIGTERM)  # the program decides when the server ends
 
 
@@ -52,7 +54,7 @@ def main(preload: list[str], control: int, contains: bool) -> None:
     os._exit(0)  # the program may wait for this, and there is nothing to clean up
 
 
-def _wake(_number: int, _frame: object) -> None:
+def do_nothing(_number: int, _frame: object) -> None:
     """Do nothing: Python writes to the wakeup socket for each signal that has a handler."""
 
 
@@ -64,7 +66,7 @@ class Child:
         self.status = status
         self.max_memory = max_memory
         self.cause: Cause = None
-        self.deadline = 0.0  # for its end after that signal
+        self.alarms: list[tuple[float, int]] = []  # when it gets which signal
         self.killed = False
 
 
@@ -101,7 +103,7 @@ class Server:
         self.oom_kills = OomKills(_system.oom_kills)
         self.wakeup, self.waker = socket.socketpair()
         self.waker.setblocking(False)
-        signal.signal(signal.SIGCHLD, _wake)
+        signal.signal(signal.SIGCHLD, do_nothing)
         signal.set_wakeup_fd(self.waker.fileno(), warn_on_full_buffer=False)
         self.poll = select.poll()
         for sock in (control.sock, self.wakeup):
@@ -115,9 +117,9 @@ class Server:
             while os.getppid() == self.parent:  # a forked copy of the program keeps sockets open
                 limited = any(child.max_memory for child in self.children.values())
                 interval = MEMORY_INTERVAL if limited else PARENT_INTERVAL
-                ready = {fd for fd, _ in self.poll.poll(1000 * interval)}
+                ready = {fd for fd, _ in self.poll.poll(1000 * self._ring(interval))}
                 for fd in ready & self.watched.keys():
-                    self._kill(self.watched[fd])
+                    self._take_alarms(self.watched[fd])
                 if self.wakeup.fileno() in ready:
                     self.wakeup.recv(4096)
                     self._reap()
@@ -177,13 +179,12 @@ class Server:
                 os._exit(1)
             if self.contains:
                 os.setpgid(0, 0)
-                _system.prctl(_system.PR_SET_CHILD_SUBREAPER, 1)  # keeps its daemons while it lives
+                _system.mark_descendants()
+            else:
+                signal.signal(signal.SIGTERM, signal.SIG_DFL)
+                signal.signal(signal.SIGINT, signal.default_int_handler)
             signal.set_wakeup_fd(-1)
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
-            signal.signal(
-                signal.SIGINT, signal.SIG_DFL if self.contains else signal.default_int_handler
-            )
             for wire in (self.control, *(child.status for child in self.children.values())):
                 wire.close()
             self.wakeup.close()
@@ -201,6 +202,28 @@ class Server:
 
     # Ending a child.
 
+    def _take_alarms(self, child: Child) -> None:
+        try:
+            alarms = child.status.receive().head
+            while child.status.has_data:
+                alarms += child.status.receive().head
+            child.alarms += [(time.monotonic() + seconds, number) for seconds, number in alarms]
+        except EOFError:
+            self._kill(child)
+
+    def _ring(self, wait: float) -> float:
+        """Send the signals that are due; return the seconds to the next, or at most ``wait``."""
+        now = time.monotonic()
+        for child in self.children.values():
+            for when, number in sorted(child.alarms):
+                if when > now:
+                    wait = min(wait, when - now)
+                else:
+                    child.alarms.remove((when, number))
+                    child.killed |= number == signal.SIGKILL
+                    os.kill(child.pid, number)
+        return wait
+
     def _kill(self, child: Child) -> None:
         child.killed = True
         self._unwatch(child)
@@ -212,14 +235,11 @@ class Server:
 
     def _check_memory(self) -> None:
         for child in self.children.values():
-            if child.cause is not None:
-                if time.monotonic() > child.deadline:  # it handles or ignores the signal
-                    self._kill(child)
-            elif child.max_memory is not None:
+            if child.cause is None and child.max_memory is not None:
                 used = _system.usage(child.pid)
                 if used is not None and used.memory > child.max_memory:
-                    child.cause, child.deadline = "max_memory", time.monotonic() + DUMP_TIMEOUT
-                    os.kill(child.pid, DUMP_SIGNAL)
+                    child.cause, now = "max_memory", time.monotonic()
+                    child.alarms += [(now, DUMP_SIGNAL), (now + DUMP_TIMEOUT, signal.SIGKILL)]
         self.oom_kills.age(time.monotonic())
 
     def _reap(self, options: int = os.WNOHANG) -> None:
@@ -250,8 +270,11 @@ class Server:
     def _kill_strays(self) -> None:
         """Kill the descendants of children that have ended, and wait for them."""
         until = time.monotonic() + STRAY_TIMEOUT
+        # An orphan without a mark may be any child's, so it ends with the last of them.
+        spared: set[int | None] = {*self.children, None} if self.children else set()
         while _system.LINUX and time.monotonic() < until:
-            strays = [pid for pid in _system.own_children() if pid not in self.children]
+            orphans = _system.own_children() - self.children.keys()
+            strays = [pid for pid in orphans if _system.marked_by(pid) not in spared]
             if not strays:
                 return
             for pid in strays:

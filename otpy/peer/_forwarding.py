@@ -7,7 +7,6 @@ thread calls the real function. Functions and iterators among the arguments are 
 the user runs in the child.
 """
 
-import atexit
 import importlib
 import sys
 from collections.abc import Callable, Sequence
@@ -224,19 +223,17 @@ def _run(
 
 def _process_functions(child: "Child") -> dict[str, Callable[..., Any]]:
     """Return the functions of ``process`` that work on what the child has."""
-    owned: dict[int, Callable[[], Any]] = {}
 
     def own(resource: Any, close: Callable[[], Any] | None = None) -> Any:
         close = close or getattr(resource, "close", None)
         if not callable(close):
             raise BadArgument(f"own({shown(resource)}): it has no method close, and none was given")
-        owned[id(resource)] = atexit.register(partial(child.run, close))
+        child.owned[id(resource)] = lambda _kept=resource: child.run(close)  # type: ignore[misc]
         return resource
 
     def disown(resource: object) -> None:
-        if id(resource) not in owned:
+        if child.owned.pop(id(resource), None) is None:
             raise BadArgument(f"disown({shown(resource)}): it belongs to nobody")
-        atexit.unregister(owned.pop(id(resource)))
 
     def blocking(fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         return fn(*args, **kwargs)

@@ -10,7 +10,7 @@ from otpy.behaviours.isolation import TimeLimit
 from otpy.distribution.codec import Form, encode, encode_apart
 from otpy.distribution.codec.naming import is_named
 from otpy.peer._loading import loaded
-from otpy.peer._program import Program, StartLimit
+from otpy.peer._program import PATIENCE, Program, StartLimit, end_all
 from otpy.peer._wire import Packed, pack
 from otpy.runtime._current import current
 from otpy.runtime.reports import function_name
@@ -47,8 +47,7 @@ class Workers:
         """End the OS processes, and wait for that."""
         with self._lock:
             idle, self._idle = self._idle or [], None
-        for program in idle:
-            program.close()
+        end_all(idle)
 
 
 def check(fn: Callable[..., Any], args: tuple[Any, ...] = ()) -> None:
@@ -120,10 +119,11 @@ class Call:
         reused = False
         try:
             result = program.request("function", (me.pid, self._wanted, timed), packed)[1]
-            reused = workers is not None and not program.guests and workers.keep(program)
+            if workers is not None and me.alive and not program.guests:
+                reused = workers.keep(program)
         finally:
             if not reused:
-                program.close(graceful=me.alive)
+                program.close(PATIENCE)
         return result
 
     def _start(self, me: ThreadProcess) -> Program:

@@ -20,6 +20,7 @@ from otpy.distribution.codec import DecodeError
 from otpy.peer import _output
 from otpy.peer._conversation import MAIN_IN_CHILD, Conversation, Gone, Result
 from otpy.peer._wire import Packed, pack
+from otpy.terms.errors import ProcessExit
 from otpy.terms.names import module_of_program
 from otpy.terms.reasons import Crash
 from otpy.terms.released_names import current_name
@@ -120,7 +121,7 @@ class Modules:
                     _load_script(file, spec, self._command)
                 else:
                     load(name, file)
-        except Gone:
+        except (Gone, ProcessExit):
             raise
         except BaseException as error:  # noqa: BLE001 - a module may raise anything, or exit
             crash = Crash.of(error)

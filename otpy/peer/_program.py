@@ -2,8 +2,8 @@
 
 It belongs to one process of the node, its *owner*, and they end together:
 
-- When the owner dies, the OS process is killed. The owner lingers until it has gone, so links,
-  monitors and a successor never find it still running.
+- When the owner dies, the OS process is told to leave, or is killed with it. The owner lingers
+  until it has gone, so links, monitors and a successor never find it still running.
 - When the OS process ends by itself, the owner dies with a ``Crash`` that says how.
 
 Other processes whose code runs in it are *guests*: those that its code has spawned, and one for
@@ -13,6 +13,7 @@ A thread, the *watcher*, waits for the end and handles what the child sends outs
 """
 
 import errno
+import logging
 import os
 import select
 import signal
@@ -23,29 +24,36 @@ import time
 from collections.abc import Callable, Generator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from math import inf
 from typing import Any, NamedTuple
 
 from otpy.peer import _forwarding, _loading, _output, _surroundings, _system
 from otpy.peer._conversation import MAIN_IN_CHILD, Conversation, Gone, Side
 from otpy.peer._fork_client import Ending, Forked, ForkServer
-from otpy.peer._fork_server import DUMP_SIGNAL, DUMP_TIMEOUT
+from otpy.peer._fork_server import DUMP_SIGNAL, DUMP_TIMEOUT, INTERRUPT_SIGNAL, LAST_SIGNAL
 from otpy.peer._wire import NOTHING, Frame, Packed, Wire, unnamed_file
 from otpy.runtime._current import current
+from otpy.runtime._deadline import ALL
+from otpy.runtime._term import has_lost_term
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.offload import as_own_process, offload
+from otpy.runtime.process_state import Leave, LingeringWork, Overflowed
 from otpy.runtime.reports import called, facts, note_crash, shown_reason, with_report
 from otpy.runtime.threads import ThreadProcess
-from otpy.terms.errors import NotSimulated, ProcessExit, StartError
+from otpy.terms.errors import NodeStopped, NotSimulated, ProcessExit, StartError
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import SHUTDOWN, Crash
+from otpy.terms.reasons import KILL, KILLED, SHUTDOWN, Crash, is_word
 from otpy.terms.secrets import redacted
+from otpy.terms.signals import ExitSignal
 
 LOG = logger("otpy.peer")
 CHILD = "otpy.peer._child"
 PRELOAD = (CHILD, "otpy.peer._callbacks", "otpy.supervisor", "otpy.task", "ctypes")
 LARGE_SUBJECTS = ("otpy.cron", "otpy.election", "otpy.horde", "otpy.ra")  # preloaded if in use
-EXIT_TIMEOUT = 5.0  # seconds for a child's ``atexit`` functions, and then for its end
+EXIT_TIMEOUT = 5.0  # seconds for a child to leave, unless it has a ``shutdown``, and for a kill
+HURRY = 0.5  # seconds to leave after a lost lease, an exceeded limit or a linked process's kill
+PATIENCE = 1.0  # seconds for a dead owner's callback to return, and that a result waits for the end
 MAX_POLL_TIME = 86_400.0  # seconds of one wait; ``poll`` refuses more than 24 days
 MAX_FAULT_BYTES = 1 << 20  # bytes that are read of what ``faulthandler`` has written
 MAX_TRACEBACK = 20_000  # characters of that in an exit reason
@@ -82,12 +90,19 @@ class Programs:
             return self._server
 
     def _close(self, node: Node, _reason: Any) -> None:
+        end_all(list(self.running))
         with self._lock:
             if self._server is not None:
                 self._server.close()
-        for program in list(self.running):
-            program.join()
         node.orphans.join(node.orphan_grace)  # the threads that have waited for them
+
+
+def end_all(programs: Sequence["Program"], patience: float = PATIENCE) -> None:
+    """Let OS processes leave at the same time, and wait until they have ended."""
+    for program in programs:
+        program.leave(patience=patience)
+    for program in programs:
+        program.join()
 
 
 class StartLimit(NamedTuple):
@@ -119,6 +134,9 @@ class Program(Side):
             raise _loading.Unguarded("an OS process is started")
         self.handlers |= {"module": _loading.locate, **_forwarding.HANDLERS}
         self.node = owner.node
+        self.shutdown = EXIT_TIMEOUT
+        self._granted: float | None = None  # when its supervisor kills it, by ``time.monotonic``
+        self._deadline: float | None = None  # when it is killed, once it was told to leave
         self.owner: ThreadProcess | None = None
         self.max_memory = max_memory
         self.doing: Callable[[], str | None] = lambda: None  # for the report of a crash
@@ -183,7 +201,7 @@ class Program(Side):
             if alive:
                 self.owner, owner.os_process = owner, self
         if not alive:
-            self.close(graceful=False)
+            self.close()
             owner.raise_dead()
 
     def started(self) -> None:
@@ -225,21 +243,23 @@ class Program(Side):
         """Ask the child's main thread, as the owner; return the answer's head and its value."""
         self._requests += 1  # before the check, so that the socket is not closed under this thread
         try:
-            if self._waiters is None:
+            if self._waiters is None or (self._deadline is not None and self._requests == 1):
                 raise Gone(unsent=True)
             frame = self.main.ask(what, fields, value)
         except Gone as gone:
+            self.main.wire.shut_down(socket.SHUT_WR)
             raise self._lost(gone) from None
         finally:
             self._requests -= 1
-            if self._waiters is None:
+            if not self._wanted or self._waiters is None:
                 self._close_main()
         return frame.head, frame.value.open()
 
     def _close_main(self) -> None:
-        """Close the socket of a child that has ended, unless the owner still reads it."""
+        """End the owner's conversation, unless the owner is still in it."""
         with self._lock:
             if not self._requests:
+                self.main.wire.shut_down()
                 self.main.wire.close()
 
     def ask(self, what: str, fields: Sequence[Any], value: Packed) -> Any:
@@ -266,7 +286,7 @@ class Program(Side):
         talk = Conversation(sock, self)
         self.guests[me.pid] = me, talk
         try:
-            if not self.runs:
+            if self._waiters is None:
                 raise Gone
             yield talk
         finally:
@@ -275,7 +295,7 @@ class Program(Side):
 
     def _serve_thread(self, sock: socket.socket) -> None:
         """Be the process of a thread that the child's code has started."""
-        with suppress(Gone, ProcessExit), self.node.attached():
+        with sock, suppress(Gone, ProcessExit, NodeStopped), self.node.attached():
             me = current()
             assert isinstance(me, ThreadProcess)
             with self._as_guest(me, sock) as talk:
@@ -327,50 +347,86 @@ class Program(Side):
 
     # The end.
 
-    def kill(self, ended: Callable[[], None] | None = None) -> bool:
-        """Have the OS process killed. If it still runs, return True and call ``ended()`` later."""
+    def notice(self, signal: object) -> None:
+        """Learn from a signal to the owner, who may linger, how much time is left."""
+        match signal:
+            case Leave(seconds=seconds):
+                self._granted = time.monotonic() + (inf if seconds is None else seconds)
+                if not self._wanted:
+                    self.leave()
+            case Overflowed():
+                self.leave(HURRY, 0.0)
+            case ExitSignal(reason=reason, link=False) if is_word(reason, KILL):
+                if self.node.state == "running":  # a node that stops kills all its processes
+                    self.kill()
+            case ExitSignal(reason=reason) if is_word(reason, KILLED) and not self._wanted:
+                self.leave(HURRY, 0.0)  # its supervisor may be gone
+            case _:
+                pass
+
+    def hold_up(self, work: LingeringWork) -> bool:
+        """Be a part of ``work`` until the OS process has ended; return False if it has."""
+        with self._lock:
+            if self._waiters is not None:
+                work.add(self)
+                self._waiters.append(partial(work.over, self))
+            return self._waiters is not None
+
+    def leave(self, seconds: float = inf, patience: float = PATIENCE) -> None:
+        """Have the OS process end gracefully, and killed if it is late. This does not wait.
+
+        A callback is interrupted after ``patience`` seconds. Further calls only shorten the time.
+        """
+        owner, node, now = self.owner, self.node, time.monotonic()
+        if owner is not None:
+            if node.state == "running" and (is_word(owner.reason, KILLED) or has_lost_term(owner)):
+                seconds, patience = HURRY, 0.0
+            left = node.deadline.end_of(ALL, owner.pid) - node.clock.now()
+            seconds = min(seconds, max(HURRY, left))
+        seconds = min(seconds, self.shutdown if self._granted is None else self._granted - now)
+        with self._lock:
+            if self._wanted or (self._deadline is not None and now + seconds < self._deadline):
+                self._deadline, self._wanted = now + seconds, False
+                self._close_main()
+                self._forked.signal_after(
+                    (min(patience, seconds / 2) if self._requests else inf, INTERRUPT_SIGNAL),
+                    (seconds - min(HURRY, seconds / 5), LAST_SIGNAL),
+                    (seconds, signal.SIGKILL),
+                )
+
+    @property
+    def time_to_leave(self) -> float:
+        """The seconds until an OS process that leaves has surely ended; 0 if it does not leave."""
+        return max(0.0, (self._deadline or -inf) + EXIT_TIMEOUT - time.monotonic())
+
+    def kill(self) -> None:
+        """Have the OS process killed, without waiting."""
         with self._lock:
             self._wanted = False
-            if self._waiters is None:
-                return False
-            if ended is not None:
-                self._waiters.append(ended)
             self._forked.kill()
-            return True
 
     def abort(self, kind: str, message: str) -> None:
         """Ask the OS process to write its traceback and end; ``Crash`` gets these fields."""
         with self._lock:
-            if self.runs and not self._has_ended(0.0):  # else its pid may be another process's
+            if self.runs:
                 self._late = kind, message
-                with suppress(ProcessLookupError):
-                    os.kill(self.os_pid, DUMP_SIGNAL)
+                self._forked.signal_after((0.0, DUMP_SIGNAL), (DUMP_TIMEOUT, signal.SIGKILL))
 
-    def _has_ended(self, seconds: float) -> bool:
-        """Return whether the fork server reports the end within ``seconds``."""
-        status = select.poll()
-        status.register(self._forked.status.sock, select.POLLIN)
-        return bool(status.poll(1000 * seconds))
-
-    def close(self, graceful: bool = True) -> None:
-        """End the OS process and wait for that. The owner lives on."""
-        owner, self._wanted = self.owner, False
+    def close(self, wait: float = inf) -> None:
+        """End the OS process. If that takes more than ``wait`` seconds, the owner will linger."""
+        owner = self.owner
         if owner is not None:
             with owner.lock:
                 for pid in list(self.guests):  # their ends must not change the owner's exit reason
                     (owner.links or {}).pop(pid, None)
-        if graceful:
-            with self._lock:
-                self.main.wire.shut_down(socket.SHUT_WR)
-        if not (graceful and self.join()):
-            self.kill()
-            self.join()
-        self.release()
+        self.leave()
+        if self.join(wait if owner is not None and owner.alive else inf):
+            self.release()
 
-    def join(self) -> bool:
-        """Wait until the OS process has ended; return False after ``EXIT_TIMEOUT``."""
+    def join(self, wait: float = inf) -> bool:
+        """Wait until the OS process has ended; return False if it is late."""
         if self._watcher is not threading.current_thread():
-            self._watcher.join(EXIT_TIMEOUT)
+            self._watcher.join(min(wait, self.time_to_leave or EXIT_TIMEOUT, MAX_POLL_TIME))
         return self._waiters is None
 
     def _watch(self) -> None:
@@ -432,12 +488,16 @@ class Program(Side):
                 return limit.seconds - age
             self._limit = None
             self.abort("StartTimeout", limit.text)
-        if not self._has_ended(DUMP_TIMEOUT):
-            self._forked.kill()
         return None
 
     def _ended(self, ending: Ending | None) -> None:
         """Report an end that nobody has asked for, and end the owner."""
+        if self._deadline is not None and (ending is None or ending.code):
+            who, how = self.owner, explained(ending, self.max_memory)[0]
+            how = "was killed at the end of its shutdown time" if how == "SIGKILL" else f"had {how}"
+            text = f"The OS process {self.os_pid} of {called(who) if who else 'a stream'} {how}"
+            text += ", before its callback, threads and exit functions had all finished"
+            self.node.deadline.report_loss(LOG, text, logging.WARNING, who.pid if who else None)
         if not self._wanted or self.node.state != "running":
             return
         faults = _traceback(os.pread(self._faults, MAX_FAULT_BYTES, 0))

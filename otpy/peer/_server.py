@@ -7,6 +7,7 @@ nothing special. Its callback object is a *stand-in*: an instance of the user's 
 
 from collections.abc import Callable
 from functools import wraps
+from math import inf
 from types import MethodType
 from typing import Any, NoReturn
 
@@ -15,11 +16,12 @@ import msgspec
 from otpy.behaviours._callback_module import CodeChangeRefused
 from otpy.behaviours._handover import decline
 from otpy.behaviours._server_loop import Loop
+from otpy.behaviours.isolation import shutdown_of
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
 from otpy.distribution.codec import DecodeError
 from otpy.gen_server import GenServer
 from otpy.peer import _callbacks as results
-from otpy.peer._program import Program, StartLimit
+from otpy.peer._program import PATIENCE, Program, StartLimit
 from otpy.peer._wire import NOTHING, Packed, Text, or_text, pack
 from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
@@ -128,9 +130,10 @@ class IsolatedLoop(Loop):
             )
             limit = StartLimit(seconds, text)
         try:
-            program = self.program = Program(proc, kind._otpy_isolation.max_memory, limit=limit)
+            program = Program(proc, kind._otpy_isolation.max_memory, limit=limit)
         except StartError as error:
             raise ProcessExit(error.reason) from None
+        self.program, program.shutdown = program, shutdown_of(kind) or program.shutdown
         program.doing, program.take_back = self._doing, self._take_back
         result = self._result("init", (proc.pid, kind._otpy_is_async), packed)
         program.started()
@@ -288,7 +291,7 @@ class IsolatedLoop(Loop):
 
     def _close(self) -> None:
         if self.program is not None:
-            self.program.close(graceful=self.proc.alive)
+            self.program.close(PATIENCE if isinstance(self.item, Call) else inf)
 
     def _init_failed(self, error: BaseException) -> NoReturn:
         self._close()

@@ -1,15 +1,20 @@
 """Figures and settings of OS processes. Linux has ``/proc``; other systems have ``ps``."""
 
 import os
+import re
 import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+if sys.platform != "win32":
+    import resource
+
 LINUX = sys.platform == "linux"
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
-OOM_SCORE = "500"  # of 1000: the kernel takes such a process before its parent
+RLIMIT_LOCKS, MARK = 10, 1 << 40  # Linux passes this limit on, but has not enforced it since 2.4
+OOM_SCORE = 500  # of 1000: the kernel takes such a process before its parent
 PS_TIMEOUT = 5.0  # seconds
 
 
@@ -51,8 +56,6 @@ def usage_by_ps(pid: int) -> Usage | None:
 
 def own_peak_memory() -> int:
     """Return the most bytes that this process has had resident."""
-    import resource  # Windows lacks it
-
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1024 if LINUX else 1)
 
 
@@ -74,34 +77,46 @@ def own_children() -> list[int]:
     return found
 
 
+def mark_descendants() -> None:
+    """Put this process's id where its descendants keep it, even in a new session or environment."""
+    with suppress(OSError, ValueError):  # only Linux has the limit
+        resource.setrlimit(RLIMIT_LOCKS, (MARK + os.getpid(), resource.RLIM_INFINITY))
+
+
+def marked_by(pid: int) -> int | None:
+    """Return the ancestor of a process that has called ``mark_descendants``, if that is known."""
+    found = re.search(r"file locks +(\d{13})", kernel_file(f"/proc/{pid}/limits"))
+    return int(found[1]) - MARK if found else None
+
+
+def kernel_file(path: str) -> str:
+    """Return the text of a file in ``/proc`` or ``/sys``; "" if this system does not offer it."""
+    with suppress(OSError), open(path, "rb") as file:
+        return os.fsdecode(file.read())
+    return ""
+
+
 def oom_kills() -> int:
     """Return how many processes the kernel has killed for lack of memory, or 0 if that is unknown.
 
     It counts those of this control group if it can, else those of the machine.
     """
-    files = ["/proc/vmstat"]
-    with suppress(OSError):
-        for line in Path("/proc/self/cgroup").read_text().splitlines():
-            if line.startswith("0::"):
-                files.insert(0, f"/sys/fs/cgroup{line[3:]}/memory.events")
-    for file in files:
-        with suppress(OSError):
-            for line in Path(file).read_text().splitlines():
-                if line.startswith("oom_kill "):
-                    return int(line.split()[1])
+    groups = re.findall(r"(?m)^0::(.*)", kernel_file("/proc/self/cgroup"))
+    for file in (*(f"/sys/fs/cgroup{one}/memory.events" for one in groups), "/proc/vmstat"):
+        if found := re.search(r"(?m)^oom_kill (\d+)", kernel_file(file)):
+            return int(found[1])
     return 0
 
 
 def prefer_for_oom_kill() -> None:
-    """Have the kernel kill this process before its parent when memory runs out."""
-    with suppress(OSError):  # only Linux has it, and the score may be higher already
-        Path("/proc/self/oom_score_adj").write_text(OOM_SCORE)
+    """Have the kernel kill this process before its parent when memory runs out. Linux only."""
+    with suppress(OSError), open("/proc/self/oom_score_adj", "r+b", buffering=0) as file:
+        file.write(b"%d" % max(OOM_SCORE, int(file.read())))
 
 
 def prctl(option: int, value: int) -> None:
-    """Set an option of this process on Linux; elsewhere do nothing. Raises ``OSError``."""
+    """Set an option of this process on Linux. Some emulators refuse that, which is ignored."""
     if LINUX:
         import ctypes  # takes 4 ms, and only the fork server and its children need it
 
-        if ctypes.CDLL(None, use_errno=True).prctl(option, value, 0, 0, 0):
-            raise OSError(ctypes.get_errno(), f"prctl({option}) failed")
+        ctypes.CDLL(None).prctl(option, value, 0, 0, 0)

@@ -41,10 +41,9 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import reason_text
 from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_word
 from otpy.terms.signals import CallSignal
-from otpy.terms.values import in_seconds, is_seconds, type_of
+from otpy.terms.values import type_of
 
 LOG = logger("otpy.pool")
-SHUTDOWN_TIMEOUT = 5.0  # seconds for a worker to stop, unless its class says otherwise
 TRACEBACK_TIMEOUT = 1.0  # seconds for an overdue OS process to write its traceback and end
 BACKOFF = Backoff()  # for a worker that fails without a request, unless its class has its own
 
@@ -105,7 +104,7 @@ class Pool(InternalServer[Dispatcher], green=False):
         self.cancelled = self.me.cancelled = set[Ref]()
         module, node = arg.module, self.me.node
         chosen = module._otpy_child_options
-        self.shutdown = _seconds(chosen.get("shutdown"))
+        self.shutdown = isolation.shutdown_of(module)
         self.backoff = backoff_of(chosen.get("backoff")) or BACKOFF
         spec = ChildSpec(module, (module.start_link, ()), modules=(module,))
         self.workers = [Worker(number, spec) for number in range(arg.size)]
@@ -352,7 +351,7 @@ class Pool(InternalServer[Dispatcher], green=False):
     def _retire(self, worker: Worker) -> None:
         worker.excused = True
         self._ask(worker, "terminate", NORMAL)
-        self._set_timer(worker, self.shutdown or SHUTDOWN_TIMEOUT)
+        self._set_timer(worker, self.shutdown or isolation.SHUTDOWN_TIMEOUT)
 
     def _ended(self, worker: Worker, reason: Any) -> None:
         for ref in [ref for ref, one in self.asked.items() if one is worker]:
@@ -424,7 +423,7 @@ class Pool(InternalServer[Dispatcher], green=False):
         deadline = now() + seconds
         self.dispatcher.max_requests = None
         for pid in self.by_pid if seconds else ():
-            process._shut_down(pid)
+            process._shut_down(pid, None if seconds == float("inf") else seconds)
         with suppress(ReceiveTimeout):
             while self.by_pid and seconds:
                 self._take_end(None if seconds == float("inf") else max(0.0, deadline - now()))
@@ -452,11 +451,3 @@ class Pool(InternalServer[Dispatcher], green=False):
 def _response_to(ref: Ref) -> Response:
     response: Response = process.receive(Response, where=lambda one: one.ref == ref)
     return response
-
-
-def _seconds(shutdown: Any) -> float:
-    """Return the seconds that the class option ``shutdown`` gives a worker."""
-    shutdown = in_seconds(shutdown)
-    if is_seconds(shutdown):
-        return float(shutdown)
-    return {"brutal_kill": 0.0, "infinity": float("inf")}.get(shutdown, SHUTDOWN_TIMEOUT)

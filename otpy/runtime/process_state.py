@@ -60,6 +60,7 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
     from otpy.runtime.scheduler import Scheduler
     from otpy.runtime.tasks import TaskProcess
+    from otpy.runtime.threads import OsProcess
 
 NO_REPLY: tuple[bool, Any] | None = None  # typed: after a bare None, checkers assume no reply
 # What a process waits for. A new message wakes it from ``ANY`` on.
@@ -209,6 +210,8 @@ class LingeringWork:
         """Add a process that ends with the holder, or an orphan that descends from the holder."""
         self.add(proc.pid)
         proc.part_of = self
+        if (child := proc.os_process) is not None:
+            child.hold_up(self)
         if proc.body_over:  # a process that ends sets this before it reads ``part_of``
             self.discard(proc.pid)
 
@@ -419,6 +422,7 @@ class Process:
     sending: AbstractContextManager[Any] = nullcontext()
     body_over = True  # True if no thread or task of its own runs its code
     is_task = False
+    os_process: "OsProcess | None" = None  # that runs its code
 
     def __init__(self, node: "Node", pid: Pid, fn: Callable[..., Any] | None, args: Any) -> None:
         self.node = node
@@ -637,6 +641,8 @@ class Process:
 
     def apply(self, signal: Internal) -> Effects:
         """Apply one signal and return the signals that must be sent because of it."""
+        if self.os_process is not None:
+            self.os_process.notice(signal)
         if not self.alive and (self.held_names is None or type(signal) not in _TIES):
             return (
                 absent(signal, NOPROC) if self.held_names is None else self._apply_lingering(signal)
@@ -1020,7 +1026,14 @@ class Process:
         """Limit the lingering to ``orphan_grace`` seconds from now."""
         node = self.node
         when = node.clock.now() + node.orphan_grace
-        node.timers.arm(when, node.new_ref(), None, action=self.linger_no_more)
+        node.timers.arm(when, node.new_ref(), None, action=self._grace_over)
+
+    def _grace_over(self) -> None:
+        left = self.at_work.left() if self.at_work else ()
+        if any(getattr(who, "time_to_leave", 0) for who in left):
+            self.linger()  # an OS process, unlike a thread, surely ends when its time is over
+        else:
+            self.linger_no_more()
 
     def linger_no_more(self) -> None:
         """Announce the death although code still runs, because ``orphan_grace`` has expired."""

@@ -300,8 +300,14 @@ class OsProcess(Protocol):
 
     os_pid: int
 
-    def kill(self, ended: Callable[[], None]) -> bool:
-        """Have it killed. If it still runs, return True and call ``ended()`` when it has gone."""
+    def notice(self, signal: object) -> None:
+        """Learn of a signal to its process, which may kill it or limit its time."""
+
+    def leave(self) -> None:
+        """Have it end gracefully, or killed when its time is over."""
+
+    def hold_up(self, work: LingeringWork) -> bool:
+        """Be a part of ``work`` until it has ended; return False if it has."""
         ...
 
     def abort(self, kind: str, message: str) -> None:
@@ -345,14 +351,13 @@ class ThreadProcess(Parking):
         return self.actor is not None
 
     def _names_wait(self, effects: list[Signal]) -> bool:
-        """Also kill the OS process that runs its code, and linger until that has ended."""
+        """Also end the OS process that runs its code, and linger until that has ended."""
         lingers, child = super()._names_wait(effects), self.os_process
         if child is None:
             return lingers
         at_work = self.at_work or LingeringWork(self)
-        at_work.add(child)
-        if not child.kill(lambda: at_work.over(child)):
-            at_work.discard(child)
+        child.leave()
+        if not child.hold_up(at_work):
             return lingers
         self.at_work, self.held_names = at_work, self.held_names or []
         return True

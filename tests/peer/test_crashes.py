@@ -57,7 +57,7 @@ def down(ref):
     ("order", "reason", "place"),
     [
         ((segfault,), Crash("SIGSEGV", f"{SIGNAL}Segmentation fault"), "in segfault"),
-        ((kill_itself, int(signal.SIGTERM)), Crash("SIGTERM", f"{SIGNAL}Terminated"), ""),
+        ((kill_itself, int(signal.SIGALRM)), Crash("SIGALRM", f"{SIGNAL}Alarm clock"), ""),
         ((os._exit, 0), Crash("ExitCode", "the OS process exited with code 0"), ""),
         ((leak, 160), TOO_MUCH, ""),
         ((leak_and_wait, 160), TOO_MUCH, "in leak"),

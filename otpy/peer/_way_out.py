@@ -1,0 +1,75 @@
+"""The graceful end of a child, which does what the end of a process and of a program do."""
+
+import atexit
+import gc
+import io
+import os
+import signal
+import threading
+from contextlib import suppress
+from typing import Any
+
+from otpy.peer import _output
+from otpy.peer._fork_server import IGNORED, LAST_SIGNAL, do_nothing
+from otpy.runtime.logger import logger
+
+LOG = logger("otpy.peer")
+# Files are closed from the outside in. Other classes, such as that of gzip, count as 1.
+LAYERS: dict[Any, int] = {io.TextIOWrapper: 0, io.BufferedWriter: 2, io.BufferedRandom: 2}
+
+
+def leave_stops_to_parent() -> None:
+    """Outlive SIGTERM and SIGINT. The processes that this one starts get the defaults."""
+
+    def restore() -> None:
+        for number in IGNORED:
+            if signal.getsignal(number) is do_nothing:
+                signal.signal(number, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_SETMASK, kept.mask)
+
+    for number in IGNORED:
+        signal.signal(number, do_nothing)  # ``exec`` would pass ``SIG_IGN`` on
+    kept = threading.local()
+    os.register_at_fork(  # the mask holds back a signal that comes before ``restore``
+        before=lambda: setattr(kept, "mask", signal.pthread_sigmask(signal.SIG_BLOCK, IGNORED)),
+        after_in_parent=lambda: signal.pthread_sigmask(signal.SIG_SETMASK, kept.mask),
+        after_in_child=restore,
+    )
+
+
+def leave(closes: list[Any], holder: object) -> None:
+    """Call ``closes``, join the threads, run the exit functions, and empty ``holder``."""
+
+    def finish() -> None:
+        signal.signal(LAST_SIGNAL, signal.SIG_DFL)
+        vars(atexit)["_run_exitfuncs"]()
+        # The list keeps the collector from closing a file before the buffer that writes to it.
+        files = [one for one in gc.get_objects() if issubclass(type(one), io.IOBase.__mro__[1])]
+        vars(holder).clear()
+        gc.collect()
+        for file in sorted(files, key=lambda one: LAYERS.get(one.__class__, 1)):
+            _attempt(_close, file)
+
+    def give_up(*_: object) -> None:
+        finish()
+        _output.flush()
+        signal.raise_signal(signal.SIGKILL)
+
+    signal.signal(LAST_SIGNAL, give_up)  # a thread that never ends must not cost the rest
+    for close in (*closes, vars(threading)["_shutdown"]):
+        _attempt(close)
+    finish()
+
+
+def _close(file: Any) -> None:
+    with suppress(ValueError):  # it is closed or detached
+        is_output = getattr(file, "name", None) in ("<stdout>", "<stderr>")
+        if not is_output and not isinstance(file, io.RawIOBase) and file.writable():
+            file.close()
+
+
+def _attempt(close: Any, *args: Any) -> None:
+    try:
+        close(*args)
+    except BaseException:  # not even an exit may keep the rest open
+        LOG.exception("OS process %d could not close %r", os.getpid(), args or close)

@@ -1,0 +1,97 @@
+"""For every reason but "kill" a child ends as a program does, and leaves nothing behind."""
+
+import os
+import signal
+
+import pytest
+
+from otpy import Down, gen_server, pool, process, self_pid, supervisor, task
+from otpy.testing import eventually
+from tests.peer import leavers
+from tests.peer.forks import exists, runs
+from tests.peer.leavers import ALL, Brief, Patient, prepare, written
+from tests.peer.servers import ask, fail, os_pid
+
+pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("forks")]
+
+
+def interrupt(pid):
+    gen_server.cast(pid, (leavers.sleep, self_pid()))
+    process.receive(str, timeout=30)
+    process.exit(pid, "enough")
+
+
+ENDS = {
+    "stop": gen_server.stop,
+    "exit signal": lambda pid: process.exit(pid, "enough"),
+    "exit signal in a callback": interrupt,
+    "crash": lambda pid: gen_server.cast(pid, (fail,)),
+}
+
+
+@pytest.mark.parametrize("end", ENDS)
+def test_a_server_has_lost_nothing_when_its_monitor_fires(tmp_path, end):
+    pid, _ = gen_server.start_monitor(Patient, (prepare, str(tmp_path)))
+    ENDS[end](pid)
+    process.receive(Down, timeout=30)
+    assert written(tmp_path) == ALL
+
+
+def test_a_supervisor_stops_a_server_that_does_not_trap_exits(tmp_path):
+    supervisor.stop(supervisor.start_link([(Patient, (prepare, str(tmp_path)))]))
+    assert written(tmp_path) == ALL
+
+
+def test_a_task_loses_nothing(tmp_path):
+    task.await_(task.async_(leavers.job, str(tmp_path), isolated=True), 60)
+    eventually(lambda: written(tmp_path) == ALL)
+
+
+def test_the_workers_of_a_pool_leave_at_the_same_time():
+    workers = pool.start_link(Patient, (leavers.ask_before_end, self_pid()), size=3)
+    stop = task.async_(pool.stop, workers)
+    for _, closer in [process.receive(tuple, timeout=30) for _ in range(3)]:
+        process.send(closer, "go")
+    task.await_(stop, 30)
+
+
+def test_a_kill_ends_a_server_that_is_leaving():
+    pid, _ = gen_server.start_monitor(Patient, (leavers.ask_before_end, self_pid()))
+    child = ask(pid, os_pid)
+    process.exit(pid, "enough")
+    process.receive(tuple, timeout=30)
+    process.exit(pid, "kill")
+    assert process.receive(Down, timeout=30).reason == "enough"
+    assert not exists(child)
+
+
+@pytest.mark.parametrize("obstacle", ["thread", "call into C"])
+def test_a_late_server_is_killed_before_its_monitor_fires(node, caplog, obstacle):
+    pid, _ = gen_server.start_monitor(Brief, (leavers.never_end,))
+    child = ask(pid, os_pid)
+    if obstacle != "thread":
+        gen_server.cast(pid, (leavers.stick, self_pid()))
+        process.receive(tuple, timeout=30)
+    grace, node.orphan_grace = node.orphan_grace, 0.1
+    process.exit(pid, "enough")
+    process.receive(Down, timeout=30)
+    node.orphan_grace = grace
+    assert not exists(child)
+    assert "killed at the end of its shutdown time" in caplog.text
+
+
+@pytest.mark.parametrize("number", [int(signal.SIGTERM), int(signal.SIGINT)])
+def test_a_server_outlives_a_signal_that_ends_its_programs(number):
+    pid = gen_server.start_link(Patient, None)
+    os.kill(ask(pid, os_pid), number)
+    assert ask(pid, leavers.codes_after, number) == (-number, -number)
+
+
+def test_an_orphan_is_reaped_and_ends_with_its_own_server_only():
+    first, second = (gen_server.start_link(Patient, None) for _ in range(2))
+    brief = ask(first, leavers.orphan, 0.05)
+    eventually(lambda: not exists(brief))
+    daemons = [ask(pid, leavers.orphan, 600) for pid in (first, second)]
+    eventually(lambda: list(map(os.getsid, daemons)) == daemons)
+    gen_server.stop(first)
+    assert list(map(runs, daemons)) == [False, True]
