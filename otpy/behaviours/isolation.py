@@ -3,7 +3,13 @@
 A simulation has no OS processes, so the option has no effect there.
 """
 
+import atexit
+import os
+import sys
+import threading
 from collections.abc import Callable
+from contextlib import suppress
+from functools import cache
 from importlib import import_module
 from typing import Any, NamedTuple
 
@@ -118,6 +124,30 @@ def shutdown_of(module: Any) -> float:
     if is_seconds(shutdown):
         return float(shutdown)
     return {"brutal_kill": 0.0, "infinity": float("inf")}.get(str(shutdown), SHUTDOWN_TIMEOUT)
+
+
+@cache
+def pinned(folder: str) -> str:
+    """Resolve each symbolic link as the first time, so that a child loads its parent's release."""
+    if not os.path.isabs(folder) or os.path.dirname(folder) == folder:
+        return folder
+    return os.path.realpath(pinned_file(folder))
+
+
+def pinned_file(file: str) -> str:
+    """Return the path of a file in its ``pinned`` folder."""
+    return os.path.join(pinned(os.path.dirname(file)), os.path.basename(file))
+
+
+with suppress(OSError):  # the working directory has been deleted
+    for _path in (*sys.path, *sys.argv[:1]):  # now, because a deploy may precede the first child
+        pinned(os.path.abspath(str(_path)))
+
+
+@atexit.register  # this early, so that the program's own exit functions can still use its children
+def _end_children() -> None:
+    if any(one.name == "otpy-peer" for one in threading.enumerate()):
+        import_module("otpy.peer._program").end_at_exit()
 
 
 def servers() -> Any:

@@ -64,6 +64,8 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
         signal.signal(INTERRUPT_SIGNAL, signal.SIG_DFL)
     child.here.talk = None
     closes = list(reversed(child.owned.values()))
+    if loop := vars(child).get("coroutines"):  # a callback ends first; ``close`` may need the rest
+        closes.insert(0 if loop.oldest_task() else len(closes), loop.cancel_all)
     _way_out.leave(closes, child.callbacks)
 
 

@@ -65,6 +65,15 @@ class Coroutines:
             raise error
         return result
 
+    def cancel_all(self) -> None:
+        """Cancel all tasks and wait for them, as the end of ``asyncio.run`` does."""
+
+        async def cancel() -> None:
+            tasks = [one for one in asyncio.all_tasks() - {running_task()} if one and one.cancel()]
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+        self.wait_for(cancel())
+
     def oldest_task(self) -> "asyncio.Task[Any] | None":
         """Return the task for which a thread has waited longest."""
         return next(iter(self._given.copy()), None)

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Literal, NamedTuple
 
+from otpy.behaviours.isolation import pinned, pinned_file
 from otpy.peer._wire import Wire, pack
 
 ANSWER_TIMEOUT = 60.0  # seconds for the server to start, to fork or to end
@@ -43,12 +44,12 @@ class ForkServer:
         ours, theirs = socket.socketpair()
         self._control = Wire(ours)
         self._lock = threading.Lock()
-        path = [os.fspath(folder) for folder in sys.path]
+        path = [pinned(os.fspath(folder)) for folder in sys.path]
         arguments = json.dumps([path, list(preload), theirs.fileno(), contains])
         flags: list[str] = vars(subprocess)["_args_from_interpreter_flags"]()
         with theirs:
             self._process = subprocess.Popen(
-                [*prefix, sys.executable, *flags, "-P", "-c", START, arguments],
+                [*prefix, pinned_file(sys.executable), *flags, "-P", "-c", START, arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 pass_fds=[theirs.fileno()],
@@ -93,6 +94,13 @@ class ForkServer:
                 self._process.kill()  # its late answer would pass for that of the next request
             raise
         return Forked(pid, status, self.pid)
+
+    def retire(self) -> None:
+        """Have the server fork no more, and end with its last child."""
+        with suppress(OSError):  # it has ended
+            self._control.send(())
+        # The thread reaps it, and keeps this object, whose end would kill the children.
+        threading.Thread(target=lambda: self._process.wait(), name="otpy-peer", daemon=True).start()
 
     def close(self) -> None:
         """End the server, and every child that is left."""

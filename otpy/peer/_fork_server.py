@@ -98,6 +98,8 @@ class Server:
         self.control = control
         self.parent = parent
         self.contains = contains
+        self.rights = _system.rights(parent)
+        self.retired = False  # it forks no more, and ends with its last child
         self.children: dict[int, Child] = {}  # by pid
         self.watched: dict[int, Child] = {}  # by the descriptor of the status socket
         self.oom_kills = OomKills(_system.oom_kills)
@@ -114,7 +116,8 @@ class Server:
         with suppress(EOFError, ConnectionError):
             self.control.send(())
             due = 0.0
-            while os.getppid() == self.parent:  # a forked copy of the program keeps sockets open
+            # It watches its parent, because a forked copy of the program keeps the sockets open.
+            while os.getppid() == self.parent and (self.children or not self.retired):
                 limited = any(child.max_memory for child in self.children.values())
                 interval = MEMORY_INTERVAL if limited else PARENT_INTERVAL
                 ready = {fd for fd, _ in self.poll.poll(1000 * self._ring(interval))}
@@ -143,6 +146,12 @@ class Server:
             frame = self.control.receive()
         except OSError as error:
             self.control.send((None, str(error)))
+            return
+        self.retired |= not frame.head
+        if self.retired or _system.rights(self.parent) != self.rights:
+            for fd in frame.fds:
+                os.close(fd)
+            self.control.send((None, "the program's user or groups have just changed"))
             return
         program, max_memory = frame.head
         status, fds = Wire(socket.socket(fileno=frame.fds[0])), frame.fds[1:]

@@ -22,7 +22,8 @@ from otpy.terms.values import type_of
 class Workers:
     """The OS processes of a stream that wait for its next item, so that each starts only once."""
 
-    def __init__(self) -> None:
+    def __init__(self, size: int) -> None:
+        self.size = size
         self._lock = threading.Lock()
         self._idle: list[Program] | None = []  # None once the stream is over
 
@@ -137,7 +138,8 @@ class Call:
             )
             limit = StartLimit(seconds, text)
         try:
-            program = Program(me, self._max_memory, limit=limit)
+            size = self._workers.size if self._workers else None
+            program = Program(me, self._max_memory, limit=limit, workers=size)
         except StartError as error:
             raise ProcessExit(error.reason) from None
         if limit is not None:

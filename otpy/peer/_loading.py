@@ -16,8 +16,9 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
+from otpy.behaviours.isolation import pinned_file
 from otpy.distribution.codec import DecodeError
-from otpy.peer import _output
+from otpy.peer import _output, _surroundings
 from otpy.peer._conversation import MAIN_IN_CHILD, Conversation, Gone, Result
 from otpy.peer._wire import Packed, pack
 from otpy.terms.errors import ProcessExit
@@ -61,7 +62,7 @@ def locate(_talk: Conversation, _value: Packed, name: str) -> Result:
     for one in names:
         if (module := sys.modules.get(one)) is not None:
             file, spec = getattr(module, "__file__", None), getattr(module, "__spec__", None)
-            found.append((one, file and os.fsencode(file), spec and spec.name))
+            found.append((one, file and os.fsencode(pinned_file(file)), spec and spec.name))
     return (), pack(found)
 
 
@@ -73,7 +74,7 @@ class Modules:
 
     def __init__(self, plan: dict[str, Any]) -> None:
         self._command: bytes | None = plan["command"]
-        self._django: bool = plan["django"]  # True until it is set up; its models need that
+        self._django = plan["django"]  # None once it is set up; its models need that
         self._lock = threading.RLock()
         self._loaded: set[str] = set()
 
@@ -105,18 +106,18 @@ class Modules:
     def _load_next(self, talk: Conversation, wanted: str) -> bool:
         for name, file, spec in talk.ask("module", (wanted,)).value.open():
             if name not in self._loaded:
-                self._load(name, file and os.fsdecode(file), spec)
+                self._load(talk, name, file and os.fsdecode(file), spec)
                 self._loaded.add(name)
                 return True
         return False
 
-    def _load(self, name: str, file: str | None, spec: str | None) -> None:
-        IMPORTING.active = True
+    def _load(self, talk: Conversation, name: str, file: str | None, spec: str | None) -> None:
+        outer, IMPORTING.active = IMPORTING.active, True
         try:
             with _output.without_new_handlers():
-                if self._django:
-                    self._django = False
-                    importlib.import_module("django").setup()
+                if self._django is not None:
+                    databases, self._django = self._django, None
+                    _surroundings.set_up_django(talk, databases)
                 if name == "__main__":
                     _load_script(file, spec, self._command)
                 else:
@@ -130,7 +131,7 @@ class Modules:
             what = file if name == "__main__" and file else name
             raise DecodeError(f"{what} cannot be imported in the new OS process: {why}") from None
         finally:
-            IMPORTING.active = False
+            IMPORTING.active = outer
 
 
 def _missing(name: str) -> DecodeError:

@@ -72,22 +72,25 @@ class Programs:
         self.running: dict[Program, None] = {}
         self._lock = threading.Lock()
         self._server: ForkServer | None = None
-        self._closes = False
+        self._privileges: object = None  # of the server; None before the first child
 
-    def server(self, node: Node) -> ForkServer:
-        """Return a fork server that runs. Raises ``OSError`` and ``NodeStopped``."""
+    def fork(self, owner: ThreadProcess, fds: Sequence[int], plan: dict[str, Any]) -> Forked:
+        """Fork a child with the present privileges. Raises ``OSError`` and ``NodeStopped``."""
         with self._lock:
-            node.check()
-            if not self._closes:
-                self._closes = True
+            owner.node.check()
+            privileges, old = _surroundings.privileges(plan), self._server
+            if self._privileges is None:
                 # It comes first, because another hook may end the program.
-                node.stopping.after.insert(0, partial(self._close, node))
-            if self._server is not None and not self._server.runs:
-                self._server.close()
+                owner.node.stopping.after.insert(0, partial(self._close, owner.node))
+            elif old is not None and not (old.runs and privileges == self._privileges):
+                old.retire()
                 self._server = None
+            self._privileges = privileges
             if self._server is None:
                 self._server = ForkServer(PRELOAD, contains=True)
-            return self._server
+            if not owner.alive:  # its start has timed out while the fork server started
+                owner.raise_dead()
+            return self._server.fork(CHILD, fds, plan, plan["max_memory"])
 
     def _close(self, node: Node, _reason: Any) -> None:
         end_all(list(self.running))
@@ -103,6 +106,15 @@ def end_all(programs: Sequence["Program"], patience: float = PATIENCE) -> None:
         program.leave(patience=patience)
     for program in programs:
         program.join()
+
+
+def end_at_exit() -> None:
+    """End the children of all nodes that the program has not stopped. Their owners live on."""
+    watched = [getattr(vars(one).get("_target"), "__self__", None) for one in threading.enumerate()]
+    programs = [one for one in watched if type(one) is Program]
+    for program in programs:
+        program.is_at_exit = True
+    end_all(programs, patience=0.0)
 
 
 class StartLimit(NamedTuple):
@@ -124,6 +136,7 @@ class Program(Side):
         max_memory: int | None,
         forwards: bool = True,
         limit: StartLimit | None = None,
+        workers: int | None = None,
     ) -> None:
         super().__init__()
         if owner.node.simulated:
@@ -133,8 +146,10 @@ class Program(Side):
         if _loading.IMPORTING.active:
             raise _loading.Unguarded("an OS process is started")
         self.handlers |= {"module": _loading.locate, **_forwarding.HANDLERS}
+        self.handlers["django"] = _surroundings.django_settings
         self.node = owner.node
         self.shutdown = EXIT_TIMEOUT
+        self.is_at_exit = False
         self._granted: float | None = None  # when its supervisor kills it, by ``time.monotonic``
         self._deadline: float | None = None  # when it is killed, once it was told to leave
         self.owner: ThreadProcess | None = None
@@ -155,31 +170,28 @@ class Program(Side):
         self._watcher = threading.Thread(target=self._watch, name="otpy-peer", daemon=True)
         sys.modules.setdefault(MAIN_IN_CHILD, sys.modules["__main__"])
         try:
-            self._start(owner, forwards)
+            self._start(owner, forwards, workers)
         except (OSError, RuntimeError) as error:
             remedy = LIMITS.get(getattr(error, "errno", errno.EAGAIN))
             text = f"no OS process could be started: {error}" + (f"; {remedy}" if remedy else "")
             raise StartError(("system_limit", text), text) from error
         self.belong_to(owner)
 
-    def _start(self, owner: ThreadProcess, forwards: bool) -> None:
+    def _start(self, owner: ThreadProcess, forwards: bool, workers: int | None) -> None:
         programs = self.node.own(Programs)
-        server = programs.server(self.node)
-        if not owner.alive:  # its start has timed out while the fork server started
-            owner.raise_dead()
         with ExitStack() as theirs, ExitStack() as ours:
             main, control = _socket_pair(ours, theirs), _socket_pair(ours, theirs)
             self._faults = unnamed_file()
             ours.callback(os.close, self._faults)
             fds = [main[1].fileno(), control[1].fileno(), self._faults, *_output.streams(theirs)]
             plan = {
-                **_surroundings.surroundings(),
+                **_surroundings.surroundings(workers),
                 "levels": _output.levels(),
                 "max_memory": self.max_memory,
                 "forwards": forwards,
                 "subjects": sys.modules.keys() & LARGE_SUBJECTS,
             }
-            self._forked: Forked = server.fork(CHILD, fds, plan, self.max_memory)
+            self._forked: Forked = programs.fork(owner, fds, plan)
             ours.callback(self._forked.close)
             self.os_pid = self._forked.pid
             self.main = Conversation(main[0], self)
@@ -307,6 +319,8 @@ class Program(Side):
 
     def _lost(self, gone: Gone) -> ProcessExit:
         """Wait for the end of an OS process that has left a conversation; return the exit."""
+        if self.is_at_exit and current() is self.owner:
+            threading.Event().wait()  # as any daemon thread stops now; nobody must restart it
         if gone.unsent and current() is self.owner:
             self.take_back()
         if not self.join():  # it lives, but has closed the socket

@@ -59,7 +59,7 @@ def seal(item: Any) -> Any:
 class IsolatedLoop(Loop):
     """The loop of an isolated server. Raises ``StartError`` for what cannot reach the child."""
 
-    __slots__ = ("changing", "item", "program", "sealed", "start_timeout")
+    __slots__ = ("changing", "item", "program", "sealed", "start_timeout", "workers")
 
     def __init__(
         self,
@@ -76,6 +76,7 @@ class IsolatedLoop(Loop):
         self.item: Any = None  # that is being handled
         self.sealed: Sealed | None = None
         self.changing = False
+        self.workers = getattr(getattr(current().server, "module", None), "_otpy_pool_size", None)
         try:
             pack(kind, "class")
         except NotSendable:
@@ -130,7 +131,7 @@ class IsolatedLoop(Loop):
             )
             limit = StartLimit(seconds, text)
         try:
-            program = Program(proc, kind._otpy_isolation.max_memory, limit=limit)
+            program = Program(proc, kind._otpy_isolation.max_memory, True, limit, self.workers)
         except StartError as error:
             raise ProcessExit(error.reason) from None
         self.program, program.shutdown = program, shutdown_of(kind) or program.shutdown

@@ -3,25 +3,59 @@
 import os
 import re
 import sys
+import time
+from contextlib import suppress
+from importlib import import_module
 from itertools import pairwise
 from typing import Any
 
+from otpy.behaviours.isolation import pinned
+from otpy.peer._conversation import Conversation, Result
+from otpy.peer._system import LINUX, rights
+from otpy.peer._wire import Packed, or_text, pack
+from otpy.runtime._cpus import granted_cpus, kernel_file
+from otpy.runtime.logger import logger
 
-def surroundings() -> dict[str, Any]:
-    """Return what a child adopts: the program's present environment, directory and path."""
-    apps: Any = sys.modules.get("django.apps")
-    try:
-        folder = os.getcwdb()
-    except FileNotFoundError:
-        folder = None  # it has been deleted
+if sys.platform != "win32":
+    import resource
+
+BLAS = b"OMP_NUM_THREADS OPENBLAS_NUM_THREADS MKL_NUM_THREADS VECLIB_MAXIMUM_THREADS".split()
+
+
+def surroundings(workers: int | None) -> dict[str, Any]:
+    """Return what a child adopts. It may be one of several ``workers``, which share the cores."""
+    environment, me = dict(os.environb), os.getpid()
+    if workers and environment.keys().isdisjoint(BLAS):
+        environment |= dict.fromkeys(BLAS, b"%d" % max(1, granted_cpus() // workers))
+    if found := re.search(r"Umask:\s(\d+)", kernel_file("/proc/self/status")):
+        umask = int(found[1], 8)
+    else:
+        os.umask(umask := os.umask(0o077))
+    kinds = {kind for name, kind in vars(resource).items() if name.startswith("RLIMIT_")}
     return {
-        "environment": dict(os.environb),
-        "folder": folder,
-        "path": [os.fsencode(one) for one in sys.path],
+        "environment": environment,
+        "folder": _folder(),
+        "path": [os.fsencode(pinned(os.fsdecode(one))) for one in sys.path],
         "argv": [os.fsencode(one) for one in sys.argv],
         "command": _command(),
-        "django": apps is not None and apps.apps.ready and "DJANGO_SETTINGS_MODULE" in os.environ,
+        "django": _databases(),
+        "umask": umask,
+        "limits": {kind: resource.getrlimit(kind) for kind in kinds},
+        "priority": os.getpriority(os.PRIO_PROCESS, me),
+        "affinity": os.sched_getaffinity(me) if LINUX else None,
     }
+
+
+def privileges(plan: dict[str, Any]) -> object:
+    """Return the settings that a child cannot always adopt, so its fork server must have them."""
+    ids = os.getuid(), os.geteuid(), os.getgid(), os.getegid(), os.getgroups(), rights(os.getpid())
+    return ids, plan["priority"], [hard for _, hard in plan["limits"].values()]
+
+
+def _folder() -> bytes | None:
+    with suppress(FileNotFoundError):  # it has been deleted
+        return os.getcwdb()
+    return None
 
 
 def _command() -> bytes | None:
@@ -34,10 +68,60 @@ def _command() -> bytes | None:
 
 def adopt(plan: dict[str, Any]) -> None:
     """Adopt the ``surroundings`` of the parent."""
-    os.environb.clear()
-    os.environb.update(plan["environment"])
-    if plan["folder"] is not None:
+    for name in os.environb.keys() - plan["environment"].keys():
+        del os.environb[name]
+    os.environb.update(plan["environment"].items() - os.environb.items())
+    time.tzset()
+    os.umask(plan["umask"])
+    for kind, limit in plan["limits"].items():
+        if resource.getrlimit(kind) != limit:
+            resource.setrlimit(kind, limit)
+    with suppress(OSError):  # a sandbox may refuse these
+        if LINUX:
+            os.sched_setaffinity(0, plan["affinity"])
+        os.setpriority(os.PRIO_PROCESS, 0, plan["priority"])
+    if plan["folder"] not in (None, _folder()):  # a new user may have no right to enter it again
         os.chdir(plan["folder"])
     sys.path[:] = map(os.fsdecode, plan["path"])
     sys.argv[:] = map(os.fsdecode, plan["argv"])
     sys.path_importer_cache.clear()  # files may have been added since the fork server started
+
+
+# Django. A child reads the settings anew, so it must learn what a test has changed.
+
+
+def _databases() -> dict[str, str] | None:
+    """Return the present name of each database; None if the program has not set Django up."""
+    apps: Any = sys.modules.get("django.apps")
+    if apps is None or not apps.apps.ready or "DJANGO_SETTINGS_MODULE" not in os.environ:
+        return None
+    databases = import_module("django.db").connections.settings
+    return {alias: str(one["NAME"]) for alias, one in databases.items() if one.get("NAME")}
+
+
+def django_settings(_talk: Conversation, _value: Packed) -> Result:
+    """Return whether a test runs, ``DEBUG``, and what ``override_settings`` has set."""
+    holder = settings = import_module("django.conf").settings._wrapped
+    changed: dict[str, Any] = {}
+    while hasattr(holder, "default_settings"):
+        for name in filter(str.isupper, holder.__dict__):
+            if or_text(value := getattr(settings, name, None)) is value:
+                changed[name] = value
+            else:
+                logger("otpy.peer").warning("the setting %s cannot be sent to isolated code", name)
+        holder = holder.default_settings
+    state = getattr(sys.modules.get("django.test.utils"), "_TestState", None)
+    return (), pack((hasattr(state, "saved_data"), settings.DEBUG, changed))
+
+
+def set_up_django(talk: Conversation, databases: dict[str, str]) -> None:
+    """Set Django up in a child as it is in the parent."""
+    for alias, one in import_module("django.conf").settings.DATABASES.items():
+        if alias in databases and databases[alias] != str(one.get("NAME")):
+            one["NAME"] = databases[alias]
+    import_module("django").setup()
+    is_test, debug, changed = talk.value("django")
+    if is_test:
+        import_module("django.test.utils").setup_test_environment(debug)
+    if changed:
+        import_module("django.test.utils").override_settings(**changed).enable()

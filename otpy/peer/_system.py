@@ -8,6 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from otpy.runtime._cpus import kernel_file
+
 if sys.platform != "win32":
     import resource
 
@@ -89,11 +91,9 @@ def marked_by(pid: int) -> int | None:
     return int(found[1]) - MARK if found else None
 
 
-def kernel_file(path: str) -> str:
-    """Return the text of a file in ``/proc`` or ``/sys``; "" if this system does not offer it."""
-    with suppress(OSError), open(path, "rb") as file:
-        return os.fsdecode(file.read())
-    return ""
+def rights(pid: int) -> list[str]:
+    """Return the users and groups of a process. Linux only."""
+    return re.findall(r"\n(?:Uid|Gid|Groups):.*", kernel_file(f"/proc/{pid}/status"))
 
 
 def oom_kills() -> int:

@@ -14,8 +14,9 @@ from otpy.behaviours._callback_module import name_of
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.gen_server import GenServer
 from otpy.pool._server import GetStatus, Options, Pool
+from otpy.runtime._cpus import granted_cpus
 from otpy.runtime._current import current_for_blocking
-from otpy.runtime.arguments import check_timeout, usable_cpus
+from otpy.runtime.arguments import check_timeout
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
@@ -89,7 +90,7 @@ def _options(
 ) -> Options:
     gen_server._check_module(module)
     if size is None:
-        size = SIZE if module._otpy_isolation is None else usable_cpus()
+        size = SIZE if module._otpy_isolation is None else granted_cpus()
     numbers = [("size", size, 1), ("max_waiting", max_waiting, 0)]
     if max_requests is not None:
         numbers.append(("max_requests", max_requests, 1))

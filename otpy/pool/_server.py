@@ -105,6 +105,7 @@ class Pool(InternalServer[Dispatcher], green=False):
         module, node = arg.module, self.me.node
         chosen = module._otpy_child_options
         self.shutdown = isolation.shutdown_of(module)
+        self._otpy_pool_size = arg.size  # isolated workers share the cores
         self.backoff = backoff_of(chosen.get("backoff")) or BACKOFF
         spec = ChildSpec(module, (module.start_link, ()), modules=(module,))
         self.workers = [Worker(number, spec) for number in range(arg.size)]

@@ -24,6 +24,7 @@ from otpy.behaviours import isolation
 from otpy.behaviours._closing import ClosingIterator
 from otpy.behaviours.results import Done, Exited, NoReply, Ok, Stop
 from otpy.gen_server import GenServer
+from otpy.runtime._cpus import granted_cpus
 from otpy.runtime._current import (
     current,
     current_for_blocking,
@@ -43,6 +44,7 @@ from otpy.terms.errors import (
     CallExit,
     CallTimeout,
     OtpyError,
+    ProcessExit,
     ReceiveTimeout,
     WouldBlockLoop,
 )
@@ -159,7 +161,8 @@ class StreamMonitor(GenServer[None]):
         self.asked: From | None = None
         self.closing = False
         reuses = self.options.isolated and self.options.is_local
-        self.workers = process.own(isolation.functions().Workers()) if reuses else None
+        size = reuses and (self.options.max_concurrency or granted_cpus())
+        self.workers = process.own(isolation.functions().Workers(size)) if size else None
         return Ok(None)
 
     def handle_call(self, request: Any, from_: From, state: None) -> Any:
@@ -300,7 +303,7 @@ class Stream(ClosingIterator, Generic[A, T]):
         except TypeError as error:
             raise BadArgument(f"{options.called}: {text_of(error)}; expected an iterable") from None
         self._options = options
-        most = options.max_concurrency or usable_cpus()
+        most = options.max_concurrency or (granted_cpus() if options.isolated else usable_cpus())
         self._window = StreamWindow(most, options.ordered)
         self.consumer: Process | None = None
         self._monitor: Pid | None = None
@@ -369,6 +372,8 @@ class Stream(ClosingIterator, Generic[A, T]):
             return self._next(self._monitor)
         except BaseException:
             self.close()
+            with suppress(ProcessExit):
+                current()  # or a plain thread would get the same exit again in its next call
             raise
 
     def _next(self, monitor: Pid) -> Done[T] | Exited:

@@ -16,6 +16,8 @@ class LastingForkServer(ForkServer):
     def close(self):
         pass
 
+    retire = close
+
 
 @contextmanager
 def lasting(*modules):

@@ -2,6 +2,9 @@
 
 import os
 import signal
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -10,7 +13,7 @@ from otpy.testing import eventually
 from tests.peer import leavers
 from tests.peer.forks import exists, runs
 from tests.peer.leavers import ALL, Brief, Patient, prepare, written
-from tests.peer.servers import ask, fail, os_pid
+from tests.peer.servers import Async, ask, fail, os_pid
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("forks")]
 
@@ -45,6 +48,35 @@ def test_a_supervisor_stops_a_server_that_does_not_trap_exits(tmp_path):
 def test_a_task_loses_nothing(tmp_path):
     task.await_(task.async_(leavers.job, str(tmp_path), isolated=True), 60)
     eventually(lambda: written(tmp_path) == ALL)
+
+
+def test_an_async_callback_is_cancelled_before_its_file_is_closed(tmp_path):
+    pid, _ = gen_server.start_monitor(Async, None)
+    gen_server.send_request(pid, (leavers.sleep_async, self_pid(), str(tmp_path / "file")))
+    process.receive(str, timeout=30)
+    process.exit(pid, "enough")
+    process.receive(Down, timeout=30)
+    assert written(tmp_path) == {"file": b"cancelled"}
+
+
+PROGRAM = """
+import atexit, sys
+from otpy import Node, gen_server, supervisor
+from tests.peer.leavers import Patient, prepare
+with Node() as node, node.attached():
+    gen_server.start(Patient, (prepare, sys.argv[1]))
+atexit.register(lambda: print(gen_server.call(pid, "still there", 60)))
+top = supervisor.start_link([(Patient, (prepare, sys.argv[2]))])
+pid = supervisor.which_children(top)[0].pid
+"""
+
+
+def test_the_stop_of_a_node_and_the_end_of_the_program_lose_nothing(tmp_path_factory):
+    folders = [tmp_path_factory.mktemp("files") for _ in range(2)]
+    command = [sys.executable, "-c", PROGRAM, *folders]
+    output = subprocess.check_output(command, cwd=Path(__file__).parents[2], timeout=120)
+    assert output == b"still there\n"
+    assert list(map(written, folders)) == [ALL, ALL]
 
 
 def test_the_workers_of_a_pool_leave_at_the_same_time():

@@ -23,7 +23,6 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy.runtime.arguments import usable_cpus
 from otpy.testing import eventually
 from tests.peer.forks import children_of, exists
 from tests.peer.servers import Plain, Polite, Server, ask, block, fail, hang, os_pid, segfault
@@ -231,9 +230,9 @@ def test_a_worker_that_hangs_is_killed_after_the_timeout(forks, caplog):
 
 
 def test_isolated_workers_are_one_for_each_core_and_get_only_what_can_be_sent(forks, monkeypatch):
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1, 2})
+    monkeypatch.setenv("PYTHON_CPU_COUNT", "3")
     pid = pool.start_link(Server)
-    assert len({ask(pid, os_pid) for _ in range(3)}) == usable_cpus() == 3
+    assert len({ask(pid, os_pid) for _ in range(3)}) == 3
     with pytest.raises(NotSendable):
         gen_server.call(pid, threading.Lock())
 
