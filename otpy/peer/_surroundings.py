@@ -12,9 +12,10 @@ from typing import Any
 from otpy.behaviours.isolation import pinned
 from otpy.peer._conversation import Conversation, Result
 from otpy.peer._system import LINUX, rights
-from otpy.peer._wire import Packed, or_text, pack
+from otpy.peer._wire import Packed, pack
 from otpy.runtime._cpus import granted_cpus, kernel_file
 from otpy.runtime.logger import logger
+from otpy.terms.errors import NotSendable
 
 if sys.platform != "win32":
     import resource
@@ -105,9 +106,10 @@ def django_settings(_talk: Conversation, _value: Packed) -> Result:
     changed: dict[str, Any] = {}
     while hasattr(holder, "default_settings"):
         for name in filter(str.isupper, holder.__dict__):
-            if or_text(value := getattr(settings, name, None)) is value:
+            try:
+                pack(value := getattr(settings, name, None))
                 changed[name] = value
-            else:
+            except NotSendable:
                 logger("otpy.peer").warning("the setting %s cannot be sent to isolated code", name)
         holder = holder.default_settings
     state = getattr(sys.modules.get("django.test.utils"), "_TestState", None)
