@@ -11,7 +11,7 @@ from otpy import process
 from otpy.behaviours.isolation import TimeLimit
 from otpy.peer._context import variables
 from otpy.peer._pickling import Made, dump, imported, loaded
-from otpy.peer._program import Program, StartLimit
+from otpy.peer._program import PATIENCE, Program, StartLimit, end_all
 from otpy.peer._wire import Packed, pack
 from otpy.runtime._current import current
 from otpy.runtime.reports import function_name
@@ -23,7 +23,8 @@ from otpy.terms.values import type_of
 class Workers:
     """The OS processes of a stream that wait for its next item, so that each starts only once."""
 
-    def __init__(self) -> None:
+    def __init__(self, size: int) -> None:
+        self.size = size
         self._lock = threading.Lock()
         self._idle: list[Program] | None = []  # None once the stream is over
 
@@ -48,8 +49,7 @@ class Workers:
         """End the OS processes, and wait for that."""
         with self._lock:
             idle, self._idle = self._idle or [], None
-        for program in idle:
-            program.close()
+        end_all(idle)
 
 
 def check(fn: Callable[..., Any], args: tuple[Any, ...] = ()) -> None:
@@ -114,10 +114,11 @@ class Call:
         reused = False
         try:
             result = program.request("function", (me.pid, self._wanted, timed), packed).value.open()
-            reused = workers is not None and not program.guests and workers.keep(program)
+            if workers is not None and me.alive and not program.guests:
+                reused = workers.keep(program)
         finally:
             if not reused:
-                program.close(graceful=me.alive)
+                program.close(PATIENCE)
         return result
 
     def _start(self, me: ThreadProcess) -> Program:
@@ -131,7 +132,8 @@ class Call:
             )
             limit = StartLimit(seconds, text)
         try:
-            program = Program(me, self._max_memory, limit=limit)
+            size = self._workers.size if self._workers else None
+            program = Program(me, self._max_memory, limit=limit, workers=size)
         except StartError as error:
             raise ProcessExit(error.reason) from None
         if limit is not None:

@@ -6,21 +6,20 @@ The program's script is loaded as ``__mp_main__``, so its ``if __name__ == "__ma
 import ast
 import importlib
 import importlib.util
-import os
-import re
 import sys
 import threading
 from importlib.machinery import ModuleSpec, SourceFileLoader
-from itertools import pairwise
 from pathlib import Path
 from types import ModuleType
 from typing import Any
 
+from otpy.behaviours.isolation import pinned_file
 from otpy.distribution.codec import DecodeError
-from otpy.peer import _output
+from otpy.peer import _output, _surroundings
 from otpy.peer._conversation import MAIN_IN_CHILD, Conversation, Gone, Result
 from otpy.peer._pickling import loaded
 from otpy.peer._wire import Packed, pack
+from otpy.terms.errors import ProcessExit
 from otpy.terms.reasons import Crash
 
 GUARD = 'put the code that starts the program under `if __name__ == "__main__":`'
@@ -43,50 +42,14 @@ IMPORTING = _Importing()
 # In the parent.
 
 
-def surroundings() -> dict[str, Any]:
-    """Return what a child adopts: the program's present environment, directory and path."""
-    apps: Any = sys.modules.get("django.apps")
-    try:
-        folder = os.getcwdb()
-    except FileNotFoundError:
-        folder = None  # it has been deleted
-    return {
-        "environment": dict(os.environb),
-        "folder": folder,
-        "path": [os.fsencode(one) for one in sys.path],
-        "argv": [os.fsencode(one) for one in sys.argv],
-        "command": _command(),
-        "django": apps is not None and apps.apps.ready and "DJANGO_SETTINGS_MODULE" in os.environ,
-    }
-
-
-def _command() -> bytes | None:
-    """Return the program's code if it was started as ``python -c CODE``."""
-    if sys.argv[:1] != ["-c"]:
-        return None
-    words = pairwise(sys.orig_argv)
-    return next((os.fsencode(code) for flag, code in words if re.fullmatch(r"-\w*c", flag)), None)
-
-
 def locate(_talk: Conversation, _value: Packed, name: str) -> Result:
     """Return the file of a module and the name in its spec, as far as it has them."""
     module = sys.modules.get(name)
     file, spec = getattr(module, "__file__", None), getattr(module, "__spec__", None)
-    return (), pack((file, spec and spec.name))
+    return (), pack((file and pinned_file(file), spec and spec.name))
 
 
 # In the child.
-
-
-def adopt(plan: dict[str, Any]) -> None:
-    """Adopt the ``surroundings`` of the parent."""
-    os.environb.clear()
-    os.environb.update(plan["environment"])
-    if plan["folder"] is not None:
-        os.chdir(plan["folder"])
-    sys.path[:] = map(os.fsdecode, plan["path"])
-    sys.argv[:] = map(os.fsdecode, plan["argv"])
-    sys.path_importer_cache.clear()  # files may have been added since the fork server started
 
 
 class Modules:
@@ -94,7 +57,7 @@ class Modules:
 
     def __init__(self, plan: dict[str, Any]) -> None:
         self._command: bytes | None = plan["command"]
-        self._django: bool = plan["django"]  # True until it is set up; its models need that
+        self._django = plan["django"]  # None once it is set up; its models need that
         self._lock = threading.RLock()
         self._loaded = sys.modules.keys() - {"__main__"}
 
@@ -103,25 +66,25 @@ class Modules:
         if module not in self._loaded:
             with self._lock:
                 if module not in self._loaded:
-                    self._load(module, *talk.value("module", (module,)))
+                    self._load(talk, module, *talk.value("module", (module,)))
                     self._loaded.add(module)
         try:
             return loaded(module, name)
         except AttributeError:
             raise _missing(f"{module}:{name}") from None
 
-    def _load(self, name: str, file: str | None, spec: str | None) -> None:
+    def _load(self, talk: Conversation, name: str, file: str | None, spec: str | None) -> None:
         before, IMPORTING.active = IMPORTING.active, True
         try:
             with _output.without_new_handlers():
-                if self._django:
-                    self._django = False
-                    importlib.import_module("django").setup()
+                if self._django is not None:
+                    databases, self._django = self._django, None
+                    _surroundings.set_up_django(talk, databases)
                 if name == "__main__":
                     _load_script(file, spec, self._command)
                 else:
                     load(name, file)
-        except Gone:
+        except (Gone, ProcessExit):
             raise
         except BaseException as error:  # noqa: BLE001 - a module may raise anything, or exit
             crash = Crash.of(error)
