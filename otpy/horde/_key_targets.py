@@ -16,6 +16,7 @@ from otpy.runtime.limits import check_can_wait, must_wait
 from otpy.runtime.node import Node
 from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import Process
+from otpy.terms._overflow import admission
 
 ROUTER = "otpy_horde_router"
 CASTS = ("$casts",)  # notifies the router that ``Targets.changed`` is no longer empty
@@ -62,14 +63,14 @@ class Targets:
             was_quiet = not self.changed
             backlog = self._backlog(key, child)
             size, overflow = self._limit(backlog)
-            is_full = backlog.length >= size
-            waits = is_full and overflow == "wait" and must_wait(me) and not is_of(me, key)
-            if is_full and overflow in ("refuse", "exit"):
+            verdict = admission(backlog.length, size, overflow)
+            waits = verdict == "wait" and must_wait(me) and not is_of(me, key)
+            if verdict == "refuse":
                 backlog.lost += 1
                 self.changed[backlog] = None
             elif not waits:
                 self._add(backlog, body)
-                if overflow == "drop_oldest" and len(backlog.unseen) > size:
+                if verdict == "displace" and len(backlog.unseen) > size:
                     backlog.unseen.popleft()  # the router drops those that it has
                     backlog.lost += 1
         if waits:
@@ -120,8 +121,7 @@ class Targets:
                 return
             if routed is not None:
                 backlog.routed = routed
-            size, overflow = self._limit(backlog)
-            while backlog.waiters and (backlog.length < size or overflow != "wait"):
+            while backlog.waiters and admission(backlog.length, *self._limit(backlog)) != "wait":
                 body, done = backlog.waiters.popitem(last=False)[1]
                 self._add(backlog, body)
                 woken.append(done)

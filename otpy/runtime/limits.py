@@ -26,6 +26,7 @@ from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import Call, Overflowed, Process, System, failed_call
 from otpy.runtime.reports import called, initial_call, name_of, note_crash
 from otpy.runtime.threads import NOTHING, LockedProcess
+from otpy.terms._overflow import admission
 from otpy.terms.errors import BadArgument, Busy
 from otpy.terms.handover import unhandled
 from otpy.terms.messages import NOTICES
@@ -198,8 +199,8 @@ class Limit:
     def _reserve(self, anyway: bool = False) -> bool:
         """Take a place if there is one. A dead process refuses nothing: its callers get noproc."""
         with self.lock:
-            full = self._ending or (self.used >= self.size and self.overflow != "drop_oldest")
-            if full and not anyway and self.proc.alive:
+            full = admission(self.used, self.size, self.overflow) in ("wait", "refuse")
+            if (full or self._ending) and not anyway and self.proc.alive:
                 self._ending = self._ending or self.overflow == "exit"
                 return False
             self.used += 1

@@ -20,6 +20,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from otpy.terms._overflow import admission
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import MAILBOX_FULL, NOCONNECTION, is_word
 from otpy.terms.values import is_tuple
@@ -178,11 +179,11 @@ class Routes:
         """Queue a cast."""
         route = self._route(key, child)
         self.count += 1
-        route.queued.append(QueuedCast(self.count, body, now))
-        (size, overflow), count = route.limit, 0
-        while overflow == "drop_oldest" and route.length > size and len(route.queued) > 1:
+        count = 0
+        while route.queued and admission(route.length, *route.limit) == "displace":
             route.queued.popleft()
             count += 1
+        route.queued.append(QueuedCast(self.count, body, now))
         effects: Effects = [Lost(route, count)] if count else []
         return effects + self._advance(route, now)
 
@@ -200,7 +201,7 @@ class Routes:
         """Let a caller wait for the process. ``failed`` has not handled the caller's request."""
         route = self._route(key, child)
         size, overflow = route.limit
-        if starts and failed is None and route.length >= size and overflow in ("refuse", "exit"):
+        if starts and failed is None and admission(route.length, size, overflow) == "refuse":
             return [Answer(route, caller, (MAILBOX_FULL, size)), *self.lost(key, child, 1, now)]
         route.waiters.append(Waiter(caller, self.count, starts))
         doubted = failed is not None and failed is route.target and route.ready
