@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any, NoReturn, ParamSpec, TypeVar, overload
 
 from otpy import gen_server, gen_statem, task
-from otpy.aio._run import leave, own_process, persistent_process, process, receiver
+from otpy.aio._run import own_process, persistent_process, process, receiver
 from otpy.behaviours import _calls
 from otpy.behaviours._calls import call_exit
 from otpy.behaviours._requests import Request, Untyped
@@ -20,8 +20,7 @@ from otpy.gen_server import GenServer
 from otpy.gen_statem import Actions, GenStatem, Ok
 from otpy.gen_statem._loop import StatemLoop
 from otpy.process import Dest
-from otpy.runtime._current import TASK_PROCESS
-from otpy.runtime._default import check_node, surrounding_node
+from otpy.runtime._default import check_node
 from otpy.runtime.arguments import (
     LONGEST_WAIT,
     check_function,
@@ -31,7 +30,7 @@ from otpy.runtime.arguments import (
 )
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import NO_REPLY, RECEIVE, REPLY, Call, From
-from otpy.runtime.tasks import TaskProcess, await_step, run_sync, task_process
+from otpy.runtime.tasks import TaskProcess, await_step, run_sync
 from otpy.runtime.threads import LockedProcess, put_from
 from otpy.runtime.traces import TRACING
 from otpy.runtime.waiting import no_message, scan
@@ -81,20 +80,9 @@ async def call(
     """
     timeout = 5.0 if timeout == 5.0 else check_timeout(timeout)
     me = own_process()
-    if node is not None:
+    if me is None or node is not None:
         async with process(node):  # the task is a process now
             return await call(server, request, timeout, wait)
-    if me is None:  # as above, in less time: this is the call of a web handler
-        me = task_process(surrounding_node())
-        me.is_temporary = not me.node.simulated
-        token = TASK_PROCESS.set(me)
-        try:
-            value = await call(server, request, timeout, wait)
-        except BaseException as error:
-            await leave(me, token, error)
-            raise
-        await leave(me, token, None)
-        return value
     if TRACING.tracer is not None or (wait and type_of(wait) is not Proof):
         return await run_sync(gen_server.call, server, request, timeout, wait)
     try:

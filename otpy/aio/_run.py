@@ -9,7 +9,6 @@ import asyncio
 import inspect
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import asynccontextmanager
-from contextvars import Token
 from functools import partial, wraps
 from typing import Any, ParamSpec, TypeVar
 
@@ -44,41 +43,40 @@ def own_process() -> TaskProcess | None:
     return proc
 
 
-@asynccontextmanager
-async def process(node: Node | None = None) -> AsyncGenerator[TaskProcess, None]:
+class process:
     """Run a block as the current task's process, or as a temporary one.
 
     The task needs a temporary one if it has none, or if ``node`` is not the node of an implicit
     one. Raises ``BadArgument``.
     """
-    if node is not None:
-        check_node("aio", node)
-    proc = own_process()
-    if proc is not None and (node is None or node is proc.node or not proc.implicit):
-        yield proc
-        return
-    proc = task_process(node or surrounding_node())
-    token = TASK_PROCESS.set(proc)
-    try:
-        yield proc
-    except BaseException as error:
-        await leave(proc, token, error)
-        raise
-    await leave(proc, token, None)
 
+    def __init__(self, node: Node | None = None) -> None:
+        if node is not None:
+            check_node("aio", node)
+        self._node = node
+        self._temporary: TaskProcess | None = None
 
-async def leave(proc: TaskProcess, token: Token[Any], error: BaseException | None) -> None:
-    """End the process that the current task was for a block, which ``error`` has ended."""
-    if isinstance(error, GeneratorExit):  # its loop is gone; what runs here has another context
-        proc.stranded()
-        return
-    try:
-        if proc.node.resources.table:
-            await proc.node.resources.task_over(proc)
-    finally:
-        TASK_PROCESS.reset(token)
-        proc.task = None  # none of its code runs any more, so its names can be released at once
-        proc.end(reason_after(error))
+    async def __aenter__(self) -> TaskProcess:
+        node, proc = self._node, own_process()
+        if proc is None or (node is not None and node is not proc.node and proc.implicit):
+            proc = self._temporary = task_process(node or surrounding_node())
+            proc.is_temporary = not proc.node.simulated
+            self._token = TASK_PROCESS.set(proc)
+        return proc
+
+    async def __aexit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if (proc := self._temporary) is None:
+            return
+        if isinstance(error, GeneratorExit):  # its loop is gone; what runs here has another context
+            proc.stranded()
+            return
+        try:
+            if proc.node.resources.table:
+                await proc.node.resources.task_over(proc)
+        finally:
+            TASK_PROCESS.reset(self._token)
+            proc.task = None  # none of its code runs any more, so its names can be released at once
+            proc.end(reason_after(error))
 
 
 @asynccontextmanager
