@@ -170,14 +170,14 @@ async def receive(
     me = receiver()
     now = me.node.clock.now
     deadline = None if timeout is None else now() + timeout
-    seen = 0
-    waited = False
+    seen, waited = 0, False
     if me.mailbox and me.turn_is_over():
         await me.yield_async()
     while True:
-        found, item, seen = scan(me, seen, types, where)
-        if found:
-            return item
+        if me.mailbox:
+            found, item, seen = scan(me, seen, types, where)
+            if found:
+                return item
         if deadline is not None and now() >= deadline:
             if not waited:
                 await me.yield_async()

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
     from otpy.runtime.process_state import Process
     from otpy.runtime.scheduler import Scheduler
-    from otpy.runtime.tasks import NewDeadlines, TaskProcess
+    from otpy.runtime.tasks import LoopWaits, TaskProcess
     from otpy.runtime.threads import LockedProcess
 
 MODULES = sys.modules
@@ -79,7 +79,7 @@ class ThreadState(threading.local):
     at: "LockedProcess | None" = None  # its record was locked last here: see ``threads.py``
     waking: "Scheduler | None" = None  # the scheduler that this thread is about to wake
     deferred_sends: "dict[Any, Callable[[Any], None]] | None" = None  # by link: see ``Together``
-    deadlines: "NewDeadlines | None" = None  # of the event loop that runs on this thread
+    waits: "LoopWaits | None" = None  # of the event loop that runs on this thread
     forked_from: "Process | None" = None  # in a forked child: the process of the parent
 
 

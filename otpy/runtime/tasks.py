@@ -6,6 +6,7 @@ import contextvars
 import sys
 import threading
 import weakref
+from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
@@ -82,8 +83,8 @@ def _close(code: SyncCode) -> None:
         pass  # the garbage collector runs on another thread; greenlet ends the code on its own
 
 
-class NewDeadlines:
-    """The waits that have just begun on one event loop, with one timer for all of them.
+class LoopWaits:
+    """What the waiting tasks of one event loop share: a wake-up, and a timer for new deadlines.
 
     A web handler's call has a process of its own, and is mostly answered at once. A timer for its
     timeout would take a quarter of the call. So it gets one only if it waits for longer.
@@ -93,18 +94,28 @@ class NewDeadlines:
         self.loop = weakref.ref(loop)  # the thread keeps this object, and may outlive the loop
         self.waiting: dict[TaskProcess, None] = {}
         self._armed = False
+        self._woken: deque[asyncio.Future[None]] = deque()
+        self._begun, self._asked_at = 0, -1  # the count of wake-ups: now, and at the last request
 
-    @staticmethod
-    def add(proc: "TaskProcess") -> "NewDeadlines":
-        """Add a process, on its loop's thread; return the object from which it removes itself."""
-        new = THREAD.deadlines
-        if new is None or new.loop() is not proc.loop:
-            new = THREAD.deadlines = NewDeadlines(proc.loop)
-        if not new._armed:
-            new._armed = True
-            proc.loop.call_later(ARM_DELAY, new._fire, context=contextvars.Context())
-        new.waiting[proc] = None
-        return new
+    def wake(self, proc: "TaskProcess", future: "asyncio.Future[None]") -> None:
+        """End a wait from another thread; use the wake-up that has yet to begin, if one has."""
+        self._woken.append(future)
+        if self._asked_at != (begun := self._begun) or proc.loop.is_closed():
+            proc.on_loop(self._wake_all)
+            self._asked_at = begun  # only now, so that nobody relies on an interrupted thread
+
+    def _wake_all(self) -> None:
+        self._begun += 1
+        count = len(self._woken)
+        for _ in range(count):  # several tasks go through the loop, because one may raise
+            (_resume if count == 1 else _finish)(self._woken.popleft())
+
+    def add(self, proc: "TaskProcess") -> None:
+        """Check a process's deadline soon, unless it has left ``waiting`` by then."""
+        if not self._armed:
+            self._armed = True
+            proc.loop.call_later(ARM_DELAY, self._fire, context=contextvars.Context())
+        self.waiting[proc] = None
 
     def _fire(self) -> None:
         self._armed, waiting, self.waiting = False, self.waiting, {}
@@ -116,7 +127,7 @@ class TaskProcess(LockedProcess):
     """A process that is a task; blocking calls in it are ``await aio.…``."""
 
     __slots__ = (
-        *("_alarm", "_due", "_future", "_jobs", "_steps", "_turn_began", "implicit"),
+        *("_alarm", "_due", "_future", "_jobs", "_steps", "_turn_began", "_waits", "implicit"),
         *("is_temporary", "loop", "task"),
     )
     kind = "async"
@@ -133,6 +144,7 @@ class TaskProcess(LockedProcess):
         super().__init__(node, pid, fn, args)
         self.loop = loop
         self._future: asyncio.Future[None] | None = None
+        self._waits: LoopWaits  # set together with ``_future``
         # The timer for ``deadline``. It may be due earlier and belong to a wait that is over: a
         # timer for each wait would take as long as the rest of it.
         self._alarm: asyncio.TimerHandle | None = None
@@ -141,17 +153,19 @@ class TaskProcess(LockedProcess):
         self._jobs: list[concurrent.futures.Future[Any]] = []  # awaited when it was cancelled
         self._turn_began = self.born  # when it last waited in otpy, or yielded
         self._steps = 0  # calls of ``turn_is_over`` since then
-        self.is_temporary = False  # made for one call
+        self.is_temporary = False  # made for one call or block
         self.implicit = False  # made for a plain task; the tasks that it starts are plain
 
     def wake(self) -> None:
         self.waiting = RUNNING
         future, self._future = self._future, None
         if future is not None:
-            if asyncio._get_running_loop() is not self.loop:
-                self._on_loop(_finish if self.node.simulated else _resume, future)
-            elif not future.done():
-                future.set_result(None)
+            if asyncio._get_running_loop() is self.loop:
+                _finish(future)
+            elif self.node.simulated:  # the seed decides about each wake-up
+                self.on_loop(_finish, future)
+            else:
+                self._waits.wake(self, future)
 
     def abandon(self) -> None:
         if self.waiting:
@@ -160,7 +174,7 @@ class TaskProcess(LockedProcess):
             # The task runs, or awaits something that is not otpy's. A task that only acts as a
             # process for a while belongs to other code: it gets ``ProcessExit`` at its next otpy
             # call.
-            self._on_loop(self._cancel)
+            self.on_loop(self._cancel)
 
     def _cancel(self) -> None:
         """Cancel the task; remember the thread jobs that it awaits, which cannot be cancelled."""
@@ -168,7 +182,7 @@ class TaskProcess(LockedProcess):
             self._jobs = awaited_jobs(self.task)
             self.task.cancel()
 
-    def _on_loop(self, do: Callable[..., Any], *args: Any) -> None:
+    def on_loop(self, do: Callable[..., Any], *args: Any) -> None:
         """Call ``do(*args)`` on the event loop, from any thread."""
         try:
             self.loop.call_soon_threadsafe(do, *args)
@@ -187,7 +201,7 @@ class TaskProcess(LockedProcess):
         # A callback of a server may finish, whatever it awaits, as on a thread. A plain coroutine
         # may have no end, so it is cancelled.
         if self.task is not None and self.server is None:
-            self._on_loop(self._cancel)
+            self.on_loop(self._cancel)
 
     def park(self, mode: int, deadline: float | None, seen: int = 0) -> None:
         code = sync_code()
@@ -216,7 +230,9 @@ class TaskProcess(LockedProcess):
 
     async def wait(self, mode: int, deadline: float | None, seen: int = 0) -> None:
         """Do what ``park`` does, in the process's own coroutine."""
-        future = self.loop.create_future()
+        future, waits = self.loop.create_future(), THREAD.waits
+        if waits is None or waits.loop() is not self.loop:
+            waits = THREAD.waits = LoopWaits(self.loop)
         with self.lock:
             if not self.alive:
                 self.raise_dead()
@@ -228,21 +244,19 @@ class TaskProcess(LockedProcess):
                     return
                 self.deadline = deadline
                 self.waiting = mode
-                self._future = future
+                self._waits, self._future = waits, future
         if leaves:
             self.leave()
             return
-        new = None
         if deadline is not None and deadline < self._due:
             if self.is_temporary and deadline - self.node.clock.now() > ARM_DELAY:
-                new = NewDeadlines.add(self)
+                waits.add(self)
             else:
                 self._arm(deadline)
         try:
             await future
         finally:
-            if new is not None:
-                new.waiting.pop(self, None)
+            waits.waiting.pop(self, None)
             self.deadline = None
             self._steps, self._turn_began = 0, self.node.clock.now()
             if self.waiting:  # ``wake`` has not ended this wait
@@ -277,7 +291,7 @@ class TaskProcess(LockedProcess):
         if asyncio._get_running_loop() is self.loop:
             self._begin()
         else:
-            self._on_loop(self._begin)
+            self.on_loop(self._begin)
 
     def _begin(self) -> None:
         context = contextvars.copy_context()
