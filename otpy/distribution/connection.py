@@ -83,8 +83,7 @@ class Backoff:
 class Connection:
     """The connection of ``mesh`` with the node ``name`` at ``tcp://host:port``.
 
-    It lasts as long as the mesh, through any number of sessions, unless the other node only
-    inspects this one.
+    It lasts through any number of sessions, until ``Mesh.forget``.
     """
 
     def __init__(self, mesh: "Mesh", name: str, address: str) -> None:
@@ -112,6 +111,7 @@ class Connection:
         self.complaints: set[str] = set()  # the kinds of failures logged since the last session
         self.listed = False  # true if the discovery had the node when the last session began
         self.mentioned_until = 0.0  # the end of the time for which ``mention`` has it dialed
+        self.ended_at = self.clock.now()  # of the last session or attempt
 
     @property
     def inspects(self) -> bool:
@@ -214,6 +214,12 @@ class Connection:
                 self.node.connections.has_ended(self.name)
             if self.inspects:
                 self.mesh.forget(self.name)
+
+    def has_departed(self) -> bool:
+        """Return whether the node is out of reach, and nothing here dials it or waits for it."""
+        in_use = self.link or self.in_id or self.retrying or self.callers or self.waiting
+        is_expected = self.mentioned_until > self.clock.now() or self.mesh.is_blocked(self.name)
+        return self.dialed and not (in_use or is_expected)
 
     def _is_sought(self) -> bool:
         """Return whether there is a reason to dial the node again.
@@ -432,6 +438,7 @@ class Connection:
             del self.mesh.connected[self.name]
         self.mesh.routing.ended(self.name, link)
         self.session = self.link = None
+        self.ended_at = self.clock.now()
         if link is not None:
             if reason != "connection_closed":
                 link.control(self.mesh.goodbye())

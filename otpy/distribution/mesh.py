@@ -297,6 +297,7 @@ class Mesh:
         """The connection with a node, made if it is new, with ``address`` as its address."""
         connection = self.connections.get(name)
         if connection is None:
+            self._forget_departed()
             connection = self.connections[name] = Connection(self, name, address)
         connection.address = address
         return connection
@@ -316,15 +317,24 @@ class Mesh:
         self.connections.pop(name, None)
         self.attempt_ended(name)
         self.dialing.forget(name)
+        self.node.counts.traffic.pop(name, None)
+        self.node.connections.sessions.forget_node(name)
+
+    def _forget_departed(self) -> None:
+        """Keep only the nodes that left last, because names such as those of pods never return."""
+        kept = self.timings.departed_nodes
+        if len(self.connections) - len(self.connected) > kept:
+            departed = [one for one in self.connections.values() if one.has_departed()]
+            for one in sorted(departed, key=lambda one: -one.ended_at)[kept:]:
+                self.forget(one.name)
 
     def _found(self, entries: list[Entry]) -> None:
         """Connect to the nodes that the discovery found at this tick and that are not connected."""
         if self.hidden:
             return
         for entry in self.dialing.wanted(entries, self.connected, self.node.clock.now()):
-            connection = self._connection(entry.name, entry.address)
             if self.auto.may(entry.name):
-                connection.dial()
+                self._connection(entry.name, entry.address).dial()
 
     def seek(self, name: str, address: str | None) -> None:
         """Connect to a node that another node has named.

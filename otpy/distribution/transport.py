@@ -126,6 +126,7 @@ class Timings(DataClass, frozen=True, kw_only=True):
     handshake_timeout: float = 3.0  # seconds that the handshake of a new link may take
     handshakes: int = 8  # links that a node opens at a time, unless something waits for them
     mentioned_timeout: float = 300.0  # seconds for which a node that only a peer named is dialed
+    departed_nodes: int = 256  # nodes whose addresses are kept although nobody dials them
     members_interval: float = 30.0  # seconds between two reports of the connected nodes to peers
     dial_again: float = DIAL_AGAIN  # seconds between attempts to dial a node that drained
     refusal_pause: float = 2.0  # seconds between a refused connection and its log line

@@ -144,6 +144,7 @@ class NameServer(GenServer["State"]):
             case NodeDown(peer) if is_node_name(peer):
                 state.lock(global_locks.NodeDown(peer))
                 state.node_down(peer)
+                state.sessions.pop(peer, None)
             case Down(Ref() as ref, _, reason):
                 state.down(ref, reason)
             case Response(Ref() as ref, ok, reason) if ref in state.syncing:
@@ -179,7 +180,7 @@ class State:
         self.requests: dict[int, From] = {}  # by their numbers in messages
         self.syncing: dict[Ref, From] = {}  # callers that wait for another node's name server
         self.heard: dict[str, None] = {}  # nodes whose name server has sent a message
-        self.sessions: dict[str, int] = {}  # for each node the last session that was announced
+        self.sessions: dict[str, int] = {}  # the announced session of each node that is up
 
     def asked(self, from_: From) -> int:
         """Return a number for a request that no earlier server or run of this node has used."""

@@ -326,3 +326,5 @@ class Metrics:
         self.series["otpy_mesh_bytes_total"].replace(carried)
         for name in ("otpy_mesh_bytes_total", "otpy_peer_busy_total"):
             self.series[name].forget("peer", gone)
+        for peer in filter(gone, set(self._gone) - set(traffic)):
+            self._gone.pop(peer, None)

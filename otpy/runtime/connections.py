@@ -101,6 +101,13 @@ class Sessions:
             else:
                 del proc.peers[peer]
 
+    def forget_node(self, peer: str) -> None:
+        """Forget the sessions with a departed node, unless a process still has one's number."""
+        with self.lock:
+            if not (peer in self.up or self.users.get(peer) or self.unnotified.get(peer)):
+                self.ended.pop(peer, None)
+                self.users.pop(peer, None)
+
     def is_late(self, proc: "Process | None", peer: str) -> bool:
         """Return whether a process has yet to handle the end of a session. False for None."""
         return proc in self.unnotified.get(peer, ())

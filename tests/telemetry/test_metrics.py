@@ -246,6 +246,13 @@ def test_met_04_the_series_of_a_peer_end_5_minutes_after_it_has_gone(mesh, monke
     assert not [key for key in samples(a) if ("peer", b.name) in key]
 
 
+def test_the_metrics_keep_nothing_of_a_peer_that_the_mesh_has_forgotten(node):
+    found = collector.Metrics(node)
+    found._gone["pod@127.0.0.1"] = node.clock.now() - collector.GONE_PEER_TIME - 1
+    found.read()
+    assert not found._gone
+
+
 def leaders(nodes, election):
     return sum(sample(node, "otpy_leader", election=election) or 0 for node in nodes)
 
