@@ -6,12 +6,14 @@ each line in is ``[method, *arguments]``, each line out the JSON of its result.
 
 import contextlib
 import json
+import os
 import subprocess
 import sys
 import threading
 from collections.abc import Callable, Generator, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
+from pathlib import Path
 from typing import Any, TextIO
 
 ANSWER_TIMEOUT = 600.0  # seconds for one answer
@@ -60,13 +62,18 @@ class Talker:
 
 
 class Worker(Talker):
-    """A Python process with one object of this package in it."""
+    """A Python process with one object of this package in it.
 
-    def __init__(self, what: str, *args: Any) -> None:
-        module = "tests.benchmarks.worker"
-        super().__init__(
-            [sys.executable, "-m", module, what, json.dumps(args), str(sys.getswitchinterval())]
-        )
+    ``release`` is a folder with the otpy that it imports in place of the checkout's.
+    """
+
+    def __init__(self, what: str, *args: Any, release: Path | None = None) -> None:
+        python, env = [sys.executable], None
+        if release is not None:
+            python.append("-P")
+            env = os.environ | {"PYTHONPATH": f"{release}{os.pathsep}{Path(__file__).parents[2]}"}
+        arguments = [what, json.dumps(args), str(sys.getswitchinterval())]
+        super().__init__([*python, "-m", "tests.benchmarks.worker", *arguments], env)
 
     def do(self, method: str, *args: Any) -> Any:
         """Call a method of the object."""
@@ -81,9 +88,9 @@ def at_once(asked: Iterable[Callable[[], Any]]) -> list[Any]:
 
 
 @contextlib.contextmanager
-def worker(what: str, *args: Any) -> Generator[Worker, None, None]:
+def worker(what: str, *args: Any, release: Path | None = None) -> Generator[Worker, None, None]:
     """A worker for the time of a block."""
-    made = Worker(what, *args)
+    made = Worker(what, *args, release=release)
     try:
         yield made
     finally:

@@ -1,0 +1,79 @@
+"""Rows about many green keys: what a new one costs all nodes, and the stop of a full node."""
+
+import tempfile
+import time
+from collections import defaultdict
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from tests.benchmarks.plan import Plan
+from tests.benchmarks.table import Figure, Reach, figures, judge
+from tests.benchmarks.worker import worker
+from tests.released.released import REPOSITORY, THIRD, NoHistory, unpack
+
+THREE, SIX, RELEASED = "otpy, 3 nodes", "otpy, 6 nodes", "0.3, 3 nodes"
+
+
+@contextmanager
+def _horde(count: int, release: Path | None = None):
+    with tempfile.TemporaryDirectory(prefix="otpy-bench-") as folder, ExitStack() as stack:
+        nodes = [
+            stack.enter_context(worker("key_costs_ends:Keys", folder, release=release))
+            for _ in range(count)
+        ]
+        for node in nodes:
+            stack.callback(node.child.kill)  # all end at once, so none takes over another's keys
+            assert Path(node.do("source")).is_relative_to(release or REPOSITORY)
+            node.do("meet", count)
+        yield nodes
+
+
+def _total(nodes, what: str) -> float:
+    return sum(node.do(what) for node in nodes)
+
+
+def new(plan: Plan) -> list[Figure]:
+    """One node calls new keys, 32 at a time. The first round is not counted."""
+    count, skipped, cpu = plan.count(2000), [], defaultdict(list)
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        kinds = {THREE: (3,), SIX: (6,)}
+        try:
+            kinds[RELEASED] = 3, unpack(Path(folder), "otpy", commit=THIRD)
+        except (NoHistory, FileNotFoundError) as error:
+            skipped = [Figure("new key, CPU time", RELEASED, "s", skipped=str(error))]
+        hordes = {name: stack.enter_context(_horde(*kind)) for name, kind in kinds.items()}
+        for nodes in hordes.values():
+            nodes[0].do("start", 0, count)
+        before = {name: _total(nodes, "memory") for name, nodes in hordes.items()}
+        for number in range(1, plan.rounds + 1):
+            for name, nodes in hordes.items():
+                used = _total(nodes, "cpu")
+                nodes[0].do("start", number * count, count)
+                time.sleep(plan.hold)  # the work that follows the last answer counts, too
+                cpu[name].append((_total(nodes, "cpu") - used) / count)
+        memory = {
+            name: [(_total(nodes, "memory") - before[name]) / (plan.rounds * count)]
+            for name, nodes in hordes.items()
+        }
+    times = figures("new key, CPU time", "s", cpu) + skipped
+    judge(times, THREE, Reach("<= 0.25 x 0.3", 0.25, RELEASED))
+    judge(times, SIX, Reach("<= 1.2 x 3 nodes", 1.2, THREE))
+    sizes = figures("running key, memory", "B", memory)
+    judge(sizes, THREE, Reach("<= 5 kB", 5000))
+    return times + sizes
+
+
+def stop(plan: Plan) -> list[Figure]:
+    """One of three nodes stops while another calls random keys. Then every key is checked."""
+    with _horde(3) as (caller, _, leaving):
+        moved = caller.do("start", 0, plan.crowd)[str(leaving.child.pid)]
+        caller.do("begin_traffic", plan.crowd)
+        seconds = leaving.do("stop")
+        lost, failed, slowest = caller.do("end_traffic", plan.crowd)
+    row = "stop with keys"
+    made = figures(row, "s", {"otpy": [seconds], "slowest call": [slowest]})
+    made += figures(row, "n", {"its keys": [moved], "lost keys": [lost], "failed calls": [failed]})
+    judge(made, "otpy", Reach("<= 4 s", 4.0))
+    for name in ("lost keys", "failed calls"):
+        judge(made, name, Reach("none", 0))
+    return made

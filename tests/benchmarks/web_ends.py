@@ -1,0 +1,124 @@
+"""The programs of ``web.py``: a FastAPI application, and the two ends of a broadcast."""
+
+import asyncio
+import itertools
+import json
+import os
+import threading
+import time
+from contextlib import suppress
+from functools import partial
+
+import uvicorn
+from fastapi import FastAPI
+from redis.asyncio import Redis
+
+from otpy import PubSub, ReceiveTimeout, aio, asgi, process, pubsub
+from otpy.testing import eventually
+from tests.benchmarks.key_costs_ends import PATIENT, Count, Member, join
+
+NEWS = {"user": "ann", "text": "hello", "at": 1.5}
+
+
+class Web:
+    """A web server whose node is no member of the horde, so that every key is remote."""
+
+    def __init__(self, folder, url):
+        app = FastAPI(lifespan=asgi.lifespan([], node=partial(join, folder)))
+        store = Redis.from_url(url)
+
+        @app.post("/{way}/{key}")
+        async def count(way: str, key: str) -> int:
+            if way == "redis":
+                return await store.incr(key)
+            return (await aio.horde.call("keys", (Count, key), 1))[0]
+
+        self.server = uvicorn.Server(uvicorn.Config(app, "127.0.0.1", 0, log_level="error"))
+        threading.Thread(target=self.server.run, daemon=True).start()
+
+    def port(self):
+        eventually(lambda: self.server.started, PATIENT)
+        return self.server.servers[0].sockets[0].getsockname()[1]
+
+    def cpu(self):
+        return time.process_time()
+
+    def close(self):
+        os._exit(0)
+
+
+class Listeners(Member):
+    """Tasks that wait for news, as the handlers of WebSockets do. The last one answers."""
+
+    def __init__(self, folder, url, count):
+        super().__init__(folder, (PubSub, {"name": "news"}))
+        self.store, self.count = Redis.from_url(url, socket_timeout=None), count
+        self.seen = itertools.count(1)
+        process.await_coroutine(self._listen())
+
+    async def _listen(self):
+        queues = [asyncio.Queue() for _ in range(self.count)]
+        channel = self.store.pubsub()
+        await channel.subscribe("room")
+        await channel.get_message(timeout=PATIENT)
+        work = [self._greet(), self._read(channel, queues), *map(self._from_queue, queues)]
+        self.tasks = asyncio.gather(*work, *(self._from_otpy() for _ in queues))
+        await asyncio.sleep(0)  # each task subscribes in its first step
+
+    async def _greet(self):
+        async with aio.attached():
+            pubsub.subscribe("news", "ping")
+            while await aio.receive(str):
+                pubsub.broadcast("news", "pong", "pong")
+
+    async def _read(self, channel, queues):
+        async for message in channel.listen():
+            news = json.loads(message["data"])
+            for queue in queues:
+                queue.put_nowait(news)
+
+    async def _from_queue(self, queue):
+        while await queue.get():
+            if next(self.seen) % self.count == 0:
+                await self.store.publish("done", "done")
+
+    async def _from_otpy(self):
+        async with aio.attached():
+            pubsub.subscribe("news", "room")
+            while await aio.receive(dict):
+                if next(self.seen) % self.count == 0:
+                    pubsub.broadcast("news", "done", "done")
+
+
+class Publisher(Member):
+    """It sends the next news when all listeners have the last."""
+
+    def __init__(self, folder, url):
+        super().__init__(folder, (PubSub, {"name": "news"}))
+        self.store = Redis.from_url(url)
+        pubsub.subscribe("news", "pong")
+        eventually(self._is_heard, PATIENT)
+
+    def _is_heard(self):
+        """A broadcast reaches another node only when the two pubsubs have met."""
+        pubsub.broadcast("news", "ping", "ping")
+        with suppress(ReceiveTimeout):
+            return process.receive(str, timeout=0.1)
+
+    def publish(self, way, count):
+        process.await_coroutine({"otpy": self._by_otpy, "redis": self._by_redis}[way](count))
+
+    async def _by_otpy(self, count):
+        async with aio.attached():
+            pubsub.subscribe("news", "done")
+            for _ in range(count):
+                pubsub.broadcast("news", "room", NEWS)
+                await aio.receive(str, timeout=PATIENT)
+
+    async def _by_redis(self, count):
+        async with self.store.pubsub() as channel:
+            await channel.subscribe("done")
+            await channel.get_message(timeout=PATIENT)
+            for _ in range(count):
+                await self.store.publish("room", json.dumps(NEWS))
+                assert await channel.get_message(timeout=PATIENT)
