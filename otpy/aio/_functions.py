@@ -174,10 +174,9 @@ async def receive(
     if me.mailbox and me.turn_is_over():
         await me.yield_async()
     while True:
-        if me.mailbox:
-            found, item, seen = scan(me, seen, types, where)
-            if found:
-                return item
+        found, item, seen = scan(me, seen, types, where) if me.mailbox else (False, None, seen)
+        if found:
+            return item
         if deadline is not None and now() >= deadline:
             if not waited:
                 await me.yield_async()

@@ -70,7 +70,7 @@ class Targets:
                 self.changed[backlog] = None
             elif not waits:
                 self._add(backlog, body)
-                if verdict == "displace" and len(backlog.unseen) > size:
+                if verdict == "evict" and len(backlog.unseen) > size:
                     backlog.unseen.popleft()  # the router drops those that it has
                     backlog.lost += 1
         if waits:

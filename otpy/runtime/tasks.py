@@ -106,8 +106,7 @@ class LoopWaits:
 
     def _wake_all(self) -> None:
         self._begun += 1
-        count = len(self._woken)
-        for _ in range(count):  # several tasks go through the loop, because one may raise
+        for _ in range(count := len(self._woken)):  # the loop runs several, because one may raise
             (_resume if count == 1 else _finish)(self._woken.popleft())
 
     def add(self, proc: "TaskProcess") -> None:

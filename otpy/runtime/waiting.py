@@ -8,6 +8,7 @@ from otpy.runtime._current import current
 from otpy.runtime.limits import Limit
 from otpy.runtime.marks import expects_exit
 from otpy.runtime.process_state import REPLY, Monitor, Process, Timed
+from otpy.runtime.threads import HAS_GIL
 from otpy.terms.errors import BadArgument, ReceiveTimeout
 from otpy.terms.pid import Ref
 from otpy.terms.texts import shown
@@ -70,14 +71,12 @@ def scan(
     if proc.limit is not None:
         return _scan_limited(proc, proc.limit, seen, types, where)
     mailbox = proc.mailbox
-    if mailbox and not seen and where is None and proc.sched is not None:
-        # The usual case of a green process, in less time. Only its own code takes its messages.
-        first = mailbox.popleft()
-        if (not types or type(first) is types[0]) and type(first) is not Timed:
-            proc.taken += 1
-            return True, first, 0
-        mailbox.appendleft(first)
     taken = proc.taken
+    if mailbox and not seen and where is None and (HAS_GIL or proc.sched is not None):
+        kind = type(mailbox[0])  # the usual case, without the lock: see ``next_item``
+        if (not types or kind is types[0]) and kind is not Timed and proc.taken == taken:
+            proc.taken += 1
+            return True, mailbox.popleft(), 0
     while seen < len(mailbox):
         if seen < READ_SINGLY:
             some: Iterable[Any] = (mailbox[seen],)

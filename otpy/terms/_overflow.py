@@ -2,16 +2,11 @@
 
 from typing import Literal
 
-Verdict = Literal["enter", "wait", "displace", "refuse"]
 
-
-def admission(length: int, size: float, overflow: str) -> Verdict:
-    """Return what becomes of a message that finds ``length`` others in a queue of ``size``.
-
-    With "displace" it enters, and the oldest one leaves. The overflow "exit" refuses it, too.
-    """
-    if length < size:
+def admission(used: int, size: float, overflow: str) -> Literal["enter", "wait", "evict", "refuse"]:
+    """Return what becomes of a new message. With "evict" it enters, and the oldest one leaves."""
+    if used < size:
         return "enter"
     if overflow == "wait":
         return "wait"
-    return "displace" if overflow == "drop_oldest" else "refuse"
+    return "evict" if overflow == "drop_oldest" else "refuse"

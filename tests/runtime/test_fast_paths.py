@@ -324,7 +324,6 @@ def test_no_subject_touches_a_mailbox_a_call_tag_or_the_queue_of_a_scheduler():
 def test_only_the_process_record_adds_to_a_mailbox():
     assert {name: found for name, tree in trees() if (found := adders(tree))} == {
         "runtime/process_state.py": {"append", "extend", "put_first", "_fail_calls"},
-        # These put back what they have just taken.
+        # This puts back what it has just taken.
         "runtime/mailbox.py": {"take_all"},
-        "runtime/waiting.py": {"scan"},
     }

@@ -177,10 +177,9 @@ class Routes:
 
     def cast(self, key: Key, child: Any, body: bytes, now: float) -> Effects:
         """Queue a cast."""
-        route = self._route(key, child)
+        route, count = self._route(key, child), 0
         self.count += 1
-        count = 0
-        while route.queued and admission(route.length, *route.limit) == "displace":
+        while route.queued and admission(route.length, *route.limit) == "evict":
             route.queued.popleft()
             count += 1
         route.queued.append(QueuedCast(self.count, body, now))
