@@ -1,0 +1,71 @@
+"""Two nodes run for a long time beside a third, which keeps coming back under new names.
+
+``OTPY_SOAK_MINUTES`` is the length of the measurement, which follows ``WARM_UP``.
+"""
+
+import json
+import os
+import time
+
+import pytest
+
+from otpy.runtime.dead_pids import DeadPids
+from otpy.testing import Drill
+from tests.drills.census import census, growing
+
+WARM_UP = 660.0  # seconds; replicas keep what a killed node has not seen for ten minutes
+PAUSE = 4.0  # seconds between two replacements
+ENV = {"RAFT": "{disk}/raft", "LEDGER": "sqlite:///{shared}/cron.db"}
+# These have a fixed bound, which the run is too short to reach.
+BOUNDED = {}
+
+
+def leaks(samples):
+    """Return what grows among otpy's objects, the threads and the files."""
+    return {
+        name: counts
+        for name, counts in growing(samples).items()
+        if name.startswith(("otpy.", "OS ")) and not name.endswith(tuple(BOUNDED))
+    }
+
+
+def replace_three_times(drill):
+    for replace in (drill.restart, drill.restart, drill.kill):
+        for host in drill.hosts:
+            drill.call(host, "tests.drills.soak:visit", 5, timeout=120)
+        replace("c")
+        time.sleep(PAUSE)
+    drill.otpy("ls")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(0)
+def test_nothing_grows_beside_a_node_that_is_replaced_again_and_again(otpy_fork_server, tmp_path):
+    samples = {"a": [], "b": []}
+    warm = time.monotonic() + WARM_UP
+    end = warm + 60 * float(os.environ.get("OTPY_SOAK_MINUTES", "10"))
+    options = {"new_names": True, "env": ENV, "timeout": 120, "forks": otpy_fork_server}
+    with Drill("tests.drills.soak:children", **options) as drill:
+        pids = list(map(drill.pid, samples))
+        while time.monotonic() < warm:
+            replace_three_times(drill)
+        while time.monotonic() < end or len(samples["a"]) < 12:
+            replace_three_times(drill)
+            for host, taken in samples.items():
+                taken.append(drill.call(host, "tests.drills.census:census", timeout=120))
+            (tmp_path / "samples.json").write_text(json.dumps(samples))
+        assert list(map(drill.pid, samples)) == pids
+    for host, taken in samples.items():
+        for name, counts in sorted(growing(taken).items()):
+            print(host, name, *counts)
+    assert {host: leaks(taken) for host, taken in samples.items()} == {"a": {}, "b": {}}
+
+
+@pytest.mark.long
+def test_a_planted_leak_is_found_with_its_owner():
+    owner, samples = DeadPids(bool), []
+    owner.planted = {"inner": []}
+    for number in range(4):
+        owner.planted["inner"].append(number)
+        samples.append(census())
+    assert "otpy.runtime.dead_pids.DeadPids.planted" in leaks(samples)
