@@ -12,7 +12,7 @@ from otpy.runtime.threads import HAS_GIL
 from otpy.terms.errors import BadArgument, ReceiveTimeout
 from otpy.terms.pid import Ref
 from otpy.terms.texts import shown
-from otpy.terms.values import is_a, is_instant
+from otpy.terms.values import is_a, is_instant, type_of
 
 READ_SINGLY = 64  # the first messages of a mailbox, read one at a time; later ones in batches
 
@@ -73,7 +73,7 @@ def scan(
     mailbox = proc.mailbox
     taken = proc.taken
     if mailbox and not seen and where is None and (HAS_GIL or proc.sched is not None):
-        kind = type(mailbox[0])  # the usual case, without the lock: see ``next_item``
+        kind = type_of(mailbox[0])  # the usual case, without the lock: see ``next_item``
         if (not types or kind is types[0]) and kind is not Timed and proc.taken == taken:
             proc.taken += 1
             return True, mailbox.popleft(), 0

@@ -6,9 +6,8 @@ import os
 import time
 from collections import Counter
 from contextlib import ExitStack
+from pathlib import Path
 from random import Random
-
-import psutil
 
 import otpy
 from otpy import CallExit, GenServer, Ok, Reply, aio, horde, process, start_node, supervisor, task
@@ -59,7 +58,7 @@ class Member:
 
     def memory(self):
         gc.collect()
-        return psutil.Process().memory_info().rss
+        return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE")
 
     def close(self):
         os._exit(0)  # a graceful stop would move all keys
