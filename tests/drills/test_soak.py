@@ -13,11 +13,28 @@ from otpy.runtime.dead_pids import DeadPids
 from otpy.testing import Drill
 from tests.drills.census import census, growing
 
-WARM_UP = 660.0  # seconds; replicas keep what a killed node has not seen for ten minutes
+# Replicas forget a node in several steps, and each waits ten minutes for the nodes killed meanwhile.
+WARM_UP = 2700.0  # seconds
 PAUSE = 4.0  # seconds between two replacements
 ENV = {"RAFT": "{disk}/raft", "LEDGER": "sqlite:///{shared}/cron.db"}
-# These have a fixed bound, which the run is too short to reach.
-BOUNDED = {}
+# A constant bounds each of these, and the run may be too short to reach it.
+BOUNDED = {
+    "Children.tombstones": "MAX_TOMBSTONES",
+    "DeadPids.pids": "MAX_UNHELD_PIDS",
+    "Departures.left": "MAX_LEFT",
+    "EventHistory._of": "MAX_EVENTS",
+    "events.KeptEvent": "MAX_EVENTS",
+    "events.LateEvent": "MAX_EVENTS",
+    "Exchange.unmet": "WRITTEN_OFF_TIME",
+    "MemberState.proposed": "KEPT_SOURCES",
+    "MemberState.sources": "KEPT_SOURCES",
+    "Names.ended": "MAX_FREED_NAMES",
+    "Replicated.sessions": "KEPT_CLIENTS",
+    "Replicated.sources": "KEPT_SOURCES",
+    "ReplicatedMap.dropped": "MAX_DROPPED_REPLICAS",
+    "Vitals.records": "KEPT_RECORDS",
+    "vitals.Record": "KEPT_RECORDS",
+}
 
 
 def leaks(samples):
