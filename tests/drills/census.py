@@ -6,6 +6,7 @@ import os
 import sys
 from collections import Counter, deque
 from contextlib import suppress
+from itertools import pairwise
 from pathlib import Path
 from types import MemberDescriptorType, ModuleType
 
@@ -68,7 +69,7 @@ def census():
 def growing(samples):
     """Return the counts whose minimum rose from each quarter of the samples to the next.
 
-    A rise of less than one in three samples counts as noise.
+    A rise of less than one in two samples counts as noise.
     """
     size = len(samples) // 4
     quarters = [samples[number * size :][:size] for number in range(4)]
@@ -79,5 +80,5 @@ def growing(samples):
     return {
         name: row
         for name, row in minima.items()
-        if row == sorted(set(row)) and row[-1] - row[0] >= size
+        if all(later - earlier >= size / 2 for earlier, later in pairwise(row))
     }

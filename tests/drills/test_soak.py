@@ -13,7 +13,7 @@ from otpy.runtime.dead_pids import DeadPids
 from otpy.testing import Drill
 from tests.drills.census import census, growing
 
-# Replicas forget a node in several steps, and each waits ten minutes for the nodes killed meanwhile.
+# Replicas forget a node in several steps, and each waits ten minutes for nodes killed meanwhile.
 WARM_UP = 2700.0  # seconds
 PAUSE = 4.0  # seconds between two replacements
 ENV = {"RAFT": "{disk}/raft", "LEDGER": "sqlite:///{shared}/cron.db"}
@@ -29,6 +29,7 @@ BOUNDED = {
     "MemberState.proposed": "KEPT_SOURCES",
     "MemberState.sources": "KEPT_SOURCES",
     "Names.ended": "MAX_FREED_NAMES",
+    "Peer.seen": "MAX_DROPPED_REPLICAS",
     "Replicated.sessions": "KEPT_CLIENTS",
     "Replicated.sources": "KEPT_SOURCES",
     "ReplicatedMap.dropped": "MAX_DROPPED_REPLICAS",
